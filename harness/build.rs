@@ -29,8 +29,10 @@ fn link_at_fixed_address() {
     }
 }
 
-/// Links `libgcc_eh.a` so that `libgcc_s` need not be loaded, which saves 5 % of a small check.
-/// Applies only to native builds with the default linker, if the archive exists.
+/// Links the unwinder statically (`libgcc_eh.a`), so that `libgcc_s` is not loaded at start-up.
+/// This saves 5 % of the time to check a small history.
+///
+/// Applies only to native builds with the default linker, and only if the archive exists.
 fn link_unwinder_statically() {
     if var("HOST") != var("TARGET") || var("RUSTC_LINKER").is_ok() {
         return;
@@ -48,7 +50,7 @@ fn link_unwinder_statically() {
 /// Sets `SQUALL_BUILD` to the version, plus the commit in release builds. Debug builds omit the
 /// commit, because every commit would otherwise recompile this crate.
 fn emit_build_id() {
-    let release = var("CARGO_PKG_VERSION").expect("cargo says it");
+    let release = var("CARGO_PKG_VERSION").expect("Cargo sets CARGO_PKG_VERSION");
     let is_optimised = var("PROFILE").is_ok_and(|profile| profile == "release");
     let commit = if is_optimised { git_commit_id() } else { None };
     let build = commit.map_or_else(|| release.clone(), |commit| format!("{release}+{commit}"));

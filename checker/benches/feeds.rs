@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use squall_checker::check::{AvailableTraces, CheckOptions, check_interpretations};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
 use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::verdict::Verdict;
 
@@ -71,7 +71,8 @@ fn measure(dir: &Path) -> Result<[f64; 2]> {
 fn check_file(path: &Path) -> Result<()> {
     let all =
         read_interpretations(File::open(path)?, &ReadOptions::default(), None)?.interpretations;
-    let result = check_interpretations(&all, AvailableTraces::Missing, &CheckOptions::default());
+    let result =
+        check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default());
     match result.verdict {
         Verdict::Valid => Ok(()),
         _ => Err(format!("{:?}", result.findings).into()),

@@ -13,9 +13,9 @@ use squall_checker::formats::{self, ChunkOptions, ReadOptions};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::event::EventType;
-use squall_checker::history::write::{LineValue, OperationLine, write_operation};
+use squall_checker::history::write::{OperationLine, OperationLineValue, write_operation};
 use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
-use squall_checker::staleness::{KeyRegisters, atomicity, delta_gamma, stale_reads};
+use squall_checker::staleness::{RegistersByKey, atomicity, delta_gamma, stale_reads};
 use squall_checker::verdict::Verdict;
 
 fn main() {
@@ -103,7 +103,7 @@ fn generate_lines(shape: BenchShape) -> Vec<u8> {
             process: process[client],
             f: if argument.is_some() { "write" } else { "read" },
             key: Some(&key_names[key]),
-            value: value.map_or(LineValue::Null, LineValue::Number),
+            value: value.map_or(OperationLineValue::Null, OperationLineValue::Number),
             node: Some(&node_names[client % 5]),
             error: None,
         };
@@ -179,7 +179,7 @@ fn read_and_check(bencher: Bencher<'_, '_>, shape: BenchShape) {
 fn staleness(bencher: Bencher<'_, '_>, shape: BenchShape) {
     let history = History::read(generate_lines(shape).as_slice()).expect("the lines are ours");
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
-        let registers = KeyRegisters::new(&history);
+        let registers = RegistersByKey::new(&history);
         black_box((stale_reads(&registers), delta_gamma(&registers), atomicity(&registers)))
     });
 }
@@ -190,7 +190,7 @@ fn staleness(bencher: Bencher<'_, '_>, shape: BenchShape) {
 fn staleness_of_a_weak_store(bencher: Bencher<'_, '_>) {
     let history = weak_history();
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
-        let registers = KeyRegisters::new(&history);
+        let registers = RegistersByKey::new(&history);
         let found = (stale_reads(&registers), delta_gamma(&registers), atomicity(&registers));
         assert!(found.0.stale > OPERATIONS as u64 / 50, "{}", found.0.stale);
         found
@@ -228,7 +228,11 @@ fn weak_history() -> History {
             process: client as u64,
             f: if is_write { "write" } else { "read" },
             key: Some(&format!("k{key}")),
-            value: if is_known { LineValue::Number(value as i64) } else { LineValue::Null },
+            value: if is_known {
+                OperationLineValue::Number(value as i64)
+            } else {
+                OperationLineValue::Null
+            },
             node: None,
             error: None,
         };
@@ -247,7 +251,7 @@ fn write_line(bencher: Bencher<'_, '_>) {
         process: 12,
         f: "write",
         key: Some("k17"),
-        value: LineValue::Number(4_000_000_017),
+        value: OperationLineValue::Number(4_000_000_017),
         node: Some("n3"),
         error: None,
     };

@@ -7,7 +7,7 @@ use std::hint::black_box;
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
 use squall_checker::trace::raft::RaftRules;
-use squall_checker::trace::{NodeTraces, TraceConditions};
+use squall_checker::trace::{NodeTraces, TraceCheckRunInfo};
 
 fn main() {
     divan::main();
@@ -149,7 +149,7 @@ fn from_bytes_to_verdict(bencher: Bencher<'_, '_>) {
     let n_events = texts.iter().map(|(_, text)| text.lines().count()).sum::<usize>();
     let n_bytes = texts.iter().map(|(_, text)| text.len()).sum::<usize>();
     let sources = || texts.iter().map(|(node, text)| (node.clone(), Ok(text.as_bytes())));
-    let conditions = TraceConditions { settled: true, ..TraceConditions::default() };
+    let conditions = TraceCheckRunInfo { settled: true, ..TraceCheckRunInfo::default() };
     let traces = NodeTraces::read(sources());
     assert_eq!(traces.raft().map(RaftRules::n_events), Some(n_events as u64));
     assert_eq!(traces.check(&conditions), [], "the run is correct");

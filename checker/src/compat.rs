@@ -6,34 +6,40 @@
 use std::borrow::Cow;
 
 use crate::check::timeline::{InjectionRecord, Timeline};
-use crate::check::{CheckOptions, CheckResult, ObjectCheckReport, RuleFinding, ViolationClass};
+use crate::check::{CheckOptions, CheckResult, ModelCheckReport, RuleFinding, ViolationClass};
 use crate::formats::ChunkOptions;
+use crate::formats::FieldMapping;
 use crate::formats::interpret::UnwrittenValue;
 use crate::history::build::HistoryBuilder;
 use crate::history::event::HistoryEvent;
 use crate::history::feeds::{ChangeFeeds, FeedValue};
-use crate::history::logged::LogMatch;
+use crate::history::logged::MatchedLogLine;
 use crate::history::mark::HistoryHeader;
 use crate::history::operation::{KeyId, Operation};
-use crate::history::parts::WorkloadPart;
+use crate::history::parts::ConcurrentWorkload;
+use crate::history::time_mapping::TimeMapping;
 use crate::history::values::{ValueId, ValueTable};
 use crate::history::write::OperationLine;
 use crate::history::{History, NonClientEvent};
+use crate::linearizability::RegisterOpRef;
 use crate::linearizability::general::{ModelProof, ModelResult, Refutation, ViolationClaim};
 use crate::linearizability::verify::{OrderVerifier, RegisterProofError};
 use crate::linearizability::{
     KeyResult, LinearizabilityWitness, ObjectProof, ObjectResult, RegisterProof,
 };
 use crate::model::{ModelCall, ModelChoice, ModelValue};
-use crate::online::{AbandonedKey, OnlineRegisterChecker};
-use crate::staleness::KeyRegisters;
-use crate::trace::event::{QuorumFunction, QuorumOutcome, QuorumTraceInput, QuorumTraceSettings};
+use crate::online::{OnlineRegisterChecker, UncheckableKey};
+use crate::staleness::RegistersByKey;
+use crate::trace::event::{
+    InMemoryQuorumEvent, QuorumFunction, QuorumOperationOutcome, QuorumTraceSettings,
+};
 use crate::trace::raft::event::{
     AckOutcome, CommitSource, ConfigStage, RaftEventHeader, RaftEventKind, ReadBasis,
     TraceMessageKind, TraceRole,
 };
-use crate::trace::raft::{LeaderTenure, MessageId, NameId, RaftRules, TraceCaveat};
-use crate::trace::{NodeTraces, TraceConditions};
+use crate::trace::raft::{LeadershipPeriod, MessageId, NameId, RaftRules, TraceCheckLimitation};
+use crate::trace::{NodeTraces, TraceCheckRunInfo};
+use crate::transactions::data::TxnValue;
 use crate::transactions::data::{TxnHistory, TxnHistoryBuilder};
 use crate::transactions::online::OnlineTxnChecker;
 use crate::transactions::{
@@ -42,16 +48,16 @@ use crate::transactions::{
 use crate::verdict::Verdict;
 
 #[doc(hidden)]
-impl ObjectCheckReport {
-    pub fn of(history: &History, config: &CheckOptions<'_>) -> ObjectCheckReport {
-        Self::from_history(history, config)
+impl ModelCheckReport {
+    pub fn of(history: &History, config: &CheckOptions<'_>) -> ModelCheckReport {
+        Self::check_history(history, config)
     }
 }
 
 #[doc(hidden)]
 impl CheckResult {
     pub fn decisive(&self) -> Option<&RuleFinding> {
-        self.decisive_finding()
+        self.most_severe_finding()
     }
 }
 
@@ -111,18 +117,18 @@ impl ChangeFeeds {
 #[doc(hidden)]
 impl HistoryHeader {
     pub fn is_of_run(&self) -> bool {
-        self.describes_run()
+        self.has_nodes_or_faults()
     }
 }
 
 #[doc(hidden)]
 impl NonClientEvent {
-    pub fn logged(&self) -> Option<LogMatch> {
-        self.log_match()
+    pub fn logged(&self) -> Option<MatchedLogLine> {
+        self.matched_log_line()
     }
 
     pub fn is_operation_of_stranger(&self) -> bool {
-        self.is_external_operation()
+        self.is_other_tools_operation()
     }
 }
 
@@ -142,7 +148,7 @@ impl History {
 }
 
 #[doc(hidden)]
-impl WorkloadPart {
+impl ConcurrentWorkload {
     pub fn of(&self, history: &History) -> History {
         self.extract_history(history)
     }
@@ -170,7 +176,7 @@ impl ViolationClaim {
         indices: &[u32],
         refutation: &Refutation,
     ) -> Option<ViolationClaim> {
-        Self::find(history, choice, indices, refutation)
+        Self::from_counterexample(history, choice, indices, refutation)
     }
 }
 
@@ -217,6 +223,14 @@ impl<'a> OrderVerifier<'a> {
 
 #[doc(hidden)]
 impl LinearizabilityWitness {
+    pub fn subject(&self) -> (&'static str, Option<&str>) {
+        self.object_type_and_name()
+    }
+
+    pub fn verb(&self) -> &'static str {
+        self.violation_phrase()
+    }
+
     pub fn of(history: &History, result: &KeyResult) -> Option<LinearizabilityWitness> {
         Self::from_key_result(history, result)
     }
@@ -232,6 +246,14 @@ impl LinearizabilityWitness {
 
 #[doc(hidden)]
 impl ModelChoice {
+    pub fn noun(self) -> &'static str {
+        self.object_noun()
+    }
+
+    pub fn functions(self) -> &'static str {
+        self.describe_operations()
+    }
+
     pub fn named(name: &str) -> Option<ModelChoice> {
         Self::from_name(name)
     }
@@ -269,14 +291,18 @@ impl ModelValue {
 
 #[doc(hidden)]
 impl OnlineRegisterChecker {
-    pub fn newly_left(&mut self) -> Vec<AbandonedKey> {
+    pub fn newly_left(&mut self) -> Vec<UncheckableKey> {
         self.take_abandoned_keys()
     }
 }
 
 #[doc(hidden)]
-impl<'a> KeyRegisters<'a> {
-    pub fn of(history: &'a History) -> KeyRegisters<'a> {
+impl<'a> RegistersByKey<'a> {
+    pub fn left_out(&self) -> u64 {
+        self.n_unanalysed_operations()
+    }
+
+    pub fn of(history: &'a History) -> RegistersByKey<'a> {
         Self::new(history)
     }
 }
@@ -296,8 +322,8 @@ impl QuorumFunction {
 }
 
 #[doc(hidden)]
-impl QuorumOutcome {
-    pub fn of_word(name: &str) -> Option<QuorumOutcome> {
+impl QuorumOperationOutcome {
+    pub fn of_word(name: &str) -> Option<QuorumOperationOutcome> {
         Self::from_name(name)
     }
 }
@@ -307,7 +333,7 @@ impl NodeTraces {
     pub fn add_told(
         &mut self,
         node: &str,
-        events: impl IntoIterator<Item = (RaftEventHeader, Option<QuorumTraceInput>)>,
+        events: impl IntoIterator<Item = (RaftEventHeader, Option<InMemoryQuorumEvent>)>,
     ) {
         self.add_events(node, events)
     }
@@ -317,7 +343,7 @@ impl NodeTraces {
     }
 
     pub fn of_raft(rules: RaftRules) -> NodeTraces {
-        Self::from_raft(rules)
+        Self::from_raft_rules(rules)
     }
 }
 
@@ -372,6 +398,18 @@ impl TraceMessageKind {
 
 #[doc(hidden)]
 impl RaftRules {
+    pub fn n_waiting(&self) -> usize {
+        self.n_buffered_events()
+    }
+
+    pub fn elections_ns(&self) -> impl Iterator<Item = u64> {
+        self.election_times_ns()
+    }
+
+    pub fn election_ms(&self) -> Option<u64> {
+        self.max_election_timeout_ms()
+    }
+
     pub fn name(&mut self, text: &str) -> NameId {
         self.intern_name(text)
     }
@@ -392,11 +430,11 @@ impl RaftRules {
         self.has_trace(node)
     }
 
-    pub fn reigns(&self) -> impl Iterator<Item = (&str, LeaderTenure)> {
+    pub fn reigns(&self) -> impl Iterator<Item = (&str, LeadershipPeriod)> {
         self.leader_tenures()
     }
 
-    pub fn doubts(&self, conditions: &TraceConditions) -> Vec<TraceCaveat> {
+    pub fn doubts(&self, conditions: &TraceCheckRunInfo) -> Vec<TraceCheckLimitation> {
         self.caveats(conditions)
     }
 }
@@ -404,7 +442,7 @@ impl RaftRules {
 #[doc(hidden)]
 impl TxnHistory {
     pub fn with_additions_as(self, results: bool) -> TxnHistory {
-        self.with_increment_results(results)
+        self.interpret_increment_results(results)
     }
 }
 
@@ -455,5 +493,44 @@ impl Verdict {
 impl UnwrittenValue {
     pub fn of(history: &History) -> Vec<UnwrittenValue> {
         Self::find_all(history)
+    }
+}
+
+#[doc(hidden)]
+impl FieldMapping {
+    pub fn and(self, other: FieldMapping) -> FieldMapping {
+        self.merge(other)
+    }
+}
+
+#[doc(hidden)]
+impl TimeMapping {
+    pub fn only_break_ties(&self) -> bool {
+        self.line_order_only_breaks_ties()
+    }
+}
+
+#[doc(hidden)]
+impl ObjectResult {
+    pub fn operations(&self) -> usize {
+        self.n_operations()
+    }
+
+    pub fn certain_ns(&self) -> Option<u64> {
+        self.violation_time_ns()
+    }
+}
+
+#[doc(hidden)]
+impl TxnValue {
+    pub fn small(number: u64) -> Option<TxnValue> {
+        Self::from_small_integer(number)
+    }
+}
+
+#[doc(hidden)]
+impl RegisterOpRef {
+    pub fn operation(self) -> Option<usize> {
+        self.operation_index()
     }
 }

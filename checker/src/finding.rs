@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::trace::neighbourhood::Neighbourhood;
+use crate::trace::neighbourhood::SpaceTimeDiagram;
 use crate::verdict::Verdict;
 
 /// The kind of guarantee that a violation breaks.
@@ -46,7 +46,7 @@ pub struct RuleFinding {
     pub evidence: Vec<String>,
     /// The surrounding events, for a diagram; only set for a violation in Raft traces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub neighbourhood: Option<Neighbourhood>,
+    pub neighbourhood: Option<SpaceTimeDiagram>,
 }
 
 impl RuleFinding {
@@ -74,10 +74,12 @@ impl RuleFinding {
     }
 }
 
-/// Prefix of the evidence line that tells the user how to fix a `VACUOUS` finding.
+/// Prefix of the evidence line that tells the user how to fix a vacuous run, in which a rule had
+/// nothing to check.
 pub const REMEDY_PREFIX: &str = "remedy: ";
 
-/// Creates a `VACUOUS` finding with its remedy as evidence.
+/// Creates a `VACUOUS` finding, which says that the rule had nothing to check. `remedy` tells the
+/// user how to change that.
 pub(crate) fn vacuous_finding(rule: &str, message: &str, remedy: &str) -> RuleFinding {
     RuleFinding::new(rule, Verdict::Vacuous, message)
         .with_evidence([format!("{REMEDY_PREFIX}{remedy}")])

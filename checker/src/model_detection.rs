@@ -13,7 +13,7 @@ impl ModelChoice {
     pub fn infer(history: &History) -> ModelChoice {
         let names: BTreeSet<&str> = history.functions.iter().collect();
         let any = |candidates: &[&str]| candidates.iter().any(|name| names.contains(name));
-        if any(&["send", "poll"]) || any(&["txn"]) && has_log_transactions(history) {
+        if any(&["send", "poll"]) || any(&["txn"]) && has_kafka_style_transactions(history) {
             ModelChoice::Log
         } else if any(&["broadcast"]) {
             ModelChoice::SetFull
@@ -24,7 +24,7 @@ impl ModelChoice {
         } else if any(&["upsert"]) {
             ModelChoice::Upsert
         } else if any(&["transfer"]) {
-            if has_only_signed_transfers(history) { ModelChoice::Ledger } else { ModelChoice::Bank }
+            if is_ledger_history(history) { ModelChoice::Ledger } else { ModelChoice::Bank }
         } else if any(&["enqueue", "dequeue"]) {
             ModelChoice::Queue
         } else if any(&["acquire", "release"]) {
@@ -36,7 +36,7 @@ impl ModelChoice {
         } else if any(&["remove", "contains"]) {
             ModelChoice::Set
         } else if any(&["add"]) {
-            if first_read_is_number(history) { ModelChoice::Counter } else { ModelChoice::Set }
+            if first_read_returns_number(history) { ModelChoice::Counter } else { ModelChoice::Set }
         } else if history.operations.iter().any(|operation| operation.f == OpFunction::Cas) {
             ModelChoice::CasRegister
         } else {
@@ -45,15 +45,17 @@ impl ModelChoice {
     }
 }
 
-/// Returns whether the first non-empty transaction consists of sends and polls.
-fn has_log_transactions(history: &History) -> bool {
+/// Returns whether the history's transactions use the `send` and `poll` of a Kafka-style log. Only
+/// the first non-empty transaction is examined.
+fn has_kafka_style_transactions(history: &History) -> bool {
     let transactions = history.operations.iter().filter(|it| history.function(it) == "txn");
     let mut values = transactions.map(|transaction| history.value(transaction.argument));
     values.find(|value| value.starts_with("[[")).is_some_and(|value| is_log_transaction(&value))
 }
 
-/// Returns whether every operation is a signed transfer into or out of a single account.
-fn has_only_signed_transfers(history: &History) -> bool {
+/// Returns whether the history is of a ledger rather than a bank. A ledger operation has an amount
+/// and at most one account, whereas a bank transfer names two accounts.
+fn is_ledger_history(history: &History) -> bool {
     history.operations.iter().all(|operation| {
         match ModelValue::from_id(history, operation.argument) {
             ModelValue::Integer(_) => operation.f != OpFunction::Read,
@@ -63,7 +65,7 @@ fn has_only_signed_transfers(history: &History) -> bool {
 }
 
 /// Returns whether the first non-null read is a number, which distinguishes a counter from a set.
-fn first_read_is_number(history: &History) -> bool {
+fn first_read_returns_number(history: &History) -> bool {
     let seen = history
         .operations
         .iter()

@@ -82,7 +82,7 @@ pub fn join<A, B: Send>(
     let other = Mutex::new(Some(other));
     let run_other = || {
         let other = other.lock().unwrap_or_else(PoisonError::into_inner).take();
-        other.expect("it is taken by the other thread, or here if there is none")()
+        other.expect("the closure is taken exactly once")()
     };
     thread::scope(|scope| {
         let spawned = thread::Builder::new().spawn_scoped(scope, run_other);
@@ -95,25 +95,25 @@ pub fn join<A, B: Send>(
     })
 }
 
-/// Passes buffers from `fill` to `consume` in order, in parallel if `threads` is at least 2.
-/// Buffers are reused, so at most [`BUFFERS`] exist. The pipeline ends when `fill` returns `false`;
-/// that buffer is not consumed.
+/// Runs a producer and a consumer, in parallel if `threads` is at least 2. `produce` fills a
+/// buffer, and `consume` receives the buffers in order. Buffers are reused, so at most [`BUFFERS`]
+/// exist. The pipeline ends when `produce` returns `false`; that buffer is not consumed.
 ///
 /// # Errors
-/// Returns the error of `fill`, after all earlier buffers have been consumed.
+/// Returns the error of `produce`, after all earlier buffers have been consumed.
 ///
 /// # Panics
 /// Propagates a panic of either closure.
 pub fn pipeline<T: Default + Send, E: Send>(
     threads: usize,
-    mut fill: impl FnMut(&mut T) -> Result<bool, E> + Send,
+    mut produce: impl FnMut(&mut T) -> Result<bool, E> + Send,
     mut consume: impl FnMut(&mut T),
 ) -> Result<(), E> {
     if threads < 2 {
-        return pipeline_sequential(&mut fill, &mut consume);
+        return pipeline_sequential(&mut produce, &mut consume);
     }
-    let fill = Mutex::new(fill);
-    let fill = &fill;
+    let produce = Mutex::new(produce);
+    let produce = &produce;
     let (full, filled) = sync_channel::<T>(BUFFERS);
     let (empty, used) = sync_channel::<T>(BUFFERS);
     for _ in 0..BUFFERS {
@@ -123,17 +123,17 @@ pub fn pipeline<T: Default + Send, E: Send>(
     // The closure owns its channel ends, so a panic drops them and unblocks the other thread.
     thread::scope(move |scope| {
         let filler = thread::Builder::new().spawn_scoped(scope, move || {
-            let mut fill = fill.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut produce = produce.lock().unwrap_or_else(PoisonError::into_inner);
             while let Ok(mut buffer) = used.recv() {
-                if !fill(&mut buffer)? || full.send(buffer).is_err() {
+                if !produce(&mut buffer)? || full.send(buffer).is_err() {
                     break;
                 }
             }
             Ok(())
         });
         let Ok(filler) = filler else {
-            let mut fill = fill.lock().unwrap_or_else(PoisonError::into_inner);
-            return pipeline_sequential(&mut *fill, &mut consume);
+            let mut produce = produce.lock().unwrap_or_else(PoisonError::into_inner);
+            return pipeline_sequential(&mut *produce, &mut consume);
         };
         for mut buffer in filled {
             consume(&mut buffer);

@@ -14,7 +14,8 @@ pub(crate) struct ByteSpan {
 }
 
 impl ByteSpan {
-    /// Returns the span `start..end`, or `None` past 4 GiB, which no piece of a file reaches.
+    /// Returns the span `start..end`, or `None` if its start or length does not fit in 32 bits.
+    /// Files are parsed in chunks smaller than that.
     #[inline]
     fn new(start: usize, end: usize) -> Option<ByteSpan> {
         Some(ByteSpan {
@@ -38,7 +39,7 @@ impl ByteSpan {
     /// Returns the covered bytes as a string. The cursor has validated them as UTF-8.
     #[inline]
     pub(crate) fn decode_str(self, bytes: &[u8]) -> &str {
-        std::str::from_utf8(self.slice(bytes)).expect("the cursor looked at it")
+        std::str::from_utf8(self.slice(bytes)).expect("the scanner validated the span as UTF-8")
     }
 }
 
@@ -93,7 +94,7 @@ impl<'a> ByteCursor<'a> {
 
     /// Consumes a symbol: an ASCII letter followed by any letters, digits, `-` and `_`.
     #[inline]
-    pub(crate) fn symbol(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn parse_symbol(&mut self) -> Option<&'a [u8]> {
         let symbol =
             self.take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
         symbol.first()?.is_ascii_alphabetic().then_some(symbol)
@@ -122,7 +123,7 @@ impl<'a> ByteCursor<'a> {
             number = number * POWERS_OF_TEN[count] + digits;
             length += count;
             if count < 8 {
-                return self.finish_number(number, length);
+                return self.consume_parsed_digits(number, length);
             }
         }
         // Fewer than eight bytes remain in the buffer.
@@ -137,21 +138,21 @@ impl<'a> ByteCursor<'a> {
             }
             number = number * 10 + u64::from(digit);
         }
-        self.finish_number(number, length)
+        self.consume_parsed_digits(number, length)
     }
 
     #[inline]
-    fn finish_number(&mut self, number: u64, length: usize) -> Option<u64> {
-        if length == 0 || (length > 1 && self.rest[0] == b'0') {
+    fn consume_parsed_digits(&mut self, number: u64, n_digits: usize) -> Option<u64> {
+        if n_digits == 0 || (n_digits > 1 && self.rest[0] == b'0') {
             return None;
         }
-        self.rest = &self.rest[length..];
+        self.rest = &self.rest[n_digits..];
         Some(number)
     }
 
-    /// Consumes a [`parse_number`](Self::parse_u64) with an optional minus sign.
+    /// Parses a decimal integer of up to 18 digits, with an optional minus sign.
     #[inline]
-    pub(crate) fn parse_inline_int(&mut self) -> Option<i64> {
+    pub(crate) fn parse_i64(&mut self) -> Option<i64> {
         let negative = self.peek()? == b'-';
         if negative {
             self.rest = &self.rest[1..];
@@ -164,12 +165,13 @@ impl<'a> ByteCursor<'a> {
     #[inline]
     pub(crate) fn parse_str(&mut self) -> Option<ByteSpan> {
         let start = self.position();
-        ByteSpan::new(start, start + self.text_bytes()?.len())
+        ByteSpan::new(start, start + self.parse_string_bytes()?.len())
     }
 
-    /// Consumes a string as [`decode_str`](Self::decode_str) does, and returns its bytes, which are UTF-8.
+    /// Parses a string without escapes, from after its opening quote to past its closing quote.
+    /// Returns its contents, which are valid UTF-8.
     #[inline]
-    pub(crate) fn text_bytes(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn parse_string_bytes(&mut self) -> Option<&'a [u8]> {
         let (mut length, mut bits) = (0, 0);
         loop {
             let byte = *self.rest.get(length)?;

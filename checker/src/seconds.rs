@@ -6,14 +6,15 @@ pub fn seconds(time_ns: u64) -> String {
     seconds_with_digits(time_ns, 3)
 }
 
-/// Formats a time with up to 9 decimal places, such as `1.203999 s` for 6.
-pub fn seconds_with_digits(time_ns: u64, digits: usize) -> String {
+/// Formats a time in seconds with the given number of decimal places, at most 9. For example, 6
+/// places give `1.203999 s`.
+pub fn seconds_with_digits(time_ns: u64, decimal_places: usize) -> String {
     let fraction = format!("{:09}", time_ns % 1_000_000_000);
-    format!("{}.{} s", time_ns / 1_000_000_000, &fraction[..digits.min(9)])
+    format!("{}.{} s", time_ns / 1_000_000_000, &fraction[..decimal_places.min(9)])
 }
 
-/// Returns the fewest decimal places (3, 6 or 9) that `is_precise_enough` accepts, or else 9. The
-/// callback receives the resolution in nanoseconds.
+/// Chooses how many decimal places a time in seconds needs. Tries 3 and then 6, passing the
+/// resulting resolution in nanoseconds to `is_precise_enough`. Returns 9 if neither is accepted.
 pub fn fewest_digits(is_precise_enough: impl Fn(u64) -> bool) -> usize {
     let holds = |digits: &usize| is_precise_enough(10_u64.pow(9 - *digits as u32));
     [3, 6].into_iter().find(holds).unwrap_or(9)

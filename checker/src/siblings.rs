@@ -26,13 +26,16 @@ use crate::history::mark::HistoryHeader;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::model::ModelValue;
 
-/// Name of the header field that says what a read returns.
+/// Name of the history header field that declares whether a read returns all sibling values of its
+/// key.
 pub const READS: &str = "reads";
 
-/// Value of the [`READS`] field if a read returns all sibling values of its key.
+/// Value of the header field `reads` which declares that a read returns the set of all sibling
+/// values of its key.
 pub const READS_ARE_SETS: &str = "sets";
 
-/// Name of the header field that is true if a write replaces everything acknowledged before it.
+/// Name of a boolean field in the history header. If it is true, the store guarantees that a write
+/// replaces all values acknowledged before the write began.
 pub const WRITES_REPLACE: &str = "writes_replace";
 
 /// Returns whether the header declares that reads return sets of siblings.
@@ -48,7 +51,7 @@ pub enum SiblingAnomaly {
     Phantom {
         /// Index of the read in [`History::operations`].
         read: usize,
-        /// The unexplained value, as JSON text.
+        /// The value that was read although no write accounts for it, as JSON text.
         value: String,
     },
     /// A read returned neither an acknowledged value nor one that may have replaced it.
@@ -76,18 +79,18 @@ fn indices_by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
     by_key
 }
 
-/// Finds the first read that returns a value together with one written after its acknowledgement.
-/// Returns the indices of the older write, the newer write and the read, or `None` if the header
-/// allows this.
+/// Finds the first read that returns an overwritten value beside the value that should have
+/// replaced it. A write should replace every value that was acknowledged before the write began.
+/// Returns the operation indices `[older write, newer write, read]`.
 ///
-/// Keys with deletes are skipped, because a later write cannot see what a tombstone made the store
-/// forget.
+/// Applies only if the history's header declares that guarantee. Keys with deletes are skipped: a
+/// tombstone can make the store forget a value, and a later write then cannot replace it.
 pub(crate) fn find_stale_sibling(history: &History) -> Option<[usize; 3]> {
     let header = history.header.as_ref()?;
     header.extra.get(WRITES_REPLACE)?.as_bool().filter(|is_guaranteed| *is_guaranteed)?;
     let operations = &history.operations;
     let find_in_key = |indices: &Vec<usize>| {
-        let writes = SiblingWriteIndex::build(history, indices)
+        let writes = SiblingWriteIndex::from_operations(history, indices)
             .ok()
             .filter(|writes| writes.deletes.is_empty())?;
         let is_read = |index: &&usize| {
@@ -126,17 +129,24 @@ fn sibling_values(history: &History, read: &Operation) -> Vec<ModelValue> {
 struct SiblingWriteIndex {
     /// Index of the write of each value.
     by_value: BTreeMap<ModelValue, usize>,
-    /// Acknowledged writes sorted by invocation time, each with the earliest completion from there
-    /// on and the index of that write.
+    /// Answers "which write invoked after time t was acknowledged first?" by binary search. Each
+    /// acknowledged write has one entry, sorted by invocation time. An entry is (its invocation
+    /// time, completion time of the answer, operation index of the answer). The answer is chosen
+    /// from this write and all later ones.
     acknowledged: Vec<(u64, u64, usize)>,
-    /// Deletes sorted by invocation time, each with the latest completion so far.
+    /// Answers "when had all deletes invoked by time t completed?" by binary search. Each delete
+    /// has one entry, sorted by invocation time. An entry is (its invocation time, latest
+    /// completion time of this and all earlier deletes).
     deletes: Vec<(u64, u64)>,
 }
 
 impl SiblingWriteIndex {
-    fn build(history: &History, indices: &[usize]) -> Result<SiblingWriteIndex, String> {
+    fn from_operations(
+        history: &History,
+        operation_indices: &[usize],
+    ) -> Result<SiblingWriteIndex, String> {
         let mut writes = SiblingWriteIndex::default();
-        for index in indices {
+        for index in operation_indices {
             let operation = &history.operations[*index];
             match operation.f {
                 OpFunction::Read => continue,
@@ -174,17 +184,18 @@ impl SiblingWriteIndex {
         Ok(writes)
     }
 
-    /// Returns the latest completion among the deletes invoked by `time_ns`.
-    fn latest_delete_end_ns(&self, time_ns: u64) -> Option<u64> {
-        let index = self.deletes.partition_point(|(invoked_ns, _)| *invoked_ns <= time_ns);
+    /// Considers the deletes invoked at or before `invoked_by_ns`, and returns when the last of
+    /// them completed. Returns `None` if there are none.
+    fn deletes_completed_by_ns(&self, invoked_by_ns: u64) -> Option<u64> {
+        let index = self.deletes.partition_point(|(invoked_ns, _)| *invoked_ns <= invoked_by_ns);
         self.deletes[..index].last().map(|(_, returned_ns)| *returned_ns)
     }
 
-    /// Returns the completion time and index of the first write to be acknowledged among those
-    /// invoked after `after_ns`, or among all writes if it is `None`.
-    fn first_acknowledged_after(&self, after_ns: Option<u64>) -> Option<(u64, usize)> {
-        let index = after_ns.map_or(0, |after_ns| {
-            self.acknowledged.partition_point(|(invoked_ns, ..)| *invoked_ns <= after_ns)
+    /// Finds the write that was acknowledged first, and returns its completion time and operation
+    /// index. If `invoked_after_ns` is given, only writes invoked after that time count.
+    fn first_acknowledged_write(&self, invoked_after_ns: Option<u64>) -> Option<(u64, usize)> {
+        let index = invoked_after_ns.map_or(0, |invoked_after_ns| {
+            self.acknowledged.partition_point(|(invoked_ns, ..)| *invoked_ns <= invoked_after_ns)
         });
         self.acknowledged.get(index).map(|(_, returned_ns, index)| (*returned_ns, *index))
     }
@@ -196,7 +207,7 @@ fn end_ns(operation: &Operation) -> u64 {
 }
 
 fn check_key(history: &History, indices: &[usize]) -> Option<SiblingAnomaly> {
-    let writes = match SiblingWriteIndex::build(history, indices) {
+    let writes = match SiblingWriteIndex::from_operations(history, indices) {
         Ok(writes) => writes,
         Err(reason) => return Some(SiblingAnomaly::Unjudged(reason)),
     };
@@ -222,7 +233,7 @@ fn check_read(
     let read_end_ns = end_ns(operation);
     let values = sibling_values(history, operation);
     // No value in the read can have seen a write invoked after this time.
-    let mut seen_until_ns = writes.latest_delete_end_ns(read_end_ns);
+    let mut seen_until_ns = writes.deletes_completed_by_ns(read_end_ns);
     for value in values.into_iter().filter(|value| *value != ModelValue::Null) {
         let write = writes.by_value.get(&value).map(|index| &history.operations[*index]);
         let Some(write) = write.filter(|write| write.invoked_ns <= read_end_ns) else {
@@ -230,7 +241,7 @@ fn check_read(
         };
         seen_until_ns = seen_until_ns.max(Some(end_ns(write)));
     }
-    let (ended_ns, write) = writes.first_acknowledged_after(seen_until_ns)?;
+    let (ended_ns, write) = writes.first_acknowledged_write(seen_until_ns)?;
     (ended_ns < operation.invoked_ns).then_some(SiblingAnomaly::Lost { read, write })
 }
 

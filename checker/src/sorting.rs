@@ -7,7 +7,8 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stable slice sorts that share one compiled sort routine, to reduce build time.
+/// Stable slice sorts that are light on build time: unlike the standard sorts, all element types
+/// share one compiled routine.
 pub trait LightSort<T> {
     /// Sorts stably with a comparison function.
     fn light_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
@@ -61,7 +62,8 @@ pub fn collect_map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTre
     map
 }
 
-/// Collects values into a `BTreeSet` by insertion, without instantiating a sort.
+/// Collects values into a `BTreeSet` by inserting them one at a time. Unlike `collect`, this does
+/// not compile a copy of the standard sort for `T`, which saves build time.
 pub fn collect_set<T: Ord>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut set = BTreeSet::new();
     for value in values {

@@ -6,17 +6,20 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The verdict of one rule or of a whole run. In a merge, the greater verdict wins.
+/// The result of checking one rule or a whole run. Variants are ordered by severity, and merging
+/// verdicts keeps the most severe.
 ///
-/// `Invalid` is greatest because a violation is a certificate: no failure elsewhere can undo it.
+/// `Invalid` is the most severe, because a proven violation stays true even if something else
+/// failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Every applicable rule holds, and the run exercised it.
+    /// No rule was violated, and the run did enough to test every rule that applies.
     Valid,
-    /// The run proved nothing, for example with too few operations or a fault that had no effect.
+    /// No violation was found, but the run tested too little for that to mean anything. For
+    /// example, it had too few operations, or a fault had no effect.
     Vacuous,
-    /// A budget ran out or evidence is missing.
+    /// The checker could not decide, because it reached a resource limit or lacked evidence.
     Unknown,
     /// The harness itself failed, which says nothing about the system under test.
     HarnessError,
@@ -34,8 +37,8 @@ impl Verdict {
         Verdict::Invalid,
     ];
 
-    /// Merges the verdicts of several rules: invalid > harness error > unknown > vacuous > valid.
-    /// An empty input yields `Valid`.
+    /// Returns the most severe of `verdicts`, or `Valid` if there are none. From most to least
+    /// severe: invalid, harness error, unknown, vacuous, valid.
     pub fn merge(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
         verdicts.into_iter().max().unwrap_or(Verdict::Valid)
     }

@@ -12,7 +12,7 @@ use squall_checker::formats::{ChunkOptions, ReadOptions, read};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::event::EventType;
-use squall_checker::history::write::{LineValue, OperationLine, write_operation};
+use squall_checker::history::write::{OperationLine, OperationLineValue, write_operation};
 
 const OPERATIONS: u64 = 1_000_000;
 const CLIENTS: u64 = 20;
@@ -41,9 +41,9 @@ fn save_history() -> SavedHistory {
     let mut add = |kind: EventType, operation: u64| {
         let is_read = operation.is_multiple_of(2);
         let value = match kind {
-            EventType::Invoke if is_read => LineValue::Null,
-            _ if is_read => LineValue::Number((operation / CLIENTS) as i64),
-            _ => LineValue::Number(operation as i64),
+            EventType::Invoke if is_read => OperationLineValue::Null,
+            _ if is_read => OperationLineValue::Number((operation / CLIENTS) as i64),
+            _ => OperationLineValue::Number(operation as i64),
         };
         let line = OperationLine {
             index,

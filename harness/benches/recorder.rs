@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use squall::record::{Recorder, RunClock, TapReceiver, TappedLine, tap};
 use squall::run::client_thread::ClientThread;
-use squall::run::clients::{ClientDriver, ClientIndex, ClientReport, DriverSettings, drive};
+use squall::run::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome as RecordedOutcome;
 use squall_checker::linearizability;
@@ -123,15 +123,15 @@ fn measure_throughput(recorder: Recorder, path: &Path) {
     let report = run_clients(&recorder);
     let recorded = recorder.close().expect("the file can be written");
     let elapsed = start.elapsed();
-    let per_s = report.operations() as f64 / elapsed.as_secs_f64();
+    let per_s = report.n_operations() as f64 / elapsed.as_secs_f64();
     println!(
         "recorded  {:>10} operations in {:.2} s, the last byte durable",
-        report.operations(),
+        report.n_operations(),
         elapsed.as_secs_f64()
     );
     println!("rate      {per_s:>10.0} operations per second (wanted: {TARGET_PER_S})");
     println!("file      {:>10.1} MB, {} lines", recorded.bytes as f64 / 1e6, recorded.events);
-    assert_eq!(recorded.events, 2 * report.operations(), "both lines of every operation");
+    assert_eq!(recorded.events, 2 * report.n_operations(), "both lines of every operation");
     assert_eq!(recorded.bytes, path.metadata().expect("it was closed").len());
 
     check_recorded_history(path, &report);
@@ -139,7 +139,7 @@ fn measure_throughput(recorder: Recorder, path: &Path) {
 }
 
 /// Runs `CLIENTS` clients in a closed loop for `LOAD_DURATION`.
-fn run_clients(recorder: &Recorder) -> ClientReport {
+fn run_clients(recorder: &Recorder) -> ClientStats {
     let thread = ClientThread::start().expect("a thread can be started");
     let workload = Workload::new(
         WorkloadKind::Register,
@@ -172,7 +172,7 @@ fn run_clients(recorder: &Recorder) -> ClientReport {
             .collect();
         tokio::time::sleep(LOAD_DURATION).await;
         stopper.send(true).expect("clients listen");
-        let mut report = ClientReport::default();
+        let mut report = ClientStats::default();
         for client in clients {
             report.add(client.await.expect("no client panics"));
         }
@@ -180,7 +180,7 @@ fn run_clients(recorder: &Recorder) -> ClientReport {
     })
 }
 
-fn check_recorded_history(path: &Path, report: &ClientReport) {
+fn check_recorded_history(path: &Path, report: &ClientStats) {
     let start = Instant::now();
     let file = BufReader::with_capacity(1 << 20, File::open(path).expect("it was closed"));
     let history = History::read(file).expect("it is a history");

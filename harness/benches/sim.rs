@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 
 use rustix::time::{ClockId, clock_gettime};
-use squall::plan::{self, Bind, Plan, RunTiming, WorkloadPlan};
+use squall::plan::{self, NodeBinding, Plan, RunTiming, WorkloadPlan};
 use squall::sim::{Options, SimCheckMode, SimReport, simulate};
 use squall::systems::{SystemPlan, quorum, raft};
-use squall::zoo::simulated::tally_all;
+use squall::zoo::simulated::simulate_all_bugs_and_controls;
 use squall_checker::history::operation::Outcome;
 use squall_workloads::Options as WorkloadOptions;
 
@@ -58,7 +58,8 @@ fn main() {
     });
     let default_faults = ["partition", "kill", "pause"].as_slice();
     let with_requests = ["partition", "kill", "pause", "transfer", "membership"].as_slice();
-    let stores = [(quorum, Bind::Node, default_faults), (raft, Bind::Follow, with_requests)];
+    let stores =
+        [(quorum, NodeBinding::Node, default_faults), (raft, NodeBinding::Follow, with_requests)];
     let is_selected = |name: &str| std::env::args().any(|arg| arg == name);
     let has_selection = stores.iter().any(|(system, ..)| is_selected(system.name()));
     for (system, bind, faults) in stores {
@@ -88,7 +89,8 @@ fn main() {
 /// Simulates each planted bug and control `runs` times and prints the detection counts.
 fn run_zoo(runs: u32) {
     let start_ns = thread_cpu_time_ns();
-    let all = tally_all(1, runs).expect("the zoo needs `cargo bench --features bugs`");
+    let all = simulate_all_bugs_and_controls(1, runs)
+        .expect("the zoo needs `cargo bench --features bugs`");
     for (id, tally) in &all {
         println!(
             "{id:<9}  {:>3} of {}  {:?} {:?}",
@@ -100,13 +102,13 @@ fn run_zoo(runs: u32) {
     println!("{found} found, in {:.0} s", (thread_cpu_time_ns() - start_ns) as f64 / 1e9);
 }
 
-fn generate_plan(system: &SystemPlan, bind: Bind, faults: &[&str], seed: u64) -> Plan {
+fn generate_plan(system: &SystemPlan, bind: NodeBinding, faults: &[&str], seed: u64) -> Plan {
     let workload = WorkloadPlan::Register(WorkloadOptions {
         rate: OPERATIONS_PER_S,
         seed,
         ..Default::default()
     });
-    Plan::generate(plan::Options {
+    Plan::generate(plan::PlanOptions {
         seed,
         system: system.clone(),
         workload,
@@ -145,7 +147,7 @@ fn measure_throughput(
                 *first = format!(
                     "seed {}: {}",
                     plan.seed,
-                    result.decisive_finding().map_or("", |finding| &finding.message)
+                    result.most_severe_finding().map_or("", |finding| &finding.message)
                 );
             }
         }

@@ -1,4 +1,4 @@
 //! Identifies this build of Squall.
 
-/// The package version, plus the commit in release builds.
+/// The build ID: the package version, followed by the git commit in release builds.
 pub(crate) const ID: &str = env!("SQUALL_BUILD");

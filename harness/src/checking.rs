@@ -8,7 +8,7 @@ use std::thread;
 use anyhow::Result;
 
 use squall_checker::check::{
-    AvailableTraces, CheckOptions, CheckResult, check_history_with, check_interpretations,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_history_with, check_interpretations,
 };
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
@@ -19,7 +19,7 @@ use crate::options::checking::CheckerArgs;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::plan::Plan;
 use crate::report::stats::RunStats;
-use crate::report::{PageInputs, Report, ReportExtent};
+use crate::report::{HtmlReportInputs, Report, ReportSections};
 use crate::results::{RunDirectory, results_error_to_anyhow};
 use crate::sim::export;
 use crate::systems::program::TestedProgram;
@@ -32,68 +32,73 @@ const PARALLEL_OPERATIONS_MIN: usize = 10_000;
 
 impl Report {
     /// Checks a history and its traces with the default options, and computes its statistics.
-    pub fn from_history(history: &History, traces: AvailableTraces<'_>) -> Report {
-        Report::with_options(history, traces, &CheckOptions::default(), ReportExtent::ALL)
+    pub fn from_history(history: &History, traces: NodeTraceAvailability<'_>) -> Report {
+        Report::with_options(history, traces, &CheckOptions::default(), ReportSections::ALL)
     }
 
-    /// Like [`Report::from_history`], but with a given model and budget, and only the parts in
-    /// `extent`.
+    /// Checks a history and returns its report. `options` sets the model and the search budget;
+    /// `sections` selects the optional parts of the report, such as latencies and diagrams.
     pub fn with_options(
         history: &History,
-        traces: AvailableTraces<'_>,
+        traces: NodeTraceAvailability<'_>,
         options: &CheckOptions<'_>,
-        extent: ReportExtent,
+        sections: ReportSections,
     ) -> Report {
-        Report::from_check(history, extent, || check_history_with(history, traces, options))
+        Report::from_check(history, sections, || check_history_with(history, traces, options))
     }
 
-    /// Builds a report from the result of `check` and the history's statistics.
+    /// Builds a report from the result of `run_check` and the history's statistics.
     pub fn from_check(
         history: &History,
-        extent: ReportExtent,
-        check: impl FnOnce() -> CheckResult,
+        sections: ReportSections,
+        run_check: impl FnOnce() -> CheckResult,
     ) -> Report {
         if history.operations.len() < PARALLEL_OPERATIONS_MIN {
-            return Report::from_parts(
+            return Report::from_check_result(
                 history,
-                extent,
-                check(),
-                RunStats::from_history(history, extent.latencies),
+                sections,
+                run_check(),
+                RunStats::from_history(history, sections.latencies),
             );
         }
         // The check and the statistics are independent full passes, so run them in parallel.
         let (result, numbers) = thread::scope(|scope| {
-            let numbers = scope.spawn(|| RunStats::from_history(history, extent.latencies));
-            let result = check();
+            let numbers = scope.spawn(|| RunStats::from_history(history, sections.latencies));
+            let result = run_check();
             (result, numbers.join().unwrap_or_else(|panic| resume_unwind(panic)))
         });
-        Report::from_parts(history, extent, result, numbers)
+        Report::from_check_result(history, sections, result, numbers)
     }
 }
 
 /// Checks a run's history and writes the result files, without printing the report.
 pub(crate) fn check_and_store(run_dir: &RunDirectory) -> Result<()> {
-    with_run_report(run_dir, |report, material| write_results(run_dir, report, material))
+    check_run_then(run_dir, |report, page_inputs| write_results(run_dir, report, page_inputs))
 }
 
 /// Checks a run and writes the result files only if it is invalid. Returns whether it is.
-pub(crate) fn check_and_store_if_invalid(run_dir: &RunDirectory) -> Result<bool> {
+pub(crate) fn check_and_save_if_invalid(run_dir: &RunDirectory) -> Result<bool> {
     let mut is_invalid = false;
-    with_run_report(run_dir, |report, material| {
+    check_run_then(run_dir, |report, page_inputs| {
         is_invalid = report.judgement.verdict == Verdict::Invalid;
-        if is_invalid { write_results(run_dir, report, material) } else { Ok(()) }
+        if is_invalid { write_results(run_dir, report, page_inputs) } else { Ok(()) }
     })?;
     Ok(is_invalid)
 }
 
-fn write_results(run_dir: &RunDirectory, report: &Report, material: &PageInputs<'_>) -> Result<()> {
+fn write_results(
+    run_dir: &RunDirectory,
+    report: &Report,
+    page_inputs: &HtmlReportInputs<'_>,
+) -> Result<()> {
     run_dir.write_check_result(&report.files()).map_err(results_error_to_anyhow)?;
-    write_replay_plan(run_dir, material.history);
-    run_dir.write_page(&report.page(material)).map_err(results_error_to_anyhow)
+    write_replay_plan(run_dir, page_inputs.history);
+    run_dir.write_html_and_json_report(&report.page(page_inputs)).map_err(results_error_to_anyhow)
 }
 
-/// Returns a note if clients were served by a child of the program under test, not by that program.
-pub(crate) fn serving_program_note(run_dir: &RunDirectory) -> Option<String> {
+/// Returns a note for the report if the tested program did not serve the clients itself. An example
+/// is a start-up script that launches the real server.
+pub(crate) fn note_if_server_is_child_process(run_dir: &RunDirectory) -> Option<String> {
     let program = TestedProgram::from_run_directory(run_dir)?;
     let started = program.starts?.describe();
     Some(format!(
@@ -114,27 +119,28 @@ pub(crate) fn simulate_and_check(out: &Path, plan: &Plan) -> Result<RunDirectory
     Ok(run_dir)
 }
 
-/// Checks a run and passes the report and its inputs to `write`.
-pub(crate) fn with_run_report(
+/// Checks the run in `run_dir`, and calls `use_report` with the report and the data needed to
+/// render its HTML page.
+pub(crate) fn check_run_then(
     run_dir: &RunDirectory,
-    write: impl FnOnce(&Report, &PageInputs<'_>) -> Result<()>,
+    use_report: impl FnOnce(&Report, &HtmlReportInputs<'_>) -> Result<()>,
 ) -> Result<()> {
     let interpretations =
-        history_file::read_interpretations(&run_dir.history(), &HistoryArgs::default())?;
+        history_file::read_history_interpretations(&run_dir.history(), &HistoryArgs::default())?;
     let history = &interpretations.main.history;
     let traces = read_traces(run_dir, history);
     let options = CheckerArgs::default();
-    let deadline = options.start_deadline();
+    let deadline = options.start_timer();
     let stop = || deadline.has_passed();
-    let options = options.check_options(&stop);
-    let mut report = Report::from_check(history, ReportExtent::ALL, || {
-        check_interpretations(&interpretations, AvailableTraces::AtHand(&traces), &options)
+    let options = options.to_check_options(&stop);
+    let mut report = Report::from_check(history, ReportSections::ALL, || {
+        check_interpretations(&interpretations, NodeTraceAvailability::AtHand(&traces), &options)
     });
-    report.judgement.notes.extend(serving_program_note(run_dir));
+    report.judgement.notes.extend(note_if_server_is_child_process(run_dir));
     let named = run_dir.display_path().display().to_string();
-    let material =
-        PageInputs { history, traces: Some(&traces), folder: Some(run_dir), named: &named };
-    write(&report, &material)
+    let page_inputs =
+        HtmlReportInputs { history, traces: Some(&traces), folder: Some(run_dir), named: &named };
+    use_report(&report, &page_inputs)
 }
 
 /// Reads the traces of the run's nodes; the checker reports any defects. Call this after reading
@@ -149,8 +155,9 @@ pub(crate) fn read_traces(run_dir: &RunDirectory, history: &History) -> NodeTrac
     }))
 }
 
-/// Writes a plan that repeats the run's faults on the same nodes, if any were injected. A failure
-/// is only logged, because the file is not essential.
+/// Writes `replay.json`, a plan that injects this run's faults again on the same nodes. Does
+/// nothing if the run had no faults. A write error is only logged, because the file is not
+/// essential.
 pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
     let Some(plan) =
         codec::read_file(run_dir.plan()).ok().and_then(|text| Plan::from_json(&text).ok())
@@ -159,7 +166,7 @@ pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
     };
     let replay = plan.replay(history);
     if !replay.schedule.is_empty()
-        && let Err(error) = std::fs::write(run_dir.replay(), replay.to_json())
+        && let Err(error) = std::fs::write(run_dir.replay_plan_file(), replay.to_json())
     {
         tracing::warn!(%error, "cannot write replay.json");
     }

@@ -8,51 +8,76 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use squall_checker::check::{AvailableTraces, CheckOptions, CheckResult};
+use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability};
 use squall_checker::history::History;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_nemeses::clock::ClockBypasses;
 use squall_nemeses::link_control::ShapingCapabilities;
 use squall_nemeses::switch::Switch;
-use squall_nemeses::{FaultMechanism, RoleQuery};
+use squall_nemeses::{FaultMechanism, NodeRoleQuery};
 use squall_workloads::WorkloadKind;
 
 use crate::client::BackOff;
-use crate::doctor::FeatureNeed;
+use crate::client::ClientStats;
+use crate::doctor::FeatureRequirement;
+use crate::plan::WorkloadInstance;
 use crate::plan::schedule::packet::{ObservedPacket, PacketTrigger};
 use crate::plan::schedule::profiles::FaultProfile;
 use crate::plan::schedule::trigger::{FaultTrigger, ObservedNodeEvent};
-use crate::plan::{Injection, Plan, RunTiming, WorkloadPlan};
+use crate::plan::{FaultInjection, Plan, RunTiming, WorkloadPlan};
 use crate::report::stats::{OutcomeCounts, RunStats};
-use crate::report::{Report, ReportExtent, WitnessLocation};
+use crate::report::{Report, ReportSections, WitnessLocation};
+use crate::results::RenderedReport;
 use crate::results::{CheckInput, CheckResultFiles, DiagramFiles, ResultsError, RunDirectory};
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
+use crate::run::record::InvokedOperation;
+use crate::run::record::Recorder;
+use crate::run::record::RecorderHandle;
+use crate::run::stall::StallMeter;
 use crate::sandbox::SandboxNetwork;
 use crate::sandbox::disks::{DiskMountSpec, NodeDisks};
+use crate::sandbox::groups::CgroupManagerProcess;
 use crate::sandbox::groups::HostResources;
 use crate::sandbox::launch::NodeClockSpec;
+use crate::sandbox::launch::NodeCommandLine;
+use crate::sandbox::user::UserTask;
 use crate::supervise::SignalReceiver;
+use crate::systems::quorum_extras::QuorumAdvancedOptions;
 use crate::systems::{NodeStatus, System, SystemPlan};
+use squall_checker::history::mark::FaultStageEvent;
+use squall_checker::history::mark::HarnessObservation;
+use squall_nemeses::DeploymentFeatures;
+use squall_nemeses::TargetNode;
+use squall_nemeses::clock::ClockParams;
+use squall_nemeses::limits::NodeCgroup;
+use squall_workloads::ClientOutcome;
+use squall_workloads::ObservedValue;
+use squall_workloads::TransactionWorkloadKind;
+use tokio::sync::watch::Receiver;
 
 #[doc(hidden)]
 impl Report {
-    pub fn of(history: &History, traces: AvailableTraces<'_>) -> Report {
+    pub fn numbers_text(&self) -> String {
+        self.statistics_text()
+    }
+
+    pub fn of(history: &History, traces: NodeTraceAvailability<'_>) -> Report {
         Self::from_history(history, traces)
     }
 
     pub fn with(
         history: &History,
-        traces: AvailableTraces<'_>,
+        traces: NodeTraceAvailability<'_>,
         options: &CheckOptions<'_>,
-        extent: ReportExtent,
+        extent: ReportSections,
     ) -> Report {
         Self::with_options(history, traces, options, extent)
     }
 
     pub fn by(
         history: &History,
-        extent: ReportExtent,
+        extent: ReportSections,
         check: impl FnOnce() -> CheckResult,
     ) -> Report {
         Self::from_check(history, extent, check)
@@ -61,13 +86,17 @@ impl Report {
 
 #[doc(hidden)]
 impl BackOff {
+    pub fn pause(&mut self) -> Option<Duration> {
+        self.next_delay()
+    }
+
     pub fn count(&mut self, was_reached: bool) {
         self.record_attempt(was_reached)
     }
 }
 
 #[doc(hidden)]
-impl FeatureNeed {
+impl FeatureRequirement {
     pub fn word(self) -> &'static str {
         self.label()
     }
@@ -75,7 +104,19 @@ impl FeatureNeed {
 
 #[doc(hidden)]
 impl Plan {
-    pub fn draw(options: crate::plan::Options) -> Result<Plan, String> {
+    pub fn site(&self) -> DeploymentFeatures<'_> {
+        self.deployment_features()
+    }
+
+    pub fn has_latency(&self) -> bool {
+        self.has_inter_domain_latency()
+    }
+
+    pub fn outside_the_fault_model(&self) -> Vec<&str> {
+        self.faults_outside_fault_model()
+    }
+
+    pub fn draw(options: crate::plan::PlanOptions) -> Result<Plan, String> {
         Self::generate(options)
     }
 
@@ -113,9 +154,9 @@ impl Plan {
 }
 
 #[doc(hidden)]
-impl Injection {
-    pub fn asks(&self) -> RoleQuery {
-        self.required_lookups()
+impl FaultInjection {
+    pub fn asks(&self) -> NodeRoleQuery {
+        self.roles_to_look_up()
     }
 }
 
@@ -128,13 +169,21 @@ impl PacketTrigger {
 
 #[doc(hidden)]
 impl FaultProfile {
-    pub fn pair(&self, seed: u64, schedule: &mut [Injection]) {
-        self.align_pairs(seed, schedule)
+    pub fn pair(&self, seed: u64, schedule: &mut [FaultInjection]) {
+        self.align_fault_pairs(seed, schedule)
     }
 }
 
 #[doc(hidden)]
 impl FaultTrigger {
+    pub fn nth(&self) -> u64 {
+        self.occurrence_number()
+    }
+
+    pub fn without_disks(&self) -> Option<FaultTrigger> {
+        self.fallback_without_fuse()
+    }
+
     pub fn is_traced(&self) -> bool {
         self.needs_traces()
     }
@@ -165,6 +214,22 @@ impl RunTiming {
 
 #[doc(hidden)]
 impl WorkloadPlan {
+    pub fn named(name: &str, options: squall_workloads::Options) -> Option<WorkloadPlan> {
+        Self::from_name(name, options)
+    }
+
+    pub fn objects(&self) -> Option<WorkloadKind> {
+        self.object_workload_kind()
+    }
+
+    pub fn transactions(&self) -> Option<TransactionWorkloadKind> {
+        self.transaction_workload_kind()
+    }
+
+    pub fn open(&self, lasting_keys: u32) -> Result<WorkloadInstance, String> {
+        self.instantiate(lasting_keys)
+    }
+
     pub fn of(kind: WorkloadKind, options: squall_workloads::Options) -> WorkloadPlan {
         Self::from_kind(kind, options)
     }
@@ -186,6 +251,10 @@ impl OutcomeCounts {
 
 #[doc(hidden)]
 impl RunStats {
+    pub fn worst_node(&self, counter: &str) -> Option<(&str, u64)> {
+        self.node_with_highest_count(counter)
+    }
+
     pub fn of(history: &History, with_latencies: bool) -> RunStats {
         Self::from_history(history, with_latencies)
     }
@@ -200,6 +269,50 @@ impl DiagramFiles {
 
 #[doc(hidden)]
 impl RunDirectory {
+    pub fn create_exactly(path: &Path) -> Result<RunDirectory, ResultsError> {
+        Self::create_at_path(path)
+    }
+
+    pub fn write_page(&self, report: &RenderedReport) -> Result<(), ResultsError> {
+        self.write_html_and_json_report(report)
+    }
+
+    pub fn release_space(&self) {
+        self.free_preallocated_space()
+    }
+
+    pub fn replay(&self) -> PathBuf {
+        self.replay_plan_file()
+    }
+
+    pub fn program(&self) -> PathBuf {
+        self.program_info_file()
+    }
+
+    pub fn machine(&self) -> PathBuf {
+        self.machine_info()
+    }
+
+    pub fn upgrade(&self) -> PathBuf {
+        self.upgrade_info_file()
+    }
+
+    pub fn packets(&self) -> PathBuf {
+        self.pcap_dir()
+    }
+
+    pub fn doctor(&self) -> PathBuf {
+        self.doctor_report()
+    }
+
+    pub fn disk(&self, node: &str) -> PathBuf {
+        self.disk_dir(node)
+    }
+
+    pub fn disks(&self) -> PathBuf {
+        self.disks_dir()
+    }
+
     pub fn at(root: impl Into<PathBuf>) -> RunDirectory {
         Self::from_path(root)
     }
@@ -213,11 +326,11 @@ impl RunDirectory {
     }
 
     pub fn resolved(&self) -> PathBuf {
-        self.resolved_plan()
+        self.resolved_plan_file()
     }
 
     pub fn rate(&self) -> PathBuf {
-        self.reproduction_rate()
+        self.reproduction_rate_file()
     }
 
     pub fn write_judgement(&self, files: &CheckResultFiles) -> Result<(), ResultsError> {
@@ -227,6 +340,10 @@ impl RunDirectory {
 
 #[doc(hidden)]
 impl CheckInput {
+    pub fn history(&self) -> PathBuf {
+        self.history_path()
+    }
+
     pub fn folder(&self) -> Option<&RunDirectory> {
         self.run_dir()
     }
@@ -234,21 +351,33 @@ impl CheckInput {
 
 #[doc(hidden)]
 impl NodeClocks {
+    pub fn slot(&self, node: &str) -> ClockParams {
+        self.clock_params(node)
+    }
+
     pub fn of_node(&self, node: &str) -> NodeClockSpec {
         self.launch_settings(node)
     }
 
     pub fn watched(&self, node: &str, bypass: ClockBypasses) {
-        self.record_bypasses(node, bypass)
+        self.record_host_clock_reads(node, bypass)
     }
 
     pub fn is_passed_by(&self, node: &str) -> bool {
-        self.bypasses_redirect(node)
+        self.reads_host_clock(node)
     }
 }
 
 #[doc(hidden)]
 impl NodeCluster {
+    pub fn failure(&self) -> Receiver<Option<String>> {
+        self.subscribe_to_harness_failure()
+    }
+
+    pub fn group(&self, node: &str) -> &NodeCgroup {
+        self.cgroup(node)
+    }
+
     pub fn has_entered(&self, node: &str, may_exit: bool) {
         self.mark_joined(node, may_exit)
     }
@@ -258,7 +387,7 @@ impl NodeCluster {
     }
 
     pub fn settle(&self, node: &str) {
-        self.settle_membership(node)
+        self.mark_membership_change_finished(node)
     }
 
     pub async fn wait_gone(&self, node: &str, timeout: Duration) -> anyhow::Result<()> {
@@ -290,6 +419,10 @@ impl HostResources {
 
 #[doc(hidden)]
 impl SandboxNetwork {
+    pub fn ends(&self) -> Vec<TargetNode> {
+        self.probe_targets()
+    }
+
     pub fn plug_in(&self, seed: u64) -> anyhow::Result<Switch> {
         self.start_switch(seed)
     }
@@ -302,14 +435,18 @@ impl SignalReceiver {
     }
 
     pub fn came(&self) -> anyhow::Result<usize> {
-        self.drain_stop_requests()
+        self.drain_termination_signals()
     }
 }
 
 #[doc(hidden)]
 impl SystemPlan {
+    pub fn reads_are_sets(&self) -> bool {
+        self.has_multi_value_reads()
+    }
+
     pub fn disclaims(&self, fault: FaultMechanism) -> Option<&'static str> {
-        self.unsupported_mechanism_reason(fault)
+        self.fault_not_tolerated_reason(fault)
     }
 
     pub fn promises(&self) -> Option<String> {
@@ -318,5 +455,88 @@ impl SystemPlan {
 
     pub fn open_across(&self, latency_ms: u64) -> anyhow::Result<Box<dyn System>> {
         self.open_with_latency(latency_ms)
+    }
+}
+
+#[doc(hidden)]
+impl Recorder {
+    pub fn failed(&self) -> Receiver<Option<String>> {
+        self.subscribe_to_failure()
+    }
+}
+
+#[doc(hidden)]
+impl RecorderHandle {
+    pub fn finding(&self, finding: HarnessObservation) -> u64 {
+        self.record_finding(finding)
+    }
+
+    pub fn fault(&self, kind: &str, stage: FaultStageEvent) -> u64 {
+        self.record_fault(kind, stage)
+    }
+}
+
+#[doc(hidden)]
+impl InvokedOperation<'_> {
+    pub fn complete_seen(
+        self,
+        returned_ns: u64,
+        outcome: ClientOutcome,
+        observed: Vec<ObservedValue>,
+    ) {
+        self.complete_with_reads(returned_ns, outcome, observed)
+    }
+}
+
+#[doc(hidden)]
+impl StallMeter {
+    pub fn phase_ends(&self) {
+        self.record_longest_stall_of_phase()
+    }
+}
+
+#[doc(hidden)]
+impl CgroupManagerProcess {
+    pub fn provided(&self) -> &HostResources {
+        self.host_resources()
+    }
+}
+
+#[doc(hidden)]
+impl NodeCommandLine {
+    pub fn squall(args: Vec<String>) -> NodeCommandLine {
+        Self::for_squall_binary(args)
+    }
+
+    pub fn line(&self) -> String {
+        self.display_line()
+    }
+}
+
+#[doc(hidden)]
+impl QuorumAdvancedOptions {
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.used_flag_names()
+    }
+}
+
+#[doc(hidden)]
+impl ClientStats {
+    pub fn operations(&self) -> u64 {
+        self.n_operations()
+    }
+}
+
+#[doc(hidden)]
+impl ResultsError {
+    pub fn is_usage(&self) -> bool {
+        self.is_usage_error()
+    }
+}
+
+#[doc(hidden)]
+impl UserTask {
+    pub fn command(&self) -> (PathBuf, Vec<String>) {
+        self.program_and_args()
     }
 }

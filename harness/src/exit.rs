@@ -6,7 +6,7 @@ use std::fmt;
 
 use squall_checker::verdict::Verdict;
 
-/// All checks passed, and the run was not vacuous.
+/// All checks passed, and the run exercised enough for that to be meaningful.
 pub const VALID: u8 = 0;
 /// A check found a violation.
 pub const INVALID: u8 = 1;

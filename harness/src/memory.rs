@@ -15,13 +15,14 @@ use crate::exit;
 /// True if a failed allocation prints a message and exits instead of aborting.
 static EXIT_ON_OOM: AtomicBool = AtomicBool::new(false);
 
-/// Makes any later allocation failure print a message and exit with the code for `unknown`.
+/// Makes any later allocation failure print a message and exit with the exit code of the verdict
+/// `unknown`, instead of aborting.
 pub(crate) fn enable_oom_message() {
     EXIT_ON_OOM.store(true, Ordering::Relaxed);
 }
 
-/// The system allocator, with an optional message on allocation failure. Only the binary installs
-/// it, so that users of the library keep their own allocator.
+/// A wrapper around the system allocator that can print a message and exit when an allocation
+/// fails. Only the `squall` binary installs it, so users of the library keep their own allocator.
 #[derive(Debug)]
 pub struct OomReportingAllocator;
 
@@ -30,7 +31,7 @@ pub struct OomReportingAllocator;
 #[allow(unsafe_code)]
 unsafe impl GlobalAlloc for OomReportingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        unsafe { check_allocation(System.alloc(layout), layout.size()) }
+        unsafe { exit_if_allocation_failed(System.alloc(layout), layout.size()) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
@@ -38,16 +39,16 @@ unsafe impl GlobalAlloc for OomReportingAllocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { check_allocation(System.alloc_zeroed(layout), layout.size()) }
+        unsafe { exit_if_allocation_failed(System.alloc_zeroed(layout), layout.size()) }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        unsafe { check_allocation(System.realloc(memory, layout, size), size) }
+        unsafe { exit_if_allocation_failed(System.realloc(memory, layout, size), size) }
     }
 }
 
 #[inline]
-fn check_allocation(memory: *mut u8, size: usize) -> *mut u8 {
+fn exit_if_allocation_failed(memory: *mut u8, size: usize) -> *mut u8 {
     if memory.is_null() && EXIT_ON_OOM.load(Ordering::Relaxed) {
         exit_on_failed_allocation(size);
     }

@@ -38,28 +38,29 @@ use squall_nemeses::{
 use squall_workloads::RetryPolicy;
 
 pub use self::kinds::{omission_reason, unsupported_reason};
-pub(crate) use self::mixed::{FinalReadPart, MIXED, PINNED_CLIENTS_FIELD};
-pub use self::mixed::{MixedWorkload, OpenWorkloadPart};
+pub(crate) use self::mixed::{FinalReadGenerator, MIXED, PINNED_CLIENTS_FIELD};
+pub use self::mixed::{MixedWorkload, WorkloadInMix};
 use self::schedule::ScheduleRecipe;
 pub use self::script::{ScriptedFunction, ScriptedOperation};
 pub(crate) use self::settings::PLAN_FIELD;
 pub use self::site::why_links_cannot_degrade;
 pub(crate) use self::timing::FINAL_PHASE;
 pub use self::timing::RunTiming;
-pub use self::workload::{OpenWorkload, WorkloadPlan};
-pub use crate::client::Bind;
+pub use self::workload::{WorkloadInstance, WorkloadPlan};
+pub use crate::client::NodeBinding;
 pub use crate::parse::fault::fault_info;
 use crate::plan::schedule::trigger::FaultTrigger;
 pub use crate::sandbox::overlay::{OVERLAY, Overlay};
-pub use crate::seed::monotonic_offsets_s;
+pub use crate::seed::monotonic_clock_offsets_s;
 use crate::systems::program::TestedProgram;
 use crate::systems::{System, SystemPlan};
 
-/// Default limit on spare nodes: enough that most joining nodes are new, and few enough to be
-/// cheap.
+/// Default limit on the number of spare nodes, which membership faults add to the cluster. It is
+/// high enough that a joining node has usually not run before, and low enough to be cheap.
 pub const SPARES_DEFAULT: u32 = 4;
 
-/// Default number of keys per client group that stay in use for the whole fault phase.
+/// Default number of long-lived keys per group of clients. Such a key stays in use for as long as
+/// faults are being injected.
 pub const LASTING_KEYS_DEFAULT: u32 = 1;
 
 /// Maximum number of spare nodes. The Raft trace checks support 64 nodes, and each spare needs a
@@ -89,7 +90,7 @@ pub struct Plan {
     pub seed: u64,
     /// Name of the random number generator, so that another program can reproduce the random
     /// choices.
-    #[serde(default = "current_generator")]
+    #[serde(default = "current_rng_name")]
     pub generator: String,
     /// The system under test.
     pub system: SystemPlan,
@@ -108,7 +109,7 @@ pub struct Plan {
     /// How a client chooses the node that it sends operations to. Defaults to `follow` for raft and
     /// to `node` for other systems.
     #[serde(default)]
-    pub bind: Bind,
+    pub bind: NodeBinding,
     /// Durations of the run's phases. Defaults to the durations of `--time 15s`.
     #[serde(default)]
     pub timing: RunTiming,
@@ -142,14 +143,14 @@ pub struct Plan {
     pub requested: Vec<String>,
     /// The fault schedule: all injections, ordered by time.
     #[serde(default)]
-    pub schedule: Vec<Injection>,
+    pub schedule: Vec<FaultInjection>,
 }
 
 fn current_version() -> String {
     crate::build::ID.into()
 }
 
-fn current_generator() -> String {
+fn current_rng_name() -> String {
     "chacha8".into()
 }
 
@@ -160,7 +161,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// A single injection of a fault.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Injection {
+#[schemars(rename = "Injection")]
+pub struct FaultInjection {
     /// Unique number of this injection in the fault schedule.
     pub id: u64,
     /// When the fault is injected, in milliseconds since the workload started. A fault with a
@@ -183,7 +185,7 @@ pub struct Injection {
 
 /// The inputs from which a plan is generated.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct PlanOptions {
     /// Seed for all random choices.
     pub seed: u64,
     /// The system under test.
@@ -191,7 +193,7 @@ pub struct Options {
     /// The clients' workload, including its own seed.
     pub workload: WorkloadPlan,
     /// Policy by which clients choose a node.
-    pub bind: Bind,
+    pub bind: NodeBinding,
     /// Durations of the run's phases.
     pub timing: RunTiming,
     /// Fault kinds, with their timing and intensity.
@@ -211,8 +213,8 @@ impl Plan {
     ///
     /// # Errors
     /// A message if the fault kinds do not fit into the schedule.
-    pub fn generate(options: Options) -> Result<Plan, String> {
-        let Options {
+    pub fn generate(options: PlanOptions) -> Result<Plan, String> {
+        let PlanOptions {
             seed,
             system,
             workload,
@@ -242,7 +244,7 @@ impl Plan {
             squall_plan: FORMAT,
             version: current_version(),
             seed,
-            generator: current_generator(),
+            generator: current_rng_name(),
             system,
             workload,
             lasting_keys: LASTING_KEYS_DEFAULT,
@@ -274,7 +276,8 @@ impl Plan {
         self.triggers().any(FaultTrigger::is_disk_event)
     }
 
-    /// Returns true if any fault is triggered at the least-tested crash point.
+    /// Returns true if any fault has the crash point trigger, which stops a node just before it
+    /// writes, syncs, renames or removes a file.
     pub fn has_crash_points(&self) -> bool {
         self.triggers().any(|when| *when == (FaultTrigger::CrashPoint {}))
     }
@@ -289,11 +292,13 @@ impl Plan {
         self.schedule.iter().filter_map(|injection| injection.when.as_ref())
     }
 
-    /// Returns the requested network back end, or else one that surely supports the schedule. The
-    /// final choice is made at run time.
+    /// Returns the network back end that the user requested. Without one, returns `Switch` if the
+    /// plan may need its features and `Kernel` otherwise. The run can still choose differently.
     pub fn network_kind(&self) -> NetworkKind {
-        let needs_switch =
-            self.pcap || self.has_packet_triggers() || self.has_latency() || self.has_link_faults();
+        let needs_switch = self.pcap
+            || self.has_packet_triggers()
+            || self.has_inter_domain_latency()
+            || self.has_link_faults();
         match self.network {
             Some(kind) => kind,
             None if needs_switch => NetworkKind::Switch,
@@ -312,14 +317,14 @@ impl Plan {
         faults.filter(|fault| fault.mechanism() == FaultMechanism::Links).map(Fault::kind).collect()
     }
 
-    /// Returns the scheduled fault kinds that a `kernel` network with `abilities` cannot inject,
-    /// each with the reason.
+    /// Returns the scheduled fault kinds that a `kernel` network with these `capabilities` cannot
+    /// inject, each with the reason.
     pub fn unsupported_link_faults(
         &self,
-        abilities: &ShapingCapabilities,
+        capabilities: &ShapingCapabilities,
     ) -> BTreeMap<String, String> {
         let refused = self.schedule.iter().filter_map(|injection| {
-            let why = abilities.unsupported_reason(&injection.fault.quality()?)?;
+            let why = capabilities.why_unsupported(&injection.fault.link_quality()?)?;
             let why =
                 format!("`--network kernel` cannot inject this fault on this machine ({why})");
             Some((injection.fault.kind().to_owned(), why))
@@ -338,7 +343,9 @@ impl Plan {
         self.requested.iter().map(String::as_str).chain(scheduled).collect()
     }
 
-    /// Returns true if any fault is triggered by an event in the nodes' traces.
+    /// Returns true if any fault is triggered by an event in a node's trace. Each node then reports
+    /// its events over a socket (its gate) and waits for a reply, so that Squall can pause it at
+    /// that event.
     pub fn needs_gates(&self) -> bool {
         self.triggers().any(FaultTrigger::needs_traces)
     }
@@ -372,22 +379,23 @@ impl Plan {
     ///
     /// # Errors
     /// A message that names the invalid option.
-    pub fn open_workload(&self) -> Result<OpenWorkload, String> {
-        self.workload.open(self.lasting_keys)
+    pub fn open_workload(&self) -> Result<WorkloadInstance, String> {
+        self.workload.instantiate(self.lasting_keys)
     }
 
     /// Instantiates the system under test, configured for the latency of the plan's topology.
     ///
     /// # Errors
-    /// Those of [`SystemPlan::open`].
+    /// If [`SystemPlan::open`] fails.
     pub(crate) fn open_system(&self) -> anyhow::Result<Box<dyn System>> {
         self.open_system_with_program(None)
     }
 
-    /// Like `open_system`, but runs `program` if one is given.
+    /// Instantiates the system under test, with `program` in place of its default program if one is
+    /// given.
     ///
     /// # Errors
-    /// Those of [`SystemPlan::open`].
+    /// If [`SystemPlan::open`] fails.
     pub(crate) fn open_system_with_program(
         &self,
         program: Option<&TestedProgram>,
@@ -395,11 +403,11 @@ impl Plan {
         self.system.open_with_program(self.max_latency_us().div_ceil(1_000), program)
     }
 
-    /// Returns the effective retry policy. Idempotent retries become blind ones if the store has no
-    /// idempotency keys.
+    /// Returns the retry policy that clients actually use. If the store has no idempotency keys,
+    /// `Idempotent` falls back to `Blind`, which may apply an operation twice.
     pub fn retry(&self) -> RetryPolicy {
         match self.workload.options().retry {
-            RetryPolicy::Idempotent if !self.system.settings().has_idempotency_keys() => {
+            RetryPolicy::Idempotent if !self.system.settings().supports_idempotency_keys() => {
                 RetryPolicy::Blind
             }
             retry => retry,
@@ -413,7 +421,7 @@ impl Plan {
 
     /// Returns the additional fields for the history header. `n_clients` includes the final
     /// readers.
-    pub(crate) fn header_extra(
+    pub(crate) fn extra_header_fields(
         &self,
         n_clients: u32,
     ) -> serde_json::Map<String, serde_json::Value> {
@@ -422,9 +430,9 @@ impl Plan {
         if self.max_latency_us() > 0 {
             extra.insert(LATENCY_US.into(), self.max_latency_us().into());
         }
-        extra.extend(self.workload_header_fields(n_clients));
-        extra.extend(feeds::disclaimers_header_field(self));
-        let outside = self.outside_the_fault_model();
+        extra.extend(self.describe_workloads_for_header(n_clients));
+        extra.extend(feeds::feed_deviations_header_field(self));
+        let outside = self.faults_outside_fault_model();
         if !outside.is_empty() {
             extra.insert(OUTSIDE_THE_FAULT_MODEL.into(), outside.into());
         }
@@ -432,7 +440,7 @@ impl Plan {
     }
 
     /// Returns the requested fault kinds that are outside the system's declared fault model.
-    pub fn outside_the_fault_model(&self) -> Vec<&str> {
+    pub fn faults_outside_fault_model(&self) -> Vec<&str> {
         // A system that relies on a journalling file system gives no guarantees under strict POSIX
         // rules.
         let is_too_strict = self.disk_rules == DurabilityRules::PosixStrict
@@ -458,12 +466,12 @@ impl Plan {
                 self.squall_plan
             ));
         }
-        if self.generator != current_generator() {
+        if self.generator != current_rng_name() {
             return Err(format!(
                 "the plan was made with the random number generator `{}` (field `generator`), but \
                  this version of Squall uses {}",
                 self.generator,
-                current_generator()
+                current_rng_name()
             ));
         }
         self.system.validate()?;
@@ -495,7 +503,9 @@ impl Plan {
             );
         }
         for name in &self.requested {
-            if let Some(why) = unsupported_reason(fault_info(name)?, &self.system, self.site()) {
+            if let Some(why) =
+                unsupported_reason(fault_info(name)?, &self.system, self.deployment_features())
+            {
                 return Err(format!("`requested` lists the fault `{name}`: {why}"));
             }
         }
@@ -548,8 +558,10 @@ pub fn node_names(count: u32) -> Vec<String> {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    LASTING_KEYS_DEFAULT as LASTING_KEYS_USUAL, MixedWorkload as Mixed,
-    OpenWorkloadPart as OpenPart, RunTiming as Timing, SPARES_DEFAULT as SPARES_USUAL,
-    ScriptedFunction as Word, ScriptedOperation as Scripted, omission_reason as left_out,
+    FaultInjection as Injection, LASTING_KEYS_DEFAULT as LASTING_KEYS_USUAL,
+    MixedWorkload as Mixed, NodeBinding as Bind, PlanOptions as Options, RunTiming as Timing,
+    SPARES_DEFAULT as SPARES_USUAL, ScriptedFunction as Word, ScriptedOperation as Scripted,
+    WorkloadInMix as OpenPart, WorkloadInstance as OpenWorkload,
+    monotonic_clock_offsets_s as monotonic_offsets_s, omission_reason as left_out,
     unsupported_reason as impossible, why_links_cannot_degrade as only_cuts,
 };

@@ -57,8 +57,8 @@ pub const LATEST: &str = "latest";
 /// Name of the subdirectory of a run that holds its deterministic recording.
 pub(crate) const EXACT: &str = "exact";
 
-/// Maximum attempts to find an unused directory name. More runs of one system and seed within a
-/// second point to a different problem.
+/// Maximum number of directory names to try. Names collide only if runs of the same system and seed
+/// start in the same second, so more collisions indicate a bug.
 const NAME_ATTEMPTS: u32 = 100;
 
 /// Maximum characters of a name used in a directory name; file names are limited to 255 bytes.
@@ -83,10 +83,10 @@ impl RunDirectory {
     /// on a file system without symbolic links) is only logged, because the link is just a
     /// convenience.
     pub fn create(out_dir: &Path, system: &str, seed: u64) -> Result<RunDirectory, ResultsError> {
-        RunDirectory::create_at(out_dir, system, seed, Utc::now())
+        RunDirectory::create_with_start_time(out_dir, system, seed, Utc::now())
     }
 
-    fn create_at(
+    fn create_with_start_time(
         out_dir: &Path,
         system: &str,
         seed: u64,
@@ -103,7 +103,9 @@ impl RunDirectory {
         fs::create_dir(run_dir.nodes())
             .map_err(|cause| ResultsError::new(&run_dir.nodes(), cause))?;
         if let Err(error) = run_dir.update_latest_link(out_dir) {
-            tracing::warn!(%error, "cannot update the `latest` link; it still points to an older run");
+            tracing::warn!(
+                %error, "cannot update the `latest` link; it still points to an older run"
+            );
         }
         Ok(run_dir)
     }
@@ -151,18 +153,22 @@ impl RunDirectory {
 
     /// Frees the disk space that nodes preallocated but did not use. Call it after they have
     /// exited.
-    pub fn release_space(&self) {
+    pub fn free_preallocated_space(&self) {
         if let Err(error) = sparse::punch_holes(&self.nodes()) {
-            tracing::debug!(%error, "cannot free the unused disk space that the nodes preallocated for their files");
+            tracing::debug!(
+                %error,
+                "cannot free the unused disk space that the nodes preallocated for their files"
+            );
         }
     }
 
-    /// Creates a run directory at exactly `path`, for supervisors that choose the name. Does not
-    /// update `latest`.
+    /// Creates a run directory at `path` instead of generating a name for it. Does not update the
+    /// `latest` link.
     ///
     /// # Errors
-    /// As for [`RunDirectory::create`]. An existing directory gives [`ResultsError::NotWritable`].
-    pub fn create_exactly(path: &Path) -> Result<RunDirectory, ResultsError> {
+    /// [`ResultsError::NotWritable`] if the directory exists or cannot be created, or
+    /// [`ResultsError::Io`] for a full or failing disk.
+    pub fn create_at_path(path: &Path) -> Result<RunDirectory, ResultsError> {
         fs::create_dir(path).map_err(|cause| ResultsError::new(path, cause))?;
         let run_dir = RunDirectory { root: path.to_path_buf() };
         fs::create_dir(run_dir.nodes())
@@ -170,9 +176,12 @@ impl RunDirectory {
         Ok(run_dir)
     }
 
-    /// Creates the directory for an imported run, under `name` or a variant of it. Does not update
-    /// `latest`.
-    pub(crate) fn create_named(out_dir: &Path, name: &str) -> Result<RunDirectory, ResultsError> {
+    /// Creates the directory `name` in `out_dir` for an imported run, adding a suffix such as `-2`
+    /// if the name is taken. Does not update the `latest` link.
+    pub(crate) fn create_for_import(
+        out_dir: &Path,
+        name: &str,
+    ) -> Result<RunDirectory, ResultsError> {
         fs::create_dir_all(out_dir).map_err(|cause| ResultsError::new(out_dir, cause))?;
         Ok(RunDirectory { root: create_unique_dir(out_dir, &sanitize_file_name(name))? })
     }
@@ -203,57 +212,59 @@ impl RunDirectory {
         path.strip_prefix("./").map(Path::to_path_buf).unwrap_or(path)
     }
 
-    /// Like [`RunDirectory::display_path`], but for a file of this run, such as
-    /// `DIR/RUN/witness.txt`.
+    /// Returns the path of one of this run's files for use in suggested commands, such as
+    /// `DIR/RUN/witness.txt`. The `latest` link is resolved, because the next run changes it.
     pub fn display_path_of(&self, file: &Path) -> PathBuf {
         file.strip_prefix(&self.root)
             .map_or_else(|_| file.to_path_buf(), |inside| self.display_path().join(inside))
     }
 
-    /// Path of `plan.json`, the plan generated from the version, options and seed.
+    /// Path of `plan.json`, the test plan. It is determined by the Squall version, the options and
+    /// the seed.
     pub fn plan(&self) -> PathBuf {
         self.root.join("plan.json")
     }
 
-    /// Path of the directory with the recording of a run in an emulated machine.
-    pub(crate) fn recording_dir(&self) -> PathBuf {
+    /// Path of the directory that holds the recording for deterministic replay. Only runs in an
+    /// emulated machine have one.
+    pub(crate) fn replay_recording_dir(&self) -> PathBuf {
         self.root.join(EXACT)
     }
 
-    /// Path of `replay.json`, the plan with each fault's actual targets, for a rerun on the same
-    /// nodes.
-    pub fn replay(&self) -> PathBuf {
+    /// Path of `replay.json`, a copy of the plan that names the nodes each fault actually hit.
+    /// Rerunning it injects the faults into the same nodes.
+    pub fn replay_plan_file(&self) -> PathBuf {
         self.root.join("replay.json")
     }
 
-    /// Path of `resolved.json`, the part of the plan that this machine and system support, with the
-    /// chosen back ends.
-    pub fn resolved_plan(&self) -> PathBuf {
+    /// Path of `resolved.json`, the plan adapted to this machine and the system under test. It
+    /// omits what they do not support, and names the fault injection back ends that were chosen.
+    pub fn resolved_plan_file(&self) -> PathBuf {
         self.root.join("resolved.json")
     }
 
     /// Path of `program.json`, the version and hash of the program under test.
-    pub fn program(&self) -> PathBuf {
+    pub fn program_info_file(&self) -> PathBuf {
         self.root.join("program.json")
     }
 
     /// Path of `machine.json`, the properties of the machine that can affect the result.
-    pub fn machine(&self) -> PathBuf {
+    pub fn machine_info(&self) -> PathBuf {
         self.root.join("machine.json")
     }
 
     /// Path of `rate.json`, the violation's reproduction rate as measured by `squall replay`.
-    pub fn reproduction_rate(&self) -> PathBuf {
+    pub fn reproduction_rate_file(&self) -> PathBuf {
         self.root.join("rate.json")
     }
 
-    /// Path of `upgrade.json`, the program that the nodes started with if the run upgraded them.
-    pub fn upgrade(&self) -> PathBuf {
+    /// Path of `upgrade.json`, which names the old program in a rolling upgrade.
+    pub fn upgrade_info_file(&self) -> PathBuf {
         self.root.join("upgrade.json")
     }
 
     /// Path of the `pcap` directory, with one packet capture per node and one for the clients.
-    pub fn packets(&self) -> PathBuf {
+    pub fn pcap_dir(&self) -> PathBuf {
         self.root.join("pcap")
     }
 
@@ -263,12 +274,12 @@ impl RunDirectory {
     }
 
     /// Path of `examination.json`, the result of the client self-test.
-    pub(crate) fn client_check_result(&self) -> PathBuf {
+    pub(crate) fn client_self_test_file(&self) -> PathBuf {
         self.root.join("examination.json")
     }
 
     /// Path of `doctor.json`, the findings of `squall doctor` at the start of the run.
-    pub fn doctor(&self) -> PathBuf {
+    pub fn doctor_report(&self) -> PathBuf {
         self.root.join("doctor.json")
     }
 
@@ -343,13 +354,13 @@ impl RunDirectory {
     }
 
     /// Path of the backing store of a node's disk. It exists only during a run with disk faults.
-    pub fn disk(&self, id: &str) -> PathBuf {
-        self.disks().join(sanitize_file_name(id))
+    pub fn disk_dir(&self, node: &str) -> PathBuf {
+        self.disks_dir().join(sanitize_file_name(node))
     }
 
     /// Path of the directory with all disk backing stores. It is removed after the run, because the
     /// nodes' data directories have the same contents.
-    pub fn disks(&self) -> PathBuf {
+    pub fn disks_dir(&self) -> PathBuf {
         self.root.join("disks")
     }
 
@@ -418,8 +429,8 @@ impl NodeDirectory {
         self.root.join("command.txt")
     }
 
-    /// Path of `serving.json`, which identifies the program that served clients on this node.
-    pub(crate) fn serving_program(&self) -> PathBuf {
+    /// Path of `serving.json`, which identifies the process that listened for clients on this node.
+    pub(crate) fn server_process_file(&self) -> PathBuf {
         self.root.join("serving.json")
     }
 }

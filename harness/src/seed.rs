@@ -14,14 +14,14 @@ pub(crate) fn random_seed() -> Result<u64> {
     Ok(u64::from(u32::from_le_bytes(bytes)))
 }
 
-/// Returns the seed of run `number` in a series. Run 0 uses `first`; later runs add multiples of
-/// SplitMix64's increment, so that series with nearby first seeds do not overlap. Derived seeds
-/// have 53 bits, which every JSON parser represents exactly.
-pub(crate) fn derived_seed(first: u64, number: u64) -> u64 {
-    if number == 0 {
-        first
+/// Returns the seed of run `run_number` in a series. Run 0 uses `first_seed`; later runs add
+/// multiples of SplitMix64's increment, so that series with nearby first seeds do not overlap.
+/// Derived seeds have 53 bits, which every JSON parser represents exactly.
+pub(crate) fn seed_for_run(first_seed: u64, run_number: u64) -> u64 {
+    if run_number == 0 {
+        first_seed
     } else {
-        first.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15)) & ((1 << 53) - 1)
+        first_seed.wrapping_add(run_number.wrapping_mul(0x9e37_79b9_7f4a_7c15)) & ((1 << 53) - 1)
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn shuffle<T>(items: &mut [T], rng: &mut ChaCha8Rng) {
 /// Returns a random `CLOCK_MONOTONIC` offset for each node, between an hour and a year, as if the
 /// machines had booted at different times. This exposes code that compares timestamps across nodes.
 /// Only runs with clock faults use it.
-pub fn monotonic_offsets_s(nodes: &[String], seed: u64) -> BTreeMap<String, u64> {
+pub fn monotonic_clock_offsets_s(nodes: &[String], seed: u64) -> BTreeMap<String, u64> {
     let mut offsets = generator(seed, "clock.monotonic");
     nodes.iter().map(|node| (node.clone(), offsets.random_range(3_600..365 * 24 * 3_600))).collect()
 }

@@ -17,10 +17,9 @@ pub(crate) fn wilson_interval(hits: u32, runs: u32) -> (f64, f64) {
     ((centre - half).max(0.0), (centre + half).min(1.0))
 }
 
-/// Returns how many consecutive passing runs rule out a failure rate of `rate` with 95 %
-/// confidence.
-pub(crate) fn runs_to_refute(rate: f64) -> u32 {
-    let runs = 0.05_f64.ln() / (1.0 - rate.clamp(1e-6, 0.999_999)).ln();
+/// Returns how many consecutive passing runs rule out `failure_rate` with 95 % confidence.
+pub(crate) fn runs_needed_to_rule_out_rate(failure_rate: f64) -> u32 {
+    let runs = 0.05_f64.ln() / (1.0 - failure_rate.clamp(1e-6, 0.999_999)).ln();
     // At least one run, whatever the rate.
     runs.ceil().max(1.0) as u32
 }
@@ -89,9 +88,14 @@ pub(crate) fn rate_upper_bound(events: u32, runs: u32) -> f64 {
     (next * cube.powi(3) / f64::from(runs)).min(1.0)
 }
 
-/// Returns how many runs are needed to hit a bug of this `rate` with 95 % probability.
-pub(crate) fn runs_to_detect(rate: f64) -> u32 {
-    if rate >= 1.0 { 1 } else { (0.05_f64.ln() / (1.0 - rate).ln()).ceil().clamp(1.0, 1e6) as u32 }
+/// Returns how many runs are needed to see a bug at least once with 95 % probability, if each run
+/// shows it with probability `failure_rate`.
+pub(crate) fn runs_to_detect_bug(failure_rate: f64) -> u32 {
+    if failure_rate >= 1.0 {
+        1
+    } else {
+        (0.05_f64.ln() / (1.0 - failure_rate).ln()).ceil().clamp(1.0, 1e6) as u32
+    }
 }
 
 /// Returns a distribution-free confidence interval of at least 95 % for the median, from order
@@ -125,8 +129,8 @@ mod tests {
 
     #[test]
     fn the_rarer_a_failure_the_more_runs_refute_it() {
-        assert_eq!([0.5, 0.2, 0.05, 0.01].map(runs_to_refute), [5, 14, 59, 299]);
-        assert_eq!(runs_to_refute(1.0), 1);
+        assert_eq!([0.5, 0.2, 0.05, 0.01].map(runs_needed_to_rule_out_rate), [5, 14, 59, 299]);
+        assert_eq!(runs_needed_to_rule_out_rate(1.0), 1);
     }
 
     #[test]
@@ -200,6 +204,9 @@ mod tests {
         assert_eq!(median_interval(&first(6)), Some((1.0, 6.0)));
         assert_eq!(median_interval(&first(9)), Some((2.0, 8.0)));
         assert_eq!(median_interval(&first(20)), Some((6.0, 15.0)));
-        assert_eq!((runs_to_detect(1.0), runs_to_detect(0.5), runs_to_detect(0.01)), (1, 5, 299));
+        assert_eq!(
+            (runs_to_detect_bug(1.0), runs_to_detect_bug(0.5), runs_to_detect_bug(0.01)),
+            (1, 5, 299)
+        );
     }
 }

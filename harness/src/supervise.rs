@@ -87,14 +87,14 @@ impl SignalReceiver {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(error) => return Err(error).context("cannot wait for a signal"),
         }
-        self.drain_stop_requests()
+        self.drain_termination_signals()
     }
 
     /// Returns the number of termination signals received since the last call, without blocking.
     ///
     /// # Errors
     /// If the signals cannot be read.
-    pub fn drain_stop_requests(&self) -> Result<usize> {
+    pub fn drain_termination_signals(&self) -> Result<usize> {
         let mut n_requests = 0;
         while let Some(signal) = self.0.read_signal().context("cannot read a signal")? {
             n_requests += usize::from(signal.ssi_signo != Signal::SIGCHLD as u32);

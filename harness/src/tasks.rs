@@ -24,5 +24,5 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 ) -> Result<T, JoinError> {
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(move || Box::new(work()));
     let done = tokio::task::spawn_blocking(work).await?;
-    Ok(*done.downcast().expect("it is what the work returned"))
+    Ok(*done.downcast().expect("the result has the closure's return type"))
 }

@@ -57,8 +57,11 @@ fn a_child_records_until_it_cannot() {
     for client in clients {
         runtime.block_on(client).expect("no client panics");
     }
-    let reason =
-        recorder.failed().borrow().clone().expect("only a failed recorder ends the clients");
+    let reason = recorder
+        .subscribe_to_failure()
+        .borrow()
+        .clone()
+        .expect("only a failed recorder ends the clients");
     assert!(reason.contains("No space left"), "{reason}");
     recorder.close().expect_err("the disk is full");
     assert_valid_prefix(&dir);

@@ -17,7 +17,7 @@ use divan::counter::ItemsCount;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use squall_nemeses::disk::{
-    self, DurabilityRules, PowerCut, ServedMount, SimulatedDisk, WriteCaching,
+    self, DurabilityRules, FuseServerHandle, PowerCut, SimulatedDisk, WriteCaching,
 };
 
 const PAGE: [u8; 4_096] = [7; 4_096];
@@ -37,7 +37,7 @@ fn main() {
 struct BenchDisk {
     disk: SimulatedDisk,
     mount: PathBuf,
-    served: Option<ServedMount>,
+    served: Option<FuseServerHandle>,
     dir: tempfile::TempDir,
     caching: Option<WriteCaching>,
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::link_control::{AddressCuts, BackEnd, LinkController};
+use squall_nemeses::link_control::{BackEnd, BlockedAddressPairs, LinkController};
 use squall_nemeses::partition;
 use squall_nemeses::probe::PartitionProber;
 use squall_nemeses::program_directories;
@@ -46,7 +46,7 @@ fn main() {
 
 fn measure(star: &StarNetwork, links: &LinkController) {
     let cuts = partition::isolate("n1", &star.ids());
-    let pairs: AddressCuts =
+    let pairs: BlockedAddressPairs =
         cuts.iter().map(|(from, to)| (star.address(from), star.address(to))).collect();
     let mut prober = PartitionProber::open(&star.targets).expect("the star is there");
     let flow = TimestampedFlow::new(star);
@@ -60,7 +60,8 @@ fn measure(star: &StarNetwork, links: &LinkController) {
             let requested_us = flow.now_us();
             links.apply(&pairs).expect("the back end was tried out");
             command.push(flow.now_us() - requested_us);
-            let report = prober.prove(&cuts, PROBE_TIMEOUT).expect("the nodes are there");
+            let report =
+                prober.verify_partition(&cuts, PROBE_TIMEOUT).expect("the nodes are there");
             assert!(report.ok, "{report:?}");
             proof.push(report.took_us);
             let settled = Instant::now() + SETTLE_TIME;
@@ -69,7 +70,7 @@ fn measure(star: &StarNetwork, links: &LinkController) {
             }
             effect.push(flow.last_sent_us().saturating_sub(requested_us));
             let requested_us = flow.now_us();
-            links.apply(&AddressCuts::new()).expect("the back end was tried out");
+            links.apply(&BlockedAddressPairs::new()).expect("the back end was tried out");
             heal.push(flow.wait_for_arrival(requested_us) - requested_us);
         }
         flow.stop.store(true, Ordering::Relaxed);

@@ -22,7 +22,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::effect::{LinkMeter, ProbeFlow};
+use squall_nemeses::effect::{LinkMeter, ProbeFlowConfig};
 use squall_nemeses::link_quality::{DirectedLink, LinkQuality};
 use squall_nemeses::switch::Switch;
 use support::StarNetwork;
@@ -149,7 +149,7 @@ fn measure_delay_and_loss(star: &StarNetwork, switch: &Switch) {
         at(1000)
     ));
     apply(LinkQuality { loss_ppm: 100_000, ..LinkQuality::default() });
-    let flow = ProbeFlow {
+    let flow = ProbeFlowConfig {
         n: 10_000,
         bytes: 100,
         spacing: Duration::from_micros(20),

@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The desired state of one fault mechanism, which several faults can contribute to. The default
-/// value is healthy.
+/// A fault state that can be merged with another of its type. For example, two simultaneous
+/// partitions merge into one set of cut links. The default value means no fault.
 pub trait Compose: Default {
-    /// Merges `other` into `self`. In any order, merging never weakens a fault.
+    /// Merges `other` into `self`, so that both faults apply at once. Neither should become weaker,
+    /// whichever of them is merged first.
     fn and(&mut self, other: &Self);
 }
 
-/// Sets compose by union.
+/// Merges two sets by taking their union.
 impl<T: Ord + Clone> Compose for BTreeSet<T> {
     fn and(&mut self, other: &Self) {
         self.extend(other.iter().cloned());

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use crate::process_table::with_descendants;
 
-/// Maximum ratio of an extended deadline to its original timeout.
+/// On a loaded machine, a timeout may grow to at most this multiple of its original length.
 pub const EXTENSION_FACTOR_MAX: u32 = 5;
 
 /// Maximum extension of a deadline, so that a real failure is still reported promptly.
 pub const EXTENSION_MAX: Duration = Duration::from_secs(20);
 
-/// Minimum interval between checks of an extended deadline.
+/// Shortest remaining time that is reported after the original timeout has passed. It keeps callers
+/// from polling in a tight loop.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
 /// A deadline that is extended by the time that the watched processes wait for a CPU.
@@ -41,8 +42,8 @@ impl AdaptiveDeadline {
         AdaptiveDeadline::for_processes(timeout, [])
     }
 
-    /// Starts a deadline that accounts for this process and its descendants; in a sandbox, that is
-    /// the whole run.
+    /// Starts a deadline that is extended while this process or its descendants wait for a CPU. In
+    /// a sandbox, that covers every process of the run.
     #[must_use]
     pub fn for_process_tree(timeout: Duration) -> AdaptiveDeadline {
         AdaptiveDeadline::for_processes(timeout, [std::process::id()])
@@ -60,7 +61,8 @@ impl AdaptiveDeadline {
         AdaptiveDeadline { start: Instant::now(), timeout, watched, initial_waits }
     }
 
-    /// Returns the minimum time remaining, or zero once the deadline has expired.
+    /// Returns the time left, or zero once the deadline has expired. Call it again after sleeping
+    /// that long, because CPU waits may have extended the deadline.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let elapsed = self.start.elapsed();
@@ -68,7 +70,7 @@ impl AdaptiveDeadline {
         if !left.is_zero() || elapsed >= max_extended_timeout(self.timeout) {
             return left;
         }
-        let waited = added_wait(&self.initial_waits, &read_all_waits(&self.watched));
+        let waited = run_queue_wait_since(&self.initial_waits, &read_all_waits(&self.watched));
         let left = remaining_time(self.timeout, elapsed, waited);
         if left.is_zero() { left } else { left.max(POLL_INTERVAL_MIN) }
     }
@@ -91,7 +93,7 @@ fn max_extended_timeout(timeout: Duration) -> Duration {
 
 /// Returns the total increase in wait time. It is computed per thread, so that a thread's exit does
 /// not reduce it.
-fn added_wait(before: &RunQueueWaits, now: &RunQueueWaits) -> Duration {
+fn run_queue_wait_since(before: &RunQueueWaits, now: &RunQueueWaits) -> Duration {
     let earlier = |thread| before.get(thread).copied().unwrap_or_default();
     now.iter().map(|(thread, waited)| waited.saturating_sub(earlier(thread))).sum()
 }
@@ -151,8 +153,11 @@ mod tests {
     fn a_thread_that_ends_takes_nothing_from_the_others() {
         let s = Duration::from_secs;
         let before = RunQueueWaits::from([(1, s(100)), (2, s(3))]);
-        assert_eq!(added_wait(&before, &RunQueueWaits::from([(2, s(5)), (3, s(4))])), s(6));
-        assert_eq!(added_wait(&before, &before), s(0));
+        assert_eq!(
+            run_queue_wait_since(&before, &RunQueueWaits::from([(2, s(5)), (3, s(4))])),
+            s(6)
+        );
+        assert_eq!(run_queue_wait_since(&before, &before), s(0));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Defines the error type for injecting and healing faults.
 //!
-//! A fault that has no eligible target is not an error: see [`crate::SkipReason`].
+//! A fault that has no eligible target is not an error: see [`crate::FaultSkipReason`].
 
 use std::io;
 
@@ -21,7 +21,12 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel answered a netlink request with an error.
-    #[error("the kernel refused to {what}: {source}{}", text.as_deref().map(|text| format!(" ({text})")).unwrap_or_default())]
+    #[
+        error(
+            "the kernel refused to {what}: {source}{}",
+            text.as_deref().map(|text| format!(" ({text})")).unwrap_or_default()
+        )
+    ]
     Refused {
         /// The request, worded to follow "the kernel refused to".
         what: String,
@@ -40,22 +45,24 @@ pub enum Error {
         /// The tail of the program's standard error.
         stderr: String,
     },
-    /// An operation timed out.
+    /// An action did not finish within its time limit.
     #[error("{what} took longer than {limit_ms} ms")]
     Late {
         /// Description of the operation.
         what: String,
-        /// The timeout, in milliseconds.
+        /// The time limit that was exceeded, in milliseconds.
         limit_ms: u64,
     },
-    /// A prerequisite is missing or invalid, as the message explains.
+    /// Something that the action needs is missing or invalid. The message says what.
     #[error("{0}")]
     Unusable(String),
 }
 
 impl Error {
     /// Returns a closure for `map_err` that wraps an OS error with the attempted action.
-    pub(crate) fn system<E: Into<io::Error>>(action: impl Into<String>) -> impl FnOnce(E) -> Error {
+    pub(crate) fn wrap_os_error<E: Into<io::Error>>(
+        action: impl Into<String>,
+    ) -> impl FnOnce(E) -> Error {
         move |source| Error::System { what: action.into(), source: source.into() }
     }
 }

@@ -87,15 +87,15 @@ pub use error::{Error, Result};
 pub use fabric::Fabric;
 pub use fault::{
     ClusterLayout, DeploymentFeatures, DutyCycle, FAULTS, Fault, FaultInfo, FaultMechanism,
-    FaultRng, ResolvedFault, RoleQuery,
+    FaultRng, NodeRoleQuery, ResolvedFault,
 };
 pub use network::{KernelNetwork, Network, NetworkKind};
 #[doc(hidden)]
 pub use program::program_directories;
-pub use receipt::{ProbeEvidence, Receipt, SystemResponse};
+pub use receipt::{AdminRequestResult, FaultReceipt, ProbeEvidence};
 pub use target::{
-    GroupChoice, KeyRoles, ObservedRoles, RecordedTargets, Router, SkipReason, TargetChoice,
-    TargetNode,
+    FaultSkipReason, KeyPlacement, ObservedRoles, RecordedTargets, RouterNamespace, TargetChoice,
+    TargetNode, TargetNodeSelection,
 };
 pub use topology::Topology;
 pub use world::{ActiveFaults, DesiredState, StateTransition};
@@ -103,11 +103,12 @@ pub use world::{ActiveFaults, DesiredState, StateTransition};
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    ActiveFaults as World, ClusterLayout as Ground, DeploymentFeatures as Site,
-    DesiredState as State, DutyCycle as Pulse, FaultMechanism as Mechanism, FaultRng as Dice,
-    GroupChoice as Several, ObservedRoles as Roles, ProbeEvidence as Proof,
-    RecordedTargets as Struck, ResolvedFault as Resolved, RoleQuery as Asks, SkipReason as Skipped,
-    StateTransition as Change, SystemResponse as Answered, TargetNode as Target,
-    deadline as patience, link_control as links, link_quality as link,
-    program_directories as program_folders,
+    ActiveFaults as World, AdminRequestResult as Answered, ClusterLayout as Ground,
+    DeploymentFeatures as Site, DesiredState as State, DutyCycle as Pulse,
+    FaultMechanism as Mechanism, FaultReceipt as Receipt, FaultRng as Dice,
+    FaultSkipReason as Skipped, KeyPlacement as KeyRoles, NodeRoleQuery as Asks,
+    ObservedRoles as Roles, ProbeEvidence as Proof, RecordedTargets as Struck,
+    ResolvedFault as Resolved, RouterNamespace as Router, StateTransition as Change,
+    TargetNode as Target, TargetNodeSelection as Several, deadline as patience,
+    link_control as links, link_quality as link, program_directories as program_folders,
 };

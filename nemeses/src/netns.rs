@@ -21,7 +21,8 @@ use crate::{Error, Result};
 /// If the caller lacks `CAP_SYS_ADMIN`, or `/proc` is not mounted.
 pub fn new_namespace() -> Result<OwnedFd> {
     run_on_new_thread(|| {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(Error::system("create a network namespace"))?;
+        unshare(CloneFlags::CLONE_NEWNET)
+            .map_err(Error::wrap_os_error("create a network namespace"))?;
         own_namespace()
     })
 }
@@ -32,7 +33,7 @@ pub fn new_namespace() -> Result<OwnedFd> {
 /// If there is no such file.
 pub fn open(path: &Path) -> Result<OwnedFd> {
     Ok(File::open(path)
-        .map_err(Error::system(format!("open the network namespace {}", path.display())))?
+        .map_err(Error::wrap_os_error(format!("open the network namespace {}", path.display())))?
         .into())
 }
 
@@ -51,10 +52,10 @@ pub fn own_namespace() -> Result<OwnedFd> {
 /// If the file cannot be created or mounts are refused.
 pub fn bind(namespace: impl AsFd, path: &Path) -> Result<()> {
     let fail = || format!("bind-mount a network namespace on {}", path.display());
-    File::create(path).map_err(Error::system(fail()))?;
+    File::create(path).map_err(Error::wrap_os_error(fail()))?;
     let source = format!("/proc/self/fd/{}", namespace.as_fd().as_raw_fd());
     mount(Some(source.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-        .map_err(Error::system(fail()))
+        .map_err(Error::wrap_os_error(fail()))
 }
 
 /// Moves the calling thread into a network namespace permanently.
@@ -62,7 +63,8 @@ pub fn bind(namespace: impl AsFd, path: &Path) -> Result<()> {
 /// # Errors
 /// If the descriptor is not a network namespace, or the caller may not enter it.
 pub fn enter(namespace: impl AsFd) -> Result<()> {
-    setns(namespace, CloneFlags::CLONE_NEWNET).map_err(Error::system("enter a network namespace"))
+    setns(namespace, CloneFlags::CLONE_NEWNET)
+        .map_err(Error::wrap_os_error("enter a network namespace"))
 }
 
 /// Runs `work` on a short-lived thread inside `namespace` and returns its result.
@@ -85,7 +87,7 @@ fn run_on_new_thread<R: Send>(work: impl FnOnce() -> Result<R> + Send) -> Result
         let thread = thread::Builder::new()
             .name("netns".into())
             .spawn_scoped(scope, work)
-            .map_err(Error::system("start a thread"))?;
+            .map_err(Error::wrap_os_error("start a thread"))?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }

@@ -3,7 +3,7 @@
 //!
 //! | network | implementation | supported faults |
 //! |---|---|---|
-//! | `kernel` | veth pairs and a router, with netfilter or policy rules ([`crate::link_control`]) | cuts; others through netem or its emulation ([`Shaping`]) |
+//! | `kernel` | veth pairs and a router, with netfilter or policy rules ([`crate::link_control`]) | cuts; others through netem or its emulation ([`ShapingMechanism`]) |
 //! | `switch` | TUN devices and a forwarding thread ([`crate::switch`]) | all of [`LinkQuality`] |
 //!
 //! A fault that is silently applied only in part would make a run meaningless, so each network
@@ -18,10 +18,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::link_control::{
-    AddressPair, AppliedLinks, BackEnd, LinkController, RouterPort, Shaping, ShapingCapabilities,
+    AddressPair, BackEnd, LinkChangeSummary, LinkController, RouterPort, ShapingCapabilities,
+    ShapingMechanism,
 };
 use crate::link_quality::{DirectedLink, LinkQuality};
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::switch::{DropCause, Switch};
 use crate::{Error, Result, TargetNode};
 
@@ -38,7 +39,7 @@ pub enum NetworkKind {
 }
 
 impl NetworkKind {
-    /// Returns the name used in flags, plans and receipts.
+    /// Returns the network's name, `kernel` or `switch`, as used on the command line and in files.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -73,8 +74,9 @@ pub trait Network: fmt::Debug + Send + Sync {
     /// Returns the back end that applies changes.
     fn back_end(&self) -> BackEnd;
 
-    /// Returns the mechanism for faults other than cuts, unless the back end handles them itself.
-    fn shaping(&self) -> Option<Shaping>;
+    /// Returns the mechanism, such as netem, that injects delay, loss and other link degradation.
+    /// Returns `None` if the network uses no separate mechanism for that.
+    fn shaping(&self) -> Option<ShapingMechanism>;
 
     /// Returns why this network cannot apply `quality` to the link, or `None` if it can.
     fn refuses(&self, pair: &DirectedLink, quality: &LinkQuality) -> Option<String>;
@@ -83,16 +85,17 @@ pub trait Network: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// If a quality is unsupported or the change fails; the links are then unchanged.
-    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks>;
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkChangeSummary>;
 
-    /// Returns the number of packets that cuts dropped on each link, or `None` if they are not
-    /// counted. Counting starts with the network, or with the last change if [`Network::forgets`].
+    /// Returns how many packets were dropped on each link because it was cut, or `None` if the
+    /// network does not count them. The counts run from the network's creation, or from the last
+    /// change if [`Network::forgets`] is true.
     ///
     /// # Errors
     /// If the back end does not respond.
     fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>>;
 
-    /// Returns whether each change of the cuts resets the drop counters.
+    /// Returns whether the dropped-packet counters reset to zero whenever a link is cut or healed.
     fn forgets(&self) -> bool;
 }
 
@@ -105,7 +108,7 @@ impl Network for Switch {
         BackEnd::Switch
     }
 
-    fn shaping(&self) -> Option<Shaping> {
+    fn shaping(&self) -> Option<ShapingMechanism> {
         None
     }
 
@@ -113,11 +116,11 @@ impl Network for Switch {
         None
     }
 
-    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks> {
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkChangeSummary> {
         let change = Switch::apply(self, links)?;
         let n_cuts = links.values().filter(|quality| quality.cut).count();
         let n_bad = links.values().filter(|quality| !quality.cut && !quality.is_healthy()).count();
-        Ok(AppliedLinks {
+        Ok(LinkChangeSummary {
             back_end: BackEnd::Switch,
             shaping: None,
             n_cuts,
@@ -132,7 +135,7 @@ impl Network for Switch {
         let by_cuts = |(pair, counts): (DirectedLink, crate::switch::LinkCounts)| {
             Some((pair, *counts.lost.get(&DropCause::Cut)?))
         };
-        Ok(Some(self.counts()?.into_iter().filter_map(by_cuts).gather()))
+        Ok(Some(self.counts()?.into_iter().filter_map(by_cuts).collect_btree()))
     }
 
     fn forgets(&self) -> bool {
@@ -140,7 +143,8 @@ impl Network for Switch {
     }
 }
 
-/// A star network around one kernel router, with links addressed by endpoint name.
+/// A network in which the kernel routes all traffic between nodes through one central router, where
+/// links are cut and degraded.
 #[derive(Debug)]
 pub struct KernelNetwork {
     links: LinkController,
@@ -154,15 +158,15 @@ impl KernelNetwork {
         KernelNetwork { links, addresses }
     }
 
-    /// Creates a network that can also degrade links, using `choice` or else the best mechanism
-    /// that works.
+    /// Creates a network that can degrade links, such as with delay or loss, as well as cut them.
+    /// If `mechanism` is `None`, the best one that works on this host is used.
     ///
     /// # Errors
     /// If the chosen mechanism does not work on this host.
     pub fn with_shaping(
         mut links: LinkController,
         endpoints: &[TargetNode],
-        choice: Option<Shaping>,
+        mechanism: Option<ShapingMechanism>,
         seed: u64,
     ) -> Result<KernelNetwork> {
         let port = |end: &TargetNode| RouterPort {
@@ -170,21 +174,27 @@ impl KernelNetwork {
             interface: end.interface.clone(),
             namespace: end.namespace.clone(),
         };
-        links.enable_shaping(&endpoints.iter().map(port).collect::<Vec<_>>(), choice, seed)?;
-        let addresses = endpoints.iter().map(|end| (end.id.clone(), end.address)).gather();
+        links.enable_traffic_shaping(
+            &endpoints.iter().map(port).collect::<Vec<_>>(),
+            mechanism,
+            seed,
+        )?;
+        let addresses = endpoints.iter().map(|end| (end.id.clone(), end.address)).collect_btree();
         Ok(KernelNetwork { links, addresses })
     }
 
-    /// Returns the supported link faults other than cuts, or `None` without shaping.
+    /// Returns which link faults, such as delay or loss, this network can inject; `None` if it can
+    /// only cut links.
     #[must_use]
-    pub fn abilities(&self) -> Option<&ShapingCapabilities> {
-        self.links.abilities()
+    pub fn shaping_capabilities(&self) -> Option<&ShapingCapabilities> {
+        self.links.shaping_capabilities()
     }
 
-    /// Returns the preferred back ends that do not work on this host, each with the reason.
+    /// Returns the ways of cutting links that were tried first but do not work on this host, each
+    /// with the reason.
     #[must_use]
-    pub fn refused(&self) -> &[(BackEnd, String)] {
-        self.links.refused()
+    pub fn unavailable_back_ends(&self) -> &[(BackEnd, String)] {
+        self.links.unavailable_back_ends()
     }
 
     fn address(&self, id: &str) -> Result<Ipv4Addr> {
@@ -206,22 +216,22 @@ impl Network for KernelNetwork {
         self.links.back_end()
     }
 
-    fn shaping(&self) -> Option<Shaping> {
-        self.links.abilities().map(|abilities| abilities.shaping)
+    fn shaping(&self) -> Option<ShapingMechanism> {
+        self.links.shaping_capabilities().map(|abilities| abilities.shaping)
     }
 
     fn refuses(&self, pair: &DirectedLink, quality: &LinkQuality) -> Option<String> {
         if quality.is_healthy() || quality.is_plain_cut() {
             return None;
         }
-        let why = match self.links.abilities() {
-            Some(abilities) => abilities.unsupported_reason(quality)?,
+        let why = match self.links.shaping_capabilities() {
+            Some(abilities) => abilities.why_unsupported(quality)?,
             None => "it can only cut links".to_owned(),
         };
         Some(format!("the `kernel` network cannot apply this fault to link {pair}: {why}"))
     }
 
-    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks> {
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkChangeSummary> {
         if let Some(why) = links.iter().find_map(|(pair, quality)| self.refuses(pair, quality)) {
             return Err(Error::Unusable(why));
         }
@@ -235,13 +245,13 @@ impl Network for KernelNetwork {
     }
 
     fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>> {
-        let installed = self.links.installed_cuts()?;
+        let installed = self.links.list_cut_links()?;
         let by_pair = |((from, to), packets): ((Ipv4Addr, Ipv4Addr), Option<u64>)| {
             let pair = DirectedLink::new(self.endpoint_name(from)?, self.endpoint_name(to)?);
             packets.map(|packets| (pair, packets))
         };
         let counts = self.links.back_end() != BackEnd::PolicyRules;
-        Ok(counts.then(|| installed.into_iter().filter_map(by_pair).gather()))
+        Ok(counts.then(|| installed.into_iter().filter_map(by_pair).collect_btree()))
     }
 
     fn forgets(&self) -> bool {

@@ -11,14 +11,15 @@ pub(crate) trait BTreeCollection: Default {}
 impl<K, V> BTreeCollection for BTreeMap<K, V> {}
 impl<K> BTreeCollection for BTreeSet<K> {}
 
-/// An iterator extension that collects into B-tree collections without sorting.
-pub(crate) trait Gather: Iterator + Sized {
+/// Collects an iterator into a `BTreeMap` or `BTreeSet` by inserting each item. This generates less
+/// code than `collect`, which sorts first.
+pub(crate) trait CollectByInsertion: Iterator + Sized {
     /// Like `collect`, but inserts the items one by one. For duplicate keys, the last value wins.
-    fn gather<C: BTreeCollection + Extend<Self::Item>>(self) -> C {
+    fn collect_btree<C: BTreeCollection + Extend<Self::Item>>(self) -> C {
         let mut all = C::default();
         all.extend(self);
         all
     }
 }
 
-impl<I: Iterator> Gather for I {}
+impl<I: Iterator> CollectByInsertion for I {}

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 /// A set of cut links (from, to): packets from `from` do not reach `to`.
 pub type NodeCuts = BTreeSet<(String, String)>;
@@ -16,12 +16,13 @@ pub fn halves(order: &[String]) -> NodeCuts {
     cut_both_directions(few, many)
 }
 
-/// Returns the cuts with which every node reaches a majority, but no two reach the same one. The
-/// nodes form a ring in `order`, and each reaches just enough of its nearest neighbours.
+/// Returns the links to cut for Jepsen's `majorities-ring` partition: every node reaches a
+/// majority, but no two nodes reach the same one. The nodes form a ring in `order`, and each
+/// reaches only its nearest neighbours.
 ///
-/// With 3, 7, 11, … nodes no exact ring exists, as an odd number of nodes would each need an odd
-/// number of neighbours. Three nodes then form a line, and in larger clusters each node reaches one
-/// more than a majority. With fewer than three nodes, nothing is cut.
+/// With 3, 7, 11, … nodes, a bare majority is impossible: an odd number of nodes cannot each have
+/// an odd number of neighbours. Three nodes form a line instead, and in larger clusters each node
+/// reaches one extra node. With fewer than three nodes, nothing is cut.
 #[must_use]
 pub fn majorities_ring(order: &[String]) -> NodeCuts {
     let n = order.len();
@@ -41,10 +42,10 @@ pub fn majorities_ring(order: &[String]) -> NodeCuts {
         let apart = a.abs_diff(b);
         apart.min(n - apart) <= reach || (opposite && apart == n / 2)
     };
-    index_pairs(order)
+    distinct_index_pairs(order)
         .filter(|&(a, b)| !sees(a, b))
         .map(|(a, b)| (order[a].clone(), order[b].clone()))
-        .gather()
+        .collect_btree()
 }
 
 /// Returns the cuts between two halves that both still reach the first node of `order`, the bridge.
@@ -68,9 +69,9 @@ pub fn isolate(node: &str, nodes: &[String]) -> NodeCuts {
     cut_both_directions(&[node.to_string()], &others)
 }
 
-/// Returns the cuts, in both directions, between a coordinator and the first majority of
-/// `replicas`. It still reaches the rest, so it can serve a read or write whose quorum is too
-/// small.
+/// Returns the links to cut so that `coordinator` cannot reach a majority of `replicas`, in either
+/// direction. It still reaches the remaining replicas, so requests with too small a quorum still
+/// succeed.
 #[must_use]
 pub fn cut_coordinator(coordinator: &str, replicas: &[String]) -> NodeCuts {
     let n_majority = replicas.len() / 2 + 1;
@@ -90,11 +91,11 @@ fn cut_both_directions(left: &[String], right: &[String]) -> NodeCuts {
 }
 
 fn cut_one_direction(from: &[String], to: &[String]) -> NodeCuts {
-    from.iter().flat_map(|from| to.iter().map(move |to| (from.clone(), to.clone()))).gather()
+    from.iter().flat_map(|from| to.iter().map(move |to| (from.clone(), to.clone()))).collect_btree()
 }
 
-fn index_pairs(order: &[String]) -> impl Iterator<Item = (usize, usize)> {
-    let n = order.len();
+fn distinct_index_pairs(nodes: &[String]) -> impl Iterator<Item = (usize, usize)> {
+    let n = nodes.len();
     (0..n).flat_map(move |a| (0..n).map(move |b| (a, b))).filter(|(a, b)| a != b)
 }
 

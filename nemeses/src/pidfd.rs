@@ -26,7 +26,7 @@ impl Pidfd {
             Ok(fd) => Ok(Some(Pidfd { fd, pid })),
             // `EINVAL` means that the ID belongs to a thread that is not a thread-group leader.
             Err(rustix::io::Errno::SRCH | rustix::io::Errno::INVAL) => Ok(None),
-            Err(error) => Err(Error::system(format!("open process {pid}"))(error)),
+            Err(error) => Err(Error::wrap_os_error(format!("open process {pid}"))(error)),
         }
     }
 
@@ -36,7 +36,7 @@ impl Pidfd {
             Ok(()) => Ok(true),
             Err(rustix::io::Errno::SRCH) => Ok(false),
             Err(error) => {
-                Err(Error::system(format!("send {signal:?} to process {}", self.pid))(error))
+                Err(Error::wrap_os_error(format!("send {signal:?} to process {}", self.pid))(error))
             }
         }
     }
@@ -44,7 +44,7 @@ impl Pidfd {
     /// Waits for the process to exit, reaped or not; returns `false` on timeout.
     pub(crate) fn wait_until_dead(&self, timeout: Duration) -> Result<bool> {
         wait_until_readable(&self.fd, Instant::now() + timeout)
-            .map_err(Error::system(format!("wait for process {}", self.pid)))
+            .map_err(Error::wrap_os_error(format!("wait for process {}", self.pid)))
     }
 }
 

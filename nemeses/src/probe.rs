@@ -18,12 +18,12 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::{Deserialize, Serialize};
 
 use crate::deadline::AdaptiveDeadline;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::partition::NodeCuts;
 use crate::{Error, Result, TargetNode, netns};
 
-/// How long cut links must stay silent after all others have delivered. A datagram between
-/// namespaces takes 5 us, or 36 us at the 99th percentile under load.
+/// How long to keep listening for datagrams on cut links after all intact links have delivered
+/// theirs. Delivery between namespaces takes 5 us, or 36 us at the 99th percentile under load.
 const GRACE: Duration = Duration::from_millis(1);
 /// Initial backoff before resending; it doubles on each retry.
 const RESEND_BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -39,7 +39,8 @@ const DATAGRAM_BYTES: usize = 20;
 pub struct PartitionProber {
     endpoints: Vec<ProbeEndpoint>,
     nonce: u64,
-    /// How long cut links must stay silent after all others have delivered.
+    /// How long to keep listening for datagrams on cut links after all intact links have delivered
+    /// theirs.
     grace: Duration,
 }
 
@@ -63,11 +64,13 @@ pub struct ConnectivityMatrix {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProbeReport {
-    /// Whether all links behaved as expected in a single round.
+    /// Whether the partition was confirmed: in the last round of probes, every intact link
+    /// delivered and no cut link did.
     pub ok: bool,
     /// Links that should be cut but delivered a datagram in the last round.
     pub leaked: Vec<(String, String)>,
-    /// Links that should work but delivered nothing.
+    /// Links, as (from, to), that are not meant to be cut but delivered no probe datagram in the
+    /// last round.
     pub dead: Vec<(String, String)>,
     /// Number of probe rounds.
     pub rounds: u32,
@@ -91,9 +94,9 @@ impl PartitionProber {
         Ok(PartitionProber { endpoints, nonce: 0, grace: GRACE })
     }
 
-    /// Sets the grace period for cut links to the default plus `extra`, because a leak over a
-    /// delayed link arrives late.
-    pub fn wait_longer(&mut self, extra: Duration) {
+    /// Makes probes wait `extra` longer than the default before concluding that a cut link delivers
+    /// nothing. On a delayed link, a leaked datagram arrives late.
+    pub fn set_extra_grace_period(&mut self, extra: Duration) {
         self.grace = GRACE + extra;
     }
 
@@ -102,15 +105,15 @@ impl PartitionProber {
     ///
     /// # Errors
     /// If waiting on the sockets fails.
-    pub fn matrix(&mut self, wait: Duration) -> Result<ConnectivityMatrix> {
+    pub fn measure_connectivity(&mut self, wait: Duration) -> Result<ConnectivityMatrix> {
         let all = self.all_links();
         let mut arrived = LinkIndexSet::new();
         self.nonce += 1;
         self.send(&all);
-        self.receive(&mut arrived, &all, Instant::now() + wait)?;
+        self.receive_probes(&mut arrived, &all, Instant::now() + wait)?;
         Ok(ConnectivityMatrix {
             nodes: self.endpoints.iter().map(|end| end.id.clone()).collect(),
-            passed: arrived.iter().map(|&pair| self.link_names(pair)).gather(),
+            passed: arrived.iter().map(|&pair| self.endpoint_names(pair)).collect_btree(),
         })
     }
 
@@ -119,55 +122,61 @@ impl PartitionProber {
     ///
     /// # Errors
     /// If `expected` names an unknown node, or waiting on the sockets fails.
-    pub fn prove(&mut self, expected: &NodeCuts, timeout: Duration) -> Result<ProbeReport> {
+    pub fn verify_partition(
+        &mut self,
+        expected: &NodeCuts,
+        timeout: Duration,
+    ) -> Result<ProbeReport> {
         let (start, deadline) = (Instant::now(), AdaptiveDeadline::new(timeout));
         let cut = expected
             .iter()
             .map(|pair| self.link_indices(pair))
             .collect::<Result<LinkIndexSet>>()?;
-        let must_pass: LinkIndexSet = self.all_links().difference(&cut).copied().gather();
+        let must_pass: LinkIndexSet = self.all_links().difference(&cut).copied().collect_btree();
         for rounds in 1.. {
-            let arrived = self.run_round(&cut, &must_pass, &deadline)?;
+            let arrived = self.probe_all_links(&cut, &must_pass, &deadline)?;
             let leaked: Vec<_> =
-                cut.intersection(&arrived).map(|&pair| self.link_names(pair)).collect();
+                cut.intersection(&arrived).map(|&pair| self.endpoint_names(pair)).collect();
             let dead: Vec<_> =
-                must_pass.difference(&arrived).map(|&pair| self.link_names(pair)).collect();
+                must_pass.difference(&arrived).map(|&pair| self.endpoint_names(pair)).collect();
             let ok = leaked.is_empty() && dead.is_empty();
             if ok || deadline.is_over() {
                 let took_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
                 return Ok(ProbeReport { ok, leaked, dead, rounds, took_us });
             }
         }
-        unreachable!(
-            "every round takes at least the grace, so the deadline comes before four billion rounds"
-        )
+        unreachable!("the deadline expires before the round counter overflows")
     }
 
-    /// Runs one probe round and returns the links that delivered one of its datagrams.
-    fn run_round(
+    /// Sends one round of probe datagrams over the links, and returns the links that delivered any.
+    fn probe_all_links(
         &mut self,
-        cut: &LinkIndexSet,
-        must_pass: &LinkIndexSet,
+        cut_links: &LinkIndexSet,
+        intact_links: &LinkIndexSet,
         deadline: &AdaptiveDeadline,
     ) -> Result<LinkIndexSet> {
         self.nonce += 1;
         let mut arrived = LinkIndexSet::new();
         let mut backoff = RESEND_BACKOFF_MIN;
         loop {
-            self.send(cut);
-            self.send(&must_pass.difference(&arrived).copied().gather());
-            self.receive(
+            self.send(cut_links);
+            self.send(&intact_links.difference(&arrived).copied().collect_btree());
+            self.receive_probes(
                 &mut arrived,
-                must_pass,
+                intact_links,
                 Instant::now() + backoff.min(deadline.remaining()),
             )?;
-            if must_pass.is_subset(&arrived) || deadline.is_over() {
+            if intact_links.is_subset(&arrived) || deadline.is_over() {
                 break;
             }
             backoff = (backoff * 2).min(RESEND_BACKOFF_MAX);
         }
         // Include a link that does not exist, so that the wait lasts for the whole grace period.
-        self.receive(&mut arrived, &self.all_links_with_sentinel(), Instant::now() + self.grace)?;
+        self.receive_probes(
+            &mut arrived,
+            &self.links_that_never_all_deliver(),
+            Instant::now() + self.grace,
+        )?;
         Ok(arrived)
     }
 
@@ -184,18 +193,18 @@ impl PartitionProber {
     }
 
     /// Records arrivals until all `awaited` links have delivered or `deadline` passes.
-    fn receive(
+    fn receive_probes(
         &self,
-        arrived: &mut LinkIndexSet,
+        delivered_links: &mut LinkIndexSet,
         awaited: &LinkIndexSet,
         deadline: Instant,
     ) -> Result<()> {
         loop {
             for to in 0..self.endpoints.len() {
-                self.drain_socket(to, arrived);
+                self.drain_socket(to, delivered_links);
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || awaited.is_subset(arrived) {
+            if left.is_zero() || awaited.is_subset(delivered_links) {
                 return Ok(());
             }
             let mut polled: Vec<PollFd<'_>> =
@@ -206,7 +215,7 @@ impl PartitionProber {
             };
             match poll(&mut polled, Some(&left)) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(Error::system("wait for probe datagrams")(error)),
+                Err(error) => return Err(Error::wrap_os_error("wait for probe datagrams")(error)),
             }
         }
     }
@@ -244,10 +253,10 @@ impl PartitionProber {
         (0..n)
             .flat_map(|from| (0..n).map(move |to| (from, to)))
             .filter(|(from, to)| from != to)
-            .gather()
+            .collect_btree()
     }
 
-    fn all_links_with_sentinel(&self) -> LinkIndexSet {
+    fn links_that_never_all_deliver(&self) -> LinkIndexSet {
         let mut pairs = self.all_links();
         pairs.insert((self.endpoints.len(), self.endpoints.len()));
         pairs
@@ -261,7 +270,7 @@ impl PartitionProber {
         Ok((index_of(from)?, index_of(to)?))
     }
 
-    fn link_names(&self, (from, to): (usize, usize)) -> (String, String) {
+    fn endpoint_names(&self, (from, to): (usize, usize)) -> (String, String) {
         (self.endpoints[from].id.clone(), self.endpoints[to].id.clone())
     }
 }
@@ -276,7 +285,7 @@ impl ProbeEndpoint {
             Ok((socket, bound))
         };
         let (socket, bound) = netns::in_namespace(namespace, open)?
-            .map_err(Error::system(format!("open a probe socket in node `{id}`")))?;
+            .map_err(Error::wrap_os_error(format!("open a probe socket in node `{id}`")))?;
         Ok(ProbeEndpoint {
             id: id.to_string(),
             address: SocketAddrV4::new(address, bound.port()),
@@ -334,7 +343,7 @@ mod tests {
 
     #[test]
     fn every_pair_passes_where_nothing_is_cut() {
-        let report = loopback_prober(5).prove(&NodeCuts::new(), TIMEOUT).unwrap();
+        let report = loopback_prober(5).verify_partition(&NodeCuts::new(), TIMEOUT).unwrap();
         assert!(report.ok && report.dead.is_empty() && report.leaked.is_empty(), "{report:?}");
     }
 
@@ -342,7 +351,7 @@ mod tests {
     fn a_cut_that_does_not_cut_is_a_leak() {
         let pair = ("n1".to_string(), "n2".to_string());
         let report = loopback_prober(3)
-            .prove(&NodeCuts::from([pair.clone()]), Duration::from_millis(20))
+            .verify_partition(&NodeCuts::from([pair.clone()]), Duration::from_millis(20))
             .unwrap();
         assert_eq!((report.ok, report.leaked, report.dead), (false, vec![pair], vec![]));
     }
@@ -364,7 +373,7 @@ mod tests {
         }
         let mut arrived = LinkIndexSet::new();
         prober
-            .receive(
+            .receive_probes(
                 &mut arrived,
                 &LinkIndexSet::from([(0, 1)]),
                 Instant::now() + Duration::from_millis(20),
@@ -373,7 +382,7 @@ mod tests {
         assert_eq!(arrived, LinkIndexSet::new());
         prober.endpoints[0].socket.send_to(&valid, receiver).unwrap();
         prober
-            .receive(&mut arrived, &LinkIndexSet::from([(0, 1)]), Instant::now() + TIMEOUT)
+            .receive_probes(&mut arrived, &LinkIndexSet::from([(0, 1)]), Instant::now() + TIMEOUT)
             .unwrap();
         assert_eq!(arrived, LinkIndexSet::from([(0, 1)]));
     }

@@ -74,13 +74,13 @@ pub(crate) fn namespace_processes(init_pid: u32) -> Result<Vec<ProcessEntry>> {
 /// Returns whether SIGSTOP is pending for the process.
 pub(crate) fn has_stop_pending(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    status.lines().any(is_pending_stop)
+    status.lines().any(shows_pending_sigstop)
 }
 
 /// Returns whether a status line such as `ShdPnd: 0000000000040000` includes SIGSTOP. `ShdPnd`
 /// covers the process and `SigPnd` its main thread; bit n-1 stands for signal n.
-fn is_pending_stop(line: &str) -> bool {
-    let mask = line.strip_prefix("ShdPnd:").or_else(|| line.strip_prefix("SigPnd:"));
+fn shows_pending_sigstop(status_line: &str) -> bool {
+    let mask = status_line.strip_prefix("ShdPnd:").or_else(|| status_line.strip_prefix("SigPnd:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .is_some_and(|mask| mask & (1 << (libc::SIGSTOP - 1)) != 0)
 }
@@ -89,8 +89,8 @@ fn is_pending_stop(line: &str) -> bool {
 fn read_parents() -> Result<BTreeMap<u32, u32>> {
     let fail = || "list the processes in /proc";
     let mut parents = BTreeMap::new();
-    for entry in fs::read_dir("/proc").map_err(Error::system(fail()))? {
-        let name = entry.map_err(Error::system(fail()))?.file_name();
+    for entry in fs::read_dir("/proc").map_err(Error::wrap_os_error(fail()))? {
+        let name = entry.map_err(Error::wrap_os_error(fail()))?.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
             continue;
         };
@@ -117,8 +117,8 @@ fn parse_stat(line: &str) -> Option<ProcStat> {
     Some(ProcStat { state: fields.next()?.chars().next()?, parent: fields.next()?.parse().ok()? })
 }
 
-/// Returns the PID namespace of a process, or `None` if it has exited or is inaccessible; only
-/// ancestry then decides membership.
+/// Returns the PID namespace of a process, or `None` if the process has exited or is inaccessible.
+/// Callers then have to rely on its parent PIDs.
 fn read_pid_namespace(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/ns/pid")).ok()
 }
@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn sees_a_pending_stop_among_other_signals() {
         assert!(
-            is_pending_stop("ShdPnd:\t0000000000040000")
-                && is_pending_stop("SigPnd:\t0000000000044100")
+            shows_pending_sigstop("ShdPnd:\t0000000000040000")
+                && shows_pending_sigstop("SigPnd:\t0000000000044100")
         );
         for line in [
             "ShdPnd:\t0000000000020000",
@@ -180,7 +180,7 @@ mod tests {
             "ShdPnd:\tx",
             "Name:\tShdPnd",
         ] {
-            assert!(!is_pending_stop(line), "{line}");
+            assert!(!shows_pending_sigstop(line), "{line}");
         }
     }
 }

@@ -50,13 +50,13 @@ pub(crate) fn run_program(
             .into_iter()
             .collect::<Result<Vec<_>, _>>()?
             .try_into()
-            .expect("three in, three out");
+            .expect("three inputs yield three files");
         stdin.write_all(input.as_bytes())?;
         stdin.seek(SeekFrom::Start(0))?;
         Ok((stdin, stdout, stderr))
     };
     let (stdin, mut stdout, mut stderr) =
-        prepare().map_err(Error::system(format!("prepare input for `{}`", name())))?;
+        prepare().map_err(Error::wrap_os_error(format!("prepare input for `{}`", name())))?;
     let start = || -> std::io::Result<Child> {
         Command::new(program)
             .args(arguments)
@@ -65,15 +65,15 @@ pub(crate) fn run_program(
             .stderr(Stdio::from(stderr.try_clone()?))
             .spawn()
     };
-    let mut child = start().map_err(Error::system(format!("start `{}`", name())))?;
+    let mut child = start().map_err(Error::wrap_os_error(format!("start `{}`", name())))?;
     let in_time = match Pidfd::open(child.id())? {
         Some(pidfd) => pidfd.wait_until_dead(timeout)?,
         None => true,
     };
     if !in_time {
-        child.kill().map_err(Error::system(format!("kill `{}`", name())))?;
+        child.kill().map_err(Error::wrap_os_error(format!("kill `{}`", name())))?;
     }
-    let status = child.wait().map_err(Error::system(format!("wait for `{}`", name())))?;
+    let status = child.wait().map_err(Error::wrap_os_error(format!("wait for `{}`", name())))?;
     if !in_time {
         return Err(Error::Late {
             what: format!("`{}`", name()),
@@ -88,7 +88,7 @@ pub(crate) fn run_program(
         return Err(Error::Program { program: name(), status: status.to_string(), stderr });
     }
     read_from_start(&mut stdout, OUTPUT_BYTES_MAX)
-        .map_err(Error::system(format!("read the output of `{}`", name())))
+        .map_err(Error::wrap_os_error(format!("read the output of `{}`", name())))
 }
 
 fn read_from_start(file: &mut File, bytes_max: u64) -> std::io::Result<String> {

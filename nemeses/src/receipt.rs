@@ -11,35 +11,38 @@ use serde::{Deserialize, Serialize};
 use crate::balancer::BalancerReport;
 use crate::clock::{ClockChange, ClockEvidence};
 use crate::disk::probe::DiskReport;
-use crate::effect::EffectReport;
+use crate::effect::LinkEffectReport;
 use crate::fault::{DutyCycle, ResolvedFault};
 use crate::limits::descriptors::DescriptorLimits;
 use crate::limits::load::{CpuLimitReport, OomKillReport};
-use crate::link_control::AppliedLinks;
+use crate::link_control::LinkChangeSummary;
 use crate::probe::ProbeReport;
 use crate::process::{KillReport, PauseReport};
 
 /// The record of a fault's injection: its resolved targets and how it was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Receipt {
-    /// The mechanism used: the link back end, `sigkill`, `sigstop`, `vdso`, `cgroup-v1`,
-    /// `cgroup-v2`, `prlimit`, `fuse`, `conntrack`, `simulator`, or `system` for a request to the
-    /// system under test. Empty if other faults had already caused the same state.
+pub struct FaultReceipt {
+    /// How the fault was injected: the name of the network back end, `sigkill`, `sigstop`, `vdso`,
+    /// `cgroup-v1`, `cgroup-v2`, `prlimit`, `fuse`, `conntrack` or `simulator`. `system` means a
+    /// request to the system under test.
+    ///
+    /// Empty if nothing had to be done, because other active faults already had the same effect.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub back_end: String,
-    /// The fault's targets and the state that it imposed.
+    /// The concrete nodes that the fault was applied to, and what was done to them.
     pub resolved: ResolvedFault,
-    /// The back end and duration of the change to the links, if there was one.
+    /// For a network fault, which back end changed the links and how long that took.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub links: Option<AppliedLinks>,
+    pub links: Option<LinkChangeSummary>,
     /// The nodes whose clocks were set, and how long that took.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clocks: BTreeMap<String, ClockChange>,
-    /// The on/off cycle of an intermittent fault.
+    /// The on and off times of an intermittent fault; `None` for a continuous one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beat: Option<DutyCycle>,
-    /// Time spent waiting for the targets to become known after the fault was due, in milliseconds.
+    /// Milliseconds by which the injection was delayed while its targets were determined, for
+    /// example while waiting for a leader.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waited_ms: u64,
     /// The event that triggered the fault, if it had a trigger.
@@ -63,8 +66,8 @@ pub struct TriggerRecord {
     /// The triggering packet, if the event was a packet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packet: Option<HeldPacket>,
-    /// Whether the node or packet was held at the event until the fault was applied. Otherwise the
-    /// fault lags the event by `latency_us`.
+    /// Whether the triggering node or packet was kept waiting until the fault was in place. If not,
+    /// the system ran on for `latency_us` between the event and the fault.
     pub held: bool,
     /// Time from observing the event to applying the fault, in microseconds.
     pub latency_us: u64,
@@ -86,7 +89,8 @@ pub struct HeldPacket {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProbeEvidence {
-    /// Whether at least one probe ran and all saw the expected effect.
+    /// Whether the injection or heal was confirmed: at least one probe ran, and every probe saw the
+    /// expected effect.
     pub ok: bool,
     /// The probed node, if the evidence concerns a single node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,9 +98,10 @@ pub struct ProbeEvidence {
     /// The result of probing connectivity between all pairs of nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<ProbeReport>,
-    /// The measured effect of link faults on datagrams and connections.
+    /// Measurements of test datagrams and connections, which show whether a network fault such as
+    /// delay or loss is in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub effect: Option<EffectReport>,
+    pub effect: Option<LinkEffectReport>,
     /// The result of killing a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub killed: Option<KillReport>,
@@ -106,10 +111,10 @@ pub struct ProbeEvidence {
     /// The reading of a node's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock: Option<ClockEvidence>,
-    /// The result of running a CPU burner in the node's cgroup.
+    /// The result of checking a CPU limit by running a busy process in the node's cgroup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<CpuLimitReport>,
-    /// The result of running a memory hog in the node's cgroup.
+    /// The result of exhausting the node's memory with a process that allocates in its cgroup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<OomKillReport>,
     /// The file descriptor limits of the node's processes.
@@ -121,26 +126,28 @@ pub struct ProbeEvidence {
     /// The result of probe connections through the load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancer: Option<BalancerReport>,
-    /// The system's response to a request, and the state that it then reported.
+    /// How the system under test responded to an administrative request, such as a leadership
+    /// transfer, and the state that it then reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub answered: Option<SystemResponse>,
+    pub answered: Option<AdminRequestResult>,
 }
 
 /// The result of a request to the system under test, such as a leadership transfer or membership
 /// change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SystemResponse {
-    /// Whether a leader reports the requested change.
+pub struct AdminRequestResult {
+    /// Whether the requested change was confirmed, for example by the leader reporting the new
+    /// membership.
     pub ok: bool,
-    /// One-line summary of the observation.
+    /// One-line description of the system's response and of its state afterwards.
     pub said: String,
-    /// Time from the request to the observation, in microseconds.
+    /// Microseconds from sending the request until its outcome was seen.
     pub duration_us: u64,
 }
 
 impl ProbeEvidence {
-    /// Attributes the evidence to `node`.
+    /// Returns this evidence with `node` recorded as the node that was probed.
     #[must_use]
     pub fn with_node(self, node: &str) -> ProbeEvidence {
         ProbeEvidence { node: Some(node.to_owned()), ..self }
@@ -153,8 +160,8 @@ impl From<ProbeReport> for ProbeEvidence {
     }
 }
 
-impl From<EffectReport> for ProbeEvidence {
-    fn from(report: EffectReport) -> ProbeEvidence {
+impl From<LinkEffectReport> for ProbeEvidence {
+    fn from(report: LinkEffectReport) -> ProbeEvidence {
         ProbeEvidence { ok: report.ok, effect: Some(report), ..ProbeEvidence::default() }
     }
 }
@@ -217,15 +224,18 @@ impl From<DescriptorLimits> for ProbeEvidence {
     }
 }
 
-impl From<SystemResponse> for ProbeEvidence {
-    fn from(response: SystemResponse) -> ProbeEvidence {
+impl From<AdminRequestResult> for ProbeEvidence {
+    fn from(response: AdminRequestResult) -> ProbeEvidence {
         ProbeEvidence { ok: response.ok, answered: Some(response), ..ProbeEvidence::default() }
     }
 }
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{ProbeEvidence as Proof, SystemResponse as Answered, TriggerRecord as Triggered};
+pub use self::{
+    AdminRequestResult as Answered, FaultReceipt as Receipt, ProbeEvidence as Proof,
+    TriggerRecord as Triggered,
+};
 
 #[cfg(test)]
 mod tests {
@@ -242,10 +252,10 @@ mod tests {
             key: None,
             state: DesiredState { cuts, ..DesiredState::default() },
         };
-        let receipt = Receipt {
+        let receipt = FaultReceipt {
             back_end: "nftables".into(),
             resolved,
-            links: Some(AppliedLinks {
+            links: Some(LinkChangeSummary {
                 back_end: BackEnd::Nftables,
                 shaping: None,
                 n_cuts: 2,
@@ -261,7 +271,7 @@ mod tests {
         };
         let text = serde_json::to_string(&receipt).unwrap();
         insta::assert_snapshot!(text, @r#"{"back_end":"nftables","resolved":{"nodes":["n1"],"state":{"cuts":[["n1","n2"],["n2","n1"]]}},"links":{"back_end":"nftables","n_cuts":2,"duration_us":310}}"#);
-        assert_eq!(serde_json::from_str::<Receipt>(&text).unwrap(), receipt);
+        assert_eq!(serde_json::from_str::<FaultReceipt>(&text).unwrap(), receipt);
     }
 
     #[test]

@@ -33,7 +33,8 @@ pub(crate) enum ArgumentCondition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PendingSyscall {
     pub(crate) id: u64,
-    /// ID of the calling thread, in the PID namespace of the process that holds this value.
+    /// ID of the thread that made the system call. The ID is valid in the PID namespace of the
+    /// process that is handling the call.
     pub(crate) thread: u32,
     pub(crate) number: libc::c_long,
     pub(crate) arguments: [u64; 6],
@@ -88,8 +89,11 @@ impl AsFd for SeccompListener {
 
 #[allow(unsafe_code, reason = "no safe wrapper exists for the requests of seccomp_unotify(2)")]
 impl SeccompListener {
-    /// Installs a filter that intercepts the matching system calls of this thread and its future
-    /// descendants. Unless `interruptible`, only a fatal signal aborts a received call.
+    /// Installs a seccomp filter that intercepts the system calls in `rules`, for this thread and
+    /// any threads or processes that it starts later.
+    ///
+    /// If `interruptible` is false, a call that the listener has received can be interrupted only
+    /// by a fatal signal.
     pub(crate) fn install(
         rules: &[SeccompRule],
         interruptible: bool,
@@ -202,7 +206,7 @@ fn bpf_instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
 #[allow(unsafe_code, reason = "no safe wrapper exists for seccomp(2)")]
 fn install_filter(filter: &mut [libc::sock_filter], flags: libc::c_ulong) -> io::Result<OwnedFd> {
     let program = libc::sock_fprog {
-        len: u16::try_from(filter.len()).expect("a short filter"),
+        len: u16::try_from(filter.len()).expect("the filter length fits in u16"),
         filter: filter.as_mut_ptr(),
     };
     // SAFETY: the kernel copies the program, which outlives the call, and writes nothing.

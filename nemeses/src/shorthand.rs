@@ -16,7 +16,8 @@ use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 use serde::de::{self, Error, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
 use serde_json::{Value, json};
 
-/// An enum that exposes its derived, externally tagged deserialiser.
+/// An enum that can be deserialised from serde's externally tagged form, `{"variant": {…}}`. The
+/// bare-name shorthand is built on top of that.
 pub(crate) trait ExternallyTagged: Sized {
     /// Deserialises a unit variant's name, or a table that maps one variant name to its fields.
     fn deserialize_tagged<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
@@ -59,7 +60,7 @@ impl<'de, T: ExternallyTagged> Visitor<'de> for NameOrTableVisitor<T> {
 }
 
 /// Extends an enum's schema to accept the bare name of each variant without required fields.
-pub(crate) fn allow_bare_names(schema: &mut Schema) {
+pub(crate) fn add_bare_variant_names_to_schema(schema: &mut Schema) {
     let Some(Value::Array(variants)) = schema.get_mut("oneOf") else {
         return;
     };
@@ -69,5 +70,8 @@ pub(crate) fn allow_bare_names(schema: &mut Schema) {
         (inner["type"] == "object" && inner.get("required").is_none()).then(|| name.to_owned())
     };
     let names: Vec<String> = variants.iter().filter_map(bare_name).collect();
-    variants.push(json!({"description": "A name on its own selects that option with its default settings.", "type": "string", "enum": names}));
+    variants.push(json!({
+        "description": "A name on its own selects that option with its default settings.",
+        "type": "string", "enum": names
+    }));
 }

@@ -13,7 +13,9 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::shorthand::{ExternallyTagged, allow_bare_names, deserialize_name_or_table};
+use crate::shorthand::{
+    ExternallyTagged, add_bare_variant_names_to_schema, deserialize_name_or_table,
+};
 
 /// The properties of a node that are needed to inject faults into it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +39,7 @@ pub struct TargetNode {
 /// The network namespace that forwards all traffic between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Router {
+pub struct RouterNamespace {
     /// Path of the router's network namespace.
     pub namespace: PathBuf,
 }
@@ -46,7 +48,7 @@ pub struct Router {
 /// omitted `order` is generated from the plan's seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, remote = "Self")]
-#[schemars(transform = allow_bare_names)]
+#[schemars(transform = add_bare_variant_names_to_schema)]
 pub enum TargetChoice {
     /// The node with this name.
     Node(String),
@@ -87,9 +89,9 @@ pub enum TargetChoice {
         order: Vec<String>,
     },
     /// The largest minority of the members, all at once: two of five, one of four.
-    Minority(GroupChoice),
+    Minority(TargetNodeSelection),
     /// The smallest majority of the members, all at once: three of five, three of four.
-    Majority(GroupChoice),
+    Majority(TargetNodeSelection),
 }
 
 /// Selects several target nodes at once: the first eligible nodes in `order`, followed by nodes
@@ -97,7 +99,7 @@ pub enum TargetChoice {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
-pub struct GroupChoice {
+pub struct TargetNodeSelection {
     /// All nodes, in the order in which they are selected.
     #[serde(default)]
     pub order: Vec<String>,
@@ -127,8 +129,8 @@ impl ExternallyTagged for TargetChoice {
     }
 }
 
-/// The node roles that the harness observed, from which target choices are resolved. See
-/// [`crate::Fault::role_query`].
+/// The nodes' roles at the moment when a fault is injected. They turn a target such as "the leader"
+/// into a node name. See [`crate::Fault::role_query`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObservedRoles {
@@ -144,11 +146,11 @@ pub struct ObservedRoles {
     /// The node on which the event that triggered the fault occurred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The coordinator and replicas of the selected key.
+    /// For a fault that targets a key's nodes: the key, its coordinator and its replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<KeyRoles>,
-    /// In a replay, the fault's targets in the original run. They are targeted again regardless of
-    /// their current roles.
+    pub key: Option<KeyPlacement>,
+    /// When a run is replayed, the nodes that this fault hit in the original run. The replay hits
+    /// the same nodes, even if their roles differ this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub struck: Option<RecordedTargets>,
 }
@@ -166,13 +168,14 @@ pub struct RecordedTargets {
     pub spares: Vec<String>,
     /// The key whose coordinator or replicas were targeted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<KeyRoles>,
+    pub key: Option<KeyPlacement>,
 }
 
 /// The nodes that serve a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct KeyRoles {
+#[schemars(rename = "KeyRoles")]
+pub struct KeyPlacement {
     /// The key.
     pub key: String,
     /// The key's coordinator; absent if any node can coordinate.
@@ -182,7 +185,8 @@ pub struct KeyRoles {
     pub replicas: Vec<String>,
 }
 
-/// The reason why a fault was not injected. A skip is counted and reported, but is not an error.
+/// The reason why a scheduled fault could not be injected. Such a fault is reported as skipped, and
+/// does not make the run fail.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct SkipReason(pub String);
+pub struct FaultSkipReason(pub String);

@@ -65,8 +65,8 @@ pub struct DesiredState {
     /// Spare nodes, not among the initial members, that should be running as members.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub joined: BTreeSet<String>,
-    /// The target of a leadership transfer. The transfer happens once, at injection, and needs no
-    /// healing.
+    /// The node to which leadership should be transferred. The transfer happens once, when the
+    /// fault is injected, and is not undone by healing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub led_by: Option<String>,
 }
@@ -107,7 +107,7 @@ impl DesiredState {
 
     /// Returns whether at least one of `nodes` has uncut links to and from the clients.
     #[must_use]
-    pub fn is_reached_by_clients(&self, nodes: &[String]) -> bool {
+    pub fn can_clients_reach_any(&self, nodes: &[String]) -> bool {
         let is_cut = |pair: DirectedLink| self.links.get(&pair).is_some_and(|quality| quality.cut);
         let is_cut_off = |node: &String| {
             is_cut(DirectedLink::new(CLIENTS, node)) || is_cut(DirectedLink::new(node, CLIENTS))
@@ -314,7 +314,7 @@ mod tests {
         let change = both.change_from(&alone);
         assert_eq!(
             change.network,
-            Some(BTreeMap::from([(pair.clone(), slow.with(&LinkQuality::cut()))]))
+            Some(BTreeMap::from([(pair.clone(), slow.combined_with(&LinkQuality::cut()))]))
         );
         assert!(change.turned.is_empty(), "the cut is proved by itself");
         faults.heal(1);

@@ -61,7 +61,7 @@ fn closed_connections_release_their_ports() {
         // Open more connections than the three nodes have ports in total.
         let n = 4 * usize::from(N_PORTS);
         for _ in 0..n {
-            assert!(probe.prepare(TIMEOUT).unwrap().is_some());
+            assert!(probe.open_connection(TIMEOUT).unwrap().is_some());
         }
     });
 }
@@ -125,18 +125,18 @@ fn a_flush_resets_established_connections_and_admits_new_ones() {
             for (before, now) in
                 [(HEALTHY, flushed), (flushed, BalancerFaultState { flushes: 2, ..HEALTHY })]
             {
-                let established = probe.prepare(TIMEOUT).unwrap();
+                let established = probe.open_connection(TIMEOUT).unwrap();
                 assert!(established.is_some());
                 balancer.apply(now).unwrap();
                 let report = probe
-                    .verify_transition((before, now), established, TIMEOUT, NO_REFILL)
+                    .verify_fault_state_change((before, now), established, TIMEOUT, NO_REFILL)
                     .unwrap();
                 assert!(report.ok && report.seen.len() == 2, "{report:?}");
             }
             balancer.apply(HEALTHY).unwrap();
-            let established = probe.prepare(TIMEOUT).unwrap();
+            let established = probe.open_connection(TIMEOUT).unwrap();
             let report = probe
-                .verify_transition((flushed, HEALTHY), established, TIMEOUT, NO_REFILL)
+                .verify_fault_state_change((flushed, HEALTHY), established, TIMEOUT, NO_REFILL)
                 .unwrap();
             assert!(report.ok, "{report:?}");
         },
@@ -149,7 +149,7 @@ fn port_exhaustion_blocks_only_new_connections_until_the_heal() {
     let test = "port_exhaustion_blocks_only_new_connections_until_the_heal";
     with_balancer(test, |balancer, probe| {
         let exhausted = BalancerFaultState { no_ports: true, ..HEALTHY };
-        let established = probe.prepare(TIMEOUT).unwrap();
+        let established = probe.open_connection(TIMEOUT).unwrap();
         assert!(established.is_some());
         let done = balancer.apply(exhausted).unwrap();
         assert_eq!(
@@ -157,12 +157,14 @@ fn port_exhaustion_blocks_only_new_connections_until_the_heal() {
             3 * 2 * usize::from(N_PORTS) - 1,
             "every port of every node, for its clients and for probes, but the one in use"
         );
-        let report =
-            probe.verify_transition((HEALTHY, exhausted), established, TIMEOUT, NO_REFILL).unwrap();
+        let report = probe
+            .verify_fault_state_change((HEALTHY, exhausted), established, TIMEOUT, NO_REFILL)
+            .unwrap();
         assert!(report.ok && report.seen.len() == 2, "{report:?}");
         balancer.apply(HEALTHY).unwrap();
-        let report =
-            probe.verify_transition((exhausted, HEALTHY), None, TIMEOUT, NO_REFILL).unwrap();
+        let report = probe
+            .verify_fault_state_change((exhausted, HEALTHY), None, TIMEOUT, NO_REFILL)
+            .unwrap();
         assert!(report.ok, "{report:?}");
     });
 }
@@ -175,7 +177,12 @@ fn a_flush_under_exhaustion_leaves_the_ports_used_up() {
         balancer.apply(exhausted).unwrap();
         let both = BalancerFaultState { flushes: 1, no_ports: true };
         balancer.apply(both).unwrap();
-        assert!(probe.verify_transition((exhausted, both), None, TIMEOUT, NO_REFILL).unwrap().ok);
+        assert!(
+            probe
+                .verify_fault_state_change((exhausted, both), None, TIMEOUT, NO_REFILL)
+                .unwrap()
+                .ok
+        );
     });
 }
 
@@ -191,7 +198,7 @@ fn a_released_port_is_exhausted_again() {
         };
         // All ports are still free when the probe starts.
         let report =
-            probe.verify_transition((exhausted, exhausted), None, TIMEOUT, refill).unwrap();
+            probe.verify_fault_state_change((exhausted, exhausted), None, TIMEOUT, refill).unwrap();
         assert!(report.ok, "{report:?}");
         assert!(n_refills.get() > 0, "it saw a connection let through");
     });
@@ -205,9 +212,10 @@ fn the_probe_does_not_confirm_a_fault_that_was_not_injected() {
         let flushed = BalancerFaultState { flushes: 1, ..HEALTHY };
         let exhausted = BalancerFaultState { no_ports: true, ..HEALTHY };
         for now in [flushed, exhausted] {
-            let established = probe.prepare(TIMEOUT).unwrap();
-            let report =
-                probe.verify_transition((HEALTHY, now), established, SHORT, NO_REFILL).unwrap();
+            let established = probe.open_connection(TIMEOUT).unwrap();
+            let report = probe
+                .verify_fault_state_change((HEALTHY, now), established, SHORT, NO_REFILL)
+                .unwrap();
             assert!(!report.ok, "nothing was done: {report:?}");
         }
     });
@@ -221,7 +229,8 @@ fn the_probe_does_not_confirm_a_heal_that_did_not_happen() {
         const SHORT: Duration = Duration::from_millis(400);
         let exhausted = BalancerFaultState { no_ports: true, ..HEALTHY };
         balancer.apply(exhausted).unwrap();
-        let report = probe.verify_transition((exhausted, HEALTHY), None, SHORT, NO_REFILL).unwrap();
+        let report =
+            probe.verify_fault_state_change((exhausted, HEALTHY), None, SHORT, NO_REFILL).unwrap();
         assert!(!report.ok, "nothing was healed: {report:?}");
     });
 }
@@ -243,7 +252,7 @@ fn one_reachable_node_is_enough_to_verify_a_balancer_fault() {
             let _links = cut_clients_from_nodes(star, 2);
             let exhausted = BalancerFaultState { no_ports: true, ..HEALTHY };
             let flushed = BalancerFaultState { flushes: 1, ..HEALTHY };
-            let bound = probe.reach_timeout();
+            let bound = probe.worst_case_connect_timeout();
             let changes = [
                 (HEALTHY, flushed),
                 (flushed, HEALTHY),
@@ -253,11 +262,12 @@ fn one_reachable_node_is_enough_to_verify_a_balancer_fault() {
             // Repeat, so that the result does not depend on which node the round robin picks first.
             for (before, now) in std::iter::repeat_n(changes, 3).flatten() {
                 let established =
-                    if before.no_ports { None } else { probe.prepare(bound).unwrap() };
+                    if before.no_ports { None } else { probe.open_connection(bound).unwrap() };
                 assert!(established.is_some() || before.no_ports);
                 balancer.apply(now).unwrap();
-                let report =
-                    probe.verify_transition((before, now), established, bound, NO_REFILL).unwrap();
+                let report = probe
+                    .verify_fault_state_change((before, now), established, bound, NO_REFILL)
+                    .unwrap();
                 assert!(report.ok, "{before:?} to {now:?}: {report:?}");
             }
             for _ in 0..3 {
@@ -292,8 +302,9 @@ fn ports_released_by_established_connections_are_exhausted_again() {
         "ports_released_by_established_connections_are_exhausted_again",
         |balancer, probe| {
             const N_ESTABLISHED: usize = 6;
-            let established: Vec<_> =
-                (0..N_ESTABLISHED).map(|_| probe.prepare(TIMEOUT).unwrap().unwrap()).collect();
+            let established: Vec<_> = (0..N_ESTABLISHED)
+                .map(|_| probe.open_connection(TIMEOUT).unwrap().unwrap())
+                .collect();
             let exhausted = BalancerFaultState { no_ports: true, ..HEALTHY };
             let all = 3 * 2 * usize::from(N_PORTS);
             assert_eq!(balancer.apply(exhausted).unwrap().n_flows, all - established.len());
@@ -308,7 +319,7 @@ fn ports_released_by_established_connections_are_exhausted_again() {
             }
             assert!(balancer.verify_table(exhausted).unwrap().ok);
             for probe in [Some(probe), None] {
-                let still = balancer.prove_still_exhausted(probe).unwrap();
+                let still = balancer.verify_ports_still_exhausted(probe).unwrap();
                 assert!(
                     still.ok && still.seen.last().unwrap().seen == N_ESTABLISHED as u64,
                     "{still:?}"
@@ -333,15 +344,15 @@ fn an_external_flush_is_detected_as_the_end_of_port_exhaustion() {
             let exhausted = BalancerFaultState { no_ports: true, ..HEALTHY };
             for probe in [Some(probe), None] {
                 balancer.apply(exhausted).unwrap();
-                assert!(balancer.prove_still_exhausted(probe).unwrap().ok);
+                assert!(balancer.verify_ports_still_exhausted(probe).unwrap().ok);
                 // IPCTNL_MSG_CT_DELETE without a filter simulates another program flushing the
                 // table.
-                let flush = NetlinkMessage::new((1 << 8) | 2, 0).fixed(&[2, 0, 0, 0]);
+                let flush = NetlinkMessage::new((1 << 8) | 2, 0).append_struct(&[2, 0, 0, 0]);
                 let flushed = netns::in_namespace(&star.router, || {
                     NetlinkSocket::open_netfilter()?.request("flush the flow table", flush)
                 });
                 flushed.unwrap().unwrap();
-                let still = balancer.prove_still_exhausted(probe).unwrap();
+                let still = balancer.verify_ports_still_exhausted(probe).unwrap();
                 assert!(!still.ok, "{still:?}");
                 balancer.apply(HEALTHY).unwrap();
             }

@@ -433,7 +433,7 @@ fn reports_programs_that_bypass_the_vdso_to_read_the_clock() {
         let reached =
             count_bypasses(std::process::id(), fixture.page.path(), Duration::from_millis(20))
                 .unwrap();
-        assert!(reached.is_none(), "{reached:?} of {}", reader.pid());
+        assert!(reached.is_empty(), "{reached:?} of {}", reader.pid());
         assert_eq!(
             measure_bypasses(fixture.page.path(), program, &["monotonic"]).n_reads,
             0,

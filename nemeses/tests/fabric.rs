@@ -106,7 +106,10 @@ fn every_packet_between_racks_goes_by_the_spine_that_the_topology_names() {
         const N: u64 = 500;
         let fixture = FabricFixture::new("3x2");
         let mut prober = PartitionProber::open(&fixture.targets).unwrap();
-        assert!(prober.prove(&NodeCuts::new(), TIMEOUT).unwrap().ok, "everybody reaches everybody");
+        assert!(
+            prober.verify_partition(&NodeCuts::new(), TIMEOUT).unwrap().ok,
+            "everybody reaches everybody"
+        );
         for (from, to) in [
             ("n1", "n3"),
             ("n3", "n1"),
@@ -164,7 +167,7 @@ fn a_lost_rack_or_spine_cuts_exactly_its_links_until_the_heal() {
             );
             let cuts: NodeCuts =
                 links.keys().map(|pair| (pair.from.clone(), pair.to.clone())).collect();
-            let report = prober.prove(&cuts, TIMEOUT).unwrap();
+            let report = prober.verify_partition(&cuts, TIMEOUT).unwrap();
             assert!(report.ok, "{fault:?}: {report:?}");
             let dropped = fixture.fabric.dropped().unwrap();
             let dropped: Option<BTreeSet<DirectedLink>> = dropped.map(|dropped| {
@@ -175,7 +178,10 @@ fn a_lost_rack_or_spine_cuts_exactly_its_links_until_the_heal() {
                 "{fault:?}"
             );
             fixture.fabric.apply(&BTreeMap::new()).unwrap();
-            assert!(prober.prove(&NodeCuts::new(), TIMEOUT).unwrap().ok, "healed of {fault:?}");
+            assert!(
+                prober.verify_partition(&NodeCuts::new(), TIMEOUT).unwrap().ok,
+                "healed of {fault:?}"
+            );
         }
     });
 }
@@ -199,6 +205,11 @@ fn an_unsupported_quality_is_rejected_and_leaves_the_links_unchanged() {
                 .apply(&BTreeMap::from([(DirectedLink::new("n1", "n9"), LinkQuality::cut())]))
                 .is_err()
         );
-        assert!(prober.prove(&NodeCuts::from([("n1".into(), "n2".into())]), TIMEOUT).unwrap().ok);
+        assert!(
+            prober
+                .verify_partition(&NodeCuts::from([("n1".into(), "n2".into())]), TIMEOUT)
+                .unwrap()
+                .ok
+        );
     });
 }

@@ -168,8 +168,10 @@ fn acts_as_a_cgroup_worker_when_run_as_a_child() {
     let mut args = work.split(' ');
     let (kind, procs_files) = (args.next().unwrap(), args.map(Into::into).collect::<Vec<_>>());
     match kind.strip_prefix("hog:") {
-        Some(bytes) => load::hog(&procs_files, bytes.parse().unwrap()).unwrap(),
-        None => eprintln!("{}", load::burn(&procs_files, load::BURN_DURATION).unwrap().as_micros()),
+        Some(bytes) => load::hog_memory(&procs_files, bytes.parse().unwrap()).unwrap(),
+        None => {
+            eprintln!("{}", load::burn_cpu(&procs_files, load::BURN_DURATION).unwrap().as_micros())
+        }
     }
 }
 

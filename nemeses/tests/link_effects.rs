@@ -12,7 +12,7 @@ mod support;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use squall_nemeses::effect::{EffectReport, LinkProber, QualityChange};
+use squall_nemeses::effect::{LinkEffectReport, LinkProber, LinkQualityChange};
 use squall_nemeses::link_quality::{
     BurstLoss, CLIENTS, DirectedLink, GateSchedule, LinkQuality, RateLimit, ReorderSettings,
 };
@@ -35,12 +35,12 @@ impl LinkProbeFixture {
     fn apply_and_probe(
         &mut self,
         actual: &BTreeMap<DirectedLink, LinkQuality>,
-        claimed: &BTreeMap<DirectedLink, QualityChange>,
+        claimed: &BTreeMap<DirectedLink, LinkQualityChange>,
         timeout: Duration,
-    ) -> EffectReport {
+    ) -> LinkEffectReport {
         let mut prepared = self.prober.prepare(claimed).unwrap();
         self.switch.apply(actual).unwrap();
-        self.prober.prove(claimed, &mut prepared, timeout).unwrap()
+        self.prober.verify_changes(claimed, &mut prepared, timeout).unwrap()
     }
 }
 
@@ -60,11 +60,12 @@ fn check_probe(test: &str, links: &[(&str, &str)], quality: &LinkQuality) {
             .map(|(from, to)| (DirectedLink::new(*from, *to), quality.clone()))
             .collect();
         let healthy = BTreeMap::new();
-        let change =
-            |before: &LinkQuality, now: &LinkQuality| -> BTreeMap<DirectedLink, QualityChange> {
-                let change = QualityChange { before: before.clone(), now: now.clone() };
-                bad.keys().map(|pair| (pair.clone(), change.clone())).collect()
-            };
+        let change = |before: &LinkQuality,
+                      now: &LinkQuality|
+         -> BTreeMap<DirectedLink, LinkQualityChange> {
+            let change = LinkQualityChange { before: before.clone(), now: now.clone() };
+            bad.keys().map(|pair| (pair.clone(), change.clone())).collect()
+        };
         let (injection, heal) =
             (change(&LinkQuality::default(), quality), change(quality, &LinkQuality::default()));
 
@@ -150,20 +151,20 @@ fn an_effect_hidden_by_a_cut_is_neither_confirmed_nor_refuted() {
         };
         let (there, back) = (DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1"));
         let lossy = LinkQuality { loss_ppm: 500_000, ..LinkQuality::cut() };
-        let hidden = QualityChange { before: lossy, now: LinkQuality::cut() };
+        let hidden = LinkQualityChange { before: lossy, now: LinkQuality::cut() };
         let cut = BTreeMap::from([(there.clone(), LinkQuality::cut())]);
         let report = fixture.apply_and_probe(
             &cut,
             &BTreeMap::from([(there.clone(), hidden)]),
             SHORT_TIMEOUT,
         );
-        assert!(!report.ok && report.saw_nothing(), "{report:?}");
+        assert!(!report.ok && report.has_no_measurements(), "{report:?}");
         // A TCP connection needs both directions, and one of them is cut.
         let refused = LinkQuality { refuse: true, ..LinkQuality::default() };
-        let healed = QualityChange { before: refused, now: LinkQuality::default() };
+        let healed = LinkQualityChange { before: refused, now: LinkQuality::default() };
         let report =
             fixture.apply_and_probe(&cut, &BTreeMap::from([(back, healed)]), SHORT_TIMEOUT);
-        assert!(!report.ok && report.saw_nothing(), "{report:?}");
+        assert!(!report.ok && report.has_no_measurements(), "{report:?}");
     });
 }
 
@@ -182,7 +183,7 @@ fn the_probe_fails_if_only_some_links_show_the_effect() {
         };
         let slow = LinkQuality { delay_us: 30_000, ..LinkQuality::default() };
         let (there, back) = (DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1"));
-        let change = QualityChange { before: LinkQuality::default(), now: slow.clone() };
+        let change = LinkQualityChange { before: LinkQuality::default(), now: slow.clone() };
         let claimed = BTreeMap::from([(there.clone(), change.clone()), (back.clone(), change)]);
         let report = fixture.apply_and_probe(
             &BTreeMap::from([(there.clone(), slow)]),

@@ -15,7 +15,7 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::link_control::{AddressCuts, BackEnd, LinkController, detect};
+use squall_nemeses::link_control::{BackEnd, BlockedAddressPairs, LinkController, detect};
 use squall_nemeses::partition::{self, NodeCuts};
 use squall_nemeses::probe::PartitionProber;
 use squall_nemeses::program_directories;
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const IPTABLES_BACK_ENDS: [BackEnd; 2] = [BackEnd::IptablesLegacy, BackEnd::IptablesNft];
 const NETLINK_BACK_ENDS: [BackEnd; 2] = [BackEnd::Nftables, BackEnd::PolicyRules];
 
-fn to_address_cuts(star: &StarNetwork, cuts: &NodeCuts) -> AddressCuts {
+fn to_address_cuts(star: &StarNetwork, cuts: &NodeCuts) -> BlockedAddressPairs {
     cuts.iter().map(|(from, to)| (star.address(from), star.address(to))).collect()
 }
 
@@ -59,29 +59,29 @@ fn check_every_shape(test: &str, back_end: BackEnd) {
         let star = StarNetwork::new(5);
         let Some(links) = open_back_end(test, &star, back_end) else { return };
         let mut prober = PartitionProber::open(&star.targets).unwrap();
-        let connected = prober.prove(&NodeCuts::new(), TIMEOUT).unwrap();
+        let connected = prober.verify_partition(&NodeCuts::new(), TIMEOUT).unwrap();
         assert!(connected.ok, "{connected:?}");
         for (shape, cuts) in partition_shapes(&star.ids()) {
             let applied = links.apply(&to_address_cuts(&star, &cuts)).unwrap();
             assert_eq!((applied.back_end, applied.n_cuts), (back_end, cuts.len()));
-            let report = prober.prove(&cuts, TIMEOUT).unwrap();
+            let report = prober.verify_partition(&cuts, TIMEOUT).unwrap();
             assert!(report.ok, "{shape}: {report:?}");
-            let matrix = prober.matrix(Duration::from_millis(20)).unwrap();
+            let matrix = prober.measure_connectivity(Duration::from_millis(20)).unwrap();
             let expected: BTreeSet<_> = partition::halves(&star.ids())
                 .into_iter()
                 .chain(all_pairs(&star))
                 .filter(|pair| !cuts.contains(pair))
                 .collect();
             assert_eq!(matrix.passed, expected, "{shape}:\n{matrix}");
-            let installed = links.installed_cuts().unwrap();
+            let installed = links.list_cut_links().unwrap();
             assert!(installed.keys().eq(to_address_cuts(&star, &cuts).iter()));
             assert!(
                 installed.values().all(|dropped| back_end == BackEnd::PolicyRules
                     || dropped.is_some_and(|packets| packets >= 1)),
                 "{installed:?}"
             );
-            links.apply(&AddressCuts::new()).unwrap();
-            let healed = prober.prove(&NodeCuts::new(), TIMEOUT).unwrap();
+            links.apply(&BlockedAddressPairs::new()).unwrap();
+            let healed = prober.verify_partition(&NodeCuts::new(), TIMEOUT).unwrap();
             assert!(healed.ok, "{shape} healed: {healed:?}");
         }
     });
@@ -130,7 +130,7 @@ fn check_atomic_replacement(test: &str, back_end: BackEnd) {
         let receiver = star.on_node("n2", || UdpSocket::bind((flooded.1, 4000)).unwrap());
         receiver.set_nonblocking(true).unwrap();
         let sender = star.on_node("n1", || UdpSocket::bind((flooded.0, 0)).unwrap());
-        let with_flooded: Vec<AddressCuts> =
+        let with_flooded: Vec<BlockedAddressPairs> =
             sets.iter().map(|cuts| cuts.iter().copied().chain([flooded]).collect()).collect();
         links.apply(&with_flooded[0]).unwrap();
         let (stop, n_sent) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -156,7 +156,7 @@ fn check_atomic_replacement(test: &str, back_end: BackEnd) {
         assert!(n_sent.load(Ordering::Relaxed) > 1000);
         let leak = receiver.recv_from(&mut [0; 8]).unwrap_err();
         assert_eq!(leak.kind(), ErrorKind::WouldBlock);
-        links.apply(&AddressCuts::new()).unwrap();
+        links.apply(&BlockedAddressPairs::new()).unwrap();
         receiver.set_nonblocking(false).unwrap();
         receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
         sender.send_to(b"healed", (flooded.1, 4000)).unwrap();
@@ -208,7 +208,7 @@ fn check_connection_stalls(test: &str, back_ends: [BackEnd; 2]) {
                 ErrorKind::WouldBlock,
                 "{back_end}: a stall is neither end nor error"
             );
-            links.apply(&AddressCuts::new()).unwrap();
+            links.apply(&BlockedAddressPairs::new()).unwrap();
             server.set_read_timeout(Some(TIMEOUT)).unwrap();
             assert_eq!(server.read(&mut [0; 64]).unwrap(), b"during the cut".len(), "{back_end}");
         }
@@ -248,7 +248,7 @@ fn works_without_any_external_program() {
         }
         let links = LinkController::open(&star.router, None, &[]).unwrap();
         assert_eq!(links.back_end(), BackEnd::Nftables);
-        assert_eq!(links.refused().len(), 2);
+        assert_eq!(links.unavailable_back_ends().len(), 2);
     });
 }
 
@@ -262,7 +262,7 @@ fn selects_the_best_working_back_end_and_lists_the_rejected_ones() {
         assert_eq!(links.back_end(), best);
         let better: Vec<BackEnd> =
             BackEnd::OF_ROUTER.into_iter().filter(|&back_end| back_end < best).collect();
-        assert!(links.refused().iter().map(|(back_end, _)| *back_end).eq(better));
+        assert!(links.unavailable_back_ends().iter().map(|(back_end, _)| *back_end).eq(better));
     });
 }
 
@@ -276,7 +276,7 @@ fn check_reopen_clears_rules(test: &str, back_ends: [BackEnd; 2]) {
                     break;
                 };
                 assert_eq!(
-                    links.installed_cuts().unwrap().len(),
+                    links.list_cut_links().unwrap().len(),
                     0,
                     "{back_end}: a new owner starts from nothing"
                 );
@@ -306,17 +306,19 @@ fn a_large_cluster_gets_a_back_end_that_holds_all_its_cuts() {
         let pairs = (0..N_NODES)
             .flat_map(|from| (0..N_NODES).map(move |to| (from, to)))
             .filter(|(from, to)| from != to);
-        let every_cut: AddressCuts = pairs.map(|(from, to)| (node(from), node(to))).collect();
+        let every_cut: BlockedAddressPairs =
+            pairs.map(|(from, to)| (node(from), node(to))).collect();
         for (choice, dirs) in [
             (None, program_directories()),
             (None, Vec::new()),
             (Some(BackEnd::PolicyRules), Vec::new()),
         ] {
             let star = StarNetwork::new(2);
-            let links = LinkController::open_for(N_NODES, &star.router, choice, &dirs).unwrap();
-            for cuts in [&every_cut, &AddressCuts::new(), &every_cut] {
+            let links = LinkController::open_for_cluster_size(N_NODES, &star.router, choice, &dirs)
+                .unwrap();
+            for cuts in [&every_cut, &BlockedAddressPairs::new(), &every_cut] {
                 let applied = links.apply(cuts).unwrap();
-                assert!(links.installed_cuts().unwrap().keys().eq(cuts.iter()));
+                assert!(links.list_cut_links().unwrap().keys().eq(cuts.iter()));
                 println!(
                     "measured {}: {} cuts in {} us",
                     applied.back_end, applied.n_cuts, applied.duration_us
@@ -332,7 +334,8 @@ fn the_probe_detects_unapplied_cuts_and_dead_links() {
         let star = StarNetwork::new(3);
         let mut prober = PartitionProber::open(&star.targets).unwrap();
         let bound = Duration::from_millis(100);
-        let never_applied = prober.prove(&partition::isolate("n1", &star.ids()), bound).unwrap();
+        let never_applied =
+            prober.verify_partition(&partition::isolate("n1", &star.ids()), bound).unwrap();
         assert!(!never_applied.ok);
         assert_eq!(
             (never_applied.leaked.len(), never_applied.dead.len()),
@@ -342,12 +345,12 @@ fn the_probe_detects_unapplied_cuts_and_dead_links() {
 
         squall_nemeses::netns::in_namespace(&star.router, || {
             let mut netlink = squall_nemeses::netlink::NetlinkSocket::open().unwrap();
-            let link = netlink.index("v-n3").unwrap();
+            let link = netlink.interface_index("v-n3").unwrap();
             netlink.set_link(link, false).unwrap();
         })
         .unwrap();
         let start = Instant::now();
-        let link_down = prober.prove(&NodeCuts::new(), bound).unwrap();
+        let link_down = prober.verify_partition(&NodeCuts::new(), bound).unwrap();
         assert!(!link_down.ok && start.elapsed() >= bound);
         let touches_n3 = |(from, to): &(String, String)| from == "n3" || to == "n3";
         assert!(
@@ -356,7 +359,9 @@ fn the_probe_detects_unapplied_cuts_and_dead_links() {
                 && link_down.dead.iter().all(touches_n3),
             "{link_down:?}"
         );
-        let error = prober.prove(&NodeCuts::from([("n1".into(), "n9".into())]), bound).unwrap_err();
+        let error = prober
+            .verify_partition(&NodeCuts::from([("n1".into(), "n9".into())]), bound)
+            .unwrap_err();
         assert_eq!(error.to_string(), "unknown node `n9`");
     });
 }

@@ -24,7 +24,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use squall_nemeses::effect::{FlowMeasurement, LinkMeter, ProbeFlow};
+use squall_nemeses::effect::{FlowMeasurement, LinkMeter, ProbeFlowConfig};
 use squall_nemeses::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use squall_nemeses::partition::{self, NodeCuts};
 use squall_nemeses::probe::PartitionProber;
@@ -41,7 +41,7 @@ impl NetworkFixture {
     fn measure_quality(
         &self,
         quality: &LinkQuality,
-        flow: ProbeFlow,
+        flow: ProbeFlowConfig,
     ) -> Option<BTreeMap<DirectedLink, FlowMeasurement>> {
         let (there, back) = (DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1"));
         let qualities = BTreeMap::from([(there.clone(), quality.clone())]);
@@ -80,7 +80,7 @@ impl NetworkFixture {
     }
 }
 
-const FLOW: ProbeFlow = ProbeFlow {
+const FLOW: ProbeFlowConfig = ProbeFlowConfig {
     n: 1000,
     bytes: 100,
     spacing: Duration::from_micros(100),
@@ -123,7 +123,7 @@ fn all_nodes_are_connected_and_every_partition_shape_is_exact() {
         for cuts in shapes {
             let applied = cluster.network.apply(&cut_links(&cuts)).unwrap();
             assert_eq!((applied.n_cuts, applied.n_bad), (cuts.len(), 0));
-            let report = prober.prove(&cuts, TIMEOUT).unwrap();
+            let report = prober.verify_partition(&cuts, TIMEOUT).unwrap();
             assert!(report.ok, "{}: {cuts:?}: {report:?}", cluster.network.kind());
         }
     });
@@ -135,7 +135,7 @@ fn counts_what_a_cut_dropped() {
         let there = DirectedLink::new("n1", "n2");
         cluster.apply(&[("n1", "n2", &LinkQuality::cut())]);
         let mut meter = LinkMeter::open(&cluster.star.targets).unwrap();
-        let flow = ProbeFlow { n: 20, patience: Duration::from_millis(20), ..FLOW };
+        let flow = ProbeFlowConfig { n: 20, patience: Duration::from_millis(20), ..FLOW };
         assert_eq!(meter.measure([there.clone()], flow).unwrap()[&there].n_lost(), 20);
         assert_eq!(cluster.network.dropped().unwrap(), Some(BTreeMap::from([(there, 20)])));
     });
@@ -197,7 +197,7 @@ fn clients_are_cut_from_a_node_that_the_others_reach() {
         cluster
             .apply(&[(CLIENTS, "n1", &LinkQuality::cut()), ("n1", CLIENTS, &LinkQuality::cut())]);
         let mut meter = LinkMeter::open(&cluster.star.targets).unwrap();
-        let flow = ProbeFlow { n: 20, patience: Duration::from_millis(50), ..FLOW };
+        let flow = ProbeFlowConfig { n: 20, patience: Duration::from_millis(50), ..FLOW };
         let measured = meter.measure(links.clone(), flow).unwrap();
         assert_eq!(links.clone().map(|pair| measured[&pair].n_arrived()), [0, 0, 20, 20, 20]);
         cluster.apply(&[]);

@@ -12,7 +12,7 @@ mod support;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use squall_nemeses::link_control::{AddressCuts, LinkController};
+use squall_nemeses::link_control::{BlockedAddressPairs, LinkController};
 use squall_nemeses::netlink::NetlinkSocket;
 use squall_nemeses::netlink::overlay::{OverlayEndpoint, VXLAN_MTU};
 use squall_nemeses::netlink::wire::NetlinkMessage;
@@ -38,7 +38,7 @@ fn build_overlay(test: &str, star: &StarNetwork) -> Option<Vec<TargetNode>> {
             ends.iter().filter(|peer| *peer != end).copied().collect();
         let made = star.on_node(&target.id, || {
             let mut netlink = NetlinkSocket::open()?;
-            let underlay = netlink.index("eth0")?;
+            let underlay = netlink.interface_index("eth0")?;
             netlink.add_vxlan("vxlan0", underlay, 77, (*end, 16), &peers)
         });
         if let Err(error) = made {
@@ -61,12 +61,16 @@ fn an_underlay_cut_cuts_exactly_the_same_overlay_link() {
         let Some(overlay) = build_overlay(TEST, &star) else { return };
         let links = LinkController::open(&star.router, None, &program_directories()).unwrap();
         let mut prober = PartitionProber::open(&overlay).unwrap();
-        assert!(prober.prove(&NodeCuts::new(), TIMEOUT).unwrap().ok);
-        links.apply(&AddressCuts::from([(star.address("n1"), star.address("n3"))])).unwrap();
-        let report = prober.prove(&NodeCuts::from([("n1".into(), "n3".into())]), TIMEOUT).unwrap();
+        assert!(prober.verify_partition(&NodeCuts::new(), TIMEOUT).unwrap().ok);
+        links
+            .apply(&BlockedAddressPairs::from([(star.address("n1"), star.address("n3"))]))
+            .unwrap();
+        let report = prober
+            .verify_partition(&NodeCuts::from([("n1".into(), "n3".into())]), TIMEOUT)
+            .unwrap();
         assert!(report.ok, "{report:?}");
-        links.apply(&AddressCuts::new()).unwrap();
-        assert!(prober.prove(&NodeCuts::new(), TIMEOUT).unwrap().ok);
+        links.apply(&BlockedAddressPairs::new()).unwrap();
+        assert!(prober.verify_partition(&NodeCuts::new(), TIMEOUT).unwrap().ok);
     });
 }
 
@@ -78,7 +82,7 @@ fn the_overlay_mtu_leaves_room_for_the_vxlan_header() {
         let Some(overlay) = build_overlay(TEST, &star) else { return };
         let mtu = netns::in_namespace(netns::open(&overlay[0].namespace).unwrap(), || {
             let request = NetlinkMessage::new(libc::RTM_GETLINK, 0)
-                .fixed(&[0; 16])
+                .append_struct(&[0; 16])
                 .text(libc::IFLA_IFNAME, "vxlan0");
             let replies =
                 NetlinkSocket::open().unwrap().request("look at vxlan0", request).unwrap();

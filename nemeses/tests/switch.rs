@@ -18,14 +18,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use squall_nemeses::effect::{LinkMeter, ProbeFlow};
+use squall_nemeses::effect::{LinkMeter, ProbeFlowConfig};
 use squall_nemeses::link_quality::{CLIENTS, DirectedLink, LinkQuality};
-use squall_nemeses::switch::{DropCause, PassingPacket, Switch, check_support};
+use squall_nemeses::switch::{DropCause, Switch, TcpDataPacket, check_support};
 use support::requirements::report_missing;
 use support::{StarNetwork, outer_pid, run_isolated, skip};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const FLOW: ProbeFlow = ProbeFlow {
+const FLOW: ProbeFlowConfig = ProbeFlowConfig {
     n: 200,
     bytes: 100,
     spacing: Duration::from_micros(100),
@@ -169,7 +169,7 @@ fn a_port_cut_blocks_its_connections_and_no_others() {
 fn hold_nth_packet(switch: &Switch, nth: u64, timeout: Duration) -> Receiver<u64> {
     let (sender, receiver) = std::sync::mpsc::channel();
     let n_seen = AtomicU64::new(0);
-    let should_hold = move |packet: &PassingPacket<'_>| {
+    let should_hold = move |packet: &TcpDataPacket<'_>| {
         let fits = (packet.from, packet.to) == ("n1", "n2");
         let is_due = fits && n_seen.fetch_add(1, Ordering::Relaxed) + 1 == nth;
         is_due && sender.send(packet.number).is_ok()
@@ -198,7 +198,7 @@ fn a_held_packet_outlives_its_sender_and_arrives_in_order() {
         server.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         assert_eq!(server.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::WouldBlock);
         server.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let released = switch.release(number).unwrap().unwrap();
+        let released = switch.release_held_packet(number).unwrap().unwrap();
         assert!(
             released.lost.is_none() && released.held_us >= 100_000 && released.n_behind > 0,
             "{released:?}"
@@ -206,7 +206,7 @@ fn a_held_packet_outlives_its_sender_and_arrives_in_order() {
         let mut rest = String::new();
         server.read_to_string(&mut rest).unwrap();
         assert_eq!(rest, "held,behind");
-        assert_eq!(switch.release(number).unwrap(), None);
+        assert_eq!(switch.release_held_packet(number).unwrap(), None);
     });
 }
 
@@ -219,7 +219,7 @@ fn a_held_packet_is_lost_in_a_cut_and_retransmitted_after_the_heal() {
         client.write_all(b"held").unwrap();
         let number = held.recv_timeout(TIMEOUT).unwrap();
         switch.apply(&uniform_qualities(&[("n1", "n2")], &LinkQuality::cut())).unwrap();
-        assert_eq!(switch.release(number).unwrap().unwrap().lost, Some(DropCause::Cut));
+        assert_eq!(switch.release_held_packet(number).unwrap().unwrap().lost, Some(DropCause::Cut));
         server.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         assert_eq!(server.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::WouldBlock);
         switch.apply(&BTreeMap::new()).unwrap();
@@ -239,7 +239,7 @@ fn an_unreleased_packet_is_delivered_when_its_hold_times_out() {
         let number = held.recv_timeout(TIMEOUT).unwrap();
         server.read_exact(&mut [0; 4]).unwrap();
         assert!(sent.elapsed() >= Duration::from_millis(200));
-        assert_eq!(switch.release(number).unwrap(), None);
+        assert_eq!(switch.release_held_packet(number).unwrap(), None);
     });
 }
 
@@ -296,7 +296,7 @@ fn writes_packets_that_tcpdump_reads() {
     let dir = std::env::temp_dir().join(format!("squall-pcap-{}", outer_pid(NAME)));
     std::fs::create_dir_all(&dir).unwrap();
     with_switch(NAME, 2, |star, switch| {
-        let files = switch.capture(&dir, 5_000_000_000).unwrap();
+        let files = switch.start_capture(&dir, 5_000_000_000).unwrap();
         assert_eq!(files, ["n1", "n2", "clients"].map(|id| dir.join(format!("{id}.pcap"))));
         LinkMeter::open(&star.targets)
             .unwrap()

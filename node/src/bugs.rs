@@ -37,13 +37,14 @@ pub struct BugInfo {
     pub breaks: &'static str,
     /// The system or publication in which the bug was found.
     pub source: &'static str,
-    /// The minimal fault kinds, or the profile, that expose the bug, as named by
-    /// `squall list faults`.
+    /// The smallest set of fault kinds that exposes the bug, or else a fault profile. The names are
+    /// those of `squall list faults`.
     pub faults: &'static [&'static str],
     /// Extra `squall run` arguments that set the timing of the faults; empty if the default
     /// schedule suffices.
     pub schedule: &'static [&'static str],
-    /// Extra `squall run` arguments for the settings under which the bug appears.
+    /// Extra `squall run` arguments that configure the store or workload so that the bug can
+    /// appear.
     pub settings: &'static [&'static str],
     /// A fault kind that is needed to expose the bug but is not implemented yet.
     pub waits_for: Option<&'static str>,
@@ -51,7 +52,9 @@ pub struct BugInfo {
 
 macro_rules! bugs {
     ($($id:ident, $store:ident, $what:literal, breaks $breaks:literal, source $source:literal,
-       faults [$($fault:literal),*] $(, schedule [$($schedule:literal),*])?, settings [$($setting:literal),*] $(, waits for $waits:literal)?;)*) => {
+       faults [$($fault:literal),*] $(
+           , schedule [$($schedule:literal),*]
+       )?, settings [$($setting:literal),*] $(, waits for $waits:literal)?;)*) => {
         /// A planted bug, identified by its ID in the catalogue.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Bug {
@@ -97,110 +100,191 @@ macro_rules! bugs {
 }
 
 bugs! {
-    R01, Raft, "a node does not persist its vote", breaks "at most one vote per term", source "NodeDB-Lab/nodedb#161; redpanda-data/redpanda#14, #19",
+    R01, Raft, "a node does not persist its vote",
+        breaks "at most one vote per term",
+        source "NodeDB-Lab/nodedb#161; redpanda-data/redpanda#14, #19",
         faults ["kill", "partition"], settings [];
-    R02, Raft, "a node does not persist its current term", breaks "terms never decrease", source "Ongaro 2014, section 3.8",
+    R02, Raft, "a node does not persist its current term",
+        breaks "terms never decrease", source "Ongaro 2014, section 3.8",
         faults ["kill", "partition"], settings [];
-    R03, Raft, "log entries are acknowledged before they are durable", breaks "acknowledged writes are durable on a majority", source "yugabyte/yugabyte-db#32875, #23453; etcd-io/etcd#14370",
+    R03, Raft, "log entries are acknowledged before they are durable",
+        breaks "acknowledged writes are durable on a majority",
+        source "yugabyte/yugabyte-db#32875, #23453; etcd-io/etcd#14370",
         faults ["kill", "power"], settings [];
     R04, Raft, "a leader commits entries from older terms by counting replicas (Figure 8 of the Raft \
          paper)", breaks "leader completeness", source "logcabin/logcabin#44",
         faults ["partition", "kill"], settings [];
-    R05, Raft, "a node votes for a candidate whose log is older than its own", breaks "leader completeness", source "Ongaro 2014, section 3.6.1",
+    R05, Raft, "a node votes for a candidate whose log is older than its own",
+        breaks "leader completeness", source "Ongaro 2014, section 3.6.1",
         faults ["partition"], settings [];
-    R07, Raft, "a node votes twice in one term", breaks "election safety", source "camunda/camunda#1068",
-        faults ["kill", "pause"], schedule ["--fault-every", "200ms..400ms", "--fault-for", "200ms..500ms"], settings [];
-    R08, Raft, "a candidate wins an election with one vote less than a majority", breaks "election safety", source "databendlabs/openraft d60f1e85",
+    R07, Raft, "a node votes twice in one term",
+        breaks "election safety", source "camunda/camunda#1068",
+        faults ["kill", "pause"],
+        schedule ["--fault-every", "200ms..400ms", "--fault-for", "200ms..500ms"], settings [];
+    R08, Raft, "a candidate wins an election with one vote less than a majority",
+        breaks "election safety", source "databendlabs/openraft d60f1e85",
         faults ["partition"], settings [];
-    R09, Raft, "an entry is committed with one acknowledgement less than a majority", breaks "acknowledged writes are durable on a majority", source "databendlabs/openraft#1802, beb0302b",
+    R09, Raft, "an entry is committed with one acknowledgement less than a majority",
+        breaks "acknowledged writes are durable on a majority",
+        source "databendlabs/openraft#1802, beb0302b",
         faults ["partition"], settings [];
-    R10, Raft, "a follower does not check the term of the preceding log entry", breaks "log matching", source "willemt/raft 3fc7f32",
-        faults ["partition", "kill"], schedule ["--fault-every", "600ms..1s", "--fault-for", "1s..2s"], settings [];
+    R10, Raft, "a follower does not check the term of the preceding log entry",
+        breaks "log matching", source "willemt/raft 3fc7f32",
+        faults ["partition", "kill"],
+        schedule ["--fault-every", "600ms..1s", "--fault-for", "1s..2s"], settings [];
     R11, Raft, "a follower that receives an entry it already has discards all later entries in its log, \
-         although they do not conflict", breaks "committed entries are never lost", source "databendlabs/openraft 9540c904, 71a290cd",
+         although they do not conflict",
+        breaks "committed entries are never lost",
+        source "databendlabs/openraft 9540c904, 71a290cd",
         faults ["partition"], settings [];
-    R13, Raft, "a follower adopts the leader's commit index even if their logs do not match", breaks "state machine safety", source "scylladb/scylladb#10578, #9965; willemt/raft 9de8af4",
+    R13, Raft, "a follower adopts the leader's commit index even if their logs do not match",
+        breaks "state machine safety",
+        source "scylladb/scylladb#10578, #9965; willemt/raft 9de8af4",
         faults ["partition", "pause"], settings [];
-    R14, Raft, "a leader ignores higher terms in replies", breaks "only one leader serves requests at a time", source "Ongaro 2014, section 3.3",
+    R14, Raft, "a leader ignores higher terms in replies",
+        breaks "only one leader serves requests at a time", source "Ongaro 2014, section 3.3",
         faults ["pause"], settings [];
-    R15, Raft, "a leader serves reads without confirming that it is still the leader", breaks "linearizable reads", source "etcd 0.4 (Jepsen 2014); RedisRaft (Jepsen 2020)",
+    R15, Raft, "a leader serves reads without confirming that it is still the leader",
+        breaks "linearizable reads", source "etcd 0.4 (Jepsen 2014); RedisRaft (Jepsen 2020)",
         faults ["partition"], settings [];
-    R16, Raft, "a new leader serves reads before it has committed an entry in its term", breaks "linearizable reads", source "etcd-io/etcd#7331; RedisLabs/redisraft#22; tikv/tikv#9239",
+    R16, Raft, "a new leader serves reads before it has committed an entry in its term",
+        breaks "linearizable reads",
+        source "etcd-io/etcd#7331; RedisLabs/redisraft#22; tikv/tikv#9239",
         faults ["kill"], settings [];
-    R17, Raft, "a leader's lease lasts longer than the election timeout", breaks "linearizable reads", source "tikv/tikv#964, #1127",
-        faults ["leader-hunt"], schedule ["--clients", "40", "--operation-timeout", "250ms"], settings ["--read-mode", "lease"];
-    R18, Raft, "a leader keeps its lease while it transfers leadership", breaks "linearizable reads", source "tikv/tikv#1593",
+    R17, Raft, "a leader's lease lasts longer than the election timeout",
+        breaks "linearizable reads", source "tikv/tikv#964, #1127",
+        faults ["leader-hunt"], schedule ["--clients", "40", "--operation-timeout", "250ms"],
+        settings ["--read-mode", "lease"];
+    R18, Raft, "a leader keeps its lease while it transfers leadership",
+        breaks "linearizable reads", source "tikv/tikv#1593",
         faults ["transfer"], settings ["--read-mode", "lease"];
-    R19, Raft, "a leader serves a read using a leadership check that started before the read arrived", breaks "linearizable reads", source "etcd-io/etcd#20418",
+    R19, Raft,
+        "a leader serves a read using a leadership check that started before the read arrived",
+        breaks "linearizable reads", source "etcd-io/etcd#20418",
         faults ["pause", "partition"], settings [];
-    R20, Raft, "a retried command is applied twice", breaks "exactly-once semantics", source "Ongaro 2014, section 6.3",
+    R20, Raft, "a retried command is applied twice",
+        breaks "exactly-once semantics", source "Ongaro 2014, section 6.3",
         faults ["pause", "partition"], settings ["--workload", "counter", "--retry", "idempotent"];
-    R22, Raft, "a snapshot's last index is one higher than the last entry it contains", breaks "state machine safety", source "RedisLabs/raft#49; RedisLabs/redisraft#43",
+    R22, Raft, "a snapshot's last index is one higher than the last entry it contains",
+        breaks "state machine safety", source "RedisLabs/raft#49; RedisLabs/redisraft#43",
         faults ["kill"], settings ["--snapshot-every", "50"];
-    R23, Raft, "a node that installs a snapshot keeps later log entries that conflict with the snapshot", breaks "log matching", source "databendlabs/openraft 674e78aa, 21684bbd; eBay/NuRaft#185",
-        faults ["partition", "pause"], settings ["--snapshot-every", "10", "--clients", "100", "--rate", "400"];
-    R24, Raft, "installing a snapshot does not replace the state machine's contents", breaks "state machine safety", source "RedisRaft (Jepsen 2020)",
+    R23, Raft,
+        "a node that installs a snapshot keeps later log entries that conflict with the snapshot",
+        breaks "log matching", source "databendlabs/openraft 674e78aa, 21684bbd; eBay/NuRaft#185",
+        faults ["partition", "pause"],
+        settings ["--snapshot-every", "10", "--clients", "100", "--rate", "400"];
+    R24, Raft, "installing a snapshot does not replace the state machine's contents",
+        breaks "state machine safety", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "kill"], settings ["--snapshot-every", "50"];
-    R25, Raft, "an outdated snapshot rolls the state machine back", breaks "the applied index never decreases", source "databendlabs/openraft eed681d5; etcd-io/etcd#20653",
+    R25, Raft, "an outdated snapshot rolls the state machine back",
+        breaks "the applied index never decreases",
+        source "databendlabs/openraft eed681d5; etcd-io/etcd#20653",
         faults ["partition", "pause"], settings ["--snapshot-every", "50"];
-    R27, Raft, "a leader treats a heartbeat response as proof that the follower's log matches", breaks "acknowledged writes are durable on a majority", source "scylladb/scylladb#10578",
+    R27, Raft, "a leader treats a heartbeat response as proof that the follower's log matches",
+        breaks "acknowledged writes are durable on a majority", source "scylladb/scylladb#10578",
         faults ["partition", "pause"], settings [];
-    R28, Raft, "a leader that steps down reports in-flight operations as failed", breaks "a failed operation never takes effect", source "RedisRaft (Jepsen 2020)",
+    R28, Raft, "a leader that steps down reports in-flight operations as failed",
+        breaks "a failed operation never takes effect", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "pause"], settings [];
-    R29, Raft, "a write is acknowledged when its log index commits, even if an entry from another term replaced the write", breaks "a write is acknowledged only if its own log entry commits", source "RedisRaft (Jepsen 2020)",
+    R29, Raft,
+        "a write is acknowledged when its log index commits, even if an entry from another term replaced the write",
+        breaks "a write is acknowledged only if its own log entry commits",
+        source "RedisRaft (Jepsen 2020)",
         faults ["partition"], settings [];
-    R30, Raft, "a second membership change starts before the first is committed", breaks "quorum intersection", source "Ongaro, raft-dev 2015; redpanda-data/redpanda#17675; databendlabs/openraft c8fccb22",
-        faults ["membership", "partition"], schedule ["--fault-every", "200ms..500ms", "--fault-for", "300ms..900ms"], settings [];
-    R31, Raft, "during a membership change, elections and commits count only the new members", breaks "quorum intersection", source "databendlabs/openraft 6c0ccaf3",
+    R30, Raft, "a second membership change starts before the first is committed",
+        breaks "quorum intersection",
+        source "Ongaro, raft-dev 2015; redpanda-data/redpanda#17675; databendlabs/openraft c8fccb22",
+        faults ["membership", "partition"],
+        schedule ["--fault-every", "200ms..500ms", "--fault-for", "300ms..900ms"], settings [];
+    R31, Raft, "during a membership change, elections and commits count only the new members",
+        breaks "quorum intersection", source "databendlabs/openraft 6c0ccaf3",
         faults ["membership", "partition"], settings [];
-    R32, Raft, "a membership change stays in effect after its log entry is truncated", breaks "quorum intersection", source "canonical/raft#250, #323, #354",
+    R32, Raft, "a membership change stays in effect after its log entry is truncated",
+        breaks "quorum intersection", source "canonical/raft#250, #323, #354",
         faults ["members"], settings [];
-    R36, Raft, "a leader commits entries that exist only in its own log", breaks "acknowledged writes are durable on a majority", source "microsoft/CCF#5674",
+    R36, Raft, "a leader commits entries that exist only in its own log",
+        breaks "acknowledged writes are durable on a majority", source "microsoft/CCF#5674",
         faults ["partition"], settings [];
-    R37, Raft, "the log is written but never fsynced", breaks "acknowledged writes are durable on a majority", source "NATS JetStream 2.12.1 (Jepsen 2025)",
+    R37, Raft, "the log is written but never fsynced",
+        breaks "acknowledged writes are durable on a majority",
+        source "NATS JetStream 2.12.1 (Jepsen 2025)",
         faults ["power"], settings [];
-    R38, Raft, "a failed fsync is retried, and the retry's success is trusted", breaks "acknowledged writes are durable on a majority", source "PostgreSQL's fsyncgate (2018); Rebello et al., USENIX ATC 2020",
+    R38, Raft, "a failed fsync is retried, and the retry's success is trusted",
+        breaks "acknowledged writes are durable on a majority",
+        source "PostgreSQL's fsyncgate (2018); Rebello et al., USENIX ATC 2020",
         faults ["fsync", "power"], settings [];
-    R39, Raft, "a compacted log is renamed over the old one without an fsync of the directory", breaks "acknowledged writes are durable on a majority", source "Pillai et al., OSDI 2014 (renames that are not durable)",
+    R39, Raft, "a compacted log is renamed over the old one without an fsync of the directory",
+        breaks "acknowledged writes are durable on a majority",
+        source "Pillai et al., OSDI 2014 (renames that are not durable)",
         faults ["power"], settings ["--snapshot-every", "50"];
-    R40, Raft, "a transaction writes values computed from stale reads", breaks "no lost updates", source "VoltDB 6.3 (Jepsen 2016)",
+    R40, Raft, "a transaction writes values computed from stale reads",
+        breaks "no lost updates", source "VoltDB 6.3 (Jepsen 2016)",
         faults ["partition"], settings ["--workload", "rw-register"];
-    R41, Raft, "a transaction checks for conflicts on the keys it writes, but not on those it reads", breaks "serializability", source "PostgreSQL 12.3 (Jepsen 2020)",
+    R41, Raft,
+        "a transaction checks for conflicts on the keys it writes, but not on those it reads",
+        breaks "serializability", source "PostgreSQL 12.3 (Jepsen 2020)",
         faults ["partition"], settings ["--workload", "write-skew"];
-    R42, Raft, "a transaction is split across two log entries", breaks "atomic visibility of transactions", source "yugabyte/yugabyte-db#894",
+    R42, Raft, "a transaction is split across two log entries",
+        breaks "atomic visibility of transactions", source "yugabyte/yugabyte-db#894",
         faults ["partition"], settings ["--workload", "list-append"];
-    R43, Raft, "each read in a transaction sees the latest committed state instead of one snapshot", breaks "repeatable reads", source "cockroachdb/cockroach#4293",
+    R43, Raft, "each read in a transaction sees the latest committed state instead of one snapshot",
+        breaks "repeatable reads", source "cockroachdb/cockroach#4293",
         faults ["partition"], settings ["--workload", "list-append"];
-    Q01, Quorum, "a coordinator counts its own replica twice", breaks "acknowledged writes are durable on W replicas", source "databendlabs/openraft#1802, adapted to a quorum store",
+    Q01, Quorum, "a coordinator counts its own replica twice",
+        breaks "acknowledged writes are durable on W replicas",
+        source "databendlabs/openraft#1802, adapted to a quorum store",
         faults ["partition"], settings [];
-    Q04, Quorum, "a read returns before its write-back (read repair) has finished", breaks "a read never returns an older value than an earlier read", source "palantir/cassandra#422; a change proposed in scylladb/scylladb#28125",
+    Q04, Quorum, "a read returns before its write-back (read repair) has finished",
+        breaks "a read never returns an older value than an earlier read",
+        source "palantir/cassandra#422; a change proposed in scylladb/scylladb#28125",
         faults ["partition"], settings [];
-    Q07, Quorum, "versions are plain counters, so two coordinators can assign the same version", breaks "each version identifies exactly one value", source "basho/riak_kv#1027",
+    Q07, Quorum, "versions are plain counters, so two coordinators can assign the same version",
+        breaks "each version identifies exactly one value", source "basho/riak_kv#1027",
         faults ["partition"], settings [];
-    Q08, Quorum, "hinted writes count towards the write quorum W", breaks "acknowledged writes are durable on W replicas", source "Riak's sloppy quorums (Kingsbury, Jepsen 2013)",
+    Q08, Quorum, "hinted writes count towards the write quorum W",
+        breaks "acknowledged writes are durable on W replicas",
+        source "Riak's sloppy quorums (Kingsbury, Jepsen 2013)",
         faults ["partition"], settings ["--w", "3"];
-    Q11, Quorum, "a read returns the first reply instead of the newest", breaks "a read returns the newest of R replies", source "a deviation from the read protocol of Lynch and Shvartsman 1997",
+    Q11, Quorum, "a read returns the first reply instead of the newest",
+        breaks "a read returns the newest of R replies",
+        source "a deviation from the read protocol of Lynch and Shvartsman 1997",
         faults ["partition"], settings [];
-    Q14, Quorum, "a tombstone is purged before all replicas of its key have received it", breaks "deleted keys stay deleted", source "basho/riak_kv#1094; Alquraan et al., OSDI 2018",
-        faults ["partition"], settings ["--deletes", "30", "--reap-after-ms", "200", "--anti-entropy-ms", "100"];
-    Q15, Quorum, "a replica acknowledges a write before it is durable", breaks "acknowledged writes are durable on W replicas", source "rostamlabs/rostam#94",
+    Q14, Quorum, "a tombstone is purged before all replicas of its key have received it",
+        breaks "deleted keys stay deleted", source "basho/riak_kv#1094; Alquraan et al., OSDI 2018",
+        faults ["partition"],
+        settings ["--deletes", "30", "--reap-after-ms", "200", "--anti-entropy-ms", "100"];
+    Q15, Quorum, "a replica acknowledges a write before it is durable",
+        breaks "acknowledged writes are durable on W replicas", source "rostamlabs/rostam#94",
         faults ["kill"], settings [];
-    Q16, Quorum, "version vectors are truncated to three entries", breaks "a write supersedes the versions that it has seen", source "basho/riak_core#613",
+    Q16, Quorum, "version vectors are truncated to three entries",
+        breaks "a write supersedes the versions that it has seen", source "basho/riak_core#613",
         faults ["kill"], settings ["--versions", "vector"];
-    Q17, Quorum, "a hybrid logical clock ignores the timestamps that it receives", breaks "a later write has a higher version", source "NodeDB-Lab/nodedb#264; calimero-network/core#2635",
-        faults ["partition"], settings ["--versions", "hlc", "--version-read", "--clock-offset", "n1=200", "--clock-offset", "n2=-200"];
-    Q18, Quorum, "digest mismatches between replicas are ignored", breaks "a read returns the newest of R replies", source "apache/cassandra, bugs similar to CASSANDRA-14635",
+    Q17, Quorum, "a hybrid logical clock ignores the timestamps that it receives",
+        breaks "a later write has a higher version",
+        source "NodeDB-Lab/nodedb#264; calimero-network/core#2635",
+        faults ["partition"],
+        settings [
+            "--versions", "hlc", "--version-read", "--clock-offset", "n1=200", "--clock-offset",
+            "n2=-200"
+        ];
+    Q18, Quorum, "digest mismatches between replicas are ignored",
+        breaks "a read returns the newest of R replies",
+        source "apache/cassandra, bugs similar to CASSANDRA-14635",
         faults ["partition"], settings ["--digest-reads"];
-    Q19, Quorum, "tombstones are lost when a node restarts", breaks "deleted keys stay deleted", source "basho/bitcask#82",
+    Q19, Quorum, "tombstones are lost when a node restarts",
+        breaks "deleted keys stay deleted", source "basho/bitcask#82",
         faults ["kill"], settings ["--deletes", "30"];
-    Q20, Quorum, "a write that reached some replicas is reported as failed", breaks "a failed operation never takes effect", source "scylladb/scylladb#7258",
+    Q20, Quorum, "a write that reached some replicas is reported as failed",
+        breaks "a failed operation never takes effect", source "scylladb/scylladb#7258",
         faults ["partition", "pause"], settings ["--w", "3"];
-    Q21, Quorum, "the log is written but never fsynced", breaks "acknowledged writes are durable on W replicas", source "NATS JetStream 2.12.1 (Jepsen 2025), adapted to a quorum store",
+    Q21, Quorum, "the log is written but never fsynced",
+        breaks "acknowledged writes are durable on W replicas",
+        source "NATS JetStream 2.12.1 (Jepsen 2025), adapted to a quorum store",
         faults ["power"], settings [];
 }
 
-/// The negative control C1, which removes a redundant check. Any violation reported for it is a
-/// false positive.
+/// Catalogue entry C1, which is not a bug: it only removes a redundant check from the store. If
+/// Squall reports a violation for it, that is a false positive.
 pub const HARMLESS_CONTROL: BugInfo = BugInfo {
     bug: Bug::C1,
     what: "a harmless change, not a bug: the store skips a redundant check",
@@ -219,7 +303,7 @@ impl BugInfo {
         BUGS.iter()
             .chain([&HARMLESS_CONTROL])
             .find(|info| info.bug == bug)
-            .expect("every bug stands in the catalogue")
+            .expect("every bug is in the catalogue")
     }
 }
 

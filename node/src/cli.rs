@@ -20,12 +20,12 @@ use crate::ring;
 /// Run one node of a built-in store.
 #[derive(Clone, Debug, Args)]
 pub struct RunNodeCommand {
-    /// Which store.
+    /// The store to run.
     #[command(subcommand)]
     pub store: StoreSubcommand,
 }
 
-/// The stores.
+/// The built-in stores.
 #[derive(Clone, Debug, Subcommand)]
 pub enum StoreSubcommand {
     /// Run a node of the quorum store (N replicas per key, read quorum R, write quorum W)
@@ -71,7 +71,7 @@ pub struct NodeArgs {
 
 impl NodeArgs {
     /// Returns the bug selected by `--bug`, after checking that this store and build have it.
-    fn planted_bug(&self, store: bugs::BugStore) -> Result<PlantedBug, String> {
+    fn validate_bug_option(&self, store: bugs::BugStore) -> Result<PlantedBug, String> {
         match self.bug {
             Some(bug) if bug.store() != store => Err(format!(
                 "--bug {}: this bug belongs to another store; see `squall list bugs`",
@@ -85,7 +85,7 @@ impl NodeArgs {
 /// Options of a quorum node.
 #[derive(Clone, Debug, Args)]
 pub struct QuorumArgs {
-    /// What every node needs.
+    /// Options common to the nodes of all stores.
     #[command(flatten)]
     pub node: NodeArgs,
     /// Number of replicas per key
@@ -116,7 +116,12 @@ pub struct QuorumArgs {
     #[arg(long = "no-hints", action = ArgAction::SetFalse)]
     pub hints: bool,
     /// When to purge the tombstones of deleted keys
-    #[arg(long, value_enum, value_name = "RULE", default_value_t = MaintenanceConfig::default().reaping)]
+    #[
+        arg(
+            long, value_enum, value_name = "RULE",
+            default_value_t = MaintenanceConfig::default().reaping
+        )
+    ]
     pub reaping: TombstonePolicy,
     /// Minimum age of a tombstone before it can be purged, in ms
     #[arg(long, value_name = "MS", default_value_t = MaintenanceConfig::default().reap_after_ms)]
@@ -142,7 +147,7 @@ pub struct QuorumArgs {
 /// Options of a Raft node.
 #[derive(Clone, Debug, Args)]
 pub struct RaftArgs {
-    /// What every node needs.
+    /// Options common to the nodes of all stores.
     #[command(flatten)]
     pub node: NodeArgs,
     /// Initial voting members; all nodes by default. Ignored unless the data directory is empty
@@ -248,8 +253,8 @@ fn driver_config(
     args: &NodeArgs,
     members: MemberTable,
     me: NodeIndex,
-    layout: u32,
-    planted: PlantedBug,
+    settings_checksum: u32,
+    planted_bug: PlantedBug,
 ) -> DriverConfig {
     let addresses: BTreeMap<_, _> = args
         .peers
@@ -265,13 +270,14 @@ fn driver_config(
         gate: args.trace_gate.clone(),
         start: args.start,
         seed: args.seed,
-        layout,
+        layout: settings_checksum,
         members,
-        planted,
+        planted: planted_bug,
     }
 }
 
-/// Validates the options of a quorum node and builds the core and driver configurations.
+/// Validates the command-line options of a quorum node. Returns the configurations of its protocol
+/// logic and of its I/O driver.
 fn quorum_config(args: &QuorumArgs) -> Result<(QuorumConfig, DriverConfig), String> {
     let (members, me) = members_from_args(&args.node)?;
     let config = QuorumConfig {
@@ -295,7 +301,7 @@ fn quorum_config(args: &QuorumArgs) -> Result<(QuorumConfig, DriverConfig), Stri
         domains: member_domains(&members, &args.domains)?,
         call_timeout_ms: args.call_timeout_ms,
         op_timeout_ms: args.op_timeout_ms,
-        planted: args.node.planted_bug(bugs::BugStore::Quorum)?,
+        planted: args.node.validate_bug_option(bugs::BugStore::Quorum)?,
     };
     config.check()?;
     let driver_config =
@@ -323,17 +329,18 @@ fn raft_config(args: &RaftArgs) -> Result<(RaftConfig, DriverConfig), String> {
         snapshot_every: args.snapshot_every,
         sessions_max: args.sessions_max,
         op_timeout_ms: args.op_timeout_ms,
-        planted: args.node.planted_bug(bugs::BugStore::Raft)?,
+        planted: args.node.validate_bug_option(bugs::BugStore::Raft)?,
         nodes: nodes.clone(),
     };
     config.check()?;
     let driver_config =
-        driver_config(&args.node, nodes, me, config.layout_checksum(), config.planted);
+        driver_config(&args.node, nodes, me, config.shared_settings_checksum(), config.planted);
     Ok((config, driver_config))
 }
 
-/// Returns a random number, using the OS-seeded keys of std's hasher. It must not depend on
-/// `--seed`: two data directories that a member creates with the same options must differ.
+/// Returns a random number that is independent of `--seed`, so that two data directories created
+/// with the same options can be told apart. The randomness comes from the OS, through the keys of
+/// std's hasher.
 fn random_u64() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -7,16 +7,22 @@ use std::collections::BTreeSet;
 use std::hash::Hash;
 
 use crate::bugs::{Bug, BugInfo, PlantedBug};
+use crate::core::StoreCore;
 use crate::frame::FrameDecoder;
 use crate::lamport::LamportClock;
 use crate::members::{NodeIndex, SharedStr};
-use crate::message::TransactionPart;
+use crate::message::TransactionMicroOp;
 use crate::quorum::QuorumConfig;
+use crate::quorum::QuorumCore;
+use crate::quorum::VersionedValue;
+use crate::raft::RaftCore;
 use crate::raft::{RaftCommand, RaftConfig, RaftEntry, RaftMembership, StateMachine, StoredValue};
 use crate::ring::HashRing;
+use crate::sim::SimCluster;
 use crate::sim::{RunDigest, SimDisk, SimRng};
 use crate::trace::LogPosition;
 use crate::wal::FileStorage;
+use crate::wal::WalBatch;
 
 #[doc(hidden)]
 impl BugInfo {
@@ -27,6 +33,10 @@ impl BugInfo {
 
 #[doc(hidden)]
 impl FrameDecoder {
+    pub fn set_bound(&mut self, max_payload_len: usize) {
+        self.set_max_payload_len(max_payload_len)
+    }
+
     pub fn space(&mut self) -> &mut Vec<u8> {
         self.input_buffer()
     }
@@ -40,7 +50,7 @@ impl LamportClock {
 }
 
 #[doc(hidden)]
-impl TransactionPart {
+impl TransactionMicroOp {
     pub fn reads(&self) -> bool {
         self.is_read()
     }
@@ -53,7 +63,7 @@ impl QuorumConfig {
     }
 
     pub fn holders_enough(&self) -> usize {
-        self.holders_to_skip_write_back()
+        self.min_replicas_to_skip_write_back()
     }
 
     pub fn layout(&self) -> u32 {
@@ -68,7 +78,7 @@ impl QuorumConfig {
 #[doc(hidden)]
 impl RaftConfig {
     pub fn layout(&self) -> u32 {
-        self.layout_checksum()
+        self.shared_settings_checksum()
     }
 }
 
@@ -95,6 +105,10 @@ impl StateMachine {
 
 #[doc(hidden)]
 impl RaftMembership {
+    pub fn is_half(&self, agrees: impl Fn(&SharedStr) -> bool) -> bool {
+        self.has_at_least_half(agrees)
+    }
+
     pub fn of_voters(voters: BTreeSet<SharedStr>) -> RaftMembership {
         Self::from_voters(voters)
     }
@@ -132,6 +146,10 @@ impl RunDigest {
 
 #[doc(hidden)]
 impl SimDisk {
+    pub fn unsynced(&self) -> usize {
+        self.unsynced_bytes()
+    }
+
     pub fn sync_ends(&self) {
         self.complete_sync()
     }
@@ -148,5 +166,37 @@ impl SimRng {
 impl FileStorage {
     pub fn with(self, planted: PlantedBug) -> FileStorage {
         self.with_planted_bugs(planted)
+    }
+}
+
+#[doc(hidden)]
+impl QuorumCore {
+    pub fn durable(&self, key: &str) -> Option<&VersionedValue> {
+        self.durable_value(key)
+    }
+}
+
+#[doc(hidden)]
+impl WalBatch {
+    pub fn records(&self) -> u32 {
+        self.n_records()
+    }
+}
+
+#[doc(hidden)]
+impl RaftCore {
+    pub fn progress(&self) -> (u64, LogPosition) {
+        self.term_and_last_log_position()
+    }
+
+    pub fn member(&self) -> &SharedStr {
+        self.member_id()
+    }
+}
+
+#[doc(hidden)]
+impl<C: StoreCore> SimCluster<C> {
+    pub fn call_at(&mut self, at_ns: u64, token: u64) {
+        self.schedule_timer(at_ns, token)
     }
 }

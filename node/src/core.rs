@@ -5,8 +5,8 @@
 //! and get the same decisions as the real driver.
 //!
 //! **A driver guarantees the following.**
-//! 1. `load` receives every log record in order. `CoreEvent::Start` then arrives once, before any other
-//!    event.
+//! 1. `load` receives every log record in order. `CoreEvent::Start` then arrives once, before any
+//!    other event.
 //! 2. Effects are executed in order. Trace events are written before any later `Send` or `Reply`
 //!    leaves the node.
 //! 3. The k-th `Append` or `Compact` since `Start` is durable once `Event::Durable { appended }`
@@ -14,16 +14,17 @@
 //!    but not yet reported durable.
 //! 4. A message may be lost, duplicated, delayed or reordered, and may reach a later incarnation of
 //!    its receiver. It is never altered, and `from` is correct.
-//! 5. `CoreEvent::Wake` arrives at or soon after `wake_at_ns`. Early and spurious wakes are allowed.
+//! 5. `CoreEvent::Wake` arrives at or soon after `wake_at_ns`. Early and spurious wakes are
+//!    allowed.
 
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{PeerMessage, ReplyBody, RequestBody, RequestFrameHeader};
 use crate::status::RaftStatus;
 use crate::trace::NodeTraceEvent;
 
-/// The monotonic and wall-clock time at which a core is stepped.
+/// The current time on the monotonic clock and the wall clock, as passed to [`StoreCore::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StepTime {
+pub struct NodeClockTimes {
     /// CLOCK_MONOTONIC in nanoseconds; used for deadlines.
     pub mono_ns: u64,
     /// CLOCK_REALTIME in nanoseconds since the Unix epoch; used only for clock-based versions.
@@ -32,17 +33,18 @@ pub struct StepTime {
 
 /// Identifies a client request, so that its reply can be routed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClientRef {
+pub struct ClientRequestId {
     /// The connection ID, assigned by the driver.
     pub connection: u64,
     /// The request ID, assigned by the client.
     pub request: u64,
 }
 
-/// An input to a core's state machine.
+/// An input to a node's protocol state machine ([`StoreCore`]).
 #[derive(Clone, Debug)]
 pub enum CoreEvent<M> {
-    /// The log is loaded and the incarnation number is durable, so the core can start serving.
+    /// The node has replayed its log and saved its new incarnation number to disk, so it can start
+    /// serving.
     Start {
         /// Offset of the monotonic clock in the node's time namespace, in ns; for the trace.
         mono_offset_ns: i64,
@@ -50,10 +52,11 @@ pub enum CoreEvent<M> {
     /// A client request arrived.
     Request {
         /// The destination of the reply.
-        client: ClientRef,
+        client: ClientRequestId,
         /// The request's deadline, client ID and sequence number.
         header: RequestFrameHeader,
-        /// The requested operation. The driver handles `status` and `hello` itself.
+        /// The requested operation. It is never `status` or `hello`, which the I/O driver answers
+        /// itself.
         body: RequestBody,
     },
     /// A peer's message arrived.
@@ -63,7 +66,8 @@ pub enum CoreEvent<M> {
         /// The received message.
         message: M,
     },
-    /// The first `appended` records of this incarnation are durable.
+    /// Log records have been fsynced: the first `appended` ones written since the node started are
+    /// now durable.
     Durable {
         /// Number of durable records; never decreases.
         appended: u64,
@@ -77,17 +81,20 @@ pub enum CoreEvent<M> {
     Wake,
 }
 
-/// An action that a core asks its driver to perform.
+/// An I/O action that a node's protocol state machine ([`StoreCore`]) asks its driver to perform.
 #[derive(Clone, Debug)]
 pub enum CoreEffect<M> {
-    /// Appends a record to the log. Records are numbered in order, starting at 1.
+    /// Appends a record to the write-ahead log. Records are numbered from 1, so that
+    /// `CoreEvent::Durable` can report how many are on disk.
     Append {
         /// The non-empty record, which is opaque to the driver.
         record: Vec<u8>,
     },
-    /// Atomically replaces the whole log: after a crash the disk holds either the old log or these
-    /// records. Counts as one record, which is durable (with everything that it replaced) once
-    /// `CoreEvent::Durable` reaches its number.
+    /// Atomically replaces the whole log with `records`. After a crash, the disk holds either the
+    /// old log or the new one.
+    ///
+    /// A compaction is numbered like a single appended record. Once `CoreEvent::Durable` reaches
+    /// that number, the new log is durable, and so is everything that it replaced.
     Compact {
         /// The new contents of the log; must not be empty.
         records: Vec<Vec<u8>>,
@@ -101,14 +108,14 @@ pub enum CoreEffect<M> {
     },
     /// Replies to a client request.
     Reply {
-        /// The request being answered.
-        client: ClientRef,
+        /// The client connection and request ID that the reply is for.
+        client: ClientRequestId,
         /// The result of the request.
         outcome: ReplyBody,
     },
     /// Writes an event to the trace.
     Trace(NodeTraceEvent),
-    /// Stops the node, which must no longer take part in the cluster.
+    /// Shuts the node down, because it is not allowed to take part in the cluster any more.
     Stop {
         /// A message for the operator, with the cause and the fix.
         reason: String,
@@ -117,23 +124,23 @@ pub enum CoreEffect<M> {
 
 /// The incarnation and Lamport timestamp that, with the sender's name, uniquely identify a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FrameStamp {
+pub struct FrameTimestamp {
     /// The sender's incarnation number.
     pub incarnation: u64,
     /// The frame's Lamport timestamp.
     pub lamport: u64,
 }
 
-/// Counters that a core reports in response to a `status` request.
+/// Statistics that a node's protocol logic reports in reply to a `status` request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CoreHealth {
+pub struct StoreStatusCounters {
     /// Number of keys stored durably.
     pub keys: u64,
     /// Number of operations accepted but not yet answered.
     pub open_operations: u64,
 }
 
-/// One node's share of a store's protocol, as a sans-IO state machine.
+/// The protocol logic of one node of a store, as a sans-IO state machine.
 pub trait StoreCore {
     /// The message type that nodes of this store exchange.
     type Message: PeerMessage;
@@ -147,7 +154,7 @@ pub trait StoreCore {
     /// Handles one event and appends the resulting effects to `effects`.
     fn step(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         event: CoreEvent<Self::Message>,
         effects: &mut Vec<CoreEffect<Self::Message>>,
     );
@@ -156,9 +163,10 @@ pub trait StoreCore {
     fn wake_at_ns(&self) -> Option<u64>;
 
     /// Returns the core's counters for the `status` response.
-    fn health(&self) -> CoreHealth;
+    fn health(&self) -> StoreStatusCounters;
 
-    /// Returns the node's role in its cluster for the `status` response, if the store has roles.
+    /// Returns the node's Raft state, such as whether it is the leader, for the reply to a `status`
+    /// request. Returns `None` if the store does not use Raft.
     fn standing(&self) -> Option<RaftStatus> {
         None
     }
@@ -173,18 +181,19 @@ pub trait StoreCore {
         &self,
         to: NodeIndex,
         message: &Self::Message,
-        stamp: FrameStamp,
+        stamp: FrameTimestamp,
     ) -> Option<NodeTraceEvent> {
         let _ = (to, message, stamp);
         None
     }
 
-    /// Returns the trace event, if any, to write just before the core handles a received `message`.
+    /// Returns the trace event, if any, to write when `message` arrives from a peer. It is written
+    /// just before the message is passed to `step`.
     fn received(
         &self,
         from: NodeIndex,
         message: &Self::Message,
-        stamp: FrameStamp,
+        stamp: FrameTimestamp,
     ) -> Option<NodeTraceEvent> {
         let _ = (from, message, stamp);
         None
@@ -194,6 +203,7 @@ pub trait StoreCore {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    CoreEffect as Effect, CoreEvent as Event, FrameStamp as Stamp, StepTime as Now,
-    StoreCore as Core,
+    ClientRequestId as ClientRef, CoreEffect as Effect, CoreEvent as Event,
+    FrameTimestamp as Stamp, NodeClockTimes as Now, StoreCore as Core,
+    StoreStatusCounters as CoreHealth,
 };

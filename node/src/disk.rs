@@ -42,8 +42,8 @@ pub fn replace_file(directory: &Path, name: &str, content: &[u8]) -> io::Result<
     sync_directory(directory)
 }
 
-/// Like [`replace_file`], but without the directory fsync. A crash can bring back the old file and
-/// lose everything written to the new one.
+/// Writes and fsyncs a temporary file and renames it to `directory/name`, but does not fsync the
+/// directory. A crash can bring back the old file and lose everything written to the new one.
 ///
 /// # Errors
 /// If the write, fsync or rename fails.

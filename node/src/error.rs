@@ -53,7 +53,7 @@ pub enum NodeError {
     /// A write to the trace failed. The node exits, so that no untraced effect becomes visible.
     #[error("the node is exiting because it cannot write its trace")]
     TraceFailed(#[source] io::Error),
-    /// The core stopped the node. The message gives the cause and the fix.
+    /// The store's protocol logic asked the node to exit. The message gives the cause and the fix.
     #[error("{0}")]
     Stopped(String),
     /// The runtime, a signal handler or a thread could not be set up.

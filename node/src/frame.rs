@@ -44,14 +44,14 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// Creates a decoder that accepts payloads of 1 to `bound` bytes.
-    pub fn new(bound: usize) -> FrameDecoder {
-        FrameDecoder { buffer: Vec::new(), start: 0, bound }
+    /// Creates a decoder that accepts payloads of 1 to `max_payload_len` bytes.
+    pub fn new(max_payload_len: usize) -> FrameDecoder {
+        FrameDecoder { buffer: Vec::new(), start: 0, bound: max_payload_len }
     }
 
     /// Changes the payload limit; used when a connection turns out to be a peer link.
-    pub fn set_bound(&mut self, bound: usize) {
-        self.bound = bound;
+    pub fn set_max_payload_len(&mut self, max_payload_len: usize) {
+        self.bound = max_payload_len;
     }
 
     /// Returns the buffer to which received bytes must be appended. Discards consumed bytes first,
@@ -110,7 +110,7 @@ pub fn encode<E>(
         return Err(error);
     }
     let length = u32::try_from(buffer.len() - start - LENGTH_BYTES)
-        .expect("no payload of ours comes near 4 GiB");
+        .expect("a payload is smaller than 4 GiB");
     buffer[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
     Ok(())
 }
@@ -175,7 +175,7 @@ mod tests {
         let mut decoder = FrameDecoder::new(64);
         decoder.input_buffer().extend_from_slice(&65_u32.to_be_bytes());
         assert_eq!(decoder.next_payload(), Err(FrameError::TooLarge { length: 65, bound: 64 }));
-        decoder.set_bound(65);
+        decoder.set_max_payload_len(65);
         assert_eq!(decoder.next_payload(), Ok(None));
     }
 

@@ -28,15 +28,20 @@ pub enum IncarnationError {
     },
     /// The file does not contain a number and a newline. It is always replaced atomically, so this
     /// indicates corruption, not a crash.
-    #[error("the incarnation file {path} is damaged: it contains `{content}`", path = .path.display())]
+    #[
+        error(
+            "the incarnation file {path} is damaged: it contains `{content}`",
+            path = .path.display()
+        )
+    ]
     Damaged {
         /// Path of the incarnation file.
         path: PathBuf,
         /// The file's content, escaped and truncated to 40 characters.
         content: String,
     },
-    /// The log has data but the file is missing. Restarting at 1 would reuse old versions for new
-    /// values.
+    /// The incarnation file is missing although the log has data. Counting from 1 again is unsafe:
+    /// value versions include the incarnation number, so new values could reuse old versions.
     #[error("the incarnation file {path} is missing although the log contains data, so the node \
          cannot tell how often it has been started", path = .path.display())]
     Missing {
@@ -46,11 +51,10 @@ pub enum IncarnationError {
 }
 
 /// Durably increments the incarnation number in `directory` and returns it; the first is 1.
-/// `has_data` states whether the log is non-empty.
 ///
 /// # Errors
 /// [`IncarnationError`], after which the node must not serve.
-pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> {
+pub fn increment(directory: &Path, log_has_data: bool) -> Result<u64, IncarnationError> {
     let path = directory.join(FILE_NAME);
     let io_error = |source| IncarnationError::Io { path: path.clone(), source };
     let previous = match fs::read(&path) {
@@ -58,7 +62,7 @@ pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> 
             path: path.clone(),
             content: escape_and_truncate(&content),
         })?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound && has_data => {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && log_has_data => {
             return Err(IncarnationError::Missing { path });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
@@ -69,8 +73,9 @@ pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> 
     Ok(next)
 }
 
-/// Parses the incarnation file, whose final newline proves that it is complete. The upper bound
-/// keeps `previous + 1` and the Lamport clock from overflowing.
+/// Parses the incarnation file: a number and a newline, which proves that the file is complete.
+/// Numbers from `u32::MAX` upwards are rejected, so that the next incarnation cannot overflow the
+/// Lamport clock.
 fn parse_incarnation(content: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(content).ok()?.strip_suffix('\n')?;
     digits.parse().ok().filter(|number| (1..u64::from(u32::MAX)).contains(number))
@@ -80,6 +85,10 @@ fn escape_and_truncate(content: &[u8]) -> String {
     content.escape_ascii().map(char::from).take(40).collect()
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::increment as begin;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -87,17 +96,17 @@ mod tests {
     #[test]
     fn every_start_increments_the_incarnation() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(begin(dir.path(), false).unwrap(), 1);
-        assert_eq!(begin(dir.path(), true).unwrap(), 2);
-        assert_eq!(begin(dir.path(), true).unwrap(), 3);
+        assert_eq!(increment(dir.path(), false).unwrap(), 1);
+        assert_eq!(increment(dir.path(), true).unwrap(), 2);
+        assert_eq!(increment(dir.path(), true).unwrap(), 3);
     }
 
     #[test]
     fn a_crash_before_the_rename_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        begin(dir.path(), false).unwrap();
+        increment(dir.path(), false).unwrap();
         fs::write(dir.path().join("incarnation.new"), b"9").unwrap();
-        assert_eq!(begin(dir.path(), true).unwrap(), 2);
+        assert_eq!(increment(dir.path(), true).unwrap(), 2);
     }
 
     #[test]
@@ -106,7 +115,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join(FILE_NAME), content).unwrap();
             assert!(
-                matches!(begin(dir.path(), true), Err(IncarnationError::Damaged { .. })),
+                matches!(increment(dir.path(), true), Err(IncarnationError::Damaged { .. })),
                 "{content:?} was accepted"
             );
         }
@@ -115,6 +124,6 @@ mod tests {
     #[test]
     fn refuses_to_start_again_at_one_when_data_exist() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(matches!(begin(dir.path(), true), Err(IncarnationError::Missing { .. })));
+        assert!(matches!(increment(dir.path(), true), Err(IncarnationError::Missing { .. })));
     }
 }

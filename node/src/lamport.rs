@@ -22,7 +22,11 @@ pub struct LamportClock {
 }
 
 impl LamportClock {
-    /// Creates a clock that begins at `start * 2^32`, for the cluster's `start`-th node start.
+    /// Creates the clock of a node that is starting. `start` is 1 for the first node process
+    /// started in the cluster, 2 for the second, and so on.
+    ///
+    /// The clock begins at `start * 2^32`, so a restarted node's timestamps exceed its earlier
+    /// ones.
     pub fn from_start_count(start: u64) -> LamportClock {
         LamportClock { now: start.saturating_mul(1 << 32).min(STAMP_MAX) }
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 /// A cheaply cloned, reference-counted string for keys, values and node names.
 pub type SharedStr = Arc<str>;
 
-/// Maximum length of a node name, in bytes. Every version contains a name, so it must be short.
+/// Maximum length of a node name, in bytes. Names must be short, because the version of every
+/// stored value includes one.
 pub const NAME_BYTES_MAX: usize = 64;
 
 /// Index of a node in [`MemberTable`]; the same on all nodes started with the same member list.

@@ -15,24 +15,24 @@ pub use client::{
     SiblingValue,
 };
 pub use peer::{PeerBody, PeerFrame, PeerGreeting, PeerHeader, PeerMessage};
-pub use transaction::TransactionPart;
+pub use transaction::TransactionMicroOp;
 
 use serde::{Deserialize, Serialize};
 
 /// The format version this node writes.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// The highest format version that this node reads. The next version may only add fields, which are
-/// ignored.
+/// The highest message format version that this node accepts, one more than it writes. That version
+/// may only add fields, which this node ignores.
 pub const FORMAT_VERSION_READ_MAX: u32 = 2;
 
 /// A message body without fields: `{}`. Fields added by a later version are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyBody {}
 
-/// Whether this node understands messages of format version `v`.
-pub fn is_readable(v: u32) -> bool {
-    (1..=FORMAT_VERSION_READ_MAX).contains(&v)
+/// Returns whether this node understands messages of this format version.
+pub fn is_supported_version(version: u32) -> bool {
+    (1..=FORMAT_VERSION_READ_MAX).contains(&version)
 }
 
 // Names from earlier releases.
@@ -40,5 +40,5 @@ pub fn is_readable(v: u32) -> bool {
 pub use self::{
     EmptyBody as Empty, PeerGreeting as Greeting, ReplyBody as Outcome, ReplyFrame as Reply,
     ReplyFrameHeader as ReplyHeader, RequestFrame as Request, RequestFrameHeader as RequestHeader,
-    SiblingValue as SiblingSeen, TransactionPart as Part,
+    SiblingValue as SiblingSeen, TransactionMicroOp as Part, is_supported_version as is_readable,
 };

@@ -14,9 +14,9 @@
 
 use crate::members::{MemberTable, NodeIndex, SharedStr};
 
-/// Default number of virtual nodes per member. A member's share varies by about `1/sqrt(vnodes)`,
-/// or 6 % at 256. The bound of 1.3 times the fair share is then five standard deviations away; at
-/// 64 it would be two.
+/// Default number of virtual nodes per member. A member's share of the keys has a standard
+/// deviation of about `1/sqrt(vnodes)`, or 6 % at 256. Getting 1.3 times the fair share is then
+/// five standard deviations away, against two at 64.
 pub const VNODES_DEFAULT: u16 = 256;
 
 /// The consistent hash ring of a cluster, determined by its members and `vnodes`.
@@ -56,13 +56,17 @@ impl HashRing {
             "either every member or no member must have a failure domain"
         );
         let number = |domain: &SharedStr| {
-            domains.iter().position(|first| first == domain).expect("it is in the list itself")
+            domains
+                .iter()
+                .position(|first| first == domain)
+                .expect("the domain comes from this list")
         };
         HashRing { domains: domains.iter().map(number).collect(), ..self }
     }
 
-    /// Returns the first `n` distinct members clockwise from `key`, or all members if there are
-    /// fewer. With failure domains, the first member of each domain takes precedence.
+    /// Returns the `n` members that store `key`: the first distinct ones clockwise on the ring, or
+    /// all members if there are fewer. If there are failure domains, each gets one replica before
+    /// any gets a second.
     pub fn home_replicas(&self, key: &str, n: usize) -> Vec<NodeIndex> {
         let n_replicas = n.min(self.n_members);
         let mut homes = Vec::with_capacity(n_replicas);
@@ -74,7 +78,7 @@ impl HashRing {
             if homes.contains(&owner) || skipped.contains(&owner) {
                 continue;
             }
-            if self.count_in_same_domain(owner, &homes) == 0 {
+            if self.count_in_same_failure_domain(owner, &homes) == 0 {
                 homes.push(owner);
             } else {
                 skipped.push(owner);
@@ -83,8 +87,8 @@ impl HashRing {
         // Every domain has a replica. Each pass adds one more to each domain with members left.
         for pass in 1..=n_replicas {
             skipped.retain(|owner| {
-                let is_due =
-                    homes.len() < n_replicas && self.count_in_same_domain(*owner, &homes) == pass;
+                let is_due = homes.len() < n_replicas
+                    && self.count_in_same_failure_domain(*owner, &homes) == pass;
                 if is_due {
                     homes.push(*owner);
                 }
@@ -94,18 +98,19 @@ impl HashRing {
         homes
     }
 
-    /// Iterates over the owners of all points, clockwise from the key's position.
+    /// Walks clockwise around the ring, starting at the hash of `key`, and yields the member that
+    /// owns each virtual node. A member may appear several times.
     fn owners_clockwise(&self, key: &str) -> impl Iterator<Item = NodeIndex> + '_ {
         let start = self.points.partition_point(|(point, _)| *point < stable_hash(key.as_bytes()));
         let (before, after) = self.points.split_at(start);
         after.iter().chain(before).map(|(_, owner)| *owner)
     }
 
-    /// Counts the `homes` in the same failure domain as `member`; 0 if there are no domains.
-    fn count_in_same_domain(&self, member: NodeIndex, homes: &[NodeIndex]) -> usize {
+    /// Counts the `replicas` in the same failure domain as `member`; 0 if there are no domains.
+    fn count_in_same_failure_domain(&self, member: NodeIndex, replicas: &[NodeIndex]) -> usize {
         let domain = |member: &NodeIndex| self.domains.get(usize::from(member.0));
         let own = domain(&member);
-        homes.iter().filter(|home| own.is_some() && domain(home) == own).count()
+        replicas.iter().filter(|home| own.is_some() && domain(home) == own).count()
     }
 }
 

@@ -38,7 +38,7 @@ pub struct NodeStatusReport {
     /// The node's failure domain, if configured (quorum store only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<SharedStr>,
-    /// The node's Raft state (Raft store only).
+    /// The node's Raft role, term and log indexes; `None` if the store does not use Raft.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub standing: Option<RaftStatus>,
 }

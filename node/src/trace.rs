@@ -45,7 +45,7 @@ pub enum NodeTraceEvent {
         /// The time namespace's monotonic clock offset. Subtract it from every `mono_ns`.
         mono_offset_ns: i64,
     },
-    /// The coordinator assigned a version to a value, before contacting any replica with it.
+    /// The node that coordinates a write chose its version. No replica has been sent the value yet.
     Assign {
         /// The operation ID.
         op: SharedStr,
@@ -55,7 +55,8 @@ pub enum NodeTraceEvent {
         version: ValueVersion,
         /// Identifies the value; see [`value_id`].
         value_id: SharedStr,
-        /// In the `vector` scheme, the writes that this write supersedes, plus itself.
+        /// The write's version vector, which covers the write itself and those that it supersedes.
+        /// Empty unless the store runs with `--versions vector`.
         #[serde(skip_serializing_if = "VersionVector::is_empty")]
         vector: VersionVector,
         /// Arrival time of the request, on this node's monotonic clock.
@@ -72,11 +73,12 @@ pub enum NodeTraceEvent {
         value_id: SharedStr,
         /// Always true, because the event is written after the fsync returns.
         durable: bool,
-        /// True if a restarted replica found the version in its log. The previous incarnation may
-        /// have died between the fsync and the trace line.
+        /// True if the event is emitted while the replica replays its log after a restart. This is
+        /// needed because the node may have crashed after the fsync but before it traced the write.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
-        /// The write's version vector, as in `Assign`.
+        /// The write's version vector, which covers the write itself and those that it supersedes.
+        /// Empty unless the store runs with `--versions vector`.
         #[serde(skip_serializing_if = "VersionVector::is_empty")]
         vector: VersionVector,
     },
@@ -86,12 +88,13 @@ pub enum NodeTraceEvent {
         key: SharedStr,
         /// The tombstone's version.
         version: ValueVersion,
-        /// True if a restarted replica found the removal in its log. The event precedes later puts.
+        /// True if the event is emitted while the replica replays its log after a restart. It still
+        /// precedes any later put in the trace.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
     },
-    /// A coordinator durably stored a hint for a home replica that did not acknowledge a write.
-    /// Gets cannot read hints.
+    /// A coordinator durably stored a write for later delivery (hinted handoff), because one of the
+    /// key's replicas did not acknowledge it. Reads do not see such hints.
     HintStore {
         /// The home replica that the hint is for.
         to: SharedStr,
@@ -109,7 +112,8 @@ pub enum NodeTraceEvent {
         /// The newest version sent.
         version: ValueVersion,
     },
-    /// Anti-entropy repaired a key: another home replica durably stored the versions it lacked.
+    /// Anti-entropy (background synchronisation) sent another replica of a key the versions that it
+    /// lacked, and that replica stored them durably.
     Repair {
         /// The repaired replica.
         to: SharedStr,
@@ -124,10 +128,11 @@ pub enum NodeTraceEvent {
         op: SharedStr,
         /// The key being read.
         key: SharedStr,
-        /// R replies, in order of arrival.
+        /// The replies that make up the read quorum, in order of arrival.
         replies: Vec<TracedReply>,
     },
-    /// A get decided whether to write back the newest version before it returns.
+    /// A read decided whether it needs read repair, that is, whether to write the newest version to
+    /// the replicas before it returns.
     WriteBack {
         /// The operation ID.
         op: SharedStr,
@@ -135,9 +140,9 @@ pub enum NodeTraceEvent {
         key: SharedStr,
         /// The newest version among the replies.
         version: ValueVersion,
-        /// True if too few replies carried that version.
+        /// True if a write-back is needed, because too few replies carried the newest version.
         needed: bool,
-        /// Number of replies that carried that version.
+        /// Number of replicas that replied with `version`.
         holders: usize,
     },
     /// The coordinator answers an operation.
@@ -172,8 +177,8 @@ pub struct TracedReply {
     pub siblings: Vec<ValueVersion>,
 }
 
-/// Returns a short identifier for a value: the value itself up to 64 bytes, otherwise `crc32:` and
-/// eight hex digits. A tombstone is `(deleted)`.
+/// Returns the text that stands for a value in the trace. A value of up to 64 bytes is shown as is,
+/// a longer one as `crc32:` and eight hex digits, and `None` (a tombstone) as `(deleted)`.
 pub fn value_id(value: Option<&SharedStr>) -> SharedStr {
     let Some(value) = value else { return "(deleted)".into() };
     if value.len() <= VALUE_ID_BYTES_MAX {
@@ -222,7 +227,7 @@ impl<W: Write> TraceLineWriter<W> {
         };
         self.next_seq += 1;
         serde_json::to_writer(&mut self.lines, &line)
-            .expect("an event of ours is plain data and a Vec takes every write");
+            .expect("a trace event always serialises to a Vec");
         self.lines.push(b'\n');
     }
 

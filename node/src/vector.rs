@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::members::SharedStr;
 use crate::version::ValueVersion;
 
-/// Write counts by actor, serialised in order as `[["n1",incarnation,count],…]`. Empty in version
-/// schemes that totally order the writes of a key.
+/// A version vector: the number of writes seen from each incarnation of each coordinator. It is
+/// serialised in order as `[["n1",incarnation,count],…]`, and is empty if the store's versions are
+/// totally ordered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<(SharedStr, u64, u64)>", into = "Vec<(SharedStr, u64, u64)>")]
 pub struct VersionVector(BTreeMap<(SharedStr, u64), u64>);
@@ -42,18 +43,18 @@ impl VersionVector {
     /// Merges `other` into this vector by taking the maximum count of each actor.
     pub fn join(&mut self, other: &VersionVector) {
         for (actor, count) in &other.0 {
-            self.raise_count(actor.clone(), *count);
+            self.raise_entry_to(actor.clone(), *count);
         }
     }
 
-    /// Adds a write. The actor is the version's node and incarnation; the count is its sequence
-    /// number.
+    /// Records the write that created `version`. This raises the vector's entry for the version's
+    /// node and incarnation to at least its sequence number.
     pub fn include(&mut self, version: &ValueVersion) {
-        self.raise_count((version.node.clone(), version.incarnation), version.sequence);
+        self.raise_entry_to((version.node.clone(), version.incarnation), version.sequence);
     }
 
-    fn raise_count(&mut self, actor: (SharedStr, u64), count: u64) {
-        let known = self.0.entry(actor).or_insert(count);
+    fn raise_entry_to(&mut self, node_incarnation: (SharedStr, u64), count: u64) {
+        let known = self.0.entry(node_incarnation).or_insert(count);
         *known = (*known).max(count);
     }
 }
@@ -62,7 +63,7 @@ impl From<Vec<(SharedStr, u64, u64)>> for VersionVector {
     fn from(counts: Vec<(SharedStr, u64, u64)>) -> VersionVector {
         let mut vector = VersionVector::default();
         for (node, incarnation, count) in counts {
-            vector.raise_count((node, incarnation), count);
+            vector.raise_entry_to((node, incarnation), count);
         }
         vector
     }

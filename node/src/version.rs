@@ -16,8 +16,15 @@ use crate::members::SharedStr;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "(u64, SharedStr, u64, u64)", into = "(u64, SharedStr, u64, u64)")]
 pub struct ValueVersion {
-    /// Larger than every counter the coordinator saw in a majority (scheme `quorum`), its wall
-    /// clock in ns (`wall-clock`), or its own count (`coordinator-local`).
+    /// The number that is compared first when ordering versions. How the coordinating node picks it
+    /// depends on `--versions`:
+    ///
+    /// - `quorum`: larger than every counter that the coordinator saw in a majority
+    /// - `wall-clock`: the coordinator's wall clock, in ns
+    /// - `coordinator-local`: the coordinator's own count
+    /// - `hlc`: the coordinator's hybrid logical clock, which is its wall clock advanced past every
+    ///   timestamp that it has seen
+    /// - `vector`: as for `quorum`, and also larger than this incarnation's previous counter
     pub counter: u64,
     /// Name of the coordinator that assigned the version.
     pub node: SharedStr,

@@ -15,7 +15,7 @@ mod recovery;
 mod storage;
 
 pub use batch::{HEADER_BYTES, PAYLOAD_BYTES_MAX, WalBatch};
-pub use recovery::{RecoveryStats, WalError};
+pub use recovery::{WalError, WalRecoveryStats};
 pub use storage::{FileStorage, WalStorage};
 
 use std::io;
@@ -24,7 +24,8 @@ use std::path::Path;
 /// File name of the log in a node's data directory.
 pub const FILE: &str = "wal";
 
-/// Size at which a rewritten log starts a new batch; far below the reader's size limit.
+/// Size in bytes of the batches into which the log is split when it is rewritten. It is far below
+/// the largest batch that recovery accepts.
 const REWRITE_BATCH_BYTES: usize = 8 << 20;
 
 /// A recovered write-ahead log, open for appending.
@@ -47,7 +48,7 @@ impl<S: WalStorage> Wal<S> {
         storage: S,
         path: &Path,
         load: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(Wal<S>, RecoveryStats), WalError> {
+    ) -> Result<(Wal<S>, WalRecoveryStats), WalError> {
         let mut storage = storage;
         let recovered = recovery::recover(&mut storage, path, load)?;
         Ok((Wal { storage, next_sequence: recovered.batches + 1, failed: false }, recovered))
@@ -102,7 +103,7 @@ impl<S: WalStorage> Wal<S> {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{RecoveryStats as Recovered, WalBatch as Batch, WalStorage as Storage};
+pub use self::{WalBatch as Batch, WalRecoveryStats as Recovered, WalStorage as Storage};
 
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use squall_node::core::{ClientRef, CoreEffect, CoreEvent, StepTime, StoreCore};
+use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::quorum::{
@@ -13,7 +13,7 @@ use squall_node::trace::NodeTraceEvent;
 use squall_node::vector::VersionVector;
 use squall_node::version::ValueVersion;
 
-const CLIENT: ClientRef = ClientRef { connection: 1, request: 7 };
+const CLIENT: ClientRequestId = ClientRequestId { connection: 1, request: 7 };
 const MS: u64 = 1_000_000;
 
 /// Disables all background work, so that the core only serves client requests.
@@ -68,7 +68,7 @@ impl QuorumScript {
     fn step(&mut self, event: CoreEvent<QuorumMessage>) -> (QuorumOutbox, Option<ReplyBody>) {
         let mut effects = Vec::new();
         let mono_ns = self.now_ms * MS;
-        self.core.step(StepTime { mono_ns, wall_ns: mono_ns + 5 }, event, &mut effects);
+        self.core.step(NodeClockTimes { mono_ns, wall_ns: mono_ns + 5 }, event, &mut effects);
         let (mut sent, mut reply) = (QuorumOutbox::new(), None);
         for effect in effects {
             match effect {
@@ -401,7 +401,7 @@ fn a_put_fails_definitely_when_the_version_counter_is_exhausted() {
 fn events_are_traced_before_what_depends_on_them() {
     let mut script = QuorumScript::new(1, 1, 1);
     let mut effects = Vec::new();
-    let now = StepTime { mono_ns: 0, wall_ns: 0 };
+    let now = NodeClockTimes { mono_ns: 0, wall_ns: 0 };
     let body = RequestBody::Put { key: "k".into(), value: "new".into() };
     script.core.step(
         now,
@@ -428,7 +428,7 @@ fn events_are_traced_before_what_depends_on_them() {
 fn a_restarted_replica_traces_its_recovered_versions() {
     let mut first = QuorumScript::new(1, 1, 1);
     let mut effects = Vec::new();
-    let now = StepTime { mono_ns: 0, wall_ns: 0 };
+    let now = NodeClockTimes { mono_ns: 0, wall_ns: 0 };
     let body = RequestBody::Put { key: "k".into(), value: "new".into() };
     first.core.step(
         now,

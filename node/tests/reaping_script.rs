@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use squall_node::core::{ClientRef, CoreEffect, CoreEvent, StepTime, StoreCore};
+use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::quorum::{MaintenanceConfig, OpId, QuorumConfig, QuorumCore, QuorumMessage};
@@ -58,7 +58,7 @@ impl ReapingScript {
 
     fn first_home_replica(&mut self, key: &SharedStr) -> String {
         let mut effects = Vec::new();
-        let client = ClientRef { connection: 1, request: 1 };
+        let client = ClientRequestId { connection: 1, request: 1 };
         let body = RequestBody::Replicas { key: key.clone() };
         let header = RequestFrameHeader::default();
         self.core.step(self.now(), CoreEvent::Request { client, header, body }, &mut effects);
@@ -70,9 +70,9 @@ impl ReapingScript {
         }
     }
 
-    fn now(&self) -> StepTime {
+    fn now(&self) -> NodeClockTimes {
         let mono_ns = self.now_ms * MS;
-        StepTime { mono_ns, wall_ns: mono_ns }
+        NodeClockTimes { mono_ns, wall_ns: mono_ns }
     }
 
     fn step(&mut self, event: CoreEvent<QuorumMessage>) -> ReapingOutbox {
@@ -217,7 +217,7 @@ fn a_tombstone_is_reaped_once_all_older_operations_and_hints_have_ended() {
     assert_eq!(fences[1..], [("n2".into(), op_id(9)), ("n3".into(), op_id(5))]);
     assert!(!script.reaped, "its own disk is not asked yet");
     script.complete_fsync();
-    assert!(script.reaped && script.core.durable(&script.key).is_none());
+    assert!(script.reaped && script.core.durable_value(&script.key).is_none());
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn writes_sent_before_a_fence_are_rejected_permanently() {
     assert_eq!(script.appended, appended, "refused as if it were lost");
     script.deliver_write(2, 6, 8, Some("new"));
     script.complete_fsync();
-    assert_eq!(script.core.durable(&script.key).unwrap().version, version(8));
+    assert_eq!(script.core.durable_value(&script.key).unwrap().version, version(8));
 }
 
 #[test]
@@ -246,6 +246,6 @@ fn a_tombstone_that_was_replaced_is_left_alone() {
     script.deliver_fence_reply(2, op, (5, 5, false));
     script.complete_fsync();
     assert!(!script.reaped);
-    assert_eq!(script.core.durable(&script.key).unwrap().version, version(8));
+    assert_eq!(script.core.durable_value(&script.key).unwrap().version, version(8));
     assert!(script.wake_at(310).is_empty());
 }

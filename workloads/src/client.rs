@@ -10,12 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Length limit for the kind and the message of an [`OperationError`]. A node may send a megabyte with
-/// every error, but a reader needs only a line.
+/// Length limit for the kind and the message of an [`OperationError`]. A node may send a megabyte
+/// with every error, but a reader needs only a line.
 const ERROR_BYTES_MAX: usize = 256;
 
-/// Length at which a [`ObservedValue::Foreign`] value is truncated.
-const FOREIGN_BYTES_MAX: usize = 1024;
+/// Maximum number of bytes kept of an unexpected value that a read returned
+/// ([`ObservedValue::Foreign`]).
+const FOREIGN_VALUE_BYTES_MAX: usize = 1024;
 
 /// The type of an operation (Jepsen's `:f`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -26,7 +27,7 @@ pub enum ClientFunction {
     Write,
     /// Sets a register if it holds the expected value (compare-and-set).
     Cas,
-    /// Adds one to a counter.
+    /// Increments a counter by 1.
     Increment,
     /// Reads a counter.
     ReadCounter,
@@ -73,7 +74,7 @@ impl ClientFunction {
 /// The argument of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperationArgument {
-    /// No argument, as for a read. A write without an argument is a delete.
+    /// No argument. Reads have none, and a write with none deletes the key.
     None,
     /// The value to write, or the amount or element to add.
     Value(i64),
@@ -125,7 +126,8 @@ impl fmt::Display for ClientOperation {
     }
 }
 
-/// The outcome of an operation (Jepsen's `:ok`, `:fail` and `:info`). None is a harness error.
+/// The outcome of an operation: Jepsen's `:ok`, `:fail` or `:info`. All three are normal results,
+/// not errors of the harness.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientOutcome {
     /// The operation took effect.
@@ -141,12 +143,12 @@ pub enum ClientOutcome {
 pub enum ObservedValue {
     /// No value: the result of a write, or of a read of an empty key.
     Nothing,
-    /// A value that a client may have written, or the value of a counter.
+    /// An integer, read from a register or a counter.
     Number(i64),
     /// The elements of a set, in the order that the store returned them.
     List(Vec<i64>),
-    /// A value that no client writes. It is recorded as read, because a corrupted value is a
-    /// violation, not an error.
+    /// A value that no client could have written, such as corrupted data. The history records it as
+    /// the read's result rather than as an error, so that the checker reports a violation.
     Foreign(String),
 }
 
@@ -161,9 +163,10 @@ impl ObservedValue {
         }
     }
 
-    /// Wraps a value that no client writes, truncated to 1024 bytes.
+    /// Creates an [`ObservedValue::Foreign`] for data that no client could have written. Keeps at
+    /// most 1024 bytes of `text`.
     pub fn foreign(text: &str) -> ObservedValue {
-        ObservedValue::Foreign(truncate_utf8(text, FOREIGN_BYTES_MAX).to_owned())
+        ObservedValue::Foreign(truncate_utf8(text, FOREIGN_VALUE_BYTES_MAX).to_owned())
     }
 }
 
@@ -196,7 +199,7 @@ impl OperationError {
     }
 
     /// Creates the error of a compare-and-set that found the value `observed`.
-    pub fn mismatch(observed: ObservedValue) -> OperationError {
+    pub fn cas_mismatch(observed: ObservedValue) -> OperationError {
         OperationError { seen: Some(observed), ..OperationError::new(MISMATCH, "") }
     }
 }
@@ -221,7 +224,8 @@ fn truncate_utf8(text: &str, bytes_max: usize) -> &str {
 /// 6.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IdempotencyKey(
-    /// The operation's per-client sequence number, from 1; never reused for another operation.
+    /// The client's sequence number for the operation, starting at 1. No other operation of that
+    /// client has the same number.
     pub u64,
 );
 
@@ -235,7 +239,8 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// because a resent write takes effect twice. To retry, the caller repeats both phases, with the
 /// same [`IdempotencyKey`] if the store should deduplicate.
 ///
-/// Dropping a returned future abandons the operation; the runner then calls [`OperationClient::abandon`].
+/// Dropping a returned future abandons the operation; the runner then calls
+/// [`OperationClient::abandon`].
 pub trait OperationClient: Send {
     /// Connects if necessary and encodes the request, within `deadline`.
     ///

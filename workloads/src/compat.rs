@@ -5,8 +5,13 @@
 
 use std::sync::Arc;
 
+use crate::ObservedValue;
+use crate::OperationError;
+use crate::TransactionOutcome;
+use crate::TransactionWorkload;
+use crate::Workload;
 use crate::{
-    ClientFunction, ClientMicroOp, ClientOutcome, ClientTransaction, RetryDecision, RetryState,
+    ClientFunction, ClientMicroOp, ClientOutcome, ClientTransaction, RetryDecision, RetryTracker,
     StoreRequest, TransactionStream, TransactionWorkloadKind, WorkloadKind,
 };
 
@@ -28,12 +33,12 @@ impl StoreRequest {
     }
 
     pub fn has_attempts_apart(&self) -> bool {
-        self.records_attempts_separately()
+        self.are_retries_recorded_separately()
     }
 }
 
 #[doc(hidden)]
-impl RetryState {
+impl RetryTracker {
     pub fn made(&self) -> u32 {
         self.attempt_count()
     }
@@ -52,6 +57,13 @@ impl ClientMicroOp {
 
 #[doc(hidden)]
 impl ClientTransaction {
+    pub fn balances(
+        accounts: impl IntoIterator<Item = Arc<str>>,
+        opening_balance: i64,
+    ) -> ClientTransaction {
+        Self::read_balances(accounts, opening_balance)
+    }
+
     pub fn alone(micro_op: ClientMicroOp) -> ClientTransaction {
         Self::from_single_op(micro_op)
     }
@@ -71,6 +83,10 @@ impl ClientTransaction {
 
 #[doc(hidden)]
 impl TransactionWorkloadKind {
+    pub fn total(self) -> Option<i64> {
+        self.total_balance()
+    }
+
     pub fn named(name: &str) -> Option<TransactionWorkloadKind> {
         Self::from_name(name)
     }
@@ -89,7 +105,39 @@ impl TransactionStream {
 
 #[doc(hidden)]
 impl WorkloadKind {
+    pub fn read(self) -> ClientFunction {
+        self.read_function()
+    }
+
     pub fn named(name: &str) -> Option<WorkloadKind> {
         Self::from_name(name)
+    }
+}
+
+#[doc(hidden)]
+impl TransactionWorkload {
+    pub fn with_lasting_keys(self, keys: u32) -> Result<TransactionWorkload, String> {
+        self.with_long_lived_keys(keys)
+    }
+}
+
+#[doc(hidden)]
+impl Workload {
+    pub fn with_lasting_keys(self, keys: u32) -> Result<Workload, String> {
+        self.with_long_lived_keys(keys)
+    }
+}
+
+#[doc(hidden)]
+impl OperationError {
+    pub fn mismatch(observed: ObservedValue) -> OperationError {
+        Self::cas_mismatch(observed)
+    }
+}
+
+#[doc(hidden)]
+impl TransactionOutcome {
+    pub fn split(self) -> (ClientOutcome, Vec<ObservedValue>) {
+        self.into_outcome_and_values()
     }
 }

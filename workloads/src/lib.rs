@@ -42,7 +42,7 @@ pub use client::{
 pub use generator::{FinalRead, GeneratorStep, OperationGenerator, final_reads};
 pub use options::Options;
 pub use request::{RequestGenerator, RequestResult, RequestStep, StoreClient, StoreRequest};
-pub use retry::{RetryDecision, RetryPolicy, RetryState};
+pub use retry::{RetryDecision, RetryPolicy, RetryTracker};
 pub use transaction::{
     CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionClient, TransactionOutcome,
     TransactionPurpose,
@@ -61,7 +61,7 @@ pub use self::{
     IdempotencyKey as Stamp, ObservedValue as Seen, OperationArgument as Argument,
     OperationClient as Client, OperationError as ErrorNote, OperationGenerator as Generator,
     RequestGenerator as Requests, RequestResult as Ended, RequestStep as Turn,
-    RetryDecision as Next, RetryPolicy as Retry, RetryState as Attempts, StoreRequest as Request,
+    RetryDecision as Next, RetryPolicy as Retry, RetryTracker as Attempts, StoreRequest as Request,
     TransactionPurpose as Purpose, TransactionWorkload as Transactions,
     TransactionWorkloadKind as TransactionKind, WorkloadKind as Kind,
 };

@@ -77,16 +77,17 @@ impl Options {
     /// # Errors
     /// Returns a message with the invalid value and the allowed range.
     pub fn validate(&self) -> Result<(), String> {
-        self.validate_with_limit(CLIENTS_PER_KEY_MAX)
+        self.validate_with_max_clients_per_key(CLIENTS_PER_KEY_MAX)
     }
 
-    /// Validates with no upper limit on clients per key: transaction races need many clients on a
-    /// key, and their writes do not mask each other.
+    /// Validates the options for a transactional workload, which may have any number of clients per
+    /// key. Races between transactions need many clients on a key, and one transaction's write does
+    /// not hide another's from the checker.
     pub(crate) fn validate_for_transactions(&self) -> Result<(), String> {
-        self.validate_with_limit(self.clients.max(CLIENTS_PER_KEY_MAX))
+        self.validate_with_max_clients_per_key(self.clients.max(CLIENTS_PER_KEY_MAX))
     }
 
-    fn validate_with_limit(&self, clients_per_key_max: u32) -> Result<(), String> {
+    fn validate_with_max_clients_per_key(&self, clients_per_key_max: u32) -> Result<(), String> {
         let Options {
             clients,
             clients_per_key,
@@ -147,8 +148,9 @@ impl Options {
         }
     }
 
-    /// Returns the number of client groups: `clients / clients_per_key`, or more if a group would
-    /// exceed the limit on clients per key.
+    /// Returns the number of client groups. The clients in a group work on the same keys. Normally
+    /// there are `clients / clients_per_key` groups, but more are used if a group would exceed
+    /// `CLIENTS_PER_KEY_MAX` clients.
     pub(crate) fn group_count(&self) -> u32 {
         let requested = (self.clients / self.clients_per_key).max(1);
         requested.max(self.clients.div_ceil(CLIENTS_PER_KEY_MAX.max(self.clients_per_key)))

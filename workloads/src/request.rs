@@ -1,8 +1,8 @@
 //! Unifies single operations and transactions as requests, with one generator trait and one client
 //! trait for both.
 //!
-//! [`OperationClient`](crate::OperationClient) and [`TransactionClient`](crate::TransactionClient) are narrower
-//! traits, for programs that drive only one kind of client.
+//! [`OperationClient`](crate::OperationClient) and [`TransactionClient`](crate::TransactionClient)
+//! are narrower traits, for programs that drive only one kind of client.
 
 use std::fmt;
 use std::sync::Arc;
@@ -102,9 +102,10 @@ impl StoreRequest {
         }
     }
 
-    /// Returns whether the history records each attempt as a separate operation when the store
-    /// cannot deduplicate retries.
-    pub fn records_attempts_separately(&self) -> bool {
+    /// Returns whether each retry of this request appears in the history as an operation of its
+    /// own. This matters only for stores that cannot deduplicate retries. It is true for writes,
+    /// compare-and-sets and transactions.
+    pub fn are_retries_recorded_separately(&self) -> bool {
         match self {
             StoreRequest::Operation(operation) => {
                 matches!(operation.f, ClientFunction::Write | ClientFunction::Cas)
@@ -173,7 +174,7 @@ pub trait StoreClient: Send {
 /// The next action that a request generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestStep {
-    /// Send this request.
+    /// The client should send this request now.
     Ask(StoreRequest),
     /// Wait until this time, in ns since the workload started.
     WaitUntil(u64),

@@ -39,8 +39,9 @@ impl RetryPolicy {
 /// Maximum attempts per operation, including the first.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Maximum attempts once an idempotent attempt may have taken effect. Nodes reject requests
-/// immediately during an election, and only the new leader can tell whether it knows the key.
+/// Maximum attempts for an idempotent operation after one attempt has ended with an unknown
+/// outcome. Only a leader can tell whether that attempt took effect. The limit is high because,
+/// during an election, attempts fail immediately.
 const ATTEMPTS_IN_DOUBT_MAX: u32 = 30;
 
 /// Upper bound of the first backoff. The bound doubles with each attempt.
@@ -51,7 +52,7 @@ const BACKOFF_NS_MAX: u64 = 200_000_000;
 
 /// The retry state of one operation.
 #[derive(Debug, Clone)]
-pub struct RetryState {
+pub struct RetryTracker {
     retry: RetryPolicy,
     timeout_ns: u64,
     n_attempts: u32,
@@ -64,7 +65,7 @@ pub struct RetryState {
 pub enum RetryDecision {
     /// The operation is complete, with this outcome.
     End(ClientOutcome),
-    /// Retry after a random backoff. Full jitter keeps clients that failed together from retrying
+    /// Retry after a random delay. The randomness keeps clients that failed together from retrying
     /// together.
     Again {
         /// Upper bound of the backoff; the lower bound is zero.
@@ -72,11 +73,11 @@ pub enum RetryDecision {
     },
 }
 
-impl RetryState {
+impl RetryTracker {
     /// Creates the state for a new operation. Retries stop `timeout_ns` after the first attempt
     /// began.
-    pub fn new(retry: RetryPolicy, timeout_ns: u64) -> RetryState {
-        RetryState { retry, timeout_ns, n_attempts: 0, first_unknown: None }
+    pub fn new(retry: RetryPolicy, timeout_ns: u64) -> RetryTracker {
+        RetryTracker { retry, timeout_ns, n_attempts: 0, first_unknown: None }
     }
 
     /// Returns the number of attempts recorded so far.
@@ -109,9 +110,9 @@ impl RetryState {
         RetryDecision::Again { pause_ns_max: bound_ns.min(BACKOFF_NS_MAX) }
     }
 
-    /// Returns the operation's outcome, given that of its last attempt. If an earlier attempt may
-    /// have taken effect, a later failure counts as unknown. So does a failed compare-and-set,
-    /// which may have seen the earlier attempt's value.
+    /// Returns the outcome of the whole operation, given the outcome of its `last` attempt. A
+    /// failure becomes unknown if an earlier attempt may have taken effect. This includes a
+    /// compare-and-set mismatch, which that earlier attempt may have caused.
     fn final_outcome(&mut self, last: ClientOutcome) -> ClientOutcome {
         match (last, self.first_unknown.take()) {
             (ClientOutcome::Failed(_), Some(unknown)) => ClientOutcome::Unknown(unknown),
@@ -122,7 +123,7 @@ impl RetryState {
 
 #[cfg(test)]
 mod tests {
-    use super::{ATTEMPTS_MAX, RetryDecision, RetryPolicy, RetryState};
+    use super::{ATTEMPTS_MAX, RetryDecision, RetryPolicy, RetryTracker};
     use crate::client::{ClientOutcome, ObservedValue, OperationError};
 
     fn failed() -> ClientOutcome {
@@ -135,7 +136,7 @@ mod tests {
 
     /// Feeds `outcomes` to the policy and returns the final outcome and the number of attempts.
     fn run_attempts(retry: RetryPolicy, outcomes: &[ClientOutcome]) -> (ClientOutcome, usize) {
-        let mut attempts = RetryState::new(retry, u64::MAX);
+        let mut attempts = RetryTracker::new(retry, u64::MAX);
         for (number, outcome) in (1..).zip(outcomes) {
             if let RetryDecision::End(outcome) = attempts.record_attempt(outcome.clone(), 0) {
                 return (outcome, number);
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn a_failure_after_an_attempt_that_may_have_happened_stays_unknown() {
-        let mismatch = ClientOutcome::Failed(OperationError::mismatch(ObservedValue::Number(3)));
+        let mismatch =
+            ClientOutcome::Failed(OperationError::cas_mismatch(ObservedValue::Number(3)));
         assert_eq!(
             run_attempts(RetryPolicy::Idempotent, &[unknown(), mismatch.clone()]),
             (unknown(), 2)
@@ -198,14 +200,14 @@ mod tests {
 
     #[test]
     fn gives_up_after_the_timeout() {
-        let mut attempts = RetryState::new(RetryPolicy::Blind, 100);
+        let mut attempts = RetryTracker::new(RetryPolicy::Blind, 100);
         assert!(matches!(attempts.record_attempt(unknown(), 99), RetryDecision::Again { .. }));
         assert_eq!(attempts.record_attempt(failed(), 100), RetryDecision::End(unknown()));
     }
 
     #[test]
     fn pauses_grow_up_to_a_bound() {
-        let mut attempts = RetryState::new(RetryPolicy::Blind, u64::MAX);
+        let mut attempts = RetryTracker::new(RetryPolicy::Blind, u64::MAX);
         let mut bounds = Vec::new();
         while let RetryDecision::Again { pause_ns_max } = attempts.record_attempt(failed(), 0) {
             bounds.push(pause_ns_max / 1_000_000);

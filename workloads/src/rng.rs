@@ -12,12 +12,13 @@ use rand_chacha::ChaCha8Rng;
 #[derive(Debug, Clone)]
 pub(crate) struct SeekableRng {
     rng: ChaCha8Rng,
-    /// The count that the generator is positioned at.
+    /// Index, in the random stream, of the next number that `rng` will produce.
     position: u64,
 }
 
 impl SeekableRng {
-    /// Creates the stream `name` for `client`. The name is part of the key: at most 24 ASCII bytes.
+    /// Creates a random stream that is determined by `seed`, `name` and `client`. `name` becomes
+    /// part of the ChaCha key, so it must be at most 24 bytes long.
     pub(crate) fn new(seed: u64, name: &str, client: u32) -> SeekableRng {
         assert!(
             name.len() <= 24,
@@ -31,17 +32,17 @@ impl SeekableRng {
         SeekableRng { rng, position: 0 }
     }
 
-    /// Returns the number at position `count`, uniform in `0..bound`. Sequential counts are
-    /// fastest.
+    /// Returns the stream's random number at `index`, uniform in `0..bound`. Consecutive indices
+    /// are fastest.
     ///
-    /// Uses multiplication instead of rejection sampling, so each count consumes exactly one word.
-    /// The bias of `bound` in 2^64 is negligible.
-    pub(crate) fn sample_at(&mut self, count: u64, bound: u64) -> u64 {
-        if count != self.position {
+    /// The number is scaled by multiplication rather than rejection sampling, so that each index
+    /// uses exactly 64 random bits. The resulting bias, at most `bound / 2^64`, is negligible.
+    pub(crate) fn sample_at(&mut self, index: u64, bound: u64) -> u64 {
+        if index != self.position {
             // Two 32-bit words for each count.
-            self.rng.set_word_pos(u128::from(count) * 2);
+            self.rng.set_word_pos(u128::from(index) * 2);
         }
-        self.position = count.wrapping_add(1);
+        self.position = index.wrapping_add(1);
         let product = u128::from(self.rng.next_u64()) * u128::from(bound);
         u64::try_from(product >> 64)
             .expect("the upper half of a product of two 64-bit numbers has 64 bits")

@@ -18,30 +18,34 @@ pub(crate) struct KeyRotation {
     /// Index of the client group.
     group: u64,
     n_groups: u64,
-    slots: Vec<RotationSlot>,
+    slots: Vec<KeySlot>,
 }
 
-/// A position in the rotation that holds one key at a time.
+/// Holds one of the keys that a client group is currently using. When the key's lifetime ends, a
+/// fresh key takes over the slot.
 #[derive(Debug, Clone)]
-struct RotationSlot {
-    /// Index among the group's slots with the same key lifetime.
+struct KeySlot {
+    /// Position of this slot among its client group's slots. Slots for long-lived keys and for
+    /// short-lived keys are numbered separately.
     index: u64,
-    /// Number of slots in the group with this key lifetime.
+    /// Number of slots in the client group, including this one, whose keys have the same
+    /// `lifetime`.
     n_slots: u64,
-    /// Phase offset in counts, which staggers key replacement.
-    phase: u64,
-    /// Lifetime of a key, in operation counts of one client.
+    /// How many operations early this slot replaces its key. Slots differ in this, so that keys are
+    /// not all replaced at once.
+    stagger: u64,
+    /// Number of operations per client after which the slot's key is replaced.
     lifetime: u64,
     /// First character of the key names.
     prefix: char,
 }
 
-/// The settings for keys that live longer than ordinary ones.
+/// Options for keys that stay in use for more operations than the workload's other keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct LongLivedKeys {
+pub(crate) struct LongLivedKeyOptions {
     /// Number of long-lived keys that a group uses at once.
     pub(crate) keys: u32,
-    /// Lifetime as a multiple of an ordinary key's lifetime.
+    /// How many times longer a long-lived key stays in use than other keys.
     pub(crate) lifetime_factor: u64,
 }
 
@@ -75,7 +79,11 @@ impl KeyRotation {
         self.slots.len()
     }
 
-    pub(crate) fn new(options: &Options, long_lived: LongLivedKeys, client: u32) -> KeyRotation {
+    pub(crate) fn new(
+        options: &Options,
+        long_lived: LongLivedKeyOptions,
+        client: u32,
+    ) -> KeyRotation {
         let groups = u64::from(options.group_count());
         let ClientGroup { number: first, members } = ClientGroup::for_client(options, client);
         let (group, members) = (u64::from(first), members.len() as u64);
@@ -84,17 +92,17 @@ impl KeyRotation {
         let lifetime = operations.div_ceil(members);
         let shift =
             SeekableRng::new(options.seed, "register.rotation", first).sample_at(0, lifetime);
-        let ordinary = (0..n_ordinary).map(|number| RotationSlot {
+        let ordinary = (0..n_ordinary).map(|number| KeySlot {
             index: number,
             n_slots: n_ordinary,
-            phase: (shift + number * lifetime / n_ordinary) % lifetime,
+            stagger: (shift + number * lifetime / n_ordinary) % lifetime,
             lifetime,
             prefix: 'k',
         });
-        let long_lived = (0..n_lasting).map(|number| RotationSlot {
+        let long_lived = (0..n_lasting).map(|number| KeySlot {
             index: number,
             n_slots: n_lasting,
-            phase: 0,
+            stagger: 0,
             lifetime: lifetime * long_lived.lifetime_factor,
             prefix: 's',
         });
@@ -106,17 +114,18 @@ impl KeyRotation {
         u32::try_from(self.group).expect("there are fewer groups than clients")
     }
 
-    /// Returns the number of the key in `slot` at `count`. For a given prefix, each number belongs
-    /// to one slot of one group.
-    pub(crate) fn key_number(&self, slot: usize, count: u64) -> u64 {
-        let RotationSlot { index: number, n_slots: of, phase: ahead, lifetime: life, .. } =
+    /// Returns the numeric ID of the key in `slot` at the time of a client's operation
+    /// `sequence_number`. IDs are unique among keys with the same name prefix, even across client
+    /// groups.
+    pub(crate) fn key_id_at(&self, slot: usize, sequence_number: u64) -> u64 {
+        let KeySlot { index: number, n_slots: of, stagger: ahead, lifetime: life, .. } =
             self.slots[slot];
-        let generation = (count + ahead) / life;
+        let generation = (sequence_number + ahead) / life;
         (generation * self.n_groups + self.group) * of + number
     }
 
-    /// Returns the name of key `number` in `slot`.
-    pub(crate) fn key_name(&self, slot: usize, number: u64) -> String {
-        format!("{}{number}", self.slots[slot].prefix)
+    /// Returns the name of a key: the slot's prefix followed by `key_id`.
+    pub(crate) fn format_key_name(&self, slot: usize, key_id: u64) -> String {
+        format!("{}{key_id}", self.slots[slot].prefix)
     }
 }

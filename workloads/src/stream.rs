@@ -5,9 +5,9 @@
 //! masks a lost one. Keys live for only a few hundred operations, which keeps the history around a
 //! violation small.
 //!
-//! An operation is a function of (seed, client, count), and [`ClientPacer`] decides which count is due.
-//! The only feedback from the store is the expected value of a compare-and-set, which is the value
-//! that this client last observed.
+//! An operation is a function of (seed, client, count), and [`ClientPacer`] decides which count is
+//! due. The only feedback from the store is the expected value of a compare-and-set, which is the
+//! value that this client last observed.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use crate::client::{
 };
 use crate::generator::{GeneratorStep, OperationGenerator};
 use crate::options::Options;
-use crate::pace::{ClientPacer, NextDue};
+use crate::pace::{ClientPacer, PacerPoll};
 use crate::rng::SeekableRng;
-use crate::rotation::{KeyRotation, LongLivedKeys};
+use crate::rotation::{KeyRotation, LongLivedKeyOptions};
 use crate::workload::WorkloadKind;
 
-/// The key that currently occupies a slot of the rotation.
+/// A key that this client is currently using, with the value that it last saw there.
 #[derive(Debug, Clone)]
-struct ActiveKey {
+struct KeyInUse {
     number: u64,
     name: Arc<str>,
     /// The value that this client last observed; `None` if it knows of no write.
@@ -43,9 +43,10 @@ pub(crate) struct OperationStream {
     function_rng: SeekableRng,
     update_rng: SeekableRng,
     slot_rng: SeekableRng,
-    /// The key last used in each slot.
-    active_keys: Vec<Option<ActiveKey>>,
-    /// The key slot and the operation of the last invocation.
+    /// The keys that the client is working on, indexed by slot in the key rotation; `None` until
+    /// the client first uses a slot.
+    active_keys: Vec<Option<KeyInUse>>,
+    /// The most recently invoked operation, with the index of its key in `active_keys`.
     last_invoked: Option<(usize, ClientOperation)>,
 }
 
@@ -53,7 +54,7 @@ impl OperationStream {
     pub(crate) fn new(
         kind: WorkloadKind,
         options: &Options,
-        long_lived: LongLivedKeys,
+        long_lived: LongLivedKeyOptions,
         client: u32,
     ) -> OperationStream {
         let clients = u64::from(options.clients);
@@ -76,32 +77,36 @@ impl OperationStream {
         }
     }
 
-    pub(crate) fn operation_at(&mut self, count: u64) -> ClientOperation {
-        self.slot_and_operation_at(count).1
+    pub(crate) fn generate_operation(&mut self, sequence_number: u64) -> ClientOperation {
+        self.generate_operation_with_slot(sequence_number).1
     }
 
-    /// Returns the key slot and the operation for `count`.
-    fn slot_and_operation_at(&mut self, count: u64) -> (usize, ClientOperation) {
-        let slot = self.slot_rng.sample_at(count, self.rotation.slot_count() as u64);
-        let slot = usize::try_from(slot).expect("a place is below the number of keys at once");
-        let number = self.rotation.key_number(slot, count);
+    /// Generates the operation with the given sequence number. Returns the index of its key in
+    /// `active_keys`, and the operation.
+    fn generate_operation_with_slot(&mut self, sequence_number: u64) -> (usize, ClientOperation) {
+        let slot = self.slot_rng.sample_at(sequence_number, self.rotation.slot_count() as u64);
+        let slot = usize::try_from(slot).expect("a slot index is below the number of active keys");
+        let number = self.rotation.key_id_at(slot, sequence_number);
         let active_key =
             self.active_keys[slot].take().filter(|active_key| active_key.number == number);
-        let active_key = active_key.unwrap_or_else(|| ActiveKey {
+        let active_key = active_key.unwrap_or_else(|| KeyInUse {
             number,
-            name: self.rotation.key_name(slot, number).into(),
+            name: self.rotation.format_key_name(slot, number).into(),
             last_value: None,
         });
         let (key, expected) = (Arc::clone(&active_key.name), active_key.last_value);
         self.active_keys[slot] = Some(active_key);
-        if self.function_rng.sample_at(count, 100) < self.reads_percent {
-            return (slot, ClientOperation::new(self.kind.read(), key, OperationArgument::None));
+        if self.function_rng.sample_at(sequence_number, 100) < self.reads_percent {
+            return (
+                slot,
+                ClientOperation::new(self.kind.read_function(), key, OperationArgument::None),
+            );
         }
         // The value encodes the client and the count. It is never 0, which buggy stores often
         // return.
-        let unique = count * self.clients + self.client + 1;
-        let unique = i64::try_from(unique).expect("a count is a moment of the run in slots");
-        let update_roll = self.update_rng.sample_at(count, 100);
+        let unique = sequence_number * self.clients + self.client + 1;
+        let unique = i64::try_from(unique).expect("a run has too few operations to overflow i64");
+        let update_roll = self.update_rng.sample_at(sequence_number, 100);
         if update_roll < self.cas_percent {
             return (
                 slot,
@@ -118,18 +123,19 @@ impl OperationStream {
                 ClientOperation::new(ClientFunction::Write, key, OperationArgument::None),
             );
         }
-        (slot, self.kind.update_operation(key, unique))
+        (slot, self.kind.new_update_operation(key, unique))
     }
 
-    /// Updates the last observed value of the previous operation's key from its outcome.
-    fn record_outcome(&mut self, last: &ClientOutcome) {
+    /// Uses the outcome of the previous operation to update the value that the client believes its
+    /// key to have. The next compare-and-set on that key expects this value.
+    fn update_last_seen_value(&mut self, outcome: &ClientOutcome) {
         let Some((slot, operation)) = self.last_invoked.take() else { return };
         let Some(active_key) =
             self.active_keys[slot].as_mut().filter(|active_key| active_key.name == operation.key)
         else {
             return;
         };
-        let seen = match (last, operation.argument) {
+        let seen = match (outcome, operation.argument) {
             (
                 ClientOutcome::Ok(_),
                 OperationArgument::Value(new) | OperationArgument::Pair(_, new),
@@ -147,8 +153,8 @@ impl OperationStream {
         active_key.last_value = seen.or(active_key.last_value);
     }
 
-    fn invoke(&mut self, count: u64) -> GeneratorStep {
-        let (slot, operation) = self.slot_and_operation_at(count);
+    fn generate_invocation(&mut self, sequence_number: u64) -> GeneratorStep {
+        let (slot, operation) = self.generate_operation_with_slot(sequence_number);
         self.last_invoked = Some((slot, operation.clone()));
         GeneratorStep::Invoke(operation)
     }
@@ -164,11 +170,11 @@ fn as_number(observed: &ObservedValue) -> Option<i64> {
 impl OperationGenerator for OperationStream {
     fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> GeneratorStep {
         if let Some(last) = last {
-            self.record_outcome(last);
+            self.update_last_seen_value(last);
         }
         match self.pace.poll(now_ns) {
-            NextDue::Now(count) => self.invoke(count),
-            NextDue::At(due_ns) => GeneratorStep::WaitUntil(due_ns),
+            PacerPoll::Now(count) => self.generate_invocation(count),
+            PacerPoll::At(due_ns) => GeneratorStep::WaitUntil(due_ns),
         }
     }
 }

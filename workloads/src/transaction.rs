@@ -140,7 +140,8 @@ impl fmt::Display for ClientMicroOp {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionPurpose {
-    /// A generic transaction, recorded as its list of micro-operations.
+    /// A transaction with no special meaning to its workload. The history records its list of
+    /// micro-operations.
     Steps,
     /// A transfer between two bank accounts.
     Transfer {
@@ -156,7 +157,8 @@ pub enum TransactionPurpose {
         /// The initial balance of an account that was never written.
         opening: i64,
     },
-    /// A single queue or lock operation, recorded under its own name.
+    /// A wrapper around one queue or lock operation. The history records the operation itself, such
+    /// as an `enqueue`, rather than a transaction.
     Alone,
 }
 
@@ -173,22 +175,33 @@ impl ClientTransaction {
         ClientTransaction { micro_ops: micro_ops.into(), purpose: TransactionPurpose::Steps }
     }
 
-    /// Creates a transfer of `amount`, which aborts if `from` has too little. An account that was
-    /// never written has the balance `opening`.
-    pub fn transfer(from: Arc<str>, to: Arc<str>, amount: i64, opening: i64) -> ClientTransaction {
-        let add =
-            |key: &Arc<str>, amount| ClientMicroOp::Add { key: Arc::clone(key), amount, opening };
+    /// Creates a transaction that moves `amount` between two accounts, and aborts if `from` would
+    /// be overdrawn. An account that was never written holds `opening_balance`.
+    pub fn transfer(
+        from: Arc<str>,
+        to: Arc<str>,
+        amount: i64,
+        opening_balance: i64,
+    ) -> ClientTransaction {
+        let add = |key: &Arc<str>, amount| ClientMicroOp::Add {
+            key: Arc::clone(key),
+            amount,
+            opening: opening_balance,
+        };
         let micro_ops = [add(&from, -amount), add(&to, amount)].into();
         ClientTransaction { micro_ops, purpose: TransactionPurpose::Transfer { from, to, amount } }
     }
 
     /// Creates a read of the balances of all `accounts`.
-    pub fn balances(
+    pub fn read_balances(
         accounts: impl IntoIterator<Item = Arc<str>>,
-        opening: i64,
+        opening_balance: i64,
     ) -> ClientTransaction {
         let micro_ops = accounts.into_iter().map(|key| ClientMicroOp::Read { key }).collect();
-        ClientTransaction { micro_ops, purpose: TransactionPurpose::Balances { opening } }
+        ClientTransaction {
+            micro_ops,
+            purpose: TransactionPurpose::Balances { opening: opening_balance },
+        }
     }
 
     /// Wraps a single queue or lock operation.
@@ -264,7 +277,7 @@ pub enum TransactionOutcome {
 
 impl TransactionOutcome {
     /// Splits this into an operation outcome and the values that the micro-operations observed.
-    pub fn split(self) -> (ClientOutcome, Vec<ObservedValue>) {
+    pub fn into_outcome_and_values(self) -> (ClientOutcome, Vec<ObservedValue>) {
         match self {
             TransactionOutcome::Committed(seen) => {
                 (ClientOutcome::Ok(ObservedValue::Nothing), seen)
@@ -275,8 +288,9 @@ impl TransactionOutcome {
     }
 }
 
-/// A connection that issues transactions one at a time. The rules of [`OperationClient`](crate::OperationClient)
-/// apply: connect in `prepare`, and never resend a request.
+/// A connection that issues transactions one at a time. The rules of
+/// [`OperationClient`](crate::OperationClient) apply: connect in `prepare`, and never resend a
+/// request.
 pub trait TransactionClient: Send {
     /// Connects if necessary and encodes the request, within `deadline`.
     ///
@@ -314,7 +328,7 @@ mod tests {
         assert_eq!(transfer.to_string(), "txn add a1 -5, add a2 5");
         assert!(!transfer.is_read_only());
         assert_eq!(transfer.written_keys().map(|key| &**key).collect::<Vec<_>>(), ["a1", "a2"]);
-        assert!(ClientTransaction::balances(["a1".into(), "a2".into()], 100).is_read_only());
+        assert!(ClientTransaction::read_balances(["a1".into(), "a2".into()], 100).is_read_only());
         let longer = ClientTransaction::transfer("x-a1".into(), "x-a2".into(), 5, 100);
         assert_eq!(transfer.prefixed("x-"), longer);
     }
@@ -324,10 +338,13 @@ mod tests {
         let error = || OperationError::new("conflict", "");
         let seen = vec![ObservedValue::Number(3)];
         let committed = TransactionOutcome::Committed(seen.clone());
-        assert_eq!(committed.split(), (ClientOutcome::Ok(ObservedValue::Nothing), seen));
-        let aborted = TransactionOutcome::Aborted(error()).split();
+        assert_eq!(
+            committed.into_outcome_and_values(),
+            (ClientOutcome::Ok(ObservedValue::Nothing), seen)
+        );
+        let aborted = TransactionOutcome::Aborted(error()).into_outcome_and_values();
         assert_eq!(aborted, (ClientOutcome::Failed(error()), Vec::new()));
-        let unknown = TransactionOutcome::Unknown(error()).split();
+        let unknown = TransactionOutcome::Unknown(error()).into_outcome_and_values();
         assert_eq!(unknown, (ClientOutcome::Unknown(error()), Vec::new()));
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::client::{ClientFunction, ClientOperation, OperationArgument};
 use crate::generator::OperationGenerator;
 use crate::options::Options;
-use crate::rotation::LongLivedKeys;
+use crate::rotation::LongLivedKeyOptions;
 use crate::stream::OperationStream;
 
 /// The description of a workload that `squall list workloads` prints.
@@ -47,7 +47,7 @@ pub const WORKLOADS: &[WorkloadInfo] = &[
 /// Maximum long-lived keys per group. With more, each key is accessed too rarely.
 pub(crate) const LONG_LIVED_KEYS_MAX: u32 = 100;
 
-/// The type of a single-key workload.
+/// The type of a workload whose operations each access a single key, as opposed to transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WorkloadKind {
@@ -75,7 +75,7 @@ impl WorkloadKind {
     }
 
     /// Returns the function that reads an object of this workload.
-    pub fn read(self) -> ClientFunction {
+    pub fn read_function(self) -> ClientFunction {
         match self {
             WorkloadKind::Register => ClientFunction::Read,
             WorkloadKind::Counter => ClientFunction::ReadCounter,
@@ -95,19 +95,21 @@ impl WorkloadKind {
         }
     }
 
-    /// Returns a long-lived key's lifetime as a multiple of an ordinary key's; 20 gives 24 s at the
-    /// default rate. Sets are read in full, so they must stay small.
-    fn long_lifetime_factor(self) -> u64 {
+    /// Returns how many times longer a long-lived key stays in use than an ordinary key. At the
+    /// default rate, 20 times means 24 s. The multiplier is lower for sets, because each read
+    /// returns the whole set.
+    fn key_lifetime_multiplier(self) -> u64 {
         match self {
             WorkloadKind::Register | WorkloadKind::Counter => 20,
             WorkloadKind::Set => 5,
         }
     }
 
-    /// Returns this workload's update of `key`. The caller never passes the same `unique` twice.
-    pub(crate) fn update_operation(self, key: Arc<str>, unique: i64) -> ClientOperation {
+    /// Returns this workload's update of `key`. The caller never passes the same `unique_value`
+    /// twice.
+    pub(crate) fn new_update_operation(self, key: Arc<str>, unique_value: i64) -> ClientOperation {
         match self {
-            WorkloadKind::Register => ClientOperation::write(key, unique),
+            WorkloadKind::Register => ClientOperation::write(key, unique_value),
             // All increments are by 1, which lets the checker count them exactly.
             WorkloadKind::Counter => {
                 ClientOperation::new(ClientFunction::Increment, key, OperationArgument::Value(1))
@@ -115,7 +117,7 @@ impl WorkloadKind {
             WorkloadKind::Set => ClientOperation::new(
                 ClientFunction::AddElement,
                 key,
-                OperationArgument::Value(unique),
+                OperationArgument::Value(unique_value),
             ),
         }
     }
@@ -126,7 +128,7 @@ impl WorkloadKind {
 pub struct Workload {
     kind: WorkloadKind,
     options: Options,
-    long_lived: LongLivedKeys,
+    long_lived: LongLivedKeyOptions,
 }
 
 impl Workload {
@@ -149,7 +151,7 @@ impl Workload {
                 options.cas_percent
             ));
         }
-        Ok(Workload { kind, options, long_lived: LongLivedKeys::default() })
+        Ok(Workload { kind, options, long_lived: LongLivedKeyOptions::default() })
     }
 
     /// Gives each client group `keys` extra keys that stay for a whole fault phase. Their names
@@ -157,7 +159,7 @@ impl Workload {
     ///
     /// # Errors
     /// Fails if `keys` exceeds 100.
-    pub fn with_lasting_keys(self, keys: u32) -> Result<Workload, String> {
+    pub fn with_long_lived_keys(self, keys: u32) -> Result<Workload, String> {
         if keys > LONG_LIVED_KEYS_MAX {
             return Err(format!(
                 "the workload would keep {keys} keys in use for the whole run; the maximum is \
@@ -165,7 +167,10 @@ impl Workload {
             ));
         }
         Ok(Workload {
-            long_lived: LongLivedKeys { keys, lifetime_factor: self.kind.long_lifetime_factor() },
+            long_lived: LongLivedKeyOptions {
+                keys,
+                lifetime_factor: self.kind.key_lifetime_multiplier(),
+            },
             ..self
         })
     }
@@ -175,10 +180,12 @@ impl Workload {
         Box::new(OperationStream::new(self.kind, &self.options, self.long_lived, client))
     }
 
-    /// Returns the operation of `client` at `count`, ignoring earlier outcomes. A compare-and-set
-    /// therefore expects an empty register.
-    pub fn operation(&self, client: u32, count: u64) -> ClientOperation {
-        OperationStream::new(self.kind, &self.options, self.long_lived, client).operation_at(count)
+    /// Returns the operation at position `index` in the sequence that `client` runs. A
+    /// compare-and-set from this method always expects an empty register, because the results of
+    /// earlier operations are not known.
+    pub fn operation(&self, client: u32, index: u64) -> ClientOperation {
+        OperationStream::new(self.kind, &self.options, self.long_lived, client)
+            .generate_operation(index)
     }
 
     /// Returns the type of this workload.

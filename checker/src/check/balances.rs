@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
-use super::evidence::final_phase_start_ns;
+use super::evidence::final_reads_start_ns;
 use super::timeline::Timeline;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
@@ -18,8 +18,8 @@ use crate::transactions::{IsolationLevel, OrderConstraint};
 
 const RULE: &str = "bank";
 
-/// Maximum number of subset sums of indeterminate transfers per account. Beyond it, the account is
-/// not checked.
+/// Limit on the possible balances that are enumerated for one account. Each indeterminate transfer
+/// can double their number. An account that exceeds the limit is not checked.
 const SUMS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
@@ -37,8 +37,9 @@ struct BalanceChanges {
 }
 
 impl BalanceChanges {
-    /// Returns whether the acknowledged transfers plus some indeterminate ones add up to `change`.
-    fn can_explain(&self, change: i64) -> bool {
+    /// Returns whether the transfers can have changed the balance by `balance_change`. Every
+    /// acknowledged transfer counts, and each indeterminate one may or may not.
+    fn can_explain_change(&self, balance_change: i64) -> bool {
         let mut sums = BTreeSet::from([self.acknowledged]);
         for amount in &self.unknown {
             let more: Vec<i64> = sums.iter().map(|sum| sum + amount).collect();
@@ -47,11 +48,12 @@ impl BalanceChanges {
                 return true;
             }
         }
-        sums.contains(&change)
+        sums.contains(&balance_change)
     }
 }
 
-/// Reports the first final read of a recorded run that contradicts the transfers.
+/// Checks that the final balances of a bank workload match its transfers. Reports the first final
+/// read that does not. Applies only to runs that Squall recorded.
 pub(super) fn check_final_balances(
     history: &History,
     timeline: &Timeline,
@@ -62,7 +64,7 @@ pub(super) fn check_final_balances(
         return None;
     }
     let mut accounts: BTreeMap<String, BalanceChanges> = BTreeMap::new();
-    let mut settled_ns = final_phase_start_ns(timeline);
+    let mut settled_ns = final_reads_start_ns(timeline);
     let changes = history.operations.iter().filter(|it| it.f != OpFunction::Read);
     for operation in changes.filter(|it| it.outcome != Outcome::Fail) {
         let TransferArgument { from, to, amount } =
@@ -89,7 +91,7 @@ pub(super) fn check_final_balances(
         let untouched = BalanceChanges::default();
         balances.iter().find_map(|(account, balance)| {
             let movements = accounts.get(account).unwrap_or(&untouched);
-            if movements.can_explain(balance.saturating_sub(opening)) {
+            if movements.can_explain_change(balance.saturating_sub(opening)) {
                 return None;
             }
             let message = format!(
@@ -130,7 +132,7 @@ mod tests {
             };
             for change in -20..20 {
                 let expected = (0..1 << n_unknown).any(|subset| sum_of(subset) == change);
-                assert_eq!(movements.can_explain(change), expected);
+                assert_eq!(movements.can_explain_change(change), expected);
             }
         }
     }

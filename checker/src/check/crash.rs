@@ -4,7 +4,7 @@
 //! The harness decides whether an exit was expected and records that in the history, because only
 //! the harness knows what it has just done to the process.
 
-use super::timeline::{NodeExit, ReadinessTrigger, ReadinessWait, Timeline};
+use super::timeline::{NodeExit, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::seconds::seconds;
@@ -23,7 +23,7 @@ pub(super) fn check_crashes(timeline: &Timeline) -> Vec<RuleFinding> {
     timeline
         .exits
         .iter()
-        .filter(|exit| !exit.expected && !never_started(&exit.node, timeline))
+        .filter(|exit| !exit.expected && !node_never_became_ready(&exit.node, timeline))
         .map(crash_finding)
         .collect()
 }
@@ -73,9 +73,10 @@ pub(super) fn log_evidence(node: &str, log_tail: &[String]) -> Vec<String> {
 }
 
 /// Returns whether the run ended before `node` first became ready.
-pub(super) fn never_started(node: &str, timeline: &Timeline) -> bool {
-    let failed =
-        |readiness: &ReadinessWait| readiness.after == ReadinessTrigger::Start && !readiness.ok;
+pub(super) fn node_never_became_ready(node: &str, timeline: &Timeline) -> bool {
+    let failed = |readiness: &NodeReadinessWait| {
+        readiness.after == ReadinessWaitReason::Start && !readiness.ok
+    };
     match timeline.readiness.iter().find(|readiness| readiness.node == node) {
         Some(first) => failed(first),
         // Another node's failed start may have ended the run before this node was polled.

@@ -18,7 +18,7 @@ const KEY_CHARS_MAX: usize = 40;
 
 /// Whether the offline check confirms the violation that the online checker reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnlineConfirmation {
+pub(super) enum OnlineViolationConfirmation {
     /// The offline check found the violation too.
     Yes,
     /// The offline check did not find the violation.
@@ -27,11 +27,13 @@ pub(super) enum OnlineConfirmation {
     NoTraces,
 }
 
-/// Reports a truncated history, a harness failure, or an online violation that the offline check
-/// does not confirm. In the last case neither checker is trusted and the verdict is unknown.
-pub(super) fn check_ending(
+/// Returns a finding if the run ended abnormally: the history is truncated, or the harness failed.
+///
+/// A run that the online checker stopped is also reported if the offline check cannot find that
+/// violation. The two checkers then disagree, so the verdict is unknown.
+pub(super) fn check_how_run_ended(
     timeline: &Timeline,
-    confirmed: OnlineConfirmation,
+    confirmation: OnlineViolationConfirmation,
 ) -> Option<RuleFinding> {
     let Some(end) = &timeline.end else {
         return Some(RuleFinding::new(
@@ -42,8 +44,10 @@ pub(super) fn check_ending(
     };
     match end.reason {
         EndReason::Complete | EndReason::Interrupted => None,
-        EndReason::Violation if confirmed == OnlineConfirmation::Yes => None,
-        EndReason::Violation => Some(unconfirmed_finding(timeline.seen_online.as_ref(), confirmed)),
+        EndReason::Violation if confirmation == OnlineViolationConfirmation::Yes => None,
+        EndReason::Violation => {
+            Some(unconfirmed_violation_finding(timeline.seen_online.as_ref(), confirmation))
+        }
         EndReason::HarnessError => {
             let message = format!("the harness failed at {}", seconds(end.time_ns));
             Some(
@@ -54,9 +58,9 @@ pub(super) fn check_ending(
     }
 }
 
-fn unconfirmed_finding(
+fn unconfirmed_violation_finding(
     violation: Option<&OnlineViolationRecord>,
-    confirmed: OnlineConfirmation,
+    confirmation: OnlineViolationConfirmation,
 ) -> RuleFinding {
     let subject = match violation {
         Some(OnlineViolationRecord { rule: Some(rule), .. }) => printable(rule, KEY_CHARS_MAX),
@@ -65,7 +69,7 @@ fn unconfirmed_finding(
         }
         _ => "the register".to_owned(),
     };
-    let (outcome, evidence) = if confirmed == OnlineConfirmation::NoTraces {
+    let (outcome, evidence) = if confirmation == OnlineViolationConfirmation::NoTraces {
         (
             "cannot confirm without the node traces",
             "run `squall check` on the run directory, which contains the node traces",
@@ -83,8 +87,9 @@ fn unconfirmed_finding(
     RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
 }
 
-/// Describes how quickly the online checker stopped the run, if it did.
-pub(super) fn online_stop_note(timeline: &Timeline) -> Option<String> {
+/// Returns a note if the online checker stopped the run at a violation. The note says how many
+/// milliseconds the detection took.
+pub(super) fn describe_stop_at_violation(timeline: &Timeline) -> Option<String> {
     let violation = timeline.seen_online.as_ref()?;
     let stopped = timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Violation);
     let after_ms = violation.time_ns.saturating_sub(violation.completed_ns).div_ceil(1_000_000);
@@ -109,7 +114,8 @@ pub(super) fn was_interrupted(timeline: &Timeline) -> bool {
     timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Interrupted)
 }
 
-/// Returns whether all phases ran, so that missing evidence is really missing.
+/// Returns whether the run completed all its phases. Missing evidence, such as missing final reads,
+/// is reported only for such runs.
 pub(super) fn is_complete(timeline: &Timeline) -> bool {
     timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Complete)
 }

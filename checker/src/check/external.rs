@@ -3,13 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use super::interpretations::combine_interpretations;
-use super::linearizable::{ModelSource, ObjectCheckReport, findings_with_witness};
+use super::interpretations::check_each_interpretation;
+use super::linearizable::{ModelCheckReport, ModelChoiceSource, findings_for_witness};
 use super::timeline::Timeline;
-use super::{AvailableTraces, CheckResult, ClientCheckResult, apply_remaining_rules, vacuity};
+use super::{
+    CheckResult, ClientCheckResult, NodeTraceAvailability, check_remaining_rules, vacuity,
+};
 use crate::escape::printable;
 use crate::finding::vacuous_finding;
-use crate::formats::interpret::InterpretationSet;
+use crate::formats::interpret::HistoryInterpretations;
 use crate::history::History;
 use crate::history::operation::Outcome;
 use crate::linearizability::general::{EXTERNAL_ALGORITHM, check_external};
@@ -17,18 +19,20 @@ use crate::linearizability::{LinearizabilityWitness, ObjectResult, Options};
 use crate::model::{ExternalModel, ModelChoice};
 use crate::verdict::Verdict;
 
-/// Checks a history file against a user-supplied model. If its interpretations give different
-/// verdicts, the verdict is unknown and the finding names the option that selects one.
+/// Checks a history file against a user-supplied model.
+///
+/// A file may be readable in several ways, such as ordered by timestamp or by line. If these give
+/// different verdicts, the result is unknown and names the command-line option for each.
 pub fn check_with_external_model(
-    interpretations: &InterpretationSet,
-    traces: AvailableTraces<'_>,
+    interpretations: &HistoryInterpretations,
+    traces: NodeTraceAvailability<'_>,
     model: &mut dyn ExternalModel,
     options: &Options<'_>,
 ) -> CheckResult {
     let candidates: Vec<_> =
         std::iter::once(&interpretations.main).chain(&interpretations.others).collect();
     let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
-    let mut result = combine_interpretations(&flags, false, |index| {
+    let mut result = check_each_interpretation(&flags, false, |index| {
         check_interpretation(&candidates[index].history, traces, model, options)
     });
     result.notes.extend(interpretations.omission_notes());
@@ -37,24 +41,24 @@ pub fn check_with_external_model(
 
 fn check_interpretation(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     model: &mut dyn ExternalModel,
     options: &Options<'_>,
 ) -> CheckResult {
     let check = check_external(history, model, options);
     let objects = check.results.into_iter().map(ObjectResult::Other).collect();
     let mut report =
-        ObjectCheckReport::from_objects(history, ModelChoice::Kv, ModelSource::Asked, objects);
+        ModelCheckReport::from_objects(history, ModelChoice::Kv, ModelChoiceSource::Asked, objects);
     // Mark the result as external even if the history is empty.
     report.algorithms.entry(EXTERNAL_ALGORITHM).or_default();
     let witness =
         check.counterexample.map(|found| LinearizabilityWitness::from_external(history, &found));
-    let findings = findings_with_witness(history, &report, witness.as_ref(), "linearizable");
+    let findings = findings_for_witness(history, &report, witness.as_ref(), "linearizable");
     let checked = ClientCheckResult { report, findings, witness, levels: None };
     let mut result =
-        apply_remaining_rules(history, &Timeline::from_history(history), traces, checked);
-    override_vacuity(history, &mut result);
-    result.notes.extend(check.failure_with_effect.map(|index| {
+        check_remaining_rules(history, &Timeline::from_history(history), traces, checked);
+    recheck_vacuity(history, &mut result);
+    result.notes.extend(check.failed_op_with_effect.map(|index| {
         let line = history.operations[index].invoke_line();
         format!(
             "the model lets a failed operation change the state; one example is the operation on \
@@ -67,12 +71,13 @@ fn check_interpretation(
     result
 }
 
-/// Maximum number of errors that a note lists, and maximum length of each in characters.
-const ERRORS_MAX: usize = 4;
+/// Maximum number of distinct errors that a note lists.
+const LISTED_ERRORS_MAX: usize = 4;
 const ERROR_CHARS_MAX: usize = 40;
 
-/// Warns that single-line operations with an error are treated as indeterminate, so the search may
-/// omit them regardless of the model.
+/// Returns a note that lists the errors which were treated as unknown outcomes, for operations that
+/// the file records on a single line. The user may have meant them as definite failures. The
+/// checker instead may assume that such an operation never took effect, whatever the model says.
 fn indeterminate_errors_note(history: &History) -> Option<String> {
     let unknown = history.operations.iter().filter(|operation| {
         operation.outcome == Outcome::Unknown
@@ -80,7 +85,7 @@ fn indeterminate_errors_note(history: &History) -> Option<String> {
     });
     let errors: BTreeSet<&str> = unknown.filter_map(|it| history.error_kind(it)).collect();
     let quoted = |error: &&str| format!("`{}`", printable(error, ERROR_CHARS_MAX));
-    let errors: Vec<String> = errors.iter().take(ERRORS_MAX).map(quoted).collect();
+    let errors: Vec<String> = errors.iter().take(LISTED_ERRORS_MAX).map(quoted).collect();
     (!errors.is_empty()).then(|| {
         format!(
             "errors such as {} were treated as unknown outcomes, so the checker may assume that \
@@ -91,11 +96,12 @@ fn indeterminate_errors_note(history: &History) -> Option<String> {
     })
 }
 
-/// Replaces the default vacuity rule, which recognises observations by function name. With an
-/// external model the names mean nothing, so every successful operation counts.
-fn override_vacuity(history: &History, result: &mut CheckResult) {
+/// Decides again whether the history is vacuous, without relying on function names. The default
+/// check finds reads by name, but an external model may use any names. Here a history is vacuous
+/// only if no operation succeeded.
+fn recheck_vacuity(history: &History, result: &mut CheckResult) {
     let (default_findings, unobserved) =
-        (vacuity::check_any_observation(history), vacuity::unobserved_keys_note(history));
+        (vacuity::check_has_observations(history), vacuity::unobserved_keys_note(history));
     result.findings.retain(|finding| !default_findings.contains(finding));
     result.notes.retain(|note| Some(note) != unobserved.as_ref());
     if history.operations.iter().all(|operation| operation.outcome != Outcome::Ok) {

@@ -16,7 +16,7 @@ const REASON_CHARS_MAX: usize = 300;
 
 /// Returns a note if the run requested faults that the system does not claim to tolerate, so that
 /// violations are to be expected.
-pub(super) fn outside_fault_model_note(history: &History) -> Option<String> {
+pub(super) fn untolerated_faults_note(history: &History) -> Option<String> {
     let header = history.header.as_ref()?;
     let listed = header.extra.get(OUTSIDE_THE_FAULT_MODEL)?.as_array()?;
     let kinds: Vec<String> =
@@ -26,8 +26,8 @@ pub(super) fn outside_fault_model_note(history: &History) -> Option<String> {
     })
 }
 
-/// Returns one note per reason for which the machine could not inject requested faults. The verdict
-/// does not cover those faults.
+/// Returns notes on the requested faults that this machine could not inject, grouped by reason. The
+/// verdict does not cover those faults.
 pub(super) fn skipped_fault_notes(history: &History) -> Vec<String> {
     let Some(header) = history.header.as_ref() else {
         return Vec::new();
@@ -65,9 +65,10 @@ pub(super) fn slow_heal_note(timeline: &Timeline) -> Option<String> {
     ))
 }
 
-/// Returns a note if a node waited for a deadline on its shifted clock, which the kernel compared
-/// with the real clock. Such a wait is off by the fault's offset.
-pub(super) fn unshifted_deadline_note(history: &History) -> Option<String> {
+/// Returns a note if a node waited for an absolute deadline that clock faults cannot shift. The
+/// node computes the deadline from its skewed clock, but the kernel compares it with the real
+/// clock, so the wait is wrong by the skew.
+pub(super) fn clock_fault_limitation_note(history: &History) -> Option<String> {
     let line = history.harness_events(UNMOVED_DEADLINE).next()?;
     let [node, call] = ["node", "call"]
         .map(|field| printable(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
@@ -78,10 +79,10 @@ pub(super) fn unshifted_deadline_note(history: &History) -> Option<String> {
     ))
 }
 
-/// Returns a note for each node that read the clock in a way that bypasses clock faults, or that
-/// could not be monitored.
-pub(super) fn clock_bypass_notes(timeline: &Timeline) -> Vec<String> {
-    let sentence = |watch: &super::timeline::ClockReadObservation| {
+/// Returns a note for each node on which clock faults may have had no effect. Either the node read
+/// the time without going through Squall's interception, or Squall could not tell whether it did.
+pub(super) fn unaffected_by_clock_faults_notes(timeline: &Timeline) -> Vec<String> {
+    let sentence = |watch: &super::timeline::ClockFaultBypassReport| {
         let node = printable(&watch.node, NAME_CHARS_MAX);
         if let Some(reason) = &watch.reason {
             return Some(format!(

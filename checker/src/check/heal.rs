@@ -8,8 +8,9 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "heal";
 
-/// Returns a finding for each heal that its probe refuted, in schedule order.
-pub(super) fn check_heals(timeline: &Timeline) -> Vec<RuleFinding> {
+/// Returns a harness error for each fault that a probe found still in effect after it was healed,
+/// in schedule order.
+pub(super) fn check_faults_were_healed(timeline: &Timeline) -> Vec<RuleFinding> {
     let refuted = timeline.injected().filter(|injection| injection.healed == Some(false));
     refuted
         .map(|injection| {

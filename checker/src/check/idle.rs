@@ -14,20 +14,22 @@ use super::vacuity::is_conclusive;
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 
-/// Minimum time with a connected majority: ten heartbeats of 50 ms. A shorter fault may pass while
-/// a client waits for one slow response.
-const QUORUM_NS_MIN: u64 = 500_000_000;
+/// How long a majority of the nodes must stay connected during a fault before idle clients are
+/// suspicious: ten heartbeats of 50 ms. A shorter fault may pass while a client waits for one slow
+/// response.
+const CONNECTED_MAJORITY_NS_MIN: u64 = 500_000_000;
 
-/// Minimum number of operations expected at the pre-fault rate. With fewer, idleness may be chance.
+/// Idle clients are reported only if, at their rate before the faults, they should have invoked at
+/// least this many operations. A shorter pause may be chance.
 const EXPECTED_OPERATIONS_MIN: u128 = 10;
 
-/// Limits on the nodes and faults examined, because the input is unbounded and the work is
-/// quadratic.
+/// Maximum number of nodes for which idle clients are detected. The work is quadratic, and a
+/// history may declare any number.
 const NODES_MAX: usize = 100;
 const FAULTS_MAX: usize = 1_000;
 
-/// The links that a fault cuts and the nodes that it stops or pauses, parsed from `resolved`.
-/// Unknown fields are rejected, because they could have any effect.
+/// The links that a fault cuts and the nodes that it stops or pauses, parsed from the `resolved`
+/// field of its history event. Unknown fields are rejected, because they could have any effect.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NodeFaultEffect {
@@ -46,8 +48,8 @@ struct InjectionInterval<'a> {
     injection: &'a InjectionRecord,
 }
 
-/// Returns whether no operation was invoked or concluded during any fault, with no innocent
-/// explanation.
+/// Returns whether the clients sent nothing and received nothing while faults were active, even
+/// though a majority of the nodes stayed connected and could have served them.
 pub(super) fn clients_idle_during_faults(
     header: &HistoryHeader,
     history: &History,
@@ -72,8 +74,8 @@ pub(super) fn clients_idle_during_faults(
             || (is_conclusive(operation) && operation.returned_ns().is_some_and(during))
     });
     nothing_happened && {
-        let quorum_ns = longest_quorum_ns(header, &faults);
-        quorum_ns >= QUORUM_NS_MIN
+        let quorum_ns = longest_connected_majority_ns(header, &faults);
+        quorum_ns >= CONNECTED_MAJORITY_NS_MIN
             && expected_operation_count(history, began_ns, quorum_ns) >= EXPECTED_OPERATIONS_MIN
             && !all_clients_blocked(header, history, began_ns, ended_ns)
     }
@@ -87,9 +89,9 @@ fn active_interval(injection: &InjectionRecord) -> Option<InjectionInterval<'_>>
     })
 }
 
-/// Returns the longest period with an unchanged set of active faults that left a majority of the
-/// nodes up and mutually connected.
-fn longest_quorum_ns(header: &HistoryHeader, faults: &[InjectionInterval<'_>]) -> u64 {
+/// Returns the longest time for which a majority of the nodes stayed up and connected to each other
+/// during faults. A period ends whenever any fault begins or ends.
+fn longest_connected_majority_ns(header: &HistoryHeader, faults: &[InjectionInterval<'_>]) -> u64 {
     let changes: BTreeSet<u64> =
         faults.iter().flat_map(|fault| [fault.began_ns, fault.ended_ns]).collect();
     let changes: Vec<u64> = changes.into_iter().collect();
@@ -160,8 +162,8 @@ fn expected_operation_count(history: &History, first_fault_ns: u64, span_ns: u64
     before().count() as u128 * u128::from(span_ns) / u128::from(first_fault_ns - first_ns)
 }
 
-/// Returns whether every client may have been blocked on one operation from before the first fault
-/// until after the last.
+/// Returns whether every client may have been stuck in a single operation from `began_ns` to
+/// `ended_ns`. That would explain why the clients were idle during the faults.
 fn all_clients_blocked(
     header: &HistoryHeader,
     history: &History,

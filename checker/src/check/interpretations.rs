@@ -5,24 +5,24 @@ use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
 
-use super::linearizable::{CheckOptions, ModelSource};
+use super::linearizable::{CheckOptions, ModelChoiceSource};
 use super::{
-    AvailableTraces, CheckAssumptions, CheckResult, check_history_with, check_with_assumptions,
-    key_value, model_fit, unknown_functions,
+    CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
+    check_with_assumptions, key_value, model_fit, unknown_functions,
 };
 use crate::finding::RuleFinding;
 use crate::formats::EventOrder;
 use crate::formats::interpret::{
-    ElementSource, Interpretation, InterpretationSet, NullReadSemantics, UnwrittenValue,
-    has_multi_key_operations, infer_element_source, initial_flag, with_initial, with_initial_count,
-    with_initial_writes,
+    HistoryInterpretations, Interpretation, NullReadSemantics, SetElementOrigin, UnwrittenValue,
+    has_multi_key_operations, infer_element_origin, initial_flag, with_initial_count,
+    with_initial_value, with_initial_writes,
 };
 use crate::history::History;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::invariants::{
     InvariantRule, has_fencing_tokens, has_stale_fencing_token, max_permits_held,
-    results_may_be_unrelated,
+    results_look_unrelated_to_counter,
 };
 use crate::model::ModelChoice;
 use crate::transactions::{IsolationLevel, IsolationReport};
@@ -30,20 +30,21 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "interpretation";
 
-/// Checks every interpretation of a history file. If their verdicts differ, the verdict is unknown
-/// and the finding names the option that selects one.
+/// Checks a history file in every way that it can be read, such as ordered by timestamp or by line.
+/// If the verdicts differ, the result is unknown and names the command-line option for each.
 pub fn check_interpretations(
-    interpretations: &InterpretationSet,
-    traces: AvailableTraces<'_>,
+    interpretations: &HistoryInterpretations,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
 ) -> CheckResult {
-    check_interpretations_at(interpretations, traces, config, None)
+    check_interpretations_at_level(interpretations, traces, config, None)
 }
 
-/// Like [`check_interpretations`], but at an isolation level that overrides the history's header.
-pub fn check_interpretations_at(
-    interpretations: &InterpretationSet,
-    traces: AvailableTraces<'_>,
+/// Like [`check_interpretations`], but a given `level` overrides the isolation level in the
+/// history's header.
+pub fn check_interpretations_at_level(
+    interpretations: &HistoryInterpretations,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     level: Option<IsolationLevel>,
 ) -> CheckResult {
@@ -53,8 +54,8 @@ pub fn check_interpretations_at(
 }
 
 fn check_all_interpretations(
-    interpretations: &InterpretationSet,
-    traces: AvailableTraces<'_>,
+    interpretations: &HistoryInterpretations,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     level: Option<IsolationLevel>,
 ) -> CheckResult {
@@ -65,14 +66,16 @@ fn check_all_interpretations(
     };
     let check = |history: &History| {
         let result = check_interpretation(history, traces, config, assumptions, interpretations);
-        key_value::downgrade_for_unchecked_fields(history, &interpretations.fields, result)
+        key_value::downgrade_if_ignored_fields_matter(history, &interpretations.fields, result)
     };
     let mut candidates: Vec<&Interpretation> =
         std::iter::once(&interpretations.main).chain(&interpretations.others).collect();
     // `[7]` may be a set or a counter value in brackets; the requested model decides.
     if let Some(model) = config.model.filter(|_| candidates.len() > 1) {
         let fits = |one: &&Interpretation| match ModelChoice::infer(&one.history) {
-            guessed @ (ModelChoice::Set | ModelChoice::Counter) => guessed.noun() == model.noun(),
+            guessed @ (ModelChoice::Set | ModelChoice::Counter) => {
+                guessed.object_noun() == model.object_noun()
+            }
             _ => true,
         };
         if candidates.iter().any(fits) {
@@ -81,13 +84,15 @@ fn check_all_interpretations(
     }
     let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
     let breaks_ties = matches!(candidates[..], [main, other]
-        if other.history.moments.only_break_ties() && main.flags == [EventOrder::Time.flag()]);
+        if other.history.moments.line_order_only_breaks_ties()
+            && main.flags == [EventOrder::Time.flag()]);
     let result =
-        combine_interpretations(&flags, breaks_ties, |index| check(&candidates[index].history));
-    let is_guessed = result.examination.chosen == ModelSource::Guessed && result.levels.is_none();
+        check_each_interpretation(&flags, breaks_ties, |index| check(&candidates[index].history));
+    let is_guessed =
+        result.examination.chosen == ModelChoiceSource::Guessed && result.levels.is_none();
     let result = match result.verdict {
         Verdict::Invalid if is_guessed => {
-            model_fit::downgrade_if_model_misfits(interpretations, result, check)
+            model_fit::downgrade_if_model_guess_is_doubtful(interpretations, result, check)
         }
         _ => result,
     };
@@ -97,7 +102,7 @@ fn check_all_interpretations(
     // Treating an operation as indeterminate only permits more, so only an invalid verdict can
     // change.
     let others = interpretations.possible_failures.iter().filter_map(|doubted| {
-        let other = check(&doubted.as_indeterminate(&interpretations.main.history)?);
+        let other = check(&doubted.make_flagged_ops_indeterminate(&interpretations.main.history)?);
         (other.verdict != Verdict::Invalid).then_some((doubted, other))
     });
     let others: Vec<_> = others.collect();
@@ -107,15 +112,18 @@ fn check_all_interpretations(
         others.iter().map(|(doubted, other)| (format!("`{}`", doubted.failure_option), other)),
     );
     let reason = "the history has an unrecognized field that might mean that an operation failed";
-    ambiguous_result(reason, &alternatives, result.clone())
+    conflicting_verdicts_result(reason, &alternatives, result.clone())
 }
 
-/// Checks each interpretation with `check` and combines the verdicts. `flags` holds the options
-/// that select each one, most likely first. `breaks_ties` means that there are two, ordered by
-/// timestamps and by lines, and that line order only breaks timestamp ties.
-pub(super) fn combine_interpretations(
+/// Checks each way of reading a history file, by calling `check` with its index, and merges the
+/// verdicts. `flags[i]` holds the command-line options that select reading `i`; the most likely
+/// comes first.
+///
+/// Set `differ_only_in_tie_order` if there are just two readings, by timestamp and by line, which
+/// disagree only on events with equal timestamps.
+pub(super) fn check_each_interpretation(
     flags: &[&[&'static str]],
-    breaks_ties: bool,
+    differ_only_in_tie_order: bool,
     mut check: impl FnMut(usize) -> CheckResult,
 ) -> CheckResult {
     let undecided = |main: &CheckResult, index: usize, other: &CheckResult| {
@@ -132,9 +140,13 @@ pub(super) fn combine_interpretations(
         };
         let one = (differs(flags[0], flags[index]), main);
         let two = (differs(flags[index], flags[0]), other);
-        ambiguous_result("this history can be interpreted in two ways", &[one, two], main.clone())
+        conflicting_verdicts_result(
+            "this history can be interpreted in two ways",
+            &[one, two],
+            main.clone(),
+        )
     };
-    if breaks_ties {
+    if differ_only_in_tie_order {
         // Line order is stricter than timestamp order: valid by lines implies valid by timestamps,
         // and invalid by timestamps implies invalid by lines.
         let by_lines = check(1);
@@ -166,8 +178,9 @@ pub(super) fn combine_interpretations(
     by_time.unwrap_or(main)
 }
 
-/// Builds an unknown verdict that lists the conflicting `alternatives` and the option for each.
-fn ambiguous_result(
+/// Builds an unknown result for a history whose verdict depends on an option that the user did not
+/// give. `alternatives` pairs each possible option, such as `--init 0`, with its result.
+fn conflicting_verdicts_result(
     reason: &str,
     alternatives: &[(String, &CheckResult)],
     result: CheckResult,
@@ -180,7 +193,7 @@ fn ambiguous_result(
         .iter()
         .filter(|(_, alternative)| alternative.verdict == Verdict::Invalid)
         .flat_map(|(flag, alternative)| {
-            let decisive = alternative.decisive_finding();
+            let decisive = alternative.most_severe_finding();
             decisive.map(|finding| {
                 let evidence =
                     finding.evidence.first().map_or_else(String::new, |first| format!(": {first}"));
@@ -196,22 +209,23 @@ fn ambiguous_result(
     CheckResult { verdict: Verdict::Unknown, findings: vec![finding], witness: None, ..result }
 }
 
-/// Checks one interpretation. Avoids false positives from guessing the meaning of results, the
-/// model, or the initial values of registers.
+/// Checks one interpretation of a history file. Where the checker must guess the model, the initial
+/// state or what an `add` returns, it also tries the alternatives, so that a wrong guess is not
+/// reported as a violation.
 fn check_interpretation(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
-    interpretations: &InterpretationSet,
+    interpretations: &HistoryInterpretations,
 ) -> CheckResult {
-    if history.is_native() && ModelChoice::from_header(history).is_some() {
+    if history.is_recorded_by_squall() && ModelChoice::from_header(history).is_some() {
         return check_with_assumptions(history, traces, config, assumptions);
     }
     let check = |history: &History| {
-        check_with_known_elements(history, traces, config, assumptions, interpretations)
+        check_trying_alternative_guesses(history, traces, config, assumptions, interpretations)
     };
-    if config.model.is_some_and(|model| model.noun() == ModelChoice::Counter.noun()) {
+    if config.model.is_some_and(|model| model.object_noun() == ModelChoice::Counter.object_noun()) {
         // A counter that is only read keeps its initial value, like a register.
         let only_reads = history.operations.iter().all(|operation| operation.f == OpFunction::Read);
         if only_reads && history.initial.is_some() {
@@ -220,9 +234,9 @@ fn check_interpretation(
         }
         return check(history);
     }
-    match infer_element_source(history) {
-        None | Some((ElementSource::Argument, _)) => check(history),
-        Some((ElementSource::Returned, returned)) => {
+    match infer_element_origin(history) {
+        None | Some((SetElementOrigin::Argument, _)) => check(history),
+        Some((SetElementOrigin::Returned, returned)) => {
             let mut result = check(&returned);
             result.notes.push(
                 "the value returned by each add or enqueue was treated as the added element, \
@@ -231,7 +245,7 @@ fn check_interpretation(
             );
             result
         }
-        Some((ElementSource::Ambiguous, returned)) => {
+        Some((SetElementOrigin::Ambiguous, returned)) => {
             let (by_argument, returned) = (check(history), check(&returned));
             if by_argument.verdict == returned.verdict {
                 return by_argument;
@@ -245,22 +259,26 @@ fn check_interpretation(
                     &returned,
                 ),
             ];
-            ambiguous_result(reason, &alternatives, by_argument.clone())
+            conflicting_verdicts_result(reason, &alternatives, by_argument.clone())
         }
     }
 }
 
-/// Checks an interpretation in which the added elements are unambiguous.
-fn check_with_known_elements(
+/// Checks a history. If the model or the initial state had to be guessed, also checks whether
+/// another guess would change the verdict.
+///
+/// One guess is left to the caller: whether an `add` or `enqueue` stores its argument or its return
+/// value.
+fn check_trying_alternative_guesses(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
-    interpretations: &InterpretationSet,
+    interpretations: &HistoryInterpretations,
 ) -> CheckResult {
     let result = check_with_assumptions(history, traces, config, assumptions);
     let model = result.examination.model;
-    let is_guessed = result.examination.chosen == ModelSource::Guessed;
+    let is_guessed = result.examination.chosen == ModelChoiceSource::Guessed;
     if result.levels.is_some() {
         return result;
     }
@@ -269,7 +287,7 @@ fn check_with_known_elements(
         && let Some(question) =
             unknown_functions::unknown_functions_finding(history, &interpretations.fields)
     {
-        let line = result.decisive_finding().map(|finding| finding.message.clone());
+        let line = result.most_severe_finding().map(|finding| finding.message.clone());
         return CheckResult { findings: vec![question.with_evidence(line)], ..result };
     }
     if result.verdict == Verdict::Unknown {
@@ -279,7 +297,13 @@ fn check_with_known_elements(
         let has_stale_token =
             is_guessed && model == ModelChoice::Mutex && has_stale_fencing_token(history);
         return if has_stale_token && result.verdict == Verdict::Valid {
-            compare_with_models(history, traces, config, result, &[ModelChoice::FencedLock])
+            cross_check_with_other_models(
+                history,
+                traces,
+                config,
+                result,
+                &[ModelChoice::FencedLock],
+            )
         } else {
             result
         };
@@ -298,24 +322,27 @@ fn check_with_known_elements(
         };
     }
     let weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
-    let result = compare_with_models(history, traces, config, result, &weaker);
+    let result = cross_check_with_other_models(history, traces, config, result, &weaker);
     match result.verdict {
-        Verdict::Invalid => recheck_initial_state(history, traces, config, result, interpretations),
+        Verdict::Invalid => {
+            recheck_with_inferred_initial_state(history, traces, config, result, interpretations)
+        }
         _ => result,
     }
 }
 
-/// Compares the result of a guessed model with those of the `others` that support the history. If
-/// any verdict differs, returns an unknown verdict that lists those models.
-fn compare_with_models(
+/// Checks whether the verdict depends on which model was guessed. Rechecks the history under each
+/// of the `others` that applies to it. If any disagrees with `result`, returns an unknown verdict
+/// that lists those models.
+fn cross_check_with_other_models(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     result: CheckResult,
     others: &[ModelChoice],
 ) -> CheckResult {
     let is_supported = |model: &&ModelChoice| {
-        InvariantRule::for_model(**model).is_none_or(|rule| rule.supports_history(history))
+        InvariantRule::for_model(**model).is_none_or(|rule| rule.supports_all_operations(history))
     };
     let results = others.iter().filter(is_supported).map(|&model| {
         (
@@ -331,15 +358,15 @@ fn compare_with_models(
     let flag = |model: ModelChoice| format!("`--model {}`", model.name());
     let mut alternatives = vec![(flag(result.examination.model), &result)];
     alternatives.extend(differ.iter().map(|(model, other)| (flag(*model), other)));
-    ambiguous_result(
+    conflicting_verdicts_result(
         "the model cannot be inferred from the operations",
         &alternatives,
         result.clone(),
     )
 }
 
-/// Returns the weaker models that could be meant when `model` was only guessed. docs/checking.md
-/// has the complete list.
+/// Returns the more lenient models that the user may have meant instead of the guessed `model`. For
+/// example, a queue may be an unordered queue. docs/checking.md has the complete list.
 fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
     match model {
         ModelChoice::Queue => vec![ModelChoice::UnorderedQueue, ModelChoice::TotalQueue],
@@ -348,7 +375,8 @@ fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
         ModelChoice::Ledger => vec![ModelChoice::OverdraftBank],
         ModelChoice::Set => vec![ModelChoice::TolerantSet],
         ModelChoice::Counter => {
-            let plain = results_may_be_unrelated(history).then_some(ModelChoice::PlainCounter);
+            let plain =
+                results_look_unrelated_to_counter(history).then_some(ModelChoice::PlainCounter);
             [ModelChoice::TolerantCounter].into_iter().chain(plain).collect()
         }
         ModelChoice::Mutex => {
@@ -362,30 +390,38 @@ fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
     }
 }
 
-/// Re-examines an invalid result that may only be due to an unspecified initial state.
-fn recheck_initial_state(
+/// Rechecks an invalid history with an initial state inferred from its reads. The violation may
+/// only mean that the store was not empty at the start.
+fn recheck_with_inferred_initial_state(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     result: CheckResult,
-    interpretations: &InterpretationSet,
+    interpretations: &HistoryInterpretations,
 ) -> CheckResult {
     match result.examination.model {
         _ if interpretations.initial_is_known => result,
         ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv => {
-            recheck_with_initial_values(history, traces, config, result, interpretations.nulls)
+            recheck_registers_with_inferred_start(
+                history,
+                traces,
+                config,
+                result,
+                interpretations.nulls,
+            )
         }
         ModelChoice::Counter | ModelChoice::PlainCounter => {
-            recheck_with_initial_count(history, traces, config, result)
+            recheck_counter_with_inferred_start(history, traces, config, result)
         }
         _ => result,
     }
 }
 
-/// Rechecks a counter, taking a value read before any addition was invoked as its initial value.
-fn recheck_with_initial_count(
+/// Rechecks a counter that may not have started at 0. If a value was read before the first `add`
+/// was invoked, that is taken as the initial value.
+fn recheck_counter_with_inferred_start(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     result: CheckResult,
 ) -> CheckResult {
@@ -399,7 +435,7 @@ fn recheck_with_initial_count(
         ("`--init 0`".to_owned(), &result),
         (format!("`{}`", initial_flag(&first.to_string())), &rechecked),
     ];
-    ambiguous_result(
+    conflicting_verdicts_result(
         "a counter was read as nonzero before any add to it was invoked",
         &alternatives,
         result.clone(),
@@ -425,10 +461,11 @@ fn infer_initial_count(history: &History) -> Option<i64> {
     seen.all(|other| other == first).then_some(first)
 }
 
-/// Rechecks registers, taking values that were read before any write of them as initial values.
-fn recheck_with_initial_values(
+/// Rechecks registers that may not have started empty. A value that was read before anyone wrote it
+/// is taken as the register's initial value.
+fn recheck_registers_with_inferred_start(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     result: CheckResult,
     nulls: NullReadSemantics,
@@ -439,7 +476,7 @@ fn recheck_with_initial_values(
     let (flag, other) = if !has_multi_key_operations(history)
         && unwritten.iter().all(|one| one.value == first.value)
     {
-        (initial_flag(&first.value), with_initial(history, &first.value, nulls))
+        (initial_flag(&first.value), with_initial_value(history, &first.value, nulls))
     } else {
         (String::new(), with_initial_writes(history, &unwritten))
     };
@@ -447,7 +484,7 @@ fn recheck_with_initial_values(
     let rechecked = check_history_with(&other, traces, config);
     match rechecked.verdict {
         // The history is invalid whatever the initial values were.
-        Verdict::Invalid if flag.is_empty() || first.follows_read_of_null(history) => result,
+        Verdict::Invalid if flag.is_empty() || first.was_null_read_earlier(history) => result,
         Verdict::Invalid => {
             let note = format!(
                 "checked with `{flag}`, because a read returned this initial value before any \
@@ -462,9 +499,9 @@ fn recheck_with_initial_values(
                 "the values of those reads treated as the registers' initial values".to_owned(),
                 &rechecked,
             );
-            ambiguous_result(reason, &[as_null, as_read], result.clone())
+            conflicting_verdicts_result(reason, &[as_null, as_read], result.clone())
         }
-        _ => ambiguous_result(
+        _ => conflicting_verdicts_result(
             "a value was read before any write of it was invoked",
             &[as_null, (format!("`{flag}`"), &rechecked)],
             result.clone(),

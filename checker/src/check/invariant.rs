@@ -1,7 +1,7 @@
 //! Summarises an invariant check over all objects: the first violation, the number of further
 //! violations, and the objects that were never observed. The findings are named after the model.
 
-use super::linearizable::{ObjectCheckReport, undecided_finding};
+use super::linearizable::{ModelCheckReport, undecided_objects_finding};
 use super::vacuity::RECORD_READS_REMEDY;
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
@@ -10,29 +10,30 @@ use crate::linearizability::{LinearizabilityWitness, ObjectResult, first_object_
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
-/// Returns at most one finding per verdict, and the witness of the earliest certain violation.
+/// Summarises the invariant checks of all objects as findings, at most one for each kind of
+/// verdict. Also returns a witness for the earliest violation, if there is one.
 pub(super) fn invariant_findings(
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
     rule: &InvariantRule,
 ) -> (Vec<RuleFinding>, Option<LinearizabilityWitness>) {
     let name = report.model.name();
     let objects = &report.objects;
     let is_tested = |object: &ObjectResult| {
         matches!(object.verdict(), Verdict::Unknown | Verdict::Invalid)
-            || rule.has_observation(history, operation_indices(object))
+            || rule.is_tested_by(history, object_operation_indices(object))
     };
     if !objects.is_empty() && !objects.iter().any(is_tested) {
         // No object was observed, and none has a violation such as a lost element.
-        return (vec![unobserved_finding(history, report, rule)], None);
+        return (vec![vacuous_history_finding(history, report, rule)], None);
     }
     let witness =
         first_object_violation(objects).and_then(|object| object.witness(history, report.model));
     let violation = witness.as_ref().map(|witness| {
         let others =
             objects.iter().filter(|object| object.verdict() == Verdict::Invalid).count() - 1;
-        let others = (others > 0).then(|| report.describe_other_invalid(others));
-        let message = format!("{} {}", witness.key_name(), witness.verb());
+        let others = (others > 0).then(|| report.format_more_invalid_objects(others));
+        let message = format!("{} {}", witness.key_name(), witness.violation_phrase());
         RuleFinding::violation(name, ViolationClass::Safety, message)
             .with_evidence([witness.sentence.clone()])
             .with_evidence(witness.because.iter().cloned().chain(others))
@@ -42,29 +43,29 @@ pub(super) fn invariant_findings(
     let findings = violation
         .map(|violation| violation.with_evidence(repeated))
         .into_iter()
-        .chain(undecided_finding(name, history, report))
-        .chain(valid_finding(history, report, rule))
+        .chain(undecided_objects_finding(name, history, report))
+        .chain(finding_if_all_valid(history, report, rule))
         .collect();
     (findings, witness)
 }
 
-fn unobserved_finding(
+fn vacuous_history_finding(
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
     rule: &InvariantRule,
 ) -> RuleFinding {
     let message = format!(
         "{}, so there was nothing to check{}",
         rule.vacuous_message,
-        unpolled_suffix(history, report)
+        describe_unpolled_messages(history, report)
     );
     vacuous_finding(report.model.name(), &message, RECORD_READS_REMEDY)
 }
 
 /// Returns the finding for a history in which every object is valid, and otherwise `None`.
-fn valid_finding(
+fn finding_if_all_valid(
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
     rule: &InvariantRule,
 ) -> Option<RuleFinding> {
     let (name, objects) = (report.model.name(), &report.objects);
@@ -72,27 +73,31 @@ fn valid_finding(
         return None;
     }
     let is_observed =
-        |object: &&ObjectResult| rule.has_observation(history, operation_indices(object));
+        |object: &&ObjectResult| rule.is_tested_by(history, object_operation_indices(object));
     let n_unobserved = objects.len() - objects.iter().filter(is_observed).count();
     if n_unobserved == objects.len() {
-        return Some(unobserved_finding(history, report, rule));
+        return Some(vacuous_history_finding(history, report, rule));
     }
     let subject = match objects.len() {
-        1 => format!("the {}", report.model.noun()),
-        _ => format!("each of {}", report.describe_count()),
+        1 => format!("the {}", report.model.object_noun()),
+        _ => format!("each of {}", report.describe_object_count()),
     };
     let unobserved = (n_unobserved > 0).then(|| {
         format!("{n_unobserved} of these objects were never observed, so they were not tested")
     });
-    let message = format!("{subject} {}{}", rule.valid_message, unpolled_suffix(history, report));
+    let message =
+        format!("{subject} {}{}", rule.valid_message, describe_unpolled_messages(history, report));
     let evidence = unobserved.into_iter().chain(describe_duplicates(history, report, rule));
     Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
 }
 
 /// Returns a message suffix that counts the acknowledged log messages that were never polled.
-fn unpolled_suffix(history: &History, report: &ObjectCheckReport) -> String {
+fn describe_unpolled_messages(history: &History, report: &ModelCheckReport) -> String {
     let logs = report.objects.iter().filter(|_| report.model == ModelChoice::Log);
-    match logs.map(|log| count_unpolled_messages(history, operation_indices(log))).sum::<usize>() {
+    match logs
+        .map(|log| count_unpolled_messages(history, object_operation_indices(log)))
+        .sum::<usize>()
+    {
         0 => String::new(),
         1 => "; 1 acknowledged message was never polled".to_owned(),
         many => format!("; {many} acknowledged messages were never polled"),
@@ -102,13 +107,13 @@ fn unpolled_suffix(history: &History, report: &ObjectCheckReport) -> String {
 /// Describes the duplicate dequeues, for models that allow them.
 fn describe_duplicates(
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
     rule: &InvariantRule,
 ) -> Option<String> {
     let counts = report
         .objects
         .iter()
-        .map(|object| rule.duplicate_count(history, operation_indices(object)));
+        .map(|object| rule.duplicate_count(history, object_operation_indices(object)));
     let name = report.model.name();
     match counts.sum::<usize>() {
         0 => None,
@@ -123,7 +128,7 @@ fn describe_duplicates(
     }
 }
 
-fn operation_indices(object: &ObjectResult) -> &[u32] {
+fn object_operation_indices(object: &ObjectResult) -> &[u32] {
     match object {
         ObjectResult::Other(result) => &result.places,
         ObjectResult::Register(_) => &[],

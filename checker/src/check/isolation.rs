@@ -4,7 +4,7 @@
 //! specified, a strictly serializable history is valid, and one that violates read committed is
 //! invalid. In between, the verdict is unknown and the finding lists the levels that hold.
 
-use super::linearizable::{CheckOptions, ObjectCheckReport};
+use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, ClientCheckResult, operations};
@@ -22,27 +22,31 @@ use crate::verdict::Verdict;
 
 pub(super) const RULE: &str = "isolation";
 
-/// Default explanation for an undecided level.
+/// The reason to report when the checker cannot decide whether an isolation level holds, and has no
+/// more specific one.
 pub(super) const UNKNOWN_VERSION_ORDER: &str =
     "the reads leave the order of too many writes unknown";
 
-/// Converts checked isolation levels into a result that names the faults active during a violation.
+/// Builds the check result for an isolation report. A violation is annotated with the faults that
+/// were active at the time.
 pub(super) fn result_from_levels(
     config: &CheckOptions<'_>,
     levels: IsolationReport,
     timeline: &Timeline,
 ) -> ClientCheckResult {
     ClientCheckResult {
-        report: ObjectCheckReport::for_transactions(config),
+        report: ModelCheckReport::empty_for_isolation_check(config),
         findings: isolation_findings(&levels, timeline),
         witness: None,
         levels: Some(levels),
     }
 }
 
-/// Checks isolation levels if the history consists of transactions, or if a level was specified for
-/// plain reads and writes. Returns `None` if another model was requested or declared, or if reads
-/// are so ambiguous that only the slower whole-store search can decide.
+/// Checks isolation levels, if the history consists of transactions or the user specified a level.
+///
+/// Returns `None` if another checker must decide. That is the case if a different model applies, or
+/// if reads have too many possible writers. The latter needs the slower linearizability search over
+/// all keys.
 pub(super) fn check_isolation(
     history: &History,
     config: &CheckOptions<'_>,
@@ -83,9 +87,9 @@ pub(super) fn check_isolation(
         {
             return None;
         }
-        Some(ModelChoice::Counter) => transactions = transactions.with_increment_results(true),
+        Some(ModelChoice::Counter) => transactions = transactions.interpret_increment_results(true),
         Some(ModelChoice::PlainCounter) => {
-            transactions = transactions.with_increment_results(false)
+            transactions = transactions.interpret_increment_results(false)
         }
         _ => {}
     }
@@ -104,7 +108,8 @@ pub(super) fn check_isolation(
     Some(checked)
 }
 
-/// Returns whether a plain `append` adds a non-string value, which makes its key a list.
+/// Returns whether the history appends to lists outside transactions. An `append` of a string is
+/// taken as string concatenation, and one of any other value as a list append.
 fn has_list_appends(history: &History) -> bool {
     let is_list_append = |operation: &Operation| {
         history.function(operation) == "append"
@@ -118,9 +123,9 @@ pub(super) fn declared_level(history: &History) -> Option<IsolationLevel> {
     history.header.as_ref()?.extra.get(PROMISES)?.as_str()?.parse().ok()
 }
 
-/// Returns whether the whole-store search would demand strict serializability of transactions,
-/// although the store is not declared to guarantee it.
-pub(super) fn is_search_too_strict(
+/// Returns whether the history consists of transactions that may be guaranteed less than strict
+/// serializability. A linearizability check would then demand more than the store promises.
+pub(super) fn may_promise_weaker_isolation(
     history: &History,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
@@ -134,7 +139,7 @@ pub(super) fn is_search_too_strict(
 }
 
 /// Downgrades violations to unknown, since the store may still satisfy a weaker isolation level.
-pub(super) fn downgrade_violations(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
+pub(super) fn downgrade_violations_to_unknown(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
     let downgrade = |finding: RuleFinding| {
         if finding.verdict != Verdict::Invalid {
             return finding;
@@ -148,8 +153,8 @@ pub(super) fn downgrade_violations(findings: Vec<RuleFinding>) -> Vec<RuleFindin
     findings.into_iter().map(downgrade).collect()
 }
 
-/// Builds the result for checked transactions without a surrounding history. `level` is the
-/// isolation level that the store guarantees.
+/// Builds a check result from an isolation report alone, for callers that have no [`History`].
+/// `level` is the isolation level that the store guarantees.
 pub fn check_levels(mut levels: IsolationReport, level: Option<IsolationLevel>) -> CheckResult {
     levels.promised = level;
     let findings = isolation_findings(&levels, &Timeline::default());
@@ -157,37 +162,39 @@ pub fn check_levels(mut levels: IsolationReport, level: Option<IsolationLevel>) 
         verdict: Verdict::merge(findings.iter().map(|finding| finding.verdict)),
         interrupted: false,
         findings,
-        examination: ObjectCheckReport::for_transactions(&CheckOptions::default()),
+        examination: ModelCheckReport::empty_for_isolation_check(&CheckOptions::default()),
         witness: None,
         levels: Some(levels),
         notes: Vec::new(),
     }
 }
 
-/// Returns the isolation finding, with the faults that were active during a violation.
+/// Summarises the isolation report as a finding. For a violation, the finding also lists the faults
+/// that were active at the time.
 fn isolation_findings(levels: &IsolationReport, timeline: &Timeline) -> Vec<RuleFinding> {
     let level = levels.promised.or(levels.asked);
     let found = match level {
         Some(level) => finding_for_level(levels, level),
-        None => finding_without_level(levels),
+        None => finding_when_no_level_is_given(levels),
     };
-    let found =
-        match levels.assumed_initial_value(level.unwrap_or(IsolationLevel::STRICT_SERIALIZABLE)) {
-            Some(before) if found.verdict == Verdict::Valid => initial_value_finding(before),
-            Some(before) if found.verdict == Verdict::Unknown => {
-                let note = format!(
-                    "checked with {} as an initial value of `{}`, because it was read before any \
+    let found = match levels
+        .assumed_initial_value(level.unwrap_or(IsolationLevel::STRICT_SERIALIZABLE))
+    {
+        Some(before) if found.verdict == Verdict::Valid => unknown_initial_value_finding(before),
+        Some(before) if found.verdict == Verdict::Unknown => {
+            let note = format!(
+                "checked with {} as an initial value of `{}`, because it was read before any \
                  transaction wrote it; the history is invalid with `--init nil`",
-                    before.value, before.key
-                );
-                found.with_evidence([note])
-            }
-            _ if levels.n_reads == 0 && found.verdict != Verdict::Invalid => {
-                let message = "no committed transaction read anything, so isolation was not tested";
-                vacuous_finding(RULE, message, RECORD_READS_REMEDY)
-            }
-            _ => found,
-        };
+                before.value, before.key
+            );
+            found.with_evidence([note])
+        }
+        _ if levels.n_reads == 0 && found.verdict != Verdict::Invalid => {
+            let message = "no committed transaction read anything, so isolation was not tested";
+            vacuous_finding(RULE, message, RECORD_READS_REMEDY)
+        }
+        _ => found,
+    };
     let active_faults = (found.verdict == Verdict::Invalid)
         .then(|| describe_active_faults(levels, timeline))
         .flatten();
@@ -202,7 +209,7 @@ fn isolation_findings(levels: &IsolationReport, timeline: &Timeline) -> Vec<Rule
     ]
 }
 
-/// Lists the faults that were active during the decisive violation.
+/// Lists the faults that were active during the violation that the report shows first.
 fn describe_active_faults(levels: &IsolationReport, timeline: &Timeline) -> Option<String> {
     let (from_ns, to_ns) = levels.primary_violation()?.span_ns();
     let is_active = |injection: &&InjectionRecord| {
@@ -252,12 +259,12 @@ fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
             let why = levels.open_because.first().map_or(UNKNOWN_VERSION_ORDER, |why| why);
             let message = format!("{} could not be decided: {why}", level_name(level));
             RuleFinding::new(RULE, Verdict::Unknown, message)
-                .with_evidence(describe_holding_levels(levels))
+                .with_evidence(describe_satisfied_levels(levels))
         }
     }
 }
 
-fn finding_without_level(levels: &IsolationReport) -> RuleFinding {
+fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
     if levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true) {
         let message = match levels.has_real_time {
             true => "the store is strictly serializable",
@@ -291,7 +298,7 @@ fn finding_without_level(levels: &IsolationReport) -> RuleFinding {
             .chain(violation_evidence(violation).into_iter().map(|line| format!("  {line}")))
     });
     RuleFinding::new(RULE, Verdict::Unknown, message)
-        .with_evidence(describe_holding_levels(levels))
+        .with_evidence(describe_satisfied_levels(levels))
         .with_evidence(violations)
 }
 
@@ -309,7 +316,7 @@ fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
     }
     RuleFinding::violation(RULE, ViolationClass::Safety, message)
         .with_evidence(violation_evidence(violation))
-        .with_evidence(describe_holding_levels(levels))
+        .with_evidence(describe_satisfied_levels(levels))
 }
 
 /// Lists the anomaly's transactions, why they have no valid order, and how often the anomaly
@@ -320,7 +327,7 @@ fn violation_evidence(violation: &IsolationViolation) -> Vec<String> {
     violation.lines().into_iter().chain(violation.because.iter().cloned()).chain(others).collect()
 }
 
-fn describe_holding_levels(levels: &IsolationReport) -> Option<String> {
+fn describe_satisfied_levels(levels: &IsolationReport) -> Option<String> {
     let strongest: Vec<String> = levels.strongest.iter().map(|level| level_name(*level)).collect();
     let what = if strongest.is_empty() { "none".to_owned() } else { strongest.join(", ") };
     Some(format!("levels that hold: {what}"))
@@ -339,15 +346,15 @@ fn describe_undecided_levels(levels: &IsolationReport) -> Option<String> {
     ))
 }
 
-fn initial_value_finding(before: &AssumedInitialValue) -> RuleFinding {
-    let (key, value) = (&before.key, &before.value);
-    let message = if before.counts {
+fn unknown_initial_value_finding(assumed: &AssumedInitialValue) -> RuleFinding {
+    let (key, value) = (&assumed.key, &assumed.value);
+    let message = if assumed.counts {
         format!(
             "the counter `{key}` may have started at {value}: the history is invalid with `--init \
              nil` and valid with `{}`",
             initial_flag(value)
         )
-    } else if before.in_list {
+    } else if assumed.in_list {
         format!(
             "{value} was read from the list `{key}` but never appended: the history is valid if \
              the list initially contained it, and invalid with `--init nil`"

@@ -3,12 +3,12 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::linearizable::{self, CheckOptions, ObjectCheckReport};
+use super::linearizable::{self, CheckOptions, ModelCheckReport};
 use super::{CheckAssumptions, CheckResult, ClientCheckResult, isolation};
 use crate::finding::RuleFinding;
 use crate::formats::FieldMapping;
 use crate::history::History;
-use crate::history::annotations::{HistoryAnnotations, UncheckedField};
+use crate::history::annotations::{HistoryAnnotations, UnsupportedField};
 use crate::history::operation::{KeyId, Operation, Outcome};
 use crate::linearizability::general::check_custom_model;
 use crate::linearizability::{ObjectResult, Options, check_objects};
@@ -18,9 +18,10 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "interpretation";
 
-/// Checks linearizability, taking the history's annotations into account. Returns `None` if no
-/// annotation matters, or if the model is not a key-value store.
-pub(super) fn check_annotated(
+/// Checks linearizability of a key-value history that uses conditional writes, expiry times or key
+/// ranges. Returns `None` if the history does not need this checker, or if its model is neither a
+/// register nor a key-value store.
+pub(super) fn check_advanced_kv_operations(
     history: &History,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
@@ -28,8 +29,9 @@ pub(super) fn check_annotated(
     let annotations = history.annotations()?;
     let (model, source) = linearizable::select_model(history, config.model);
     let level = assumptions.level.or_else(|| isolation::declared_level(history));
-    let has_details = annotations.detail_field.is_some();
-    let is_lowered = annotations.has_conditions || annotations.multi_key_field.is_some();
+    let has_details = annotations.first_metadata_field.is_some();
+    let is_lowered =
+        annotations.has_converted_conditional_write || annotations.multi_key_field.is_some();
     // Plain compare-and-sets and transactions can use the normal isolation checker.
     if !(model.is_register() || model == ModelChoice::Kv)
         || !(has_details || is_lowered && level.is_none())
@@ -40,17 +42,17 @@ pub(super) fn check_annotated(
     let model = if only_registers { ModelChoice::CasRegister } else { ModelChoice::Kv };
     let objects = match (has_details, only_registers) {
         (false, _) => check_objects(history, model, &config.options),
-        (true, true) => check_annotated_keys(history, annotations, &config.options),
-        (true, false) => search_object_store(history, |_| true, &config.options),
+        (true, true) => check_keys_with_conditions_or_expiry(history, annotations, &config.options),
+        (true, false) => check_with_object_store_model(history, |_| true, &config.options),
     };
     let is_searched = objects.iter().any(|object| matches!(object, ObjectResult::Other(_)));
     let model = if is_searched { ModelChoice::Kv } else { model };
-    let report = ObjectCheckReport::from_objects(history, model, source, objects);
+    let report = ModelCheckReport::from_objects(history, model, source, objects);
     let (mut findings, mut witness) = linearizable::model_findings(history, &report);
     if let Some(level) = level.filter(|level| *level != IsolationLevel::STRICT_SERIALIZABLE)
         && witness.take().is_some()
     {
-        let field = history.unportable_field().unwrap_or_default();
+        let field = history.unexportable_field().unwrap_or_default();
         let message = format!(
             "the history is not linearizable, and {} cannot be checked for operations with the \
              field `{field}`",
@@ -62,9 +64,12 @@ pub(super) fn check_annotated(
     Some(ClientCheckResult { report, findings, witness, levels: None })
 }
 
-/// Checks each key as a register, and runs the general search only where annotations matter. A key
-/// that is linearizable without ever expiring needs no search.
-fn check_annotated_keys(
+/// Checks each key, using the fast register checker where that is enough.
+///
+/// The slower object store model is needed for keys with conditional writes or version tags. It
+/// also rechecks a key that fails as a register, if an expiry or a rejected operation might explain
+/// that.
+fn check_keys_with_conditions_or_expiry(
     history: &History,
     annotations: &HistoryAnnotations,
     options: &Options<'_>,
@@ -92,11 +97,14 @@ fn check_annotated_keys(
     if searched.is_empty() {
         return registers;
     }
-    let results =
-        search_object_store(history, |operation| searched.contains(&operation.key), options);
+    let results = check_with_object_store_model(
+        history,
+        |operation| searched.contains(&operation.key),
+        options,
+    );
     if results.len() < registers.len() {
         // An unsupported operation without a key merged the objects, so search the whole history.
-        return search_object_store(history, |_| true, options);
+        return check_with_object_store_model(history, |_| true, options);
     }
     let mut results: FxHashMap<Option<KeyId>, ObjectResult> =
         results.into_iter().map(|result| (result.key(), result)).collect();
@@ -104,47 +112,52 @@ fn check_annotated_keys(
     registers.into_iter().map(|it| results.remove(&it.key()).unwrap_or(it)).collect()
 }
 
-fn search_object_store(
+fn check_with_object_store_model(
     history: &History,
     is_included: impl Fn(&Operation) -> bool,
     options: &Options<'_>,
 ) -> Vec<ObjectResult> {
     let model = ObjectStoreModel::new(history, is_included);
-    let results = check_custom_model(&ObjectStoreModel::indexed_history(history), &model, options);
+    let results = check_custom_model(
+        &ObjectStoreModel::replace_arguments_with_indices(history),
+        &model,
+        options,
+    );
     results.into_iter().map(ObjectResult::Other).collect()
 }
 
-/// Downgrades the verdict to unknown if an unchecked field could change it.
-pub(super) fn downgrade_for_unchecked_fields(
+/// Changes the verdict to unknown if the file has a field that the checker ignored, and that could
+/// hide or explain a violation.
+pub(super) fn downgrade_if_ignored_fields_matter(
     history: &History,
     field_names: &FieldMapping,
     result: CheckResult,
 ) -> CheckResult {
     let Some(annotations) = history.annotations() else { return result };
-    let matters = |field: &&UncheckedField| match result.verdict {
+    let matters = |field: &&UnsupportedField| match result.verdict {
         Verdict::Valid => field.may_hide_violation,
-        Verdict::Invalid => field.may_explain_violation,
+        Verdict::Invalid => field.may_cause_false_positive,
         _ => false,
     };
-    let field = annotations.unchecked.iter().find(matters);
+    let field = annotations.unsupported_fields.iter().find(matters);
     let field = field.map(|field| (field.name.as_str(), field.reason.clone()));
     // A change feed reports a key's expiry as a delete that no client issued.
     let is_feed_violation = result.verdict == Verdict::Invalid
         && result.witness.is_none()
         && history.feeds.event_count() > 0
-        && annotations.has_expiry();
-    let feed_field = history.unportable_field().filter(|_| is_feed_violation);
+        && annotations.has_any_ttl();
+    let feed_field = history.unexportable_field().filter(|_| is_feed_violation);
     let feed_field = feed_field
         .map(|name| (name, "change feeds are not checked for keys that expire".to_owned()));
     let Some((name, reason)) = field.or(feed_field) else { return result };
     let decisive =
-        result.decisive_finding().map(|it| format!(": {}", it.message)).unwrap_or_default();
+        result.most_severe_finding().map(|it| format!(": {}", it.message)).unwrap_or_default();
     let evidence = [
         "to check this field, write your own model and pass it with `--model-program`".to_owned(),
         format!(
             "the verdict is {} with `{}`{decisive}",
             result.verdict,
-            field_names.format_option_with([format!("ignore={name}")])
+            field_names.to_fields_option([format!("ignore={name}")])
         ),
     ];
     let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, reason).with_evidence(evidence)];

@@ -11,7 +11,7 @@ use crate::invariants::InvariantRule;
 use crate::linearizability::general::EXTERNAL_ALGORITHM;
 use crate::linearizability::{
     LinearizabilityWitness, ObjectResult, Options, check_objects, first_object_violation,
-    is_transactional,
+    has_multi_key_transactions,
 };
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
@@ -32,8 +32,8 @@ pub struct CheckOptions<'a> {
 
 /// How the model for a history was selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ModelSource {
-    /// The user specified the model.
+pub enum ModelChoiceSource {
+    /// The user requested the model, for example with `--model`.
     Asked,
     /// The history's header declares the model.
     Declared,
@@ -41,77 +41,79 @@ pub enum ModelSource {
     Guessed,
 }
 
-/// The model that a history was checked against, with the result for each object.
+/// The result of checking a history against a model. Each object (a key, a queue, a lock and so on)
+/// is checked separately and has its own result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObjectCheckReport {
-    /// The model; meaningless if [`ObjectCheckReport::is_external`].
+pub struct ModelCheckReport {
+    /// The model; meaningless if [`ModelCheckReport::uses_external_model`].
     pub model: ModelChoice,
-    /// How the model was selected.
-    pub chosen: ModelSource,
+    /// Whether the model was requested, declared in the header or inferred.
+    pub chosen: ModelChoiceSource,
     /// The result for each object.
     pub objects: Vec<ObjectResult>,
-    /// For each algorithm, the number of objects that it decided or was the last to attempt.
+    /// Number of objects checked by each algorithm. If several algorithms were tried on an object,
+    /// only the last one counts.
     pub algorithms: BTreeMap<&'static str, usize>,
 }
 
-impl ObjectCheckReport {
+impl ModelCheckReport {
     /// Formats the evidence line that counts the other invalid objects.
-    pub(super) fn describe_other_invalid(&self, others: usize) -> String {
-        let verb = if others == 1 { "is" } else { "are" };
-        format!("{others} more of the {} {verb} also invalid", self.describe_count())
+    pub(super) fn format_more_invalid_objects(&self, n_others: usize) -> String {
+        let verb = if n_others == 1 { "is" } else { "are" };
+        format!("{n_others} more of the {} {verb} also invalid", self.describe_object_count())
     }
 
     /// Selects a model and checks every object of `history` against it.
-    pub fn from_history(history: &History, config: &CheckOptions<'_>) -> ObjectCheckReport {
+    pub fn check_history(history: &History, config: &CheckOptions<'_>) -> ModelCheckReport {
         let (model, source) = select_model(history, config.model);
         let objects = check_objects(history, model, &config.options);
-        ObjectCheckReport::from_objects(history, model, source, objects)
+        ModelCheckReport::from_objects(history, model, source, objects)
     }
 
     /// Builds a report from objects that have already been checked.
     pub(super) fn from_objects(
         history: &History,
         model: ModelChoice,
-        source: ModelSource,
+        source: ModelChoiceSource,
         mut objects: Vec<ObjectResult>,
-    ) -> ObjectCheckReport {
+    ) -> ModelCheckReport {
         for doubt in &history.doubts {
-            objects.iter_mut().for_each(|object| object.apply_doubt(history, doubt));
+            objects
+                .iter_mut()
+                .for_each(|object| object.mark_unknown_if_affected_by(history, doubt));
         }
         let mut algorithms = BTreeMap::new();
         for object in &objects {
             *algorithms.entry(object.algorithm()).or_insert(0) += 1;
         }
-        ObjectCheckReport { model, chosen: source, objects, algorithms }
+        ModelCheckReport { model, chosen: source, objects, algorithms }
     }
 
-    /// Builds a report without objects, for transactions, whose isolation levels are checked all
-    /// together.
-    pub(super) fn for_transactions(config: &CheckOptions<'_>) -> ObjectCheckReport {
-        let source =
-            if config.model.is_some() { ModelSource::Asked } else { ModelSource::Declared };
+    /// Builds the placeholder report for an isolation check. It lists no objects, because
+    /// transactions are checked as a whole rather than key by key.
+    pub(super) fn empty_for_isolation_check(config: &CheckOptions<'_>) -> ModelCheckReport {
+        let source = if config.model.is_some() {
+            ModelChoiceSource::Asked
+        } else {
+            ModelChoiceSource::Declared
+        };
         let algorithms = BTreeMap::from([("isolation levels", 1)]);
-        ObjectCheckReport {
-            model: ModelChoice::Kv,
-            chosen: source,
-            objects: Vec::new(),
-            algorithms,
-        }
+        ModelCheckReport { model: ModelChoice::Kv, chosen: source, objects: Vec::new(), algorithms }
     }
 
     /// Returns whether an [`ExternalModel`](crate::model::ExternalModel) was used.
-    pub fn is_external(&self) -> bool {
+    pub fn uses_external_model(&self) -> bool {
         self.algorithms.contains_key(EXTERNAL_ALGORITHM)
     }
 
     /// Names an object for a message, such as "key `k3`", "queue `q`" or "the register".
     pub fn name(&self, history: &History, object: &ObjectResult) -> String {
-        if self.is_external() {
+        if self.uses_external_model() {
             let name = object.name(history);
             return name.map_or_else(|| "the history".into(), |name| format!("partition `{name}`"));
         }
         let is_key = matches!(object, ObjectResult::Register(_)) || self.model == ModelChoice::Kv;
-        let noun = if is_key { "key" } else { self.model.noun() };
+        let noun = if is_key { "key" } else { self.model.object_noun() };
         match object.name(history) {
             Some(name) if is_key && name.contains(", ") => format!("group of keys `{name}`"),
             Some(name) => format!("{noun} `{name}`"),
@@ -125,9 +127,9 @@ impl ObjectCheckReport {
     }
 
     /// Formats the number of objects, such as `79 keys` or `3 objects`.
-    pub(super) fn describe_count(&self) -> String {
+    pub(super) fn describe_object_count(&self) -> String {
         let noun = match self.model {
-            _ if self.is_external() => "partitions",
+            _ if self.uses_external_model() => "partitions",
             model if model.is_register() => "keys",
             _ => "objects",
         };
@@ -139,18 +141,19 @@ impl ObjectCheckReport {
 pub(super) fn select_model(
     history: &History,
     requested: Option<ModelChoice>,
-) -> (ModelChoice, ModelSource) {
+) -> (ModelChoice, ModelChoiceSource) {
     match (requested, ModelChoice::from_header(history)) {
-        (Some(model), _) => (model, ModelSource::Asked),
-        (None, Some(model)) => (model, ModelSource::Declared),
-        (None, None) => (ModelChoice::infer(history), ModelSource::Guessed),
+        (Some(model), _) => (model, ModelChoiceSource::Asked),
+        (None, Some(model)) => (model, ModelChoiceSource::Declared),
+        (None, None) => (ModelChoice::infer(history), ModelChoiceSource::Guessed),
     }
 }
 
-/// Returns at most one finding per verdict, and the witness of the earliest certain violation.
+/// Summarises `report` as up to three findings: one each for invalid, undecided and valid objects.
+/// Also returns the witness of the earliest definite violation, if any.
 pub(super) fn model_findings(
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
 ) -> (Vec<RuleFinding>, Option<LinearizabilityWitness>) {
     if let Some(rule) = InvariantRule::for_model(report.model) {
         return invariant::invariant_findings(history, report, rule);
@@ -158,48 +161,49 @@ pub(super) fn model_findings(
     let violation = first_object_violation(&report.objects);
     let witness = violation.and_then(|object| object.witness(history, report.model));
     let witness = witness.map(|witness| witness.with_file_notation(history, json_to_edn_text));
-    let guarantee = if is_transactional(history, report.model) {
+    let guarantee = if has_multi_key_transactions(history, report.model) {
         "strictly serializable"
     } else {
         "linearizable"
     };
-    (findings_with_witness(history, report, witness.as_ref(), guarantee), witness)
+    (findings_for_witness(history, report, witness.as_ref(), guarantee), witness)
 }
 
-/// Builds the findings for a known witness. `guarantee` describes valid objects, such as
-/// "linearizable".
-pub(super) fn findings_with_witness(
+/// Summarises `report` as findings, using `witness` to describe the violation, if any. `guarantee`
+/// is the word for a valid object in the message, such as "linearizable".
+pub(super) fn findings_for_witness(
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
     witness: Option<&LinearizabilityWitness>,
     guarantee: &str,
 ) -> Vec<RuleFinding> {
     let violation = witness.map(|witness| violation_finding(witness, report));
     violation
         .into_iter()
-        .chain(undecided_finding(RULE, history, report))
-        .chain(valid_finding(report, guarantee))
+        .chain(undecided_objects_finding(RULE, history, report))
+        .chain(all_objects_valid_finding(report, guarantee))
         .collect()
 }
 
-fn violation_finding(witness: &LinearizabilityWitness, report: &ObjectCheckReport) -> RuleFinding {
+fn violation_finding(witness: &LinearizabilityWitness, report: &ModelCheckReport) -> RuleFinding {
     let others = report.objects_with_verdict(Verdict::Invalid).count().saturating_sub(1);
-    let others = (others > 0).then(|| report.describe_other_invalid(others));
+    let others = (others > 0).then(|| report.format_more_invalid_objects(others));
     RuleFinding::violation(
         RULE,
         ViolationClass::Safety,
-        format!("{} {}", witness.key_name(), witness.verb()),
+        format!("{} {}", witness.key_name(), witness.violation_phrase()),
     )
     .with_evidence(
         [witness.sentence.clone()].into_iter().chain(witness.because.iter().cloned()).chain(others),
     )
 }
 
-/// Lists the objects that could not be checked, with the reasons.
-pub(super) fn undecided_finding(
+/// Returns a finding that lists the objects whose verdict is unknown, each with its reason. Returns
+/// `None` if there are no such objects.
+pub(super) fn undecided_objects_finding(
     rule: &str,
     history: &History,
-    report: &ObjectCheckReport,
+    report: &ModelCheckReport,
 ) -> Option<RuleFinding> {
     let message = |object: &ObjectResult| {
         let reason = object.reason(history).unwrap_or_else(|| "no reason given".to_owned());
@@ -210,28 +214,30 @@ pub(super) fn undecided_finding(
     let mut evidence: Vec<String> =
         undecided.by_ref().take(UNDECIDED_SHOWN_MAX - 1).map(message).collect();
     let others = undecided.count();
-    evidence.extend(
-        (others > 0).then(|| {
-            format!("{others} more of the {} could not be checked", report.describe_count())
-        }),
-    );
+    evidence.extend((others > 0).then(|| {
+        format!("{others} more of the {} could not be checked", report.describe_object_count())
+    }));
     Some(RuleFinding::new(rule, Verdict::Unknown, first).with_evidence(evidence))
 }
 
 /// Returns the finding for a history in which every object is valid, and otherwise `None`.
-fn valid_finding(report: &ObjectCheckReport, guarantee: &str) -> Option<RuleFinding> {
+fn all_objects_valid_finding(report: &ModelCheckReport, guarantee: &str) -> Option<RuleFinding> {
     let all_valid = report.objects.iter().all(|object| object.verdict() == Verdict::Valid);
     let message = match &report.objects[..] {
         [] => return None,
         _ if !all_valid => return None,
-        [_] if report.is_external() => format!("the history is {guarantee}"),
+        [_] if report.uses_external_model() => format!("the history is {guarantee}"),
         [only] if report.model.is_register() => {
             format!("the only key is linearizable (algorithm: {})", only.algorithm())
         }
         [only] => {
-            format!("the {} is {guarantee} (algorithm: {})", report.model.noun(), only.algorithm())
+            format!(
+                "the {} is {guarantee} (algorithm: {})",
+                report.model.object_noun(),
+                only.algorithm()
+            )
         }
-        _ => format!("all {} are {guarantee}", report.describe_count()),
+        _ => format!("all {} are {guarantee}", report.describe_object_count()),
     };
     Some(RuleFinding::new(RULE, Verdict::Valid, message))
 }

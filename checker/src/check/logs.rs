@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::crash::never_started;
+use super::crash::node_never_became_ready;
 use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
-use crate::history::logged::LogMatch;
+use crate::history::logged::MatchedLogLine;
 use crate::seconds::seconds;
 
 /// Name of the rule that forbids certain log messages.
@@ -41,7 +41,8 @@ pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFind
     forbidden.into_iter().chain(conflicts).collect()
 }
 
-/// Describes the leader conflicts that do not affect the verdict.
+/// Returns a note if the logs show two leaders in one term, but the run is configured not to count
+/// that as a violation.
 pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
     let conflicts = find_leader_conflicts(history);
     let mut advisory = conflicts.iter().filter(|conflict| !conflict.affects_verdict);
@@ -61,7 +62,8 @@ pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
 fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
     let mut logged = Vec::new();
     for mark in &history.marks {
-        let Some(LogMatch::LoggedNever { node, line, may_end, .. }) = mark.log_match() else {
+        let Some(MatchedLogLine::LoggedNever { node, line, may_end, .. }) = mark.matched_log_line()
+        else {
             continue;
         };
         let at_ns = mark.event.time;
@@ -75,7 +77,7 @@ fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<Ru
         };
         // The message is excused if a fault caused the node to exit.
         let is_explained = may_end && ended();
-        if !is_explained && !never_started(&node, timeline) {
+        if !is_explained && !node_never_became_ready(&node, timeline) {
             logged.push((node, at_ns, line));
         }
     }
@@ -91,7 +93,8 @@ fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<Ru
     Some(RuleFinding::violation(RULE, ViolationClass::Safety, message).with_evidence(evidence))
 }
 
-/// Returns whether the node became ready within the interval, which means that it is a new process.
+/// Returns whether `node` passed a readiness check between `from_ns` and `to_ns`. If so, it was
+/// restarted, and a later exit is that of a different process.
 fn became_ready_between(timeline: &Timeline, node: &str, (from_ns, to_ns): (u64, u64)) -> bool {
     timeline.readiness.iter().any(|readiness| {
         readiness.node == node && readiness.ok && (from_ns..to_ns).contains(&readiness.time_ns)
@@ -127,7 +130,9 @@ fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
     let mut first: BTreeMap<(Option<String>, u64), (String, u64, bool)> = BTreeMap::new();
     let mut found = Vec::new();
     for mark in &history.marks {
-        let Some(LogMatch::LoggedLeader { node, group, term, decides }) = mark.log_match() else {
+        let Some(MatchedLogLine::LoggedLeader { node, group, term, decides }) =
+            mark.matched_log_line()
+        else {
             continue;
         };
         let at_ns = mark.event.time;

@@ -8,8 +8,8 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "marks";
 
-/// Returns a finding that names the first unreadable event, if there is one.
-pub(super) fn check_events_readable(
+/// Returns a finding for the first nemesis or harness event that cannot be parsed, if any.
+pub(super) fn check_for_unreadable_events(
     header: &HistoryHeader,
     history: &History,
 ) -> Option<RuleFinding> {

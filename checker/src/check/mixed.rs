@@ -3,14 +3,14 @@
 
 use std::borrow::Cow;
 
-use super::linearizable::{CheckOptions, ModelSource, ObjectCheckReport, select_model};
+use super::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource, select_model};
 use super::timeline::Timeline;
-use super::{CheckAssumptions, ClientCheckResult, check_workload};
+use super::{CheckAssumptions, ClientCheckResult, check_client_operations};
 use crate::escape::printable;
 use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::parts::{
-    PARTS, SEATS, WorkloadPart, covers_all_operations, skipped_workloads, workload_parts,
+    ConcurrentWorkload, PARTS, SEATS, covers_all_operations, skipped_workloads, workload_parts,
 };
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
@@ -20,8 +20,11 @@ const RULE: &str = "workloads";
 /// Maximum length of a reason in a note, in characters.
 const REASON_CHARS_MAX: usize = 200;
 
-/// Checks each workload separately, or returns `None` if there is only one. A requested model
-/// applies to the workload that already has it, or else to the first.
+/// Checks a history in which several workloads ran at once, one workload at a time. Returns `None`
+/// if the history has only one workload.
+///
+/// A model that the user chose applies to just one workload: the one with the model's name, or else
+/// the first.
 pub(super) fn check_mixed_workloads(
     history: &History,
     config: &CheckOptions<'_>,
@@ -36,25 +39,28 @@ pub(super) fn check_mixed_workloads(
              client, so the model is unknown"
         );
         return Some(ClientCheckResult {
-            report: ObjectCheckReport::for_transactions(config),
+            report: ModelCheckReport::empty_for_isolation_check(config),
             findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
             witness: None,
             levels: None,
         });
     };
     let has_requested_model =
-        |part: &WorkloadPart| ModelChoice::from_name(&part.workload) == config.model;
+        |part: &ConcurrentWorkload| ModelChoice::from_name(&part.workload) == config.model;
     let target = parts.iter().position(has_requested_model).unwrap_or(0);
-    let mut results: Vec<(WorkloadPart, ClientCheckResult)> = Vec::new();
+    let mut results: Vec<(ConcurrentWorkload, ClientCheckResult)> = Vec::new();
     for (index, part) in parts.into_iter().enumerate() {
         let sub_history = part.extract_history(history);
         if !sub_history.operations.is_empty() {
             let config =
                 CheckOptions { model: config.model.filter(|_| index == target), ..*config };
-            results.push((part, check_workload(&sub_history, &config, assumptions, timeline)));
+            results.push((
+                part,
+                check_client_operations(&sub_history, &config, assumptions, timeline),
+            ));
         }
     }
-    let findings = merge_findings(&mut results);
+    let findings = merge_workload_findings(&mut results);
     // Pick the first workload with the worst verdict; its witness is the one shown.
     let index =
         (0..results.len()).max_by_key(|index| (results[*index].1.verdict(), usize::MAX - index))?;
@@ -67,11 +73,14 @@ pub(super) fn has_multiple_workloads(history: &History) -> bool {
     history.header.as_ref().is_some_and(|header| header.extra.contains_key(PARTS))
 }
 
-/// Prefixes each finding with its workload's name, and merges those of valid workloads into one.
-fn merge_findings(results: &mut [(WorkloadPart, ClientCheckResult)]) -> Vec<RuleFinding> {
+/// Combines the findings of all workloads into one list, prefixing each with its workload's name.
+/// All valid workloads share a single finding.
+fn merge_workload_findings(
+    results: &mut [(ConcurrentWorkload, ClientCheckResult)],
+) -> Vec<RuleFinding> {
     let mut findings = Vec::new();
     let mut valid = Vec::new();
-    for (WorkloadPart { workload, unpromised, .. }, checked) in results {
+    for (ConcurrentWorkload { workload, unpromised, .. }, checked) in results {
         let has_violation =
             checked.findings.iter().any(|finding| finding.verdict == Verdict::Invalid);
         if *unpromised && has_violation {
@@ -124,15 +133,15 @@ pub(super) fn skipped_workload_notes(history: &History) -> impl Iterator<Item = 
     })
 }
 
-/// Returns the history that `report` covers: with several workloads, the one that decided the
-/// verdict.
-pub fn checked_history<'a>(history: &'a History, report: &ObjectCheckReport) -> Cow<'a, History> {
+/// Returns the operations that `report` is about. That is the whole history or, if several
+/// workloads ran, only the workload that decided the verdict.
+pub fn checked_history<'a>(history: &'a History, report: &ModelCheckReport) -> Cow<'a, History> {
     let parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
     let mut sub_histories = parts.iter().map(|part| part.extract_history(history));
     let matches_model = |sub_history: &History| {
         !sub_history.operations.is_empty() && select_model(sub_history, None).0 == report.model
     };
-    let first = || parts.first().filter(|_| report.chosen == ModelSource::Asked);
+    let first = || parts.first().filter(|_| report.chosen == ModelChoiceSource::Asked);
     let sub_history =
         sub_histories.find(matches_model).or_else(|| Some(first()?.extract_history(history)));
     sub_history.map_or(Cow::Borrowed(history), Cow::Owned)

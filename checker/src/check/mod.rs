@@ -36,14 +36,14 @@ mod transactions;
 mod unknown_functions;
 mod vacuity;
 
-use self::ending::OnlineConfirmation;
+use self::ending::OnlineViolationConfirmation;
 #[doc(hidden)]
 pub use self::evidence::OPERATIONS_MIN;
 use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
-pub use self::interpretations::{check_interpretations, check_interpretations_at};
+pub use self::interpretations::{check_interpretations, check_interpretations_at_level};
 pub use self::isolation::check_levels;
-pub use self::linearizable::{CheckOptions, ModelSource, ObjectCheckReport};
+pub use self::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource};
 #[doc(hidden)]
 pub use self::logs::RULE as LOG_RULE;
 #[doc(hidden)]
@@ -68,21 +68,22 @@ use crate::trace::raft::RaftRules;
 use crate::transactions::{Isolation, IsolationLevel, IsolationReport, OrderConstraint};
 use crate::verdict::Verdict;
 
-/// The node traces, if they are available in addition to the history.
+/// Whether the nodes' protocol traces can be checked too, or only the history.
 #[derive(Debug, Clone, Copy)]
-pub enum AvailableTraces<'a> {
-    /// The run directory is available, with the node traces if any were written.
+pub enum NodeTraceAvailability<'a> {
+    /// The nodes' traces are available, because the history comes from a run directory. They are
+    /// empty if the nodes wrote none.
     AtHand(&'a NodeTraces),
     /// Only the history is available.
     Missing,
 }
 
-impl<'a> AvailableTraces<'a> {
+impl<'a> NodeTraceAvailability<'a> {
     /// Returns the Raft trace checker, if there are Raft traces.
     fn raft_rules(self) -> Option<&'a RaftRules> {
         match self {
-            AvailableTraces::AtHand(node_traces) => node_traces.raft(),
-            AvailableTraces::Missing => None,
+            NodeTraceAvailability::AtHand(node_traces) => node_traces.raft(),
+            NodeTraceAvailability::Missing => None,
         }
     }
 }
@@ -96,8 +97,9 @@ pub struct CheckResult {
     pub interrupted: bool,
     /// The findings, most severe first. Rules with nothing to report are absent.
     pub findings: Vec<RuleFinding>,
-    /// The model that was used, and the result for each object.
-    pub examination: ObjectCheckReport,
+    /// Details of the per-object check: the consistency model used, and the result for each object
+    /// (such as a key).
+    pub examination: ModelCheckReport,
     /// The proof of a violation that clients observed. A violation seen only in traces has its
     /// proof in the finding's evidence instead.
     pub witness: Option<LinearizabilityWitness>,
@@ -108,24 +110,25 @@ pub struct CheckResult {
 }
 
 impl CheckResult {
-    /// Returns the finding that decided the verdict, or `None` if there are no findings.
-    pub fn decisive_finding(&self) -> Option<&RuleFinding> {
+    /// Returns the most severe finding, which decides the verdict, or `None` if there are no
+    /// findings.
+    pub fn most_severe_finding(&self) -> Option<&RuleFinding> {
         self.findings.first()
     }
 }
 
 /// Checks a history against every applicable rule, with default options.
-pub fn check_history(history: &History, traces: AvailableTraces<'_>) -> CheckResult {
+pub fn check_history(history: &History, traces: NodeTraceAvailability<'_>) -> CheckResult {
     check_history_with(history, traces, &CheckOptions::default())
 }
 
-/// Like [`check_history`], but with an explicit model and search budget.
+/// Checks a history against every applicable rule, using the given model and search budget.
 pub fn check_history_with(
     history: &History,
-    traces: AvailableTraces<'_>,
-    config: &CheckOptions<'_>,
+    traces: NodeTraceAvailability<'_>,
+    options: &CheckOptions<'_>,
 ) -> CheckResult {
-    check_with_assumptions(history, traces, config, CheckAssumptions::default())
+    check_with_assumptions(history, traces, options, CheckAssumptions::default())
 }
 
 /// Facts about the store and the file that the history itself does not record.
@@ -141,31 +144,31 @@ struct CheckAssumptions {
 
 fn check_with_assumptions(
     history: &History,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
 ) -> CheckResult {
     let timeline = Timeline::from_history(history);
     let checked = mixed::check_mixed_workloads(history, config, assumptions, &timeline)
-        .unwrap_or_else(|| check_workload(history, config, assumptions, &timeline));
-    apply_remaining_rules(history, &timeline, traces, checked)
+        .unwrap_or_else(|| check_client_operations(history, config, assumptions, &timeline));
+    check_remaining_rules(history, &timeline, traces, checked)
 }
 
 /// Checks the client operations of one workload against its consistency model.
-fn check_workload(
+fn check_client_operations(
     history: &History,
-    config: &CheckOptions<'_>,
+    options: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
     timeline: &Timeline,
 ) -> ClientCheckResult {
-    if let Some(checked) = key_value::check_annotated(history, config, assumptions) {
+    if let Some(checked) = key_value::check_advanced_kv_operations(history, options, assumptions) {
         return checked;
     }
-    let by_level = || isolation::check_isolation(history, config, assumptions, timeline);
-    let quick_search = || try_quick_search(history, config, assumptions);
+    let by_level = || isolation::check_isolation(history, options, assumptions, timeline);
+    let quick_search = || try_quick_linearizability_check(history, options, assumptions);
     // For lists, prefer the isolation checker: it names the anomaly and allows non-empty initial
     // lists.
-    let checked = match config.model {
+    let checked = match options.model {
         Some(ModelChoice::Kv) if has_lists(history) => by_level().map(|checked| {
             let is_undecided =
                 checked.levels.as_ref().is_some_and(|levels| !levels.undecided.is_empty());
@@ -174,7 +177,8 @@ fn check_workload(
         }),
         _ => quick_search().or_else(by_level),
     };
-    let mut checked = checked.unwrap_or_else(|| check_by_model(history, config, assumptions));
+    let mut checked =
+        checked.unwrap_or_else(|| check_objects_against_model(history, options, assumptions));
     let level = assumptions.level.or_else(|| isolation::declared_level(history));
     if checked.report.model == ModelChoice::Bank
         && checked.verdict() == Verdict::Valid
@@ -184,7 +188,7 @@ fn check_workload(
         checked.findings = vec![lost];
     }
     let is_txn = |operation| history.function(operation) == "txn";
-    if config.model != Some(ModelChoice::LongFork)
+    if options.model != Some(ModelChoice::LongFork)
         || checked.verdict() != Verdict::Unknown
         || !history.operations.iter().all(is_txn)
     {
@@ -193,43 +197,47 @@ fn check_workload(
     // A history that the long-fork check cannot decide may still violate prefix consistency, the
     // level that forbids long forks.
     let level = Some(IsolationLevel { isolation: Isolation::Prefix, order: OrderConstraint::Free });
-    let config = CheckOptions { model: None, ..*config };
+    let options = CheckOptions { model: None, ..*options };
     let by_level = isolation::check_isolation(
         history,
-        &config,
+        &options,
         CheckAssumptions { level, ..assumptions },
         timeline,
     );
     by_level.filter(|checked| checked.verdict() == Verdict::Invalid).unwrap_or(checked)
 }
 
-/// Combines the result for the client operations with all other rules: traces, feeds, crashes,
-/// logs, liveness and vacuity.
-fn apply_remaining_rules(
+/// Applies the rules that look beyond the client operations, and merges their findings with
+/// `client_result`. They cover node traces, change feeds, crashes, logs, liveness and missing
+/// evidence.
+fn check_remaining_rules(
     history: &History,
     timeline: &Timeline,
-    traces: AvailableTraces<'_>,
-    checked: ClientCheckResult,
+    traces: NodeTraceAvailability<'_>,
+    client_result: ClientCheckResult,
 ) -> CheckResult {
-    let ClientCheckResult { report, mut findings, witness, levels } = checked;
-    if let AvailableTraces::AtHand(node_traces) = traces {
+    let ClientCheckResult { report, mut findings, witness, levels } = client_result;
+    if let NodeTraceAvailability::AtHand(node_traces) = traces {
         findings.extend(traces::check_traces(history, timeline, node_traces));
     }
     let reads_are_valid = findings.iter().all(|finding| finding.verdict == Verdict::Valid)
-        && (levels.as_ref().is_none_or(is_strict_serializable)
+        && (levels.as_ref().is_none_or(meets_strict_serializability)
             || mixed::has_multiple_workloads(history));
     let recovery_findings =
-        [readiness::check_readiness(timeline), heal::check_heals(timeline)].concat();
-    let slowness_excuse = readiness::slowness_excuse(timeline, &recovery_findings);
+        [readiness::check_readiness(timeline), heal::check_faults_were_healed(timeline)].concat();
+    let slowness_excuse = readiness::excuse_for_slow_recovery(timeline, &recovery_findings);
     let feed_result = feeds::check_feeds(history, reads_are_valid, slowness_excuse.as_deref());
     findings.extend(feed_result.findings);
     findings.extend(crash::check_crashes(timeline));
     findings.extend(logs::check_logs(history, timeline));
     findings.extend(recovery_findings);
     findings.extend(
-        history.header.iter().filter_map(|header| marks::check_events_readable(header, history)),
+        history
+            .header
+            .iter()
+            .filter_map(|header| marks::check_for_unreadable_events(header, history)),
     );
-    if let Some(caveat) = fault_notes::unshifted_deadline_note(history) {
+    if let Some(caveat) = fault_notes::clock_fault_limitation_note(history) {
         for finding in findings.iter_mut().filter(|it| it.class == Some(ViolationClass::Liveness)) {
             (finding.verdict, finding.class) = (Verdict::Unknown, None);
             finding.message += &format!(", but {caveat}");
@@ -237,28 +245,28 @@ fn apply_remaining_rules(
     }
     let mut notes = [feed_result.notes, collect_notes(history, timeline, traces)].concat();
     match history.header.as_ref().zip(RunEvidence::from_history(history, timeline)) {
-        None => findings.extend(vacuity::check_any_observation(history)),
+        None => findings.extend(vacuity::check_has_observations(history)),
         Some((header, evidence)) => {
             let has_violation = witness.is_some()
                 || levels.is_some()
                     && findings.iter().any(|found| found.verdict == Verdict::Invalid);
             let confirmed = confirm_online_violation(timeline, traces, &findings, has_violation);
-            findings.extend(ending::check_ending(timeline, confirmed));
+            findings.extend(ending::check_how_run_ended(timeline, confirmed));
             if ending::is_complete(timeline) {
                 findings.extend(evidence.findings());
-                findings.extend(rare_states::check_election_happened(
+                findings.extend(rare_states::check_election_after_leader_loss(
                     header,
                     timeline,
                     traces.raft_rules(),
                 ));
                 // Coverage caveats are irrelevant once a violation is found.
                 if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
-                    notes.splice(..0, evidence.notes());
+                    notes.splice(..0, evidence.missing_evidence_notes());
                 }
             } else if ending::was_interrupted(timeline) {
                 // An interrupted run may simply not have gathered its evidence yet, but a prefix
                 // without any conclusive operation is still vacuous.
-                findings.extend(vacuity::check_any_observation(history));
+                findings.extend(vacuity::check_has_observations(history));
             }
         }
     }
@@ -275,16 +283,17 @@ fn apply_remaining_rules(
     }
 }
 
-/// Returns whether strict serializability holds and no weaker level was specified.
-fn is_strict_serializable(levels: &IsolationReport) -> bool {
+/// Returns whether the history is strictly serializable. Also returns false if the store
+/// guarantees, or the user requested, any other isolation level.
+fn meets_strict_serializability(report: &IsolationReport) -> bool {
     let strict = IsolationLevel::STRICT_SERIALIZABLE;
-    levels.holds(strict) == Some(true)
-        && levels.promised.or(levels.asked).is_none_or(|level| level == strict)
+    report.holds(strict) == Some(true)
+        && report.promised.or(report.asked).is_none_or(|level| level == strict)
 }
 
 /// The result of checking only the client operations, before the other rules apply.
 struct ClientCheckResult {
-    report: ObjectCheckReport,
+    report: ModelCheckReport,
     findings: Vec<RuleFinding>,
     witness: Option<LinearizabilityWitness>,
     levels: Option<IsolationReport>,
@@ -299,13 +308,16 @@ impl ClientCheckResult {
 /// Maximum history size for which a linearizability search over the whole store is tried first.
 const QUICK_SEARCH_OPERATIONS_MAX: usize = 1_000;
 
-/// Budget of the whole-store search, in configurations. It takes a few milliseconds.
+/// Maximum number of states that the quick linearizability check explores. This many take a few
+/// milliseconds.
 const QUICK_SEARCH_CONFIGURATIONS_MAX: u64 = 20_000;
 
-/// Tries a short linearizability search over the whole store if the user chose the `kv` model,
-/// because that gives the smallest witness. On `None`, the isolation checker checks the same
-/// guarantee.
-fn try_quick_search(
+/// Checks linearizability with a small search budget, treating the whole store as one object. This
+/// is tried first because it gives the smallest witness.
+///
+/// Returns `None` if the search is inconclusive or does not apply (it needs the `kv` model). The
+/// caller then uses the isolation checker, which checks the same guarantee.
+fn try_quick_linearizability_check(
     history: &History,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
@@ -317,25 +329,27 @@ fn try_quick_search(
     let mut quick = *config;
     let budget = &mut quick.options.budget;
     budget.configurations = budget.configurations.min(QUICK_SEARCH_CONFIGURATIONS_MAX);
-    let checked = is_applicable.then(|| check_by_model(history, &quick, assumptions))?;
+    let checked =
+        is_applicable.then(|| check_objects_against_model(history, &quick, assumptions))?;
     let is_undecided = checked.findings.iter().any(|finding| finding.verdict == Verdict::Unknown);
     (!is_undecided).then_some(checked)
 }
 
-/// Checks each object against its model.
-fn check_by_model(
+/// Checks the operations on each object, such as a register or a queue, against the model of that
+/// data type.
+fn check_objects_against_model(
     history: &History,
     config: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
 ) -> ClientCheckResult {
-    let report = ObjectCheckReport::from_history(history, config);
+    let report = ModelCheckReport::check_history(history, config);
     let (findings, witness) = if crate::siblings::has_sibling_reads(history.header.as_ref()) {
         (siblings::check_siblings(history), None)
     } else {
         let (findings, witness) = linearizable::model_findings(history, &report);
         let is_strict = report.model == ModelChoice::Kv;
-        if is_strict && isolation::is_search_too_strict(history, config, assumptions) {
-            (isolation::downgrade_violations(findings), None)
+        if is_strict && isolation::may_promise_weaker_isolation(history, config, assumptions) {
+            (isolation::downgrade_violations_to_unknown(findings), None)
         } else {
             (findings, witness)
         }
@@ -343,37 +357,42 @@ fn check_by_model(
     ClientCheckResult { report, findings, witness, levels: None }
 }
 
-/// Returns whether `findings` confirm the violation that the online checker reported.
+/// Returns whether the check after the run also found the violation that the online checker
+/// reported during the run.
 fn confirm_online_violation(
     timeline: &Timeline,
-    traces: AvailableTraces<'_>,
-    findings: &[RuleFinding],
+    traces: NodeTraceAvailability<'_>,
+    offline_findings: &[RuleFinding],
     has_witness: bool,
-) -> OnlineConfirmation {
+) -> OnlineViolationConfirmation {
     let Some(rule) = timeline.seen_online.as_ref().and_then(|seen| seen.rule.as_ref()) else {
-        return if has_witness { OnlineConfirmation::Yes } else { OnlineConfirmation::No };
+        return if has_witness {
+            OnlineViolationConfirmation::Yes
+        } else {
+            OnlineViolationConfirmation::No
+        };
     };
     let is_same_violation =
         |finding: &RuleFinding| finding.rule == *rule && finding.verdict == Verdict::Invalid;
     match traces {
-        _ if findings.iter().any(is_same_violation) => OnlineConfirmation::Yes,
-        AvailableTraces::AtHand(_) => OnlineConfirmation::No,
-        AvailableTraces::Missing => OnlineConfirmation::NoTraces,
+        _ if offline_findings.iter().any(is_same_violation) => OnlineViolationConfirmation::Yes,
+        NodeTraceAvailability::AtHand(_) => OnlineViolationConfirmation::No,
+        NodeTraceAvailability::Missing => OnlineViolationConfirmation::NoTraces,
     }
 }
 
 fn collect_notes(
     history: &History,
     timeline: &Timeline,
-    traces: AvailableTraces<'_>,
+    traces: NodeTraceAvailability<'_>,
 ) -> Vec<String> {
     let mut notes = Vec::new();
-    notes.extend(ending::online_stop_note(timeline));
-    notes.extend(fault_notes::outside_fault_model_note(history));
+    notes.extend(ending::describe_stop_at_violation(timeline));
+    notes.extend(fault_notes::untolerated_faults_note(history));
     notes.extend(fault_notes::skipped_fault_notes(history));
     notes.extend(fault_notes::slow_heal_note(timeline));
-    notes.extend(fault_notes::clock_bypass_notes(timeline));
-    notes.extend(fault_notes::unshifted_deadline_note(history));
+    notes.extend(fault_notes::unaffected_by_clock_faults_notes(timeline));
+    notes.extend(fault_notes::clock_fault_limitation_note(history));
     notes.extend(logs::leader_conflict_note(history));
     notes.extend(mixed::skipped_workload_notes(history));
     if let Some(cut) = history.cut_line {
@@ -385,7 +404,7 @@ fn collect_notes(
             cut.line, cut.bytes
         ));
     }
-    let n_unmatched = history.marks.iter().filter(|mark| mark.is_external_operation()).count();
+    let n_unmatched = history.marks.iter().filter(|mark| mark.is_other_tools_operation()).count();
     if n_unmatched > 0 {
         let lines = if n_unmatched == 1 { "line that reports" } else { "lines that report" };
         notes.push(format!(
@@ -393,18 +412,18 @@ fn collect_notes(
              because `process` is a name instead of a client number"
         ));
     }
-    notes.extend(vacuity::coverage_notes(history));
+    notes.extend(vacuity::notes_on_coverage_gaps(history));
     if traces::header_if_traced(history).is_some() {
         match traces {
-            AvailableTraces::Missing => notes.push(
+            NodeTraceAvailability::Missing => notes.push(
                 "the trace rules were not checked, because the node traces are missing".into(),
             ),
-            AvailableTraces::AtHand(_) if timeline.end.is_none() => {
+            NodeTraceAvailability::AtHand(_) if timeline.end.is_none() => {
                 let note = "the history has no end marker, so nodes may still have been writing their \
                      traces; rules about missing events were not checked";
                 notes.push(note.into());
             }
-            AvailableTraces::AtHand(node_traces) => {
+            NodeTraceAvailability::AtHand(node_traces) => {
                 notes.extend(node_traces.raft().into_iter().flat_map(|raft| raft.notes()))
             }
         }
@@ -415,11 +434,11 @@ fn collect_notes(
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    AvailableTraces as Traces, CheckOptions as Judging, CheckResult as Judgement,
-    LOG_RULE as OF_LOGS, ModelSource as Chosen, ObjectCheckReport as Examination,
+    CheckOptions as Judging, CheckResult as Judgement, LOG_RULE as OF_LOGS,
+    ModelCheckReport as Examination, ModelChoiceSource as Chosen, NodeTraceAvailability as Traces,
     ViolationClass as Class, check_history as judge, check_history_with as judge_with,
     check_interpretations as judge_interpretations,
-    check_interpretations_at as judge_interpretations_at, check_levels as judge_levels,
+    check_interpretations_at_level as judge_interpretations_at, check_levels as judge_levels,
     check_transaction_file as judge_transactions, checked_history as examined,
     uses_isolation_checker as has_levels,
 };

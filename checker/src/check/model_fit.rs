@@ -9,7 +9,7 @@ use super::CheckResult;
 use super::unknown_functions::CUSTOM_MODEL_HINT;
 use crate::escape::printable;
 use crate::finding::RuleFinding;
-use crate::formats::interpret::{Interpretation, InterpretationSet, ValueEquality};
+use crate::formats::interpret::{HistoryInterpretations, Interpretation, ValueEquality};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::value_text::REAL_NULL;
@@ -22,7 +22,8 @@ const RULE: &str = "interpretation";
 /// Maximum length of a value in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// The JSON type of a value. Values of the same shape resemble each other.
+/// The JSON type of a value, used to tell whether a value that was read resembles one that was
+/// written.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum JsonShape {
     Number,
@@ -47,20 +48,21 @@ impl JsonShape {
     }
 }
 
-/// How well the values read in a history match the shapes of the values written.
+/// Classifies a history's reads by whether the value read has the same JSON type as some written
+/// value.
 #[derive(Default)]
-struct ModelFit {
-    /// Indices of the reads whose values resemble no write.
+struct ReadValueTypeStats {
+    /// Indices of the reads that returned a JSON type that no write used.
     misfits: Vec<usize>,
-    /// Indices of the reads of an empty list, which some models treat as null and others as a
-    /// value.
+    /// Indices of the reads that returned `[]`. They are listed separately, because `[]` means "no
+    /// value" in some models and is an ordinary value in others.
     empty_lists: Vec<usize>,
     n_fitting: usize,
     n_empty: usize,
 }
 
-/// Returns the value that an operation wrote and, for an add or enqueue, its result, which may be
-/// the element.
+/// Returns the values that an operation may have stored. For an add or enqueue, its result is
+/// included as well as its argument, because some stores return the element as they stored it.
 fn written_values(history: &History, operation: &Operation) -> [Option<ValueId>; 2] {
     match history.function(operation) {
         "write" => [Some(operation.argument), None],
@@ -70,20 +72,21 @@ fn written_values(history: &History, operation: &Operation) -> [Option<ValueId>;
     }
 }
 
-impl ModelFit {
-    fn new(history: &History, model: ModelChoice) -> ModelFit {
+impl ReadValueTypeStats {
+    fn new(history: &History, model: ModelChoice) -> ReadValueTypeStats {
         let values = history.operations.iter().flat_map(|it| written_values(history, it)).flatten();
         let values = values.filter(|value| *value != ValueId::NULL);
         let shapes: FxHashSet<JsonShape> =
             values.map(|it| JsonShape::from_json(&history.value(it))).collect();
-        let mut fit = ModelFit::default();
+        let mut fit = ReadValueTypeStats::default();
         for (index, operation) in history.operations.iter().enumerate() {
             let f = history.function(operation);
             if operation.outcome != Outcome::Ok || !matches!(f, "read" | "dequeue" | "drain") {
                 continue;
             }
             let seen = ModelValue::from_id(history, operation.observed().unwrap_or(ValueId::NULL));
-            let is_list = f == "drain" || (f == "read" && model.noun() == ModelChoice::Set.noun());
+            let is_list = f == "drain"
+                || (f == "read" && model.object_noun() == ModelChoice::Set.object_noun());
             let mut values = seen.members().filter(|_| is_list).unwrap_or_else(|| vec![seen]);
             values.retain(|value| {
                 *value != ModelValue::Null && *value != ModelValue::from_json(REAL_NULL)
@@ -103,35 +106,47 @@ impl ModelFit {
         fit
     }
 
-    /// Returns whether the model is plausible. Empty reads fit every model, so a single misfit
-    /// among them counts as a violation rather than as a wrong guess.
-    fn is_plausible(&self) -> bool {
+    /// Returns whether the reads are consistent with the guessed model. They are if any of these
+    /// holds:
+    ///
+    /// - some read returned the same JSON type as a write
+    /// - no read returned an unexpected type
+    /// - just one read did, and others were empty; that is more likely a real violation than a
+    ///   wrong guess
+    fn fits_guessed_model(&self) -> bool {
         self.n_fitting > 0
             || self.misfits.is_empty()
             || (self.misfits.len() == 1 && self.n_empty > 0)
     }
 }
 
-/// Downgrades a violation of a guessed model to unknown if no interpretation of the file fits that
-/// model. A violation that remains without the misfit reads is kept. `check` checks a modified
-/// history.
-pub(super) fn downgrade_if_model_misfits(
-    interpretations: &InterpretationSet,
+/// Changes an invalid verdict to unknown if the violation may be due to a wrongly guessed model.
+/// The sign of a wrong guess is that reads return different JSON types than were written, however
+/// the file is interpreted.
+///
+/// The verdict stays invalid if the history is invalid even without those reads. `check` is called
+/// to find that out.
+pub(super) fn downgrade_if_model_guess_is_doubtful(
+    interpretations: &HistoryInterpretations,
     result: CheckResult,
     check: impl Fn(&History) -> CheckResult,
 ) -> CheckResult {
     let model = result.examination.model;
     let is_known = model.is_register()
-        || [ModelChoice::Set, ModelChoice::Queue].iter().any(|known| known.noun() == model.noun());
+        || [ModelChoice::Set, ModelChoice::Queue]
+            .iter()
+            .any(|known| known.object_noun() == model.object_noun());
     let candidates = || std::iter::once(&interpretations.main).chain(&interpretations.others);
     let is_unwrapped = |interpretation: &&Interpretation| {
-        interpretation.flags.contains(&ValueEquality::Alike.flag())
+        interpretation.flags.contains(&ValueEquality::Alike.cli_option())
     };
     // An interpretation that unwraps values counts only if it makes every read fit.
-    let fits = |interpretation: &Interpretation| match ModelFit::new(&interpretation.history, model)
-    {
+    let fits = |interpretation: &Interpretation| match ReadValueTypeStats::new(
+        &interpretation.history,
+        model,
+    ) {
         fit if is_unwrapped(&interpretation) => fit.misfits.is_empty(),
-        fit => fit.is_plausible(),
+        fit => fit.fits_guessed_model(),
     };
     if !is_known || interpretations.has_value_options || candidates().any(fits) {
         return result;
@@ -140,7 +155,7 @@ pub(super) fn downgrade_if_model_misfits(
         .find(|interpretation| !is_unwrapped(interpretation))
         .unwrap_or(&interpretations.main)
         .history;
-    let ModelFit { misfits, empty_lists, .. } = ModelFit::new(history, model);
+    let ReadValueTypeStats { misfits, empty_lists, .. } = ReadValueTypeStats::new(history, model);
     let Some(first) = misfits.first().map(|&index| history.operations[index]) else {
         return result;
     };
@@ -155,22 +170,22 @@ pub(super) fn downgrade_if_model_misfits(
     let message = format!(
         "the history does not look like operations on a {}: no read returns anything resembling a \
          written value; for example, line {} returns {}",
-        model.noun(),
+        model.object_noun(),
         first.complete_line().unwrap_or_default(),
         printable(
             &history.display_value(first.observed().unwrap_or(ValueId::NULL)),
             SHOWN_CHARS_MAX
         ),
     );
-    let as_set = reads_list_written_values(history, &misfits).then(|| {
+    let as_set = reads_return_lists_of_written_values(history, &misfits).then(|| {
         format!(
             "if writes insert elements and reads list them, type `{}`",
-            interpretations.fields.format_option_with(["add=write".to_owned()])
+            interpretations.fields.to_fields_option(["add=write".to_owned()])
         )
     });
     let named = format!(
         "if the object really is a {}, pass `--model {}` to see the violation",
-        model.noun(),
+        model.object_noun(),
         model.name()
     );
     let evidence = as_set.into_iter().chain([CUSTOM_MODEL_HINT.to_owned(), named]);
@@ -178,12 +193,13 @@ pub(super) fn downgrade_if_model_misfits(
     CheckResult { verdict: Verdict::Unknown, findings, witness: None, notes: rest.notes, ..result }
 }
 
-/// Returns whether these reads return lists that contain only arguments of `write`.
-fn reads_list_written_values(history: &History, reads: &[usize]) -> bool {
+/// Returns whether every read in `read_indices` returned a list whose elements were all written by
+/// `write` operations.
+fn reads_return_lists_of_written_values(history: &History, read_indices: &[usize]) -> bool {
     let writes = history.operations.iter().filter(|operation| operation.f == OpFunction::Write);
     let written: FxHashSet<ModelValue> =
         writes.map(|write| ModelValue::from_id(history, write.argument)).collect();
-    reads.iter().all(|&index| {
+    read_indices.iter().all(|&index| {
         let members = history.operations[index]
             .observed()
             .and_then(|it| ModelValue::from_id(history, it).members());

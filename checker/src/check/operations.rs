@@ -8,7 +8,7 @@
 use rustc_hash::FxHashSet;
 
 use super::isolation::{RULE, UNKNOWN_VERSION_ORDER, level_name, result_from_levels};
-use super::linearizable::{CheckOptions, ObjectCheckReport, select_model};
+use super::linearizable::{CheckOptions, ModelCheckReport, select_model};
 use super::timeline::Timeline;
 use super::{CheckAssumptions, ClientCheckResult};
 use crate::finding::RuleFinding;
@@ -20,7 +20,9 @@ use crate::transactions::{
 };
 use crate::verdict::Verdict;
 
-/// Checks plain operations at `level`. Returns `None` if their own model should check them instead.
+/// Checks plain reads and writes at isolation level `level`, treating each as a one-operation
+/// transaction. Returns `None` if the caller should check the history against its model instead,
+/// for example when `level` amounts to linearizability.
 pub(super) fn check_operations_at_level(
     history: &History,
     config: &CheckOptions<'_>,
@@ -30,12 +32,12 @@ pub(super) fn check_operations_at_level(
 ) -> Option<ClientCheckResult> {
     let (model, _) = select_model(history, config.model);
     if !matches!(model, ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv) {
-        let noun = model.noun();
+        let noun = model.object_noun();
         let message = format!(
             "isolation levels apply only to transactions, registers and lists, but this history \
              is of a {noun}: remove `--level` to check it as a {noun}"
         );
-        return assumptions.level.is_some().then(|| unknown_result(config, message));
+        return assumptions.level.is_some().then(|| result_with_unknown_verdict(config, message));
     }
     if history.operations.is_empty() {
         return None;
@@ -58,9 +60,13 @@ pub(super) fn check_operations_at_level(
         Err(why) => why,
     };
     let is_implied = has_times || level.order != OrderConstraint::RealTime;
-    let checked = is_implied.then(|| prove_by_linearizability(history, config, level)).flatten();
+    let checked =
+        is_implied.then(|| prove_level_via_linearizability(history, config, level)).flatten();
     Some(checked.unwrap_or_else(|| {
-        unknown_result(config, format!("{} could not be checked: {why}", level_name(level)))
+        result_with_unknown_verdict(
+            config,
+            format!("{} could not be checked: {why}", level_name(level)),
+        )
     }))
 }
 
@@ -122,17 +128,18 @@ fn unchecked_cas_note(n_unchecked: usize) -> Option<String> {
 }
 
 /// Builds a result with an unknown verdict and `message` as the reason.
-fn unknown_result(config: &CheckOptions<'_>, message: String) -> ClientCheckResult {
+fn result_with_unknown_verdict(config: &CheckOptions<'_>, message: String) -> ClientCheckResult {
     ClientCheckResult {
-        report: ObjectCheckReport::for_transactions(config),
+        report: ModelCheckReport::empty_for_isolation_check(config),
         findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
         witness: None,
         levels: None,
     }
 }
 
-/// Returns a valid result if the history is linearizable, which implies `level`.
-fn prove_by_linearizability(
+/// Tries to show that the history satisfies `level` by showing that it is linearizable, which is
+/// stronger. Returns a valid result on success, and otherwise `None`.
+fn prove_level_via_linearizability(
     history: &History,
     config: &CheckOptions<'_>,
     level: IsolationLevel,
@@ -140,15 +147,16 @@ fn prove_by_linearizability(
     if !real_time_implies_session_order(history) {
         return None;
     }
-    let report = ObjectCheckReport::from_history(history, config);
+    let report = ModelCheckReport::check_history(history, config);
     let is_valid = report.objects.iter().all(|object| object.verdict() == Verdict::Valid);
     let message = format!("{} holds: the history is linearizable", level_name(level));
     let findings = vec![RuleFinding::new(RULE, Verdict::Valid, message)];
     is_valid.then_some(ClientCheckResult { report, findings, witness: None, levels: None })
 }
 
-/// Returns whether clocks are exact and no client invokes an operation at the instant its previous
-/// one completes. Linearizability would treat such operations as concurrent, losing session order.
+/// Returns whether real-time order alone keeps each client's operations in order. It does not if
+/// the clocks are inexact, or if a client invokes an operation at the instant its previous one
+/// completes: the two would count as concurrent.
 fn real_time_implies_session_order(history: &History) -> bool {
     let ends: FxHashSet<(u64, u64)> = history
         .operations

@@ -10,8 +10,8 @@
 //!
 //! The retry check needs `"retries": true` in the header and `retried_ok`, the number of operations
 //! that succeeded after more than one attempt, in the
-//! [`RoleGuesser::Counters`](crate::history::mark::HarnessFinding::Counters) of `clients`. Without that
-//! counter it reports nothing.
+//! [`RoleGuesser::Counters`](crate::history::mark::HarnessObservation::Counters) of `clients`.
+//! Without that counter it reports nothing.
 
 use serde_json::Value;
 
@@ -24,28 +24,28 @@ use crate::trace::raft::RaftRules;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Number of election timeouts for which a leader must be unavailable before an election is
-/// expected.
+/// A new election is expected once the leader has been unavailable for this many election timeouts.
 const ELECTION_TIMEOUTS: u64 = 2;
 
 /// Reports a run in which a fault removed the leader and left a connected majority, yet no leader
 /// was elected.
-pub(super) fn check_election_happened(
+pub(super) fn check_election_after_leader_loss(
     header: &HistoryHeader,
     timeline: &Timeline,
     raft: Option<&RaftRules>,
 ) -> Option<RuleFinding> {
     let raft = raft?;
-    let election_ns = raft.election_ms()?.saturating_mul(NS_PER_MS);
+    let election_ns = raft.max_election_timeout_ms()?.saturating_mul(NS_PER_MS);
     let origin_ns = header.clock.origin_ns;
     let mut leader_faults = timeline.injected().filter_map(|injection| {
         let (began_ns, ended_ns) = (injection.applied_ns?, injection.heal_asked_ns?);
         let effect = parse_fault_effect(injection)?;
         let leader = raft.leader_at(origin_ns.saturating_add(began_ns))?;
         // For an intermittent fault, only one continuous active period counts.
-        let lasted_ns =
-            ended_ns.saturating_sub(began_ns).min(active_period_ns(injection).unwrap_or(u64::MAX));
-        forces_election(
+        let lasted_ns = ended_ns
+            .saturating_sub(began_ns)
+            .min(intermittent_fault_on_time_ns(injection).unwrap_or(u64::MAX));
+        fault_forces_election(
             header,
             &effect,
             leader,
@@ -55,12 +55,13 @@ pub(super) fn check_election_happened(
     });
     let (injection, leader, began_ns) = leader_faults.next()?;
     let was_elected =
-        raft.elections_ns().any(|elected_ns| elected_ns > origin_ns.saturating_add(began_ns));
+        raft.election_times_ns().any(|elected_ns| elected_ns > origin_ns.saturating_add(began_ns));
     (!was_elected).then(|| no_election_finding(injection, leader))
 }
 
-/// Returns the length of one active period of an intermittent fault.
-pub(super) fn active_period_ns(injection: &InjectionRecord) -> Option<u64> {
+/// For a fault that repeatedly switches on and off, returns how long it stays on each time. Returns
+/// `None` for other faults.
+pub(super) fn intermittent_fault_on_time_ns(injection: &InjectionRecord) -> Option<u64> {
     let on_ms = injection.resolved.as_ref()?.get("beat")?.get("on_ms")?.as_u64()?;
     Some(on_ms.saturating_mul(NS_PER_MS))
 }
@@ -73,13 +74,14 @@ fn no_election_finding(injection: &InjectionRecord, leader: &str) -> RuleFinding
     vacuous_finding(RULE, &message, "give the election more time with a longer `--fault-for`")
 }
 
-/// Returns whether a fault kills `leader`, or pauses or isolates it for long, while leaving a
-/// majority that can elect a successor.
-fn forces_election(
+/// Returns whether a fault must lead to a new election: it makes `leader` unavailable, and a
+/// majority of the nodes can still communicate. A kill always counts; a pause or partition counts
+/// only if `outlasts_election_timeouts`.
+fn fault_forces_election(
     header: &HistoryHeader,
     effect: &NodeFaultEffect,
     leader: &str,
-    is_long: bool,
+    outlasts_election_timeouts: bool,
 ) -> bool {
     let is_listed = |nodes: &[String]| nodes.iter().any(|node| node == leader);
     let cut_off = |node: &&String| {
@@ -91,13 +93,17 @@ fn forces_election(
     let n_cut_off = header.nodes.iter().filter(cut_off).count();
     let is_isolated =
         2 * (header.nodes.len() - n_cut_off.min(header.nodes.len())) <= header.nodes.len();
-    let is_unavailable =
-        is_listed(&effect.down) || (is_long && (is_listed(&effect.paused) || is_isolated));
+    let is_unavailable = is_listed(&effect.down)
+        || (outlasts_election_timeouts && (is_listed(&effect.paused) || is_isolated));
     is_unavailable && has_connected_majority(&header.nodes, std::slice::from_ref(effect))
 }
 
-/// Returns a message if retries were enabled and faults injected, but no retry succeeded.
-pub(super) fn check_retry_succeeded(header: &HistoryHeader, timeline: &Timeline) -> Option<String> {
+/// Returns a warning if the run never exercised a successful retry, although retries were enabled
+/// and faults were injected.
+pub(super) fn warn_if_no_retry_succeeded(
+    header: &HistoryHeader,
+    timeline: &Timeline,
+) -> Option<String> {
     let retries = header.extra.get("retries").and_then(Value::as_bool).unwrap_or(false);
     let retried_ok = timeline.counters.get("clients")?.get("retried_ok")?;
     let is_missing = retries && *retried_ok == 0 && timeline.injected().next().is_some();

@@ -6,22 +6,24 @@
 //! any store look dead.
 
 use super::crash::log_evidence;
-use super::timeline::{InjectionRecord, ReadinessTrigger, ReadinessWait, Timeline};
+use super::timeline::{InjectionRecord, NodeReadinessWait, ReadinessWaitReason, Timeline};
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
 const RULE: &str = "readiness";
 
-/// Delay of the harness's ticker at which the system's slowness stops being evidence: four
-/// heartbeats of 50 ms.
+/// Shortest harness stall that excuses a slow response from the system under test. A stall is a
+/// period in which the harness gets no CPU time. The value equals four heartbeat intervals of 50
+/// ms.
 pub const STALL_MS: u64 = 200;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Returns a reason why a healthy store might have been slow at the end of the run: a harness
-/// stall, or the first of the readiness and heal findings.
-pub(super) fn slowness_excuse(
+/// Returns an explanation for slowness at the end of the run that is not the store's fault, if
+/// there is one. Either the harness was starved of CPU, or `recovery_findings` shows that a node
+/// was not ready or a fault was not healed.
+pub(super) fn excuse_for_slow_recovery(
     timeline: &Timeline,
     recovery_findings: &[RuleFinding],
 ) -> Option<String> {
@@ -36,9 +38,9 @@ pub(super) fn check_readiness(timeline: &Timeline) -> Vec<RuleFinding> {
     failed.filter_map(|readiness| not_ready_finding(readiness, timeline)).collect()
 }
 
-fn not_ready_finding(readiness: &ReadinessWait, timeline: &Timeline) -> Option<RuleFinding> {
+fn not_ready_finding(readiness: &NodeReadinessWait, timeline: &Timeline) -> Option<RuleFinding> {
     let found = match readiness.after {
-        ReadinessTrigger::Start => {
+        ReadinessWaitReason::Start => {
             let message = format!(
                 "node {} was not ready within {} of its start",
                 readiness.node,
@@ -46,11 +48,11 @@ fn not_ready_finding(readiness: &ReadinessWait, timeline: &Timeline) -> Option<R
             );
             RuleFinding::new(RULE, Verdict::HarnessError, message)
         }
-        ReadinessTrigger::Restart | ReadinessTrigger::Recovery => {
+        ReadinessWaitReason::Restart | ReadinessWaitReason::Recovery => {
             match heal_status_during_wait(readiness, timeline) {
-                // A node that restarts during other faults may be waiting for its peers, so only the
-                // wait after the last heal counts.
-                HealStatus::StillActive(_) if readiness.after == ReadinessTrigger::Restart => {
+                // A node that restarts during other faults may be waiting for its peers, so only
+                // the wait after the last heal counts.
+                HealStatus::StillActive(_) if readiness.after == ReadinessWaitReason::Restart => {
                     return None;
                 }
                 HealStatus::StillActive(name) => {
@@ -67,7 +69,7 @@ fn not_ready_finding(readiness: &ReadinessWait, timeline: &Timeline) -> Option<R
                     )
                 }
                 HealStatus::Verified => {
-                    let after = if readiness.after == ReadinessTrigger::Restart {
+                    let after = if readiness.after == ReadinessWaitReason::Restart {
                         "its restart"
                     } else {
                         "the last heal"
@@ -92,7 +94,7 @@ fn not_ready_finding(readiness: &ReadinessWait, timeline: &Timeline) -> Option<R
     Some(found.with_evidence(reason.chain(log_evidence(&readiness.node, &readiness.log_tail))))
 }
 
-fn inconclusive_finding(readiness: &ReadinessWait, why: &str) -> RuleFinding {
+fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding {
     let message = format!(
         "node {} was not ready within {}, but liveness cannot be checked: {why}",
         readiness.node,
@@ -101,20 +103,24 @@ fn inconclusive_finding(readiness: &ReadinessWait, why: &str) -> RuleFinding {
     RuleFinding::new(RULE, Verdict::Unknown, message)
 }
 
-fn format_wait_time(readiness: &ReadinessWait) -> String {
+fn format_wait_time(readiness: &NodeReadinessWait) -> String {
     seconds(readiness.waited_ms.saturating_mul(NS_PER_MS))
 }
 
-/// Whether all faults were healed while the harness waited for a node.
+/// Whether the cluster was free of faults while the harness waited for a node to become ready. If
+/// not, or if unsure, the variant holds the name of the fault in question.
 enum HealStatus {
     Verified,
     StillActive(String),
     Unverified(String),
 }
 
-/// Examines every fault that started before the wait ended. Its heal must have been requested
-/// before the wait started, and verified at any time.
-fn heal_status_during_wait(readiness: &ReadinessWait, timeline: &Timeline) -> HealStatus {
+/// Returns whether the cluster was free of faults while the harness waited for a node to become
+/// ready.
+///
+/// Each fault's heal must have been requested before the wait began. The probe that confirms the
+/// heal may come later. Faults that began after the wait are ignored.
+fn heal_status_during_wait(readiness: &NodeReadinessWait, timeline: &Timeline) -> HealStatus {
     // The wait is recorded in whole milliseconds; subtract one to allow for rounding.
     let wait_ns = readiness.waited_ms.saturating_sub(1).saturating_mul(NS_PER_MS);
     let wait_began_ns = readiness.time_ns.saturating_sub(wait_ns);

@@ -10,29 +10,30 @@ use crate::verdict::Verdict;
 
 const RULE: &str = "siblings";
 
-/// Checks all keys and returns at most one finding per verdict.
+/// Checks a store whose reads return several concurrent values (siblings). The results for all keys
+/// are summarised as at most one finding per verdict.
 pub(super) fn check_siblings(history: &History) -> Vec<RuleFinding> {
     let anomalies = siblings::check(history);
     let (unchecked, violations): (Vec<_>, Vec<_>) =
         anomalies.iter().partition(|(_, anomaly)| matches!(anomaly, SiblingAnomaly::Unjudged(_)));
     let mut findings = Vec::new();
     if let Some((key, anomaly)) =
-        violations.iter().min_by_key(|(_, anomaly)| certain_at_ns(history, anomaly))
+        violations.iter().min_by_key(|(_, anomaly)| anomaly_observed_at_ns(history, anomaly))
     {
         findings.push(
             anomaly_finding(history, *key, anomaly)
-                .with_evidence(describe_total(violations.len(), "keys violate this rule")),
+                .with_evidence(format_total_if_several(violations.len(), "keys violate this rule")),
         );
     }
     if findings.is_empty() {
         findings.extend(
             siblings::find_stale_sibling(history)
-                .map(|indices| stale_sibling_finding(history, indices)),
+                .map(|indices| overwritten_sibling_finding(history, indices)),
         );
     }
     if let Some((key, SiblingAnomaly::Unjudged(reason))) = unchecked.first() {
         let message = format!("{} could not be checked: {reason}", describe_key(history, *key));
-        let more = describe_total(unchecked.len(), "keys could not be checked");
+        let more = format_total_if_several(unchecked.len(), "keys could not be checked");
         findings.push(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(more));
     }
     if findings.is_empty() && !history.operations.is_empty() {
@@ -43,8 +44,10 @@ pub(super) fn check_siblings(history: &History) -> Vec<RuleFinding> {
     findings
 }
 
-fn stale_sibling_finding(history: &History, indices: [usize; 3]) -> RuleFinding {
-    let [older, newer, read] = indices.map(|index| &history.operations[index]);
+/// Builds the finding for a read that still returned an overwritten value. The indices are those of
+/// the older write, the newer write and the read.
+fn overwritten_sibling_finding(history: &History, operation_indices: [usize; 3]) -> RuleFinding {
+    let [older, newer, read] = operation_indices.map(|index| &history.operations[index]);
     let [old, new] = [older, newer].map(|write| ModelValue::from_id(history, write.argument));
     let message = format!(
         "a read of {} returned both {old} and {new}, but {new} was written after {old} was \
@@ -56,12 +59,12 @@ fn stale_sibling_finding(history: &History, indices: [usize; 3]) -> RuleFinding 
         .with_evidence(operations.map(|(f, operation)| describe_operation(history, f, operation)))
 }
 
-fn describe_total(count: usize, description: &str) -> Option<String> {
+fn format_total_if_several(count: usize, description: &str) -> Option<String> {
     (count > 1).then(|| format!("in total, {count} {description}; this is the first"))
 }
 
 /// Returns the completion time of the read that proved the anomaly.
-fn certain_at_ns(history: &History, anomaly: &SiblingAnomaly) -> Option<u64> {
+fn anomaly_observed_at_ns(history: &History, anomaly: &SiblingAnomaly) -> Option<u64> {
     match anomaly {
         SiblingAnomaly::Phantom { read, .. } | SiblingAnomaly::Lost { read, .. } => {
             history.operations[*read].returned_ns()
@@ -123,7 +126,7 @@ fn describe_operation(history: &History, f: &str, operation: &Operation) -> Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{AvailableTraces, check_history};
+    use crate::check::{NodeTraceAvailability, check_history};
 
     const HEADER: &str = r#"{"squall_history":1,"reads":"sets"}"#;
 
@@ -140,7 +143,7 @@ mod tests {
             ),
         ];
         let history = History::read(lines.join("\n").as_bytes()).unwrap();
-        let result = check_history(&history, AvailableTraces::Missing);
+        let result = check_history(&history, NodeTraceAvailability::Missing);
         (result.verdict, result.findings)
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::history::History;
-use crate::history::mark::{EndReason, FaultStage, HarnessFinding, InjectionStage};
+use crate::history::mark::{EndReason, FaultStageEvent, HarnessObservation, InjectionStage};
 
 /// The non-client events of one history, grouped by kind and in history order.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -15,22 +15,23 @@ pub struct Timeline {
     /// The fault injections, one for each id in the schedule.
     pub injections: Vec<InjectionRecord>,
     /// The waits for a node to become ready.
-    pub readiness: Vec<ReadinessWait>,
+    pub readiness: Vec<NodeReadinessWait>,
     /// The exits of node processes.
     pub exits: Vec<NodeExit>,
     /// The start time, in nanoseconds, and the name of each phase.
     pub phases: Vec<(u64, String)>,
-    /// The longest delay of the harness's ticker, in milliseconds; 0 if none was recorded.
+    /// The longest time for which the harness was starved of CPU, in milliseconds; 0 if no stall
+    /// was recorded.
     pub worst_stall_ms: u64,
-    /// Counters by node name, with the clients' counters under `clients`. Later values replace
-    /// earlier ones.
+    /// The last reported statistics counters of each node, by node name and then counter name. The
+    /// clients' counters are under the name `clients`.
     pub counters: BTreeMap<String, BTreeMap<String, u64>>,
     /// The first violation that the online checker reported, if any.
     pub seen_online: Option<OnlineViolationRecord>,
-    /// Observations of how nodes read their wall clocks.
-    pub clock_watches: Vec<ClockReadObservation>,
+    /// Reports on whether each node reads its wall clock in a way that clock faults can affect.
+    pub clock_watches: Vec<ClockFaultBypassReport>,
     /// How the recording ended; `None` if it is truncated.
-    pub end: Option<RecordingEnd>,
+    pub end: Option<HistoryEndRecord>,
 }
 
 /// The stages of one fault injection, from request to heal. Times are nanoseconds on the history's
@@ -47,11 +48,12 @@ pub struct InjectionRecord {
     pub applied_ns: Option<u64>,
     /// When the nemesis started to heal the fault.
     pub heal_asked_ns: Option<u64>,
-    /// When the heal was probed.
+    /// When a probe checked that the fault had been healed.
     pub healed_ns: Option<u64>,
-    /// Whether every probe confirmed that the fault took effect; `None` if no probe ran.
+    /// Whether the fault took effect according to all of its probes; `None` if no probe ran.
     pub bit: Option<bool>,
-    /// Whether a probe confirmed the effect, but a later probe before the heal did not.
+    /// Whether the fault stopped having an effect before it was healed: one probe saw the effect,
+    /// but a later one did not.
     pub ceased: bool,
     /// Whether the probe confirmed the heal; `None` if no probe ran.
     pub healed: Option<bool>,
@@ -61,7 +63,8 @@ pub struct InjectionRecord {
     pub asked: Option<Value>,
     /// The fault with roles resolved to nodes, and partition shapes to pairs of nodes.
     pub resolved: Option<Value>,
-    /// The full result of the first probe of the fault's effect, or of the first that failed.
+    /// The raw result of the probe that checked whether the fault took effect. With several probes,
+    /// this is the first failed one, or the first one if none failed.
     pub bite_probe: Option<Value>,
     /// The full result of the latest probe, for use as evidence.
     pub probe: Option<Value>,
@@ -98,7 +101,8 @@ impl InjectionRecord {
         if self.skipped.is_some() { None } else { self.asked_ns.or(self.applied_ns) }
     }
 
-    /// Returns whether any recorded stage implies that the fault was applied.
+    /// Returns whether the fault was actually injected. A later stage, such as a probe or a heal,
+    /// counts as proof too.
     pub fn was_applied(&self) -> bool {
         self.applied_ns.is_some()
             || self.bit.is_some()
@@ -106,12 +110,12 @@ impl InjectionRecord {
             || self.healed_ns.is_some()
     }
 
-    fn record_stage(&mut self, time_ns: u64, stage: FaultStage) {
+    fn record_stage(&mut self, time_ns: u64, stage: FaultStageEvent) {
         match stage.stage {
             InjectionStage::Asked => self.asked_ns = Some(time_ns),
             InjectionStage::Applied => self.applied_ns = Some(time_ns),
             InjectionStage::Probed => {
-                let took_effect = probe_ok(stage.probe.as_ref());
+                let took_effect = did_probe_succeed(stage.probe.as_ref());
                 self.ceased |= self.bit == Some(true) && !took_effect;
                 // Keep the first probe result, unless a later one contradicts its success.
                 if self.bit.is_none_or(|confirmed| confirmed && !took_effect) {
@@ -122,7 +126,7 @@ impl InjectionRecord {
             InjectionStage::HealAsked => self.heal_asked_ns = Some(time_ns),
             InjectionStage::Healed => {
                 self.healed_ns = Some(time_ns);
-                self.healed = stage.probe.as_ref().map(|probe| probe_ok(Some(probe)));
+                self.healed = stage.probe.as_ref().map(|probe| did_probe_succeed(Some(probe)));
             }
             InjectionStage::Skipped => {
                 self.skipped = Some(stage.reason.unwrap_or_else(|| "no reason given".into()))
@@ -141,19 +145,19 @@ impl InjectionRecord {
 }
 
 /// Returns whether a probe reports `"ok": true`. Anything else proves nothing.
-fn probe_ok(probe: Option<&Value>) -> bool {
+fn did_probe_succeed(probe: Option<&Value>) -> bool {
     probe.and_then(|probe| probe.get("ok")).and_then(Value::as_bool).unwrap_or(false)
 }
 
-/// One wait for a node to become ready: a [`HarnessFinding::Ready`] with its time.
+/// One wait for a node to become ready: a [`HarnessObservation::Ready`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadinessWait {
+pub struct NodeReadinessWait {
     /// When the wait ended, in nanoseconds.
     pub time_ns: u64,
     /// Name of the node.
     pub node: String,
     /// The event that the wait followed.
-    pub after: ReadinessTrigger,
+    pub after: ReadinessWaitReason,
     /// Whether the node became ready.
     pub ok: bool,
     /// Duration of the wait, in milliseconds.
@@ -166,16 +170,16 @@ pub struct ReadinessWait {
 
 /// The event after which the harness waited for a node to become ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadinessTrigger {
+pub enum ReadinessWaitReason {
     /// The start of the cluster.
     Start,
     /// The restart of this node, while other faults may be active.
     Restart,
-    /// The heal of all faults, before the final reads.
+    /// All faults were healed at the end of the run, and the final reads come next.
     Recovery,
 }
 
-/// The exit of a node process: a [`HarnessFinding::Exit`] with its time.
+/// The exit of a node process: a [`HarnessObservation::Exit`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeExit {
     /// When the exit was noticed, in nanoseconds.
@@ -190,7 +194,7 @@ pub struct NodeExit {
     pub log_tail: Vec<String>,
 }
 
-/// A violation that the online checker reported: a [`HarnessFinding::Violation`] with its time.
+/// A violation that the online checker reported: a [`HarnessObservation::Violation`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OnlineViolationRecord {
     /// When the violation was reported, in nanoseconds.
@@ -203,26 +207,28 @@ pub struct OnlineViolationRecord {
     pub rule: Option<String>,
 }
 
-/// An observation of how a node reads its wall clock, from a [`HarnessFinding::ClockWatch`].
+/// A report on whether a node reads its wall clock in ways that bypass clock faults, from a
+/// [`HarnessObservation::ClockWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClockReadObservation {
+pub struct ClockFaultBypassReport {
     /// Name of the node.
     pub node: String,
-    /// Number of wall-clock reads that bypassed clock faults.
+    /// Number of times that the node read the wall clock by a system call. Clock faults only affect
+    /// reads through the vDSO.
     pub n_past: u64,
     /// Total number of system calls observed.
     pub n_calls: u64,
-    /// Number of processes that clock faults do not affect.
+    /// Number of the node's processes that are immune to clock faults, such as 32-bit programs.
     pub n_unreached: u64,
-    /// The program that bypassed clock faults.
+    /// The last of the node's programs that was seen to read the real time despite clock faults.
     pub program: Option<String>,
-    /// The reason why the node could not be monitored, if so.
+    /// Why the node's clock reads could not be observed; `None` if they could.
     pub reason: Option<String>,
 }
 
-/// The end of the recording: a [`HarnessFinding::End`] with its time.
+/// The end of the recording: a [`HarnessObservation::End`] with its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordingEnd {
+pub struct HistoryEndRecord {
     /// When the recording ended, in nanoseconds.
     pub time_ns: u64,
     /// Why the recording ended.
@@ -231,7 +237,7 @@ pub struct RecordingEnd {
     pub detail: Option<String>,
 }
 
-/// The `f` of the nemesis event that heals all faults at once.
+/// Function name (`f` field) of the nemesis event that heals all faults at once.
 const HEAL_ALL: &str = "heal-all";
 
 impl Timeline {
@@ -259,16 +265,16 @@ impl Timeline {
         timeline
     }
 
-    fn record_finding(&mut self, time_ns: u64, finding: HarnessFinding) {
+    fn record_finding(&mut self, time_ns: u64, finding: HarnessObservation) {
         match finding {
-            HarnessFinding::Phase { name } => self.phases.push((time_ns, name)),
-            HarnessFinding::Ready { node, at, ok, after_ms: waited_ms, reason, log_tail } => {
+            HarnessObservation::Phase { name } => self.phases.push((time_ns, name)),
+            HarnessObservation::Ready { node, at, ok, after_ms: waited_ms, reason, log_tail } => {
                 let after = match at.as_str() {
-                    "start" => ReadinessTrigger::Start,
-                    "restart" => ReadinessTrigger::Restart,
-                    _ => ReadinessTrigger::Recovery,
+                    "start" => ReadinessWaitReason::Start,
+                    "restart" => ReadinessWaitReason::Restart,
+                    _ => ReadinessWaitReason::Recovery,
                 };
-                self.readiness.push(ReadinessWait {
+                self.readiness.push(NodeReadinessWait {
                     time_ns,
                     node,
                     after,
@@ -278,16 +284,16 @@ impl Timeline {
                     log_tail,
                 });
             }
-            HarnessFinding::Exit { node, expected, status, log_tail } => {
+            HarnessObservation::Exit { node, expected, status, log_tail } => {
                 self.exits.push(NodeExit { time_ns, node, expected, status, log_tail });
             }
-            HarnessFinding::Stall { worst_ms } => {
+            HarnessObservation::Stall { worst_ms } => {
                 self.worst_stall_ms = self.worst_stall_ms.max(worst_ms)
             }
-            HarnessFinding::Counters { node, counters } => {
+            HarnessObservation::Counters { node, counters } => {
                 self.counters.entry(node).or_default().extend(counters)
             }
-            HarnessFinding::Violation { key, completed_ns, rule, .. } => {
+            HarnessObservation::Violation { key, completed_ns, rule, .. } => {
                 self.seen_online.get_or_insert(OnlineViolationRecord {
                     time_ns,
                     key,
@@ -295,7 +301,7 @@ impl Timeline {
                     rule,
                 });
             }
-            HarnessFinding::ClockWatch {
+            HarnessObservation::ClockWatch {
                 node,
                 n_past,
                 n_calls,
@@ -303,7 +309,7 @@ impl Timeline {
                 program,
                 reason,
                 ..
-            } => self.clock_watches.push(ClockReadObservation {
+            } => self.clock_watches.push(ClockFaultBypassReport {
                 node,
                 n_past,
                 n_calls,
@@ -312,9 +318,9 @@ impl Timeline {
                 reason,
             }),
             // Informational events that no rule uses.
-            HarnessFinding::NotCheckedOnline { .. } | HarnessFinding::Frozen { .. } => {}
-            HarnessFinding::End { reason, detail } => {
-                self.end = Some(RecordingEnd { time_ns, reason, detail })
+            HarnessObservation::NotCheckedOnline { .. } | HarnessObservation::Frozen { .. } => {}
+            HarnessObservation::End { reason, detail } => {
+                self.end = Some(HistoryEndRecord { time_ns, reason, detail })
             }
         }
     }
@@ -333,7 +339,7 @@ impl Timeline {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    ClockReadObservation as ClockWatch, InjectionRecord as Injection,
-    OnlineViolationRecord as SeenOnline, ReadinessTrigger as WaitedAfter,
-    ReadinessWait as Readiness, RecordingEnd as End,
+    ClockFaultBypassReport as ClockWatch, HistoryEndRecord as End, InjectionRecord as Injection,
+    NodeReadinessWait as Readiness, OnlineViolationRecord as SeenOnline,
+    ReadinessWaitReason as WaitedAfter,
 };

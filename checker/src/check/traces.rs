@@ -13,16 +13,20 @@ use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::history::mark::HistoryHeader;
 use crate::seconds::seconds;
-use crate::trace::{FaultFreePeriod, NodeTraces, PropertyKind, TraceConditions, TraceViolation};
+use crate::trace::{
+    FaultFreePeriod, NodeTraces, SafetyOrLiveness, TraceCheckRunInfo, TraceViolation,
+};
 use crate::verdict::Verdict;
 
 const RULE: &str = "traces";
 
-/// Minimum number of consecutive unanswered operations that rules out chance.
+/// Minimum number of operations that must go unanswered, with none answered, before a liveness
+/// violation is reported. A few could time out by chance.
 const UNANSWERED_MIN: usize = 50;
 
-/// Time after the heal from which new operations must get a response. It covers a full client
-/// timeout and twenty election timeouts of 150 ms.
+/// Time that the cluster gets to recover after the last fault is healed. Operations invoked later
+/// must get a response. The value allows for one client timeout plus twenty election timeouts of
+/// 150 ms.
 const RECOVERY_GRACE_NS: u64 = 5_000_000_000;
 
 /// Checks the node traces, if the run recorded any.
@@ -32,7 +36,7 @@ pub(super) fn check_traces(
     traces: &NodeTraces,
 ) -> Vec<RuleFinding> {
     let Some(header) = header_if_traced(history) else { return Vec::new() };
-    let conditions = TraceConditions {
+    let conditions = TraceCheckRunInfo {
         origin_ns: header.clock.origin_ns,
         // Without an end event, nodes may still have been running while their traces were read one
         // by one.
@@ -50,7 +54,7 @@ pub(super) fn check_traces(
         .and_then(|quiet_period| check_client_progress(history, traces, quiet_period, stall_ms));
     violations
         .chain(no_progress)
-        .chain(unusable_traces_finding(header, timeline, traces, &conditions))
+        .chain(report_unusable_traces(header, timeline, traces, &conditions))
         .collect()
 }
 
@@ -62,25 +66,27 @@ pub(super) fn header_if_traced(history: &History) -> Option<&HistoryHeader> {
 fn violation_finding(violation: TraceViolation, stall_ms: u64) -> RuleFinding {
     let TraceViolation { rule, promise: guarantee, message, evidence, neighbourhood } = violation;
     let finding = match guarantee {
-        PropertyKind::Safety => RuleFinding::violation(rule, ViolationClass::Safety, message),
-        PropertyKind::Liveness => liveness_finding(rule, message, stall_ms),
+        SafetyOrLiveness::Safety => RuleFinding::violation(rule, ViolationClass::Safety, message),
+        SafetyOrLiveness::Liveness => liveness_finding(rule, message, stall_ms),
     };
     RuleFinding { neighbourhood, ..finding.with_evidence(evidence) }
 }
 
-/// Builds a liveness violation, or an unknown verdict if the harness itself stalled.
-fn liveness_finding(rule: &str, message: String, stall_ms: u64) -> RuleFinding {
-    if stall_ms < STALL_MS {
+/// Reports a liveness violation. If the harness itself was starved of CPU for too long
+/// (`harness_stall_ms`), the system cannot be blamed, and the verdict is unknown instead.
+fn liveness_finding(rule: &str, message: String, harness_stall_ms: u64) -> RuleFinding {
+    if harness_stall_ms < STALL_MS {
         return RuleFinding::violation(rule, ViolationClass::Liveness, message);
     }
     let message = format!(
-        "{message}; this is inconclusive, because the harness itself stalled for {stall_ms} ms"
+        "{message}; this is inconclusive, because the harness itself stalled for {harness_stall_ms} ms"
     );
     RuleFinding::new(rule, Verdict::Unknown, message)
 }
 
-/// Returns the period after the last heal, provided that every heal was verified. In a run without
-/// faults, the period starts once all nodes are ready.
+/// Returns the fault-free period at the end of the run. It begins when the last fault is healed or,
+/// in a run without faults, when all nodes are ready. Returns `None` unless every fault was
+/// confirmed as healed.
 fn final_quiet_period(header: &HistoryHeader, timeline: &Timeline) -> Option<FaultFreePeriod> {
     let until_ns = timeline.end.as_ref()?.time_ns;
     let healed = |injection: &InjectionRecord| {
@@ -113,13 +119,13 @@ fn ready_times_ns<'a>(timeline: &'a Timeline, node: &'a str) -> impl Iterator<It
     ready.map(|ready| ready.time_ns)
 }
 
-/// Checks the client side of T15: operations invoked after the heal and a grace period get
-/// responses. Applies only to systems with Raft traces.
+/// Checks that clients get responses again after all faults are healed and a grace period has
+/// passed. This liveness rule (T15) applies only to systems that write Raft traces.
 fn check_client_progress(
     history: &History,
     traces: &NodeTraces,
     quiet_period: &FaultFreePeriod,
-    stall_ms: u64,
+    harness_stall_ms: u64,
 ) -> Option<RuleFinding> {
     traces.raft()?;
     let header = history.header.as_ref()?;
@@ -150,16 +156,16 @@ fn check_client_progress(
         quiet_period.live.len(),
         header.nodes.len()
     );
-    Some(liveness_finding("trace T15", message, stall_ms))
+    Some(liveness_finding("trace T15", message, harness_stall_ms))
 }
 
 /// Returns one finding for all missing or damaged traces. A node that never became ready needs no
 /// trace.
-fn unusable_traces_finding(
+fn report_unusable_traces(
     header: &HistoryHeader,
     timeline: &Timeline,
     traces: &NodeTraces,
-    conditions: &TraceConditions,
+    run_facts: &TraceCheckRunInfo,
 ) -> Option<RuleFinding> {
     let missing = header.nodes.iter().filter(|node| !traces.has_trace(node)).filter_map(|node| {
         let ready = timeline.readiness.iter().find(|ready| ready.ok && ready.node == *node)?;
@@ -170,7 +176,7 @@ fn unusable_traces_finding(
     });
     let damaged =
         traces.errors().map(|(node, error)| format!("cannot read the trace of {node}: {error}"));
-    let incomplete = traces.raft().into_iter().flat_map(|raft| raft.caveats(conditions));
+    let incomplete = traces.raft().into_iter().flat_map(|raft| raft.caveats(run_facts));
     let incomplete = incomplete
         .map(|doubt| format!("the trace of {} is incomplete: {}", doubt.node, doubt.reason));
     let mut sentences = missing.chain(damaged).chain(incomplete);

@@ -1,11 +1,13 @@
 //! Checks a transaction file that was parsed without building its full history. The verdict is the
 //! same as for the history, in every interpretation that the file allows.
 
-use super::interpretations::combine_interpretations;
+use super::interpretations::check_each_interpretation;
 use super::isolation::result_from_levels;
 use super::linearizable::CheckOptions;
 use super::timeline::Timeline;
-use super::{AvailableTraces, CheckResult, QUICK_SEARCH_OPERATIONS_MAX, apply_remaining_rules};
+use super::{
+    CheckResult, NodeTraceAvailability, QUICK_SEARCH_OPERATIONS_MAX, check_remaining_rules,
+};
 use crate::formats::{EventOrder, TransactionFile, ValueEquality};
 use crate::history::History;
 use crate::model::ModelChoice;
@@ -21,8 +23,10 @@ pub fn uses_isolation_checker(file: &TransactionFile, model: Option<ModelChoice>
     }
 }
 
-/// Checks a transaction file at `level`, if one is given. Also returns the file's history without
-/// the transactions' values.
+/// Checks the transactions in `file` for isolation anomalies. `level` is the isolation level that
+/// the store guarantees, if known.
+///
+/// Also returns the file's history, which omits the values that the transactions read and wrote.
 pub fn check_transaction_file(
     mut file: TransactionFile,
     config: &CheckOptions<'_>,
@@ -31,19 +35,20 @@ pub fn check_transaction_file(
     // The `kv` model implies strict serializability.
     let level = level.or(config.model.map(|_| IsolationLevel::STRICT_SERIALIZABLE));
     let mut interpretations = TxnInterpretations::from_file(&mut file);
-    let flags: Vec<Vec<&'static str>> = interpretations.flags();
+    let flags: Vec<Vec<&'static str>> = interpretations.cli_options_for_each();
     let flags: Vec<&[&'static str]> = flags.iter().map(|flags| &flags[..]).collect();
-    let breaks_ties = interpretations.times.len() == 2 && flags.len() == 2;
+    let breaks_ties = interpretations.time_variants.len() == 2 && flags.len() == 2;
     let mut main = None;
-    let result = combine_interpretations(&flags, breaks_ties, |index| {
-        let transactions = interpretations.select(index);
+    let result = check_each_interpretation(&flags, breaks_ties, |index| {
+        let transactions = interpretations.transactions_for(index);
         let options = Options::default().with_stop(config.options.stop);
         let mut levels = IsolationReport::from_history(transactions, &options);
         levels.promised = level;
-        let history = file.skeleton_history(transactions);
+        let history = file.history_without_values(transactions);
         let timeline = Timeline::from_history(&history);
         let checked = result_from_levels(config, levels, &timeline);
-        let result = apply_remaining_rules(&history, &timeline, AvailableTraces::Missing, checked);
+        let result =
+            check_remaining_rules(&history, &timeline, NodeTraceAvailability::Missing, checked);
         if index == 0 || main.is_none() {
             main = Some(history);
         }
@@ -52,13 +57,17 @@ pub fn check_transaction_file(
     (result, main.unwrap_or_default())
 }
 
-/// The interpretations of a transaction file: ordered by timestamps or by lines, with numeric
-/// strings as strings or as numbers. The first is the most likely.
+/// The possible ways to interpret an ambiguous transaction file, most likely first.
+///
+/// Events can be ordered by timestamp or by line number, and `"1"` can be a string or the number 1.
 struct TxnInterpretations {
-    /// The transactions as written and, if applicable, with numeric strings parsed as numbers.
-    spellings: Vec<TxnHistory>,
-    /// The file's timestamps and the times derived from line order; empty if no timestamps tie.
-    times: Vec<TxnIntervals>,
+    /// The transactions as written. If they contain numeric strings such as `"1"`, a second copy
+    /// follows in which those are numbers.
+    value_variants: Vec<TxnHistory>,
+    /// The start and end times of the transactions, first from the file's timestamps and then from
+    /// its line numbers. Empty unless the timestamps are ambiguous, because a completion and an
+    /// invocation share one.
+    time_variants: Vec<TxnIntervals>,
 }
 
 impl TxnInterpretations {
@@ -66,21 +75,25 @@ impl TxnInterpretations {
         let transactions = std::mem::take(&mut file.transactions);
         let mut times = Vec::new();
         if file.has_ties {
-            times = vec![transactions.times(), transactions.times_in_line_order()];
+            times = vec![transactions.txn_intervals(), transactions.intervals_in_line_order()];
         }
-        let spellings = std::iter::once(transactions).chain(file.with_numbers.take()).collect();
-        TxnInterpretations { spellings, times }
+        let spellings =
+            std::iter::once(transactions).chain(file.with_unquoted_numbers.take()).collect();
+        TxnInterpretations { value_variants: spellings, time_variants: times }
     }
 
     /// Returns the command-line options that select each interpretation.
-    fn flags(&self) -> Vec<Vec<&'static str>> {
-        let orders = match self.times.is_empty() {
+    fn cli_options_for_each(&self) -> Vec<Vec<&'static str>> {
+        let orders = match self.time_variants.is_empty() {
             true => vec![None],
             false => vec![Some(EventOrder::Time.flag()), Some(EventOrder::Lines.flag())],
         };
-        let spellings = match self.spellings.len() {
+        let spellings = match self.value_variants.len() {
             1 => vec![None],
-            _ => vec![Some(ValueEquality::Exact.flag()), Some(ValueEquality::Alike.flag())],
+            _ => vec![
+                Some(ValueEquality::Exact.cli_option()),
+                Some(ValueEquality::Alike.cli_option()),
+            ],
         };
         let flags_for_spelling = |spelling: Option<&'static str>| {
             orders.iter().map(move |order| order.iter().copied().chain(spelling).collect())
@@ -88,12 +101,12 @@ impl TxnInterpretations {
         spellings.into_iter().flat_map(flags_for_spelling).collect()
     }
 
-    /// Returns the transactions under the interpretation at `index`.
-    fn select(&mut self, index: usize) -> &TxnHistory {
-        let n_orders = self.times.len().max(1);
-        let transactions = &mut self.spellings[index / n_orders];
-        if let Some(times) = self.times.get(index % n_orders) {
-            transactions.set_times(times);
+    /// Returns the transactions under the interpretation at `interpretation_index`.
+    fn transactions_for(&mut self, interpretation_index: usize) -> &TxnHistory {
+        let n_orders = self.time_variants.len().max(1);
+        let transactions = &mut self.value_variants[interpretation_index / n_orders];
+        if let Some(times) = self.time_variants.get(interpretation_index % n_orders) {
+            transactions.set_txn_intervals(times);
         }
         transactions
     }

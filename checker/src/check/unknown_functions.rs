@@ -36,15 +36,15 @@ enum CallSignature {
 }
 
 impl CallSignature {
-    /// Returns whether a standard function with this signature can match the observed signature
-    /// `other`.
-    fn accepts(self, other: CallSignature) -> bool {
+    /// Returns whether a function seen in the history, with the signature `observed`, could be a
+    /// model's function that has this signature.
+    fn is_compatible_with(self, observed: CallSignature) -> bool {
         let returns =
-            matches!(other, CallSignature::ReturnsInteger | CallSignature::ReturnsCollection);
-        self == other || self == CallSignature::ReturnsValue && returns
+            matches!(observed, CallSignature::ReturnsInteger | CallSignature::ReturnsCollection);
+        self == observed || self == CallSignature::ReturnsValue && returns
     }
 
-    fn is_query(self) -> bool {
+    fn returns_data(self) -> bool {
         matches!(
             self,
             CallSignature::ReturnsValue
@@ -54,7 +54,8 @@ impl CallSignature {
     }
 }
 
-/// Candidate data types, each with the signatures by which its operations are recognised.
+/// Data types to suggest for a history with unknown function names. Each lists its standard
+/// functions and their signatures, which are compared with those of the unknown functions.
 const CANDIDATE_TYPES: [(&str, &[(&str, CallSignature)]); 6] = [
     ("a lock", &[("acquire", CallSignature::Bare), ("release", CallSignature::Bare)]),
     (
@@ -120,7 +121,7 @@ pub(super) fn unknown_functions_finding(
     for (object, functions) in CANDIDATE_TYPES {
         if let Some(mappings) = suggest_mappings(history, &unknown_names, functions) {
             suggestions
-                .push(format!("for {object}, type `{}`", field_names.format_option_with(mappings)));
+                .push(format!("for {object}, type `{}`", field_names.to_fields_option(mappings)));
         }
     }
     if suggestions.is_empty() {
@@ -128,7 +129,7 @@ pub(super) fn unknown_functions_finding(
         suggestions.push(format!(
             "if these are standard operations under different names, map them with `{}`; `squall \
              check --help` lists the standard names",
-            field_names.format_option_with(mappings)
+            field_names.to_fields_option(mappings)
         ));
     }
     suggestions.push(CUSTOM_MODEL_HINT.to_owned());
@@ -144,14 +145,17 @@ pub(super) fn add_custom_model_hint(mut result: CheckResult) -> CheckResult {
     result
 }
 
-/// Maps each unknown name to one of a data type's `functions`, as `standard=unknown`. Returns
-/// `None` unless the type also has all the known functions in the history.
+/// Guesses which function of a data type each of `unknown_names` stands for. For example,
+/// `acquire=coin` suggests that the history's `coin` is a lock's `acquire`.
+///
+/// `type_functions` lists the data type's functions. Returns `None` if the history does not fit
+/// them.
 fn suggest_mappings(
     history: &History,
     unknown_names: &[&str],
-    functions: &[(&'static str, CallSignature)],
+    type_functions: &[(&'static str, CallSignature)],
 ) -> Option<Vec<String>> {
-    let mut unused: Vec<(&str, CallSignature)> = functions.to_vec();
+    let mut unused: Vec<(&str, CallSignature)> = type_functions.to_vec();
     let mut used = |history_has: &str| {
         let index = unused.iter().position(|(name, _)| *name == history_has)?;
         Some(unused.remove(index))
@@ -168,13 +172,15 @@ fn suggest_mappings(
     }
     let item = |unknown_name: &&str| {
         let signature = infer_signature(history, unknown_name);
-        let index = unused.iter().position(|(_, candidate)| candidate.accepts(signature))?;
+        let index =
+            unused.iter().position(|(_, candidate)| candidate.is_compatible_with(signature))?;
         Some(format!("{}={unknown_name}", unused.remove(index).0))
     };
     let mappings: Vec<String> = unknown_names.iter().map(item).collect::<Option<_>>()?;
     // A mapping proves nothing if the object is never read or, for a lock, never released.
-    let has_query = functions.iter().any(|(_, signature)| signature.is_query());
-    let is_missing = |(_, signature): &(&str, CallSignature)| signature.is_query() || !has_query;
+    let has_query = type_functions.iter().any(|(_, signature)| signature.returns_data());
+    let is_missing =
+        |(_, signature): &(&str, CallSignature)| signature.returns_data() || !has_query;
     (!unused.iter().any(is_missing)).then_some(mappings)
 }
 

@@ -13,9 +13,9 @@ use crate::model::ModelValue;
 
 pub(super) const RULE: &str = "vacuity";
 
-/// Returns a vacuous finding if nothing in the history can be checked. Used for external histories
-/// and interrupted runs.
-pub(super) fn check_any_observation(history: &History) -> Vec<RuleFinding> {
+/// Returns a finding with the verdict `Vacuous` if the history has no feed event and no operation
+/// that observed the store's state. Used for external histories and interrupted runs.
+pub(super) fn check_has_observations(history: &History) -> Vec<RuleFinding> {
     if history.feeds.event_count() > 0
         || history.operations.iter().any(|operation| observes_state(history, operation))
     {
@@ -61,8 +61,8 @@ fn is_withdrawal(transfer: &ModelValue) -> bool {
 }
 
 /// Returns notes on what an external history leaves untested, even if it is valid.
-pub(super) fn coverage_notes(history: &History) -> Vec<String> {
-    if history.is_native() {
+pub(super) fn notes_on_coverage_gaps(history: &History) -> Vec<String> {
+    if history.is_recorded_by_squall() {
         return Vec::new();
     }
     unobserved_keys_note(history).into_iter().chain(outages::outage_notes(history)).collect()
@@ -97,8 +97,9 @@ pub(super) fn unobserved_keys_note(history: &History) -> Option<String> {
 pub(super) const RECORD_READS_REMEDY: &str =
     "the history needs successful reads, including the values they returned";
 
-/// Returns whether an operation succeeded, or failed and reported the value that it found
-/// (`{"kind": "mismatch", "seen": 5}`). A plain rejection proves nothing.
+/// Returns whether an operation's result says something about the data: it succeeded, or it failed
+/// and reported the value that it found (`{"kind": "mismatch", "seen": 5}`). A failure without such
+/// a value proves nothing.
 pub fn is_conclusive(operation: &Operation) -> bool {
     match operation.outcome {
         Outcome::Ok => true,

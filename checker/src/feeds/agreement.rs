@@ -16,7 +16,7 @@ pub(super) fn check_agreement(
     violations: &mut Vec<FeedViolation>,
 ) {
     for log in logs.iter_mut().filter(|_| context.relaxed.per_key) {
-        log.without_revision.sort_by_key(|&(write, _)| context.write(write).key);
+        log.without_revision.sort_by_key(|&(write, _)| context.client_write(write).key);
     }
     let Some(longest) = (0..logs.len()).max_by_key(|&it| logs[it].without_revision.len()) else {
         return;
@@ -42,37 +42,40 @@ pub(super) fn check_agreement(
 struct ReferenceFeed<'a> {
     context: &'a FeedContext<'a>,
     subscription: usize,
-    /// The delivered writes in order, as (write index, item index).
+    /// The writes that this subscription delivered, in order of arrival. Each entry is (index of
+    /// the write, position of its event in the subscription).
     order: &'a [(u32, u32)],
-    /// Position of each write in `order`, or [`NONE`].
+    /// For each client write, its position in `order`, or [`NONE`] if this subscription did not
+    /// deliver it.
     positions: Vec<u32>,
 }
 
 impl ReferenceFeed<'_> {
     fn find_disagreement(
         &self,
-        index: usize,
-        log: &DeliveryLog,
-        delivered: &[bool],
+        other_subscription: usize,
+        other_log: &DeliveryLog,
+        is_write_delivered: &[bool],
     ) -> Option<FeedViolation> {
         let context = self.context;
         let (subscription, reference) =
-            (context.subscription(index), context.subscription(self.subscription));
+            (context.subscription(other_subscription), context.subscription(self.subscription));
         let requires_all = !context.relaxed.coalesced
             && compacted_revision(subscription).is_none()
             && subscription.items.iter().all(|item| item.revision.is_none());
         let mut last: Option<(usize, u32)> = None;
-        for &(write, item) in &log.without_revision {
+        for &(write, item) in &other_log.without_revision {
             let position = self.positions[write as usize];
             if position == NONE {
                 continue;
             }
             let position = position as usize;
             let Some((before, item_before)) = last.replace((position, item)) else { continue };
-            let ends = [self.order[before].0, write].map(|write| context.write(write));
+            let ends = [self.order[before].0, write].map(|write| context.client_write(write));
             // The changes of one transaction may arrive in any order.
             if ends[0].operation == ends[1].operation
-                || context.relaxed.scope(ends[0].key) != context.relaxed.scope(ends[1].key)
+                || context.relaxed.ordering_scope_of_key(ends[0].key)
+                    != context.relaxed.ordering_scope_of_key(ends[1].key)
             {
                 continue;
             }
@@ -93,12 +96,12 @@ impl ReferenceFeed<'_> {
                     evidence: evidence(&[self.order[position].1, self.order[before].1]),
                 });
             }
-            let is_lost = |&&(index, _): &&(u32, u32)| {
-                let write = context.write(index);
-                !delivered[index as usize]
+            let is_lost = |&&(other_subscription, _): &&(u32, u32)| {
+                let write = context.client_write(other_subscription);
+                !is_write_delivered[other_subscription as usize]
                     && write.group == NONE
                     && ends.iter().all(|end| end.operation != write.operation)
-                    && log.watches(context, subscription, write.key)
+                    && other_log.is_key_watched(context, subscription, write.key)
             };
             let between = if requires_all { &self.order[before + 1..position] } else { &[] };
             if let Some(&(_, lost)) = between.iter().find(is_lost) {

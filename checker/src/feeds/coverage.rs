@@ -5,7 +5,7 @@
 use rustc_hash::FxHashMap;
 
 use super::context::FeedContext;
-use super::writes::WriteMatch;
+use super::writes::CandidateWrites;
 use super::{FEEDS, explain};
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::feeds::{FeedItem, FeedPayload};
@@ -32,13 +32,17 @@ pub(super) struct FeedCoverage<'a> {
     n_matched: usize,
     /// Events on keys that no client used.
     unused_key: EventTally<'a>,
-    /// Events on keys with operations whose effect is unknown, such as appends.
+    /// Events that cannot be checked, because their key was also changed by an operation whose
+    /// effect is unknown, such as an append.
     opaque: EventTally<'a>,
-    /// Events that match no write: they either predate the history or are violations.
+    /// Events whose value no client wrote. Either the value was written before recording began, or
+    /// the event is a violation.
     unwritten: EventTally<'a>,
-    /// Whether some event has a revision, or a value that was written exactly once.
-    identifies_a_change: bool,
-    /// First non-empty subscription of a process that never received an event on a client's key.
+    /// Whether at least one event can be tied to a specific change, either by its revision or by a
+    /// value that was written only once.
+    has_identifiable_event: bool,
+    /// Index of the first subscription that seems to watch the wrong keys: its process received
+    /// events, but only for keys that no client used.
     unrelated_subscription: Option<usize>,
 }
 
@@ -52,21 +56,23 @@ impl<'a> FeedCoverage<'a> {
             for (item, matched) in subscription.items.iter().zip(matches) {
                 let FeedPayload::Event { key, .. } = item.what else { continue };
                 coverage.n_events += 1;
-                coverage.identifies_a_change |= item.revision.is_some()
+                coverage.has_identifiable_event |= item.revision.is_some()
                     || match *matched {
-                        WriteMatch::Unique(_) => true,
-                        WriteMatch::Ambiguous(it) => {
+                        CandidateWrites::Unique(_) => true,
+                        CandidateWrites::Ambiguous(it) => {
                             context.table.groups[it as usize].writes.len() == 1
                         }
-                        WriteMatch::Uncompared | WriteMatch::Unwritten => false,
+                        CandidateWrites::NotApplicable | CandidateWrites::Unwritten => false,
                     };
                 match matched {
-                    WriteMatch::Unique(_) | WriteMatch::Ambiguous(_) => coverage.n_matched += 1,
-                    WriteMatch::Unwritten => coverage.unwritten.add(item),
-                    WriteMatch::Uncompared if context.table.keys[key as usize].is_used => {
+                    CandidateWrites::Unique(_) | CandidateWrites::Ambiguous(_) => {
+                        coverage.n_matched += 1
+                    }
+                    CandidateWrites::Unwritten => coverage.unwritten.add(item),
+                    CandidateWrites::NotApplicable if context.table.keys[key as usize].is_used => {
                         coverage.opaque.add(item);
                     }
-                    WriteMatch::Uncompared => coverage.unused_key.add(item),
+                    CandidateWrites::NotApplicable => coverage.unused_key.add(item),
                 }
             }
             let n_events = coverage.n_events - before.0;
@@ -80,9 +86,11 @@ impl<'a> FeedCoverage<'a> {
         coverage
     }
 
-    /// Returns whether there are events but none has a key that a client used. The recorder then
-    /// probably encodes keys in two ways, so a write without an event does not count as lost.
-    pub(super) fn has_only_unused_keys(&self) -> bool {
+    /// Returns whether the feeds delivered events only for keys that no client used.
+    ///
+    /// This suggests that the history spells keys differently in events and in operations. A write
+    /// without a matching event is then not reported as lost.
+    pub(super) fn all_events_are_on_unused_keys(&self) -> bool {
         self.n_events > 0 && self.unused_key.count == self.n_events
     }
 
@@ -103,12 +111,13 @@ impl<'a> FeedCoverage<'a> {
             Some(finding.with_evidence(item.map(|item| explain::format_item(context, item))))
         };
         // A run whose workload uses other objects may open feeds just to compare them.
-        let is_recorded = history.is_native();
-        if self.n_matched == 0 && !(is_recorded && feeds_overlap(context)) {
-            let (why, item) = if let Some(operation) = context.table.translator.opaque_for_all {
+        let is_recorded = history.is_recorded_by_squall();
+        if self.n_matched == 0 && !(is_recorded && feeds_share_a_revision(context)) {
+            let (why, item) = if let Some(operation) = context.table.translator.unknown_global_write
+            {
                 let line = operation.invoke_line();
                 (format!("the operation on line {line} may have changed any key"), None)
-            } else if self.has_only_unused_keys() {
+            } else if self.all_events_are_on_unused_keys() {
                 ("no event has a key that a client used".to_owned(), self.unused_key.first)
             } else if self.opaque.count > 0 {
                 (format!("the events' keys have {OTHER_OPERATIONS}"), self.opaque.first)
@@ -133,7 +142,7 @@ impl<'a> FeedCoverage<'a> {
                 subscription.items.iter().find(|it| it.what != FeedPayload::Bookmark),
             );
         }
-        if self.identifies_a_change {
+        if self.has_identifiable_event {
             return None;
         }
         let message = "change feeds cannot be checked: their events have no revisions, and none has a value \
@@ -141,9 +150,14 @@ impl<'a> FeedCoverage<'a> {
         unknown(message.to_owned(), None)
     }
 
-    /// Returns notes on which events were checked. `n_unsearched` counts the events that match
-    /// several writes and were not covered by a complete search.
-    pub(super) fn notes(&self, context: &FeedContext<'_>, n_unsearched: usize) -> Vec<String> {
+    /// Returns notes for the report on which feed events were checked. `n_unsearched` counts the
+    /// events that were only partly checked: each matches several writes, and not all orders of
+    /// those writes were tried.
+    pub(super) fn report_notes(
+        &self,
+        context: &FeedContext<'_>,
+        n_unsearched: usize,
+    ) -> Vec<String> {
         if self.n_events == 0 {
             return Vec::new();
         }
@@ -185,8 +199,9 @@ impl<'a> FeedCoverage<'a> {
 
 const OTHER_OPERATIONS: &str = "operations other than reads, writes and deletes";
 
-/// Returns whether two processes received the same revision, so that their feeds were compared.
-fn feeds_overlap(context: &FeedContext<'_>) -> bool {
+/// Returns whether two different processes received an event with the same revision, which lets
+/// their feeds be checked against each other.
+fn feeds_share_a_revision(context: &FeedContext<'_>) -> bool {
     let subscriptions = &context.history.feeds.openings;
     let mut first_receiver: FxHashMap<i64, &str> = FxHashMap::default();
     subscriptions.iter().any(|subscription| {

@@ -4,33 +4,38 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::clock::NEVER;
 use super::context::FeedContext;
-use super::windows::ChangeWindow;
+use super::windows::ChangeTimeWindow;
 use crate::history::feeds::FeedSubscription;
 
-/// Delivery progress within one ordering scope. Items are identified by their index in the
-/// subscription.
+/// A summary of the events that a subscription has delivered so far.
+///
+/// There is one summary per key if the store orders events only per key, and otherwise one for all
+/// keys. An "item" is a position in the subscription's list of events and bookmarks.
 #[derive(Clone, Copy)]
-pub(super) struct ScopeProgress {
+pub(super) struct DeliveryProgress {
     pub(super) lowest_revision: Option<i64>,
-    /// The highest delivered revision, with the index of its item.
+    /// The highest revision delivered, and the position of that event in the subscription.
     pub(super) highest_revision: Option<(i64, u32)>,
-    /// The delivered write that was invoked last, as (invocation time, item, write).
+    /// The most recently invoked write that the feed has delivered. The tuple is (invocation time,
+    /// position of the event in the subscription, index of the write).
     pub(super) latest_write: Option<(u64, u32, u32)>,
-    /// Time by which the first delivered change had taken effect.
-    pub(super) first_deadline_ns: u64,
-    /// Last item whose change was definitely made after the history began.
+    /// A time by which at least one delivered change had taken effect. Each change has a latest
+    /// possible time, and this is the minimum of those times.
+    pub(super) earliest_deadline_ns: u64,
+    /// Position of the latest event whose change was certainly made after recording began.
     pub(super) last_new_item: Option<u32>,
-    /// Operation of the last event that matched exactly one write.
+    /// Index of the client operation whose write the feed delivered last. Events that match no
+    /// write, or several, are skipped.
     pub(super) last_operation: Option<u32>,
 }
 
-impl Default for ScopeProgress {
-    fn default() -> ScopeProgress {
-        ScopeProgress {
+impl Default for DeliveryProgress {
+    fn default() -> DeliveryProgress {
+        DeliveryProgress {
             lowest_revision: None,
             highest_revision: None,
             latest_write: None,
-            first_deadline_ns: NEVER,
+            earliest_deadline_ns: NEVER,
             last_new_item: None,
             last_operation: None,
         }
@@ -39,20 +44,24 @@ impl Default for ScopeProgress {
 
 #[derive(Default)]
 pub(super) struct DeliveryLog {
-    /// Events as (revision, key, item), sorted by revision. Out-of-order events are in `late`.
+    /// The events that arrived in revision order, as (revision, key, index in the subscription).
     sorted: Vec<(i64, u32, u32)>,
     /// Events that arrived after a higher revision, by (revision, key).
     late: FxHashMap<(i64, u32), u32>,
-    /// Index by (revision, key) for revisions with too many events to scan linearly.
+    /// Position in the subscription of each event, by (revision, key). Filled only for revisions
+    /// that have too many events for a linear scan.
     overflow: FxHashMap<(i64, u32), u32>,
-    /// The highest bookmark, as (revision, item).
+    /// The highest revision up to which the store has declared the feed complete (a bookmark, or
+    /// progress notification), and that message's position in the subscription.
     pub(super) bookmark: Option<(i64, u32)>,
-    pub(super) scopes: FxHashMap<u32, ScopeProgress>,
+    pub(super) scopes: FxHashMap<u32, DeliveryProgress>,
     /// Keys of the delivered events. Filled only if the subscription's filter is unknown.
     pub(super) keys: FxHashSet<u32>,
-    /// Time window of each event's change. Filled only if some rule needs it.
-    pub(super) windows: Vec<ChangeWindow>,
-    /// Delivered writes whose events have no revision, as (write, item).
+    /// For each feed event, the time interval in which the reported write must have taken effect.
+    /// Left empty unless a later check needs the intervals.
+    pub(super) windows: Vec<ChangeTimeWindow>,
+    /// The events that carry no revision, as (index of the matching write, index of the event in
+    /// the subscription).
     pub(super) without_revision: Vec<(u32, u32)>,
 }
 
@@ -60,7 +69,8 @@ pub(super) struct DeliveryLog {
 const SCANNED_MAX: usize = 16;
 
 impl DeliveryLog {
-    /// Returns the first item that delivered `revision` of `key`.
+    /// Finds the first event delivered for `key` at `revision`, and returns its position in the
+    /// subscription.
     pub(super) fn find(&self, revision: i64, key: u32) -> Option<u32> {
         let from = self.sorted.partition_point(|&(it, ..)| it < revision);
         let same = self.sorted[from..].iter().take_while(|&&(it, ..)| it == revision);
@@ -69,14 +79,16 @@ impl DeliveryLog {
         found.map(|&(.., item)| item).or_else(|| elsewhere().copied())
     }
 
-    /// Returns the first item with a revision above `revision`.
+    /// Returns the position in the subscription of the first event with a revision above
+    /// `revision`.
     pub(super) fn first_item_after(&self, revision: i64) -> Option<u32> {
         let index = self.sorted.partition_point(|&(it, ..)| it <= revision);
         self.sorted.get(index).map(|&(.., item)| item)
     }
 
-    /// Records an event. Returns the earlier item with the same revision and key, if any.
-    pub(super) fn insert(&mut self, revision: i64, key: u32, item: u32) -> Option<u32> {
+    /// Records the event at `position` in the subscription. If it duplicates an earlier event's
+    /// revision and key, returns the position of that event instead.
+    pub(super) fn record_event(&mut self, revision: i64, key: u32, position: u32) -> Option<u32> {
         let highest = self.sorted.last().map(|&(highest, ..)| highest);
         if highest >= Some(revision)
             && let Some(before) = self.find(revision, key)
@@ -84,37 +96,41 @@ impl DeliveryLog {
             return Some(before);
         }
         if highest > Some(revision) {
-            self.late.insert((revision, key), item);
+            self.late.insert((revision, key), position);
             return None;
         }
         let far_back = self.sorted.len().checked_sub(SCANNED_MAX);
         if far_back.is_some_and(|index| self.sorted[index].0 == revision) {
-            self.overflow.insert((revision, key), item);
+            self.overflow.insert((revision, key), position);
         }
-        self.sorted.push((revision, key, item));
+        self.sorted.push((revision, key, position));
         None
     }
 
-    /// Drops the revision indexes and the windows, to save memory.
-    pub(super) fn into_summary(self) -> DeliveryLog {
+    /// Returns the log without its per-event lookup tables and time intervals, to save memory.
+    pub(super) fn without_lookup_tables(self) -> DeliveryLog {
         let DeliveryLog { bookmark, scopes, keys, without_revision, .. } = self;
         DeliveryLog { bookmark, scopes, keys, without_revision, ..DeliveryLog::default() }
     }
 
-    pub(super) fn progress(&self, scope: u32) -> ScopeProgress {
-        self.scopes.get(&scope).copied().unwrap_or_default()
+    pub(super) fn progress_in(&self, ordering_group: u32) -> DeliveryProgress {
+        self.scopes.get(&ordering_group).copied().unwrap_or_default()
     }
 
-    /// Returns the revision up to which `scope` is complete, and the item that proves it. A feed
-    /// may end in the middle of a transaction, so its last revision may be incomplete.
-    pub(super) fn complete_up_to(&self, scope: u32) -> Option<(i64, u32)> {
-        let highest = self.progress(scope).highest_revision;
+    /// Returns the highest revision up to which the feed should have delivered everything, and the
+    /// position of the event or bookmark that shows this. `ordering_group` identifies the keys
+    /// whose events are ordered with each other.
+    ///
+    /// The revision of the last event does not count, because a feed may end in the middle of a
+    /// transaction.
+    pub(super) fn last_complete_revision(&self, ordering_group: u32) -> Option<(i64, u32)> {
+        let highest = self.progress_in(ordering_group).highest_revision;
         highest.map(|(revision, item)| (revision.saturating_sub(1), item)).max(self.bookmark)
     }
 
     /// Returns whether the subscription covers `key`. If its filter is unknown, it is assumed to
     /// cover exactly the keys that it delivered.
-    pub(super) fn watches(
+    pub(super) fn is_key_watched(
         &self,
         context: &FeedContext<'_>,
         subscription: &FeedSubscription,

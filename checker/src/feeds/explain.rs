@@ -37,7 +37,7 @@ pub(super) fn format_change(
     let key = format_key(context, key_id);
     let text = match value {
         FeedValue::Null => format!("the delete of `{key}`"),
-        FeedValue::UNSTATED => format!("a change to `{key}`"),
+        FeedValue::UNSPECIFIED => format!("a change to `{key}`"),
         _ => format!(
             "`{key}` = {}",
             printable(&context.table.translator.value_text(value), CHARS_MAX)
@@ -59,12 +59,12 @@ pub(super) fn format_event(context: &FeedContext<'_>, item: &FeedItem) -> String
     }
 }
 
-/// Formats an event or a bookmark with its line number.
+/// Formats a feed's event or progress notification, with its line number in the history.
 pub(super) fn format_item(context: &FeedContext<'_>, item: &FeedItem) -> String {
     format!("line {}: {}", item.line, format_event(context, item))
 }
 
-/// Formats an event or a bookmark with its line number and arrival time.
+/// Formats a feed's event or progress notification, with its line number and arrival time.
 pub(super) fn format_arrival(context: &FeedContext<'_>, item: &FeedItem) -> String {
     format!("{} arrived at {}", format_item(context, item), seconds_with_digits(item.time_ns, 6))
 }

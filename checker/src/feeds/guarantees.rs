@@ -34,8 +34,9 @@ impl FeedRelaxations {
         }
     }
 
-    /// Returns the ordering scope of `key`. Events are ordered only within one scope.
-    pub(super) fn scope(self, key: u32) -> u32 {
+    /// Returns the ID of the group of keys among which events must be ordered: `key` itself if the
+    /// store orders events only per key, and otherwise 0 for all keys.
+    pub(super) fn ordering_scope_of_key(self, key: u32) -> u32 {
         if self.per_key { key } else { 0 }
     }
 }

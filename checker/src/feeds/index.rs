@@ -11,7 +11,8 @@ use crate::history::feeds::FeedValue;
 pub(super) const PREFETCH_BATCH: usize = 64;
 
 pub(super) struct WriteIndex {
-    /// A slot is 0 if empty; otherwise it has hash bits above and the write index plus one below.
+    /// The hash table's slots; 0 means empty. The low bits of a slot hold the write's index plus
+    /// one, and the high bits hold part of its hash.
     slots: Vec<u32>,
     index_mask: u32,
 }
@@ -31,9 +32,10 @@ impl WriteIndex {
         );
     }
 
-    /// Returns the index of the matching write, or else the empty slot and the hash bits for it.
+    /// Looks up a write by linear probing. Returns `Ok(index of the write)`, or `Err((position of
+    /// the free slot, hash bits to store there))` if the table has no such write.
     #[inline]
-    fn probe(
+    fn find_write_or_free_slot(
         &self,
         writes: &[ClientWrite],
         key: u32,
@@ -61,17 +63,19 @@ impl WriteIndex {
 
     #[inline]
     pub(super) fn find(&self, writes: &[ClientWrite], key: u32, value: FeedValue) -> Option<u32> {
-        self.probe(writes, key, value).ok()
+        self.find_write_or_free_slot(writes, key, value).ok()
     }
 
     /// Inserts a write and returns the index of the first write with the same key and value.
     #[inline]
     pub(super) fn insert(&mut self, writes: &[ClientWrite], index: u32) -> u32 {
         let write = &writes[index as usize];
-        self.probe(writes, write.key, write.value).unwrap_or_else(|(position, tag)| {
-            self.slots[position] = tag | (index + 1);
-            index
-        })
+        self.find_write_or_free_slot(writes, write.key, write.value).unwrap_or_else(
+            |(position, tag)| {
+                self.slots[position] = tag | (index + 1);
+                index
+            },
+        )
     }
 }
 

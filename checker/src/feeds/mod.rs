@@ -41,13 +41,14 @@ use self::coverage::FeedCoverage;
 use self::delivery::DeliveryLog;
 use self::missing::MissingEventCheck;
 use self::revisions::RevisionLog;
-use self::sequence::LastDeliveries;
+use self::sequence::LastDeliveryTable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 
-/// Name of the change feed rule, and of the header field that relaxes the feed guarantees.
+/// Name of the change feed check in reports. Also the name of the header field in which a store
+/// declares weaker feed guarantees, such as `at-least-once`.
 pub(crate) const FEEDS: &str = "feeds";
 
 /// A violation of a change feed guarantee.
@@ -60,7 +61,8 @@ struct FeedViolation {
     evidence: Vec<String>,
 }
 
-/// Kinds of violation in reporting order, starting with those that a single event proves.
+/// The kinds of change feed violation, in the order in which they are reported. Kinds that can be
+/// shown with a single feed event come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum FeedRule {
     Spurious,
@@ -77,57 +79,62 @@ enum FeedRule {
 /// Result of checking the change feeds of a history.
 #[derive(Debug, Default)]
 pub(crate) struct FeedCheckResult {
-    /// One finding per violated rule, plus one if too few events could be compared.
+    /// One finding for each violated rule. Another is added if too few feed events could be checked
+    /// to call the feeds valid.
     pub(crate) findings: Vec<RuleFinding>,
     /// One-sentence notes on which events were checked and which were not.
     pub(crate) notes: Vec<String>,
 }
 
-/// Checks the change feeds of a history. `trust_reads` means that the reads are linearizable, as
-/// the store guarantees. `liveness_excuse` is a reason why a healthy store may be slow at the end
-/// of the run; it turns a liveness violation into an unknown verdict.
+/// Checks that the change feeds (watches) in a history delivered the clients' writes correctly.
+///
+/// Set `reads_are_linearizable` if the store guarantees that. `slowness_reason` says why even a
+/// healthy store may have been slow at the end of the run. If it is given, an event that never
+/// arrived makes the verdict unknown instead of invalid.
 pub(crate) fn check_feeds(
     history: &History,
-    trust_reads: bool,
-    liveness_excuse: Option<&str>,
+    reads_are_linearizable: bool,
+    slowness_reason: Option<&str>,
 ) -> FeedCheckResult {
     if history.feeds.openings.is_empty() {
         return FeedCheckResult::default();
     }
-    let context = FeedContext::new(history, trust_reads);
+    let context = FeedContext::new(history, reads_are_linearizable);
     let coverage = FeedCoverage::new(&context);
-    let (mut violations, logs) = apply_fast_rules(&context, &coverage);
+    let (mut violations, logs) = check_cheap_feed_rules(&context, &coverage);
     let mut n_unsearched = 0;
     // Liveness may turn out to be unknown, so the search still looks for a violation of safety.
     let is_decided = |violations: &FeedViolation| {
-        violations.rule != FeedRule::NeverDelivered || liveness_excuse.is_none()
+        violations.rule != FeedRule::NeverDelivered || slowness_reason.is_none()
     };
-    if !violations.iter().any(is_decided) && !coverage.has_only_unused_keys() {
+    if !violations.iter().any(is_decided) && !coverage.all_events_are_on_unused_keys() {
         let searched = search::search_feeds(&context, &logs, violations.is_empty());
         violations.extend(searched.violation);
         n_unsearched = searched.n_unsearched;
     }
-    let mut findings = group_into_findings(violations, liveness_excuse);
+    let mut findings = one_finding_per_rule(violations, slowness_reason);
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
         findings.extend(coverage.inconclusive_finding(&context));
     }
-    FeedCheckResult { findings, notes: coverage.notes(&context, n_unsearched) }
+    FeedCheckResult { findings, notes: coverage.report_notes(&context, n_unsearched) }
 }
 
-/// Applies every rule but the search. Returns the violations and each subscription's delivery log.
-fn apply_fast_rules(
+/// Checks the change feed rules that are cheap, leaving out the search for a valid order of writes.
+/// Returns the violations, and a log of what each subscription delivered.
+fn check_cheap_feed_rules(
     context: &FeedContext<'_>,
     coverage: &FeedCoverage<'_>,
 ) -> (Vec<FeedViolation>, Vec<DeliveryLog>) {
     let mut violations = Vec::new();
     let revisions = RevisionLog::new(context, &mut violations);
-    let mut deliveries = LastDeliveries::new(context.table.writes.len());
-    let last_writes = &missing::latest_write_deadlines(context);
+    let mut deliveries = LastDeliveryTable::new(context.table.writes.len());
+    let last_writes = &missing::last_two_write_deadlines_by_key(context);
     let mut logs = Vec::new();
     for index in 0..context.history.feeds.openings.len() {
         let n_violations = violations.len();
-        let mut log = sequence::check_sequence(context, index, &mut deliveries, &mut violations);
-        windows::tighten_deadlines(context, &mut log);
+        let mut log =
+            sequence::check_subscription_events(context, index, &mut deliveries, &mut violations);
+        windows::narrow_change_time_windows(context, &mut log);
         let missing = MissingEventCheck {
             context,
             index,
@@ -136,26 +143,34 @@ fn apply_fast_rules(
             deliveries: &deliveries,
             last_writes,
         };
-        let by_time =
-            || if coverage.has_only_unused_keys() { None } else { missing.find_by_time() };
+        let by_time = || {
+            if coverage.all_events_are_on_unused_keys() {
+                None
+            } else {
+                missing.find_missing_event_by_time()
+            }
+        };
         // A misplaced event also leaves its write without an event; do not report both.
         let has_misplaced_event = violations.len() > n_violations;
-        let unexplained = windows::find_unmatched_event(context, index, &log)
+        let unexplained = windows::find_event_without_write(context, index, &log)
             .filter(|_| !has_misplaced_event && !context.has_retries);
-        violations.extend(missing.find_by_revision().or(unexplained).or_else(by_time));
-        logs.push(log.into_summary());
+        violations
+            .extend(missing.find_missing_event_by_revision().or(unexplained).or_else(by_time));
+        logs.push(log.without_lookup_tables());
     }
     agreement::check_agreement(context, &mut logs, &mut violations);
     if violations.is_empty() {
-        violations.extend(revisions.find_real_time_violation(context));
+        violations.extend(revisions.find_revisions_out_of_time_order(context));
     }
     (violations, logs)
 }
 
 /// Returns one finding per violated rule, based on the first violation of that rule.
-fn group_into_findings(
+/// `slowness_reason` says why a healthy store may have been slow; if it is given, an event that
+/// never arrived makes the verdict unknown instead of invalid.
+fn one_finding_per_rule(
     mut violations: Vec<FeedViolation>,
-    liveness_excuse: Option<&str>,
+    slowness_reason: Option<&str>,
 ) -> Vec<RuleFinding> {
     // The sort is stable, so the first violation of each rule stays first.
     violations.light_sort_by_key(|violations| violations.rule);
@@ -163,7 +178,7 @@ fn group_into_findings(
     for same in violations.chunk_by(|one, other| one.rule == other.rule) {
         let FeedViolation { rule, message, evidence } = &same[0];
         let more = (same.len() > 1).then(|| format!("{} more of the same kind", same.len() - 1));
-        let finding = match liveness_excuse.filter(|_| *rule == FeedRule::NeverDelivered) {
+        let finding = match slowness_reason.filter(|_| *rule == FeedRule::NeverDelivered) {
             Some(why) => {
                 let message = format!("{message}, but liveness cannot be checked: {why}");
                 RuleFinding::new(FEEDS, Verdict::Unknown, message)

@@ -6,7 +6,7 @@ use rustc_hash::FxHashMap;
 
 use super::clock::NEVER;
 use super::context::{FeedContext, compacted_revision};
-use super::writes::WriteMatch;
+use super::writes::CandidateWrites;
 use super::{FeedRule, FeedViolation, explain};
 use crate::history::feeds::{FeedItem, FeedPayload, FeedSubscription, FeedValue};
 
@@ -27,16 +27,16 @@ impl RevisionEvent {
     fn value(&self, context: &FeedContext<'_>) -> FeedValue {
         match self.item(context).what {
             FeedPayload::Event { value, .. } => value,
-            FeedPayload::Bookmark => FeedValue::UNSTATED,
+            FeedPayload::Bookmark => FeedValue::UNSPECIFIED,
         }
     }
 
     /// Returns the time interval in which the event's change took effect.
-    fn interval(&self, context: &FeedContext<'_>) -> (u64, u64) {
+    fn effect_interval_ns(&self, context: &FeedContext<'_>) -> (u64, u64) {
         let arrived_ns = context.clock.arrived_ns(self.item(context));
         match context.table.matches[self.subscription as usize][self.item as usize] {
-            WriteMatch::Unique(write) if !context.has_retries => {
-                let write = context.write(write);
+            CandidateWrites::Unique(write) if !context.has_retries => {
+                let write = context.client_write(write);
                 (write.earliest_ns, write.deadline_ns.min(arrived_ns))
             }
             _ => (0, arrived_ns),
@@ -48,9 +48,12 @@ impl RevisionEvent {
 pub(super) struct RevisionLog {
     events: Vec<RevisionEvent>,
     by_key: OnceCell<FxHashMap<u32, Vec<u32>>>,
-    /// Per event: the latest invocation up to that event, and the earliest deadline from it on.
+    /// The (earliest, latest) time at which each entry of `events` can have taken effect.
+    /// Neighbours narrow the range: a change follows all earlier entries and precedes all later
+    /// ones.
     bounds: Vec<(u64, u64)>,
-    /// Start revisions of subscriptions, each with the time by which the store had reached it.
+    /// One `(revision, time_ns)` pair per subscription: the store's revision when the subscription
+    /// opened, and a time by which the store had reached that revision.
     starts: Vec<(i64, u64)>,
 }
 
@@ -64,7 +67,7 @@ impl RevisionLog {
         let needs_bounds = |subscription: &FeedSubscription| {
             compacted_revision(subscription).is_some()
                 || subscription.from.is_some()
-                    && context.clock.required_after_ns(subscription).is_none()
+                    && context.clock.delivery_required_from_ns(subscription).is_none()
                 || subscription.items.iter().any(|item| item.what == FeedPayload::Bookmark)
         };
         let mut events = Vec::new();
@@ -92,13 +95,13 @@ impl RevisionLog {
         let mut log =
             RevisionLog { events, by_key: OnceCell::new(), bounds: Vec::new(), starts: Vec::new() };
         if context.has_global_revisions {
-            log.compute_bounds(context);
+            log.compute_time_bounds(context);
         }
         log
     }
 
-    fn compute_bounds(&mut self, context: &FeedContext<'_>) {
-        self.bounds = self.events.iter().map(|event| event.interval(context)).collect();
+    fn compute_time_bounds(&mut self, context: &FeedContext<'_>) {
+        self.bounds = self.events.iter().map(|event| event.effect_interval_ns(context)).collect();
         for next in 1..self.bounds.len() {
             self.bounds[next].0 = self.bounds[next].0.max(self.bounds[next - 1].0);
         }
@@ -106,7 +109,8 @@ impl RevisionLog {
             self.bounds[next - 1].1 = self.bounds[next - 1].1.min(self.bounds[next].1);
         }
         let openings = context.history.feeds.openings.iter();
-        let opened = openings.filter_map(|subscription| context.clock.start_point(subscription));
+        let opened = openings
+            .filter_map(|subscription| context.clock.opened_time_and_revision(subscription));
         self.starts = opened.map(|(time_ns, revision)| (revision, time_ns)).collect();
         self.starts.sort_unstable();
         for next in (1..self.starts.len()).rev() {
@@ -114,21 +118,22 @@ impl RevisionLog {
         }
     }
 
-    /// Returns a time after which every new change has a revision above `revision`.
-    pub(super) fn reached_by_ns(&self, revision: i64) -> u64 {
+    /// Returns a time by which the store had certainly reached `revision`. Every later change has a
+    /// higher revision.
+    pub(super) fn latest_time_reached_ns(&self, revision: i64) -> u64 {
         let event = self.bounds.get(self.events.partition_point(|it| it.revision < revision));
         let opened = self.starts.get(self.starts.partition_point(|it| it.0 < revision));
         event.map_or(NEVER, |it| it.1).min(opened.map_or(NEVER, |it| it.1))
     }
 
-    /// Returns a time before which no change has a revision above `revision`.
-    pub(super) fn not_passed_before_ns(&self, revision: i64) -> u64 {
+    /// Returns the earliest time at which the store can have moved past `revision`.
+    pub(super) fn earliest_time_exceeded_ns(&self, revision: i64) -> u64 {
         let count = self.events.partition_point(|it| it.revision <= revision.saturating_add(1));
         count.checked_sub(1).and_then(|last| self.bounds.get(last)).map_or(0, |it| it.0)
     }
 
     /// Finds two changes, from any feeds, whose revision order contradicts their real-time order.
-    pub(super) fn find_real_time_violation(
+    pub(super) fn find_revisions_out_of_time_order(
         &self,
         context: &FeedContext<'_>,
     ) -> Option<FeedViolation> {
@@ -138,13 +143,13 @@ impl RevisionLog {
         };
         let next = (1..self.bounds.len()).find(is_crossed)?;
         let (lower, higher) = self.events.split_at(next);
-        let lower = lower.iter().max_by_key(|event| event.interval(context).0)?;
-        let higher = higher.iter().min_by_key(|event| event.interval(context).1)?;
+        let lower = lower.iter().max_by_key(|event| event.effect_interval_ns(context).0)?;
+        let higher = higher.iter().min_by_key(|event| event.effect_interval_ns(context).1)?;
         let operation = |event: &RevisionEvent| match context.table.matches
             [event.subscription as usize][event.item as usize]
         {
-            WriteMatch::Unique(write) => {
-                Some(explain::format_operation(context, context.write(write).operation))
+            CandidateWrites::Unique(write) => {
+                Some(explain::format_operation(context, context.client_write(write).operation))
             }
             _ => None,
         };
@@ -165,7 +170,7 @@ impl RevisionLog {
     }
 
     /// Returns the events with revisions in `first..=last`, for one key or for all keys.
-    pub(super) fn events_between(
+    pub(super) fn events_in_revision_range(
         &self,
         key: Option<u32>,
         [first, last]: [i64; 2],
@@ -193,18 +198,19 @@ impl RevisionLog {
     }
 }
 
-/// Returns a violation if two feeds' first events for one key and revision differ in value.
+/// Compares the events that two feeds delivered for the same key and revision, and returns a
+/// violation if their values differ.
 fn find_contradiction(
     context: &FeedContext<'_>,
     first: &RevisionEvent,
     other: &RevisionEvent,
 ) -> Option<FeedViolation> {
     let values = [first.value(context), other.value(context)];
-    let may_be_rewritten = match context.table.is_comparable(first.key) {
+    let may_be_rewritten = match context.table.has_only_known_writes(first.key) {
         true => context.table.keys[first.key as usize].is_rewritten,
         false => context.relaxed.coalesced,
     };
-    let differ = values[0] != values[1] && !values.contains(&FeedValue::UNSTATED);
+    let differ = values[0] != values[1] && !values.contains(&FeedValue::UNSPECIFIED);
     (differ && !may_be_rewritten).then(|| FeedViolation {
         rule: FeedRule::Contradiction,
         message: format!(

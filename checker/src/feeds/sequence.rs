@@ -4,75 +4,78 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::clock::NEVER;
 use super::context::FeedContext;
-use super::delivery::{DeliveryLog, ScopeProgress};
-use super::windows::{self, ChangeWindow};
-use super::writes::{ClientWrite, NONE, WriteMatch};
+use super::delivery::{DeliveryLog, DeliveryProgress};
+use super::windows::{self, ChangeTimeWindow};
+use super::writes::{CandidateWrites, ClientWrite, NONE};
 use super::{FeedRule, FeedViolation, explain};
 use crate::history::feeds::{FeedItem, FeedPayload, FeedSubscription, FeedValue};
 
-/// The last event that delivered each write. Shared by all subscriptions to avoid rebuilding it.
-pub(super) struct LastDeliveries(Vec<[u32; 2]>);
+/// Remembers, for each client write, which feed event delivered it most recently. All subscriptions
+/// share one table, to avoid rebuilding it.
+pub(super) struct LastDeliveryTable(Vec<[u32; 2]>);
 
-impl LastDeliveries {
-    pub(super) fn new(n_writes: usize) -> LastDeliveries {
-        LastDeliveries(vec![[0; 2]; n_writes])
+impl LastDeliveryTable {
+    pub(super) fn new(n_writes: usize) -> LastDeliveryTable {
+        LastDeliveryTable(vec![[0; 2]; n_writes])
     }
 
-    /// Returns the (subscription, item) that last delivered `write`.
-    pub(super) fn get(&self, write: u32) -> Option<(usize, u32)> {
-        let [subscription, item] = self.0[write as usize];
+    /// Returns the subscription index and item index of the event that last delivered a write, or
+    /// `None` if no event has.
+    pub(super) fn get(&self, write_index: u32) -> Option<(usize, u32)> {
+        let [subscription, item] = self.0[write_index as usize];
         Some((subscription.checked_sub(1)? as usize, item))
     }
 
-    fn set(&mut self, write: u32, subscription: usize, item: u32) {
-        self.0[write as usize] = [subscription as u32 + 1, item];
+    fn set(&mut self, write_index: u32, subscription_index: usize, item_index: u32) {
+        self.0[write_index as usize] = [subscription_index as u32 + 1, item_index];
     }
 }
 
-/// An event of the subscription under check, with the writes that it matches.
+/// A feed event, together with the client writes that could have caused it.
 #[derive(Clone, Copy)]
-struct MatchedEvent {
+struct EventWithWrites {
     item: u32,
     key: u32,
     value: FeedValue,
     revision: Option<i64>,
     starts_message: bool,
-    matched: WriteMatch,
+    matched: CandidateWrites,
 }
 
-/// Checks the event sequence of one subscription, and returns its delivery log.
-pub(super) fn check_sequence(
+/// Checks one subscription for spurious, duplicate and out-of-order events. Returns a summary of
+/// what it delivered, for use by later checks.
+pub(super) fn check_subscription_events(
     context: &FeedContext<'_>,
-    index: usize,
-    deliveries: &mut LastDeliveries,
+    subscription_index: usize,
+    deliveries: &mut LastDeliveryTable,
     violations: &mut Vec<FeedViolation>,
 ) -> DeliveryLog {
-    let subscription = context.subscription(index);
+    let subscription = context.subscription(subscription_index);
     let lacks_revision = |item: &FeedItem| item.revision.is_none();
     let mut checker = SequenceChecker {
         context,
-        index,
+        index: subscription_index,
         subscription,
         deliveries,
         violations,
-        may_repeat_anything: context.relaxed.duplicates
+        any_event_may_repeat: context.relaxed.duplicates
             && subscription.items.iter().any(lacks_revision),
         log: DeliveryLog::default(),
-        reads: FxHashMap::default(),
-        transactions: FxHashMap::default(),
-        groups: FxHashSet::default(),
+        latest_reads: FxHashMap::default(),
+        last_item_by_transaction: FxHashMap::default(),
+        delivered_groups: FxHashSet::default(),
         pre_history: FxHashSet::default(),
     };
-    let mut scopes: FxHashMap<u32, ScopeProgress> = FxHashMap::default();
+    let mut scopes: FxHashMap<u32, DeliveryProgress> = FxHashMap::default();
     for ((item, line), &matched) in
-        (0..).zip(&subscription.items).zip(&context.table.matches[index])
+        (0..).zip(&subscription.items).zip(&context.table.matches[subscription_index])
     {
         let revision = line.revision;
         let FeedPayload::Event { key, value, place: position } = line.what else {
             checker.log.bookmark = checker.log.bookmark.max(revision.map(|it| (it, item)));
             continue;
         };
-        let event = MatchedEvent {
+        let event = EventWithWrites {
             item,
             key,
             value,
@@ -80,7 +83,10 @@ pub(super) fn check_sequence(
             starts_message: position == Some(0),
             matched,
         };
-        checker.check_event(event, scopes.entry(context.relaxed.scope(key)).or_default());
+        checker.check_event(
+            event,
+            scopes.entry(context.relaxed.ordering_scope_of_key(key)).or_default(),
+        );
     }
     checker.log.scopes = scopes;
     checker.log
@@ -90,44 +96,48 @@ struct SequenceChecker<'a> {
     context: &'a FeedContext<'a>,
     index: usize,
     subscription: &'a FeedSubscription,
-    deliveries: &'a mut LastDeliveries,
+    deliveries: &'a mut LastDeliveryTable,
     violations: &'a mut Vec<FeedViolation>,
-    /// Whether duplicates are allowed and some events lack the revision that would identify them.
-    may_repeat_anything: bool,
+    /// Whether every event must be treated as a possible duplicate. True if the feed may send
+    /// duplicates and some events lack a revision, so that duplicates cannot be recognised.
+    any_event_may_repeat: bool,
     log: DeliveryLog,
-    /// Per key, the latest read of a delivered value, as (invocation time, read, item).
-    reads: FxHashMap<u32, (u64, u32, u32)>,
-    /// Last delivered item of each operation that has several writes.
-    transactions: FxHashMap<u32, u32>,
-    /// Write groups from which a write has been delivered.
-    groups: FxHashSet<u32>,
-    /// Keys and values of the events that may predate the history.
+    /// For each key, the latest client read that returned a value which the feed has delivered. The
+    /// tuple is (invocation time of the read, index of the read, index of the feed item).
+    latest_reads: FxHashMap<u32, (u64, u32, u32)>,
+    /// Maps a transaction's operation index to the feed item that last delivered one of its writes.
+    /// Covers only transactions with several writes.
+    last_item_by_transaction: FxHashMap<u32, u32>,
+    /// Indices of the groups of indistinguishable writes for which the feed has delivered an event.
+    delivered_groups: FxHashSet<u32>,
+    /// Key and value of each delivered event that no recorded write need have caused, because the
+    /// change may be older than the history.
     pre_history: FxHashSet<(u32, FeedValue)>,
 }
 
 impl<'a> SequenceChecker<'a> {
-    fn check_event(&mut self, event: MatchedEvent, progress: &mut ScopeProgress) {
+    fn check_event(&mut self, event: EventWithWrites, progress: &mut DeliveryProgress) {
         let (context, item) = (self.context, self.item(event.item));
         if self.subscription.filter.is_none() {
             self.log.keys.insert(event.key);
         }
         let group = match event.matched {
-            WriteMatch::Unique(write) => context.write(write).group,
-            WriteMatch::Ambiguous(group) => group,
-            WriteMatch::Uncompared | WriteMatch::Unwritten => NONE,
+            CandidateWrites::Unique(write) => context.client_write(write).group,
+            CandidateWrites::Ambiguous(group) => group,
+            CandidateWrites::NotApplicable | CandidateWrites::Unwritten => NONE,
         };
-        let before = event.revision.and_then(|it| self.log.insert(it, event.key, event.item));
-        if before.is_some_and(|before| self.check_repeated_revision(before, event)) {
+        let before = event.revision.and_then(|it| self.log.record_event(it, event.key, event.item));
+        if before.is_some_and(|before| self.report_if_duplicate_or_conflicting(before, event)) {
             return;
         }
         let is_redelivery = context.is_redelivery(self.subscription, item);
         let may_repeat = context.relaxed.duplicates
             && group != NONE
-            && !self.groups.insert(group)
-            && (self.may_repeat_anything || before.is_some());
-        if let WriteMatch::Unique(write) = event.matched {
-            self.check_arrival_time(event, context.write(write));
-            if self.check_repeated_write(event, write) {
+            && !self.delivered_groups.insert(group)
+            && (self.any_event_may_repeat || before.is_some());
+        if let CandidateWrites::Unique(write) = event.matched {
+            self.check_arrival_time(event, context.client_write(write));
+            if self.check_redelivery(event, write) {
                 return;
             }
         }
@@ -137,42 +147,45 @@ impl<'a> SequenceChecker<'a> {
             progress.lowest_revision =
                 Some(progress.lowest_revision.map_or(revision, |lowest| lowest.min(revision)));
         }
-        let may_be_old = !matches!(event.matched, WriteMatch::Unique(_) | WriteMatch::Uncompared)
-            && (progress.last_new_item.is_none()
-                || is_redelivery
-                || context.relaxed.duplicates
-                    && self.pre_history.contains(&(event.key, event.value)))
-            && context.may_predate_history(self.subscription, item, event.matched);
+        let may_be_old =
+            !matches!(event.matched, CandidateWrites::Unique(_) | CandidateWrites::NotApplicable)
+                && (progress.last_new_item.is_none()
+                    || is_redelivery
+                    || context.relaxed.duplicates
+                        && self.pre_history.contains(&(event.key, event.value)))
+                && context.event_may_predate_history(self.subscription, item, event.matched);
         if may_be_old {
             self.pre_history.insert((event.key, event.value));
         }
         let is_new_change = !may_be_old && !may_repeat;
         let mut deadline_ns = if is_new_change { context.clock.arrived_ns(item) } else { NEVER };
         match event.matched {
-            WriteMatch::Unwritten if !may_be_old => return self.report_spurious(event, progress),
-            WriteMatch::Unwritten | WriteMatch::Uncompared => return,
+            CandidateWrites::Unwritten if !may_be_old => {
+                return self.report_spurious_event(event, progress);
+            }
+            CandidateWrites::Unwritten | CandidateWrites::NotApplicable => return,
             _ if is_redelivery => return,
             _ if !is_new_change => {}
-            WriteMatch::Unique(write) => {
+            CandidateWrites::Unique(write) => {
                 self.check_write_order(event, write, progress);
-                deadline_ns = deadline_ns.min(context.write(write).deadline_ns);
+                deadline_ns = deadline_ns.min(context.client_write(write).deadline_ns);
             }
-            WriteMatch::Ambiguous(group) => {
+            CandidateWrites::Ambiguous(group) => {
                 let from_ns = progress.latest_write.map_or(0, |(earliest_ns, ..)| earliest_ns);
-                let first = windows::first_candidate(&context.table, group, from_ns);
+                let first = windows::first_write_possibly_after(&context.table, group, from_ns);
                 let first =
-                    first.map(|write| (context.write(write).earliest_ns, event.item, write));
+                    first.map(|write| (context.client_write(write).earliest_ns, event.item, write));
                 progress.latest_write = progress.latest_write.max(first);
             }
         }
         if is_new_change {
             progress.last_new_item = Some(event.item);
-            progress.first_deadline_ns = progress.first_deadline_ns.min(deadline_ns);
+            progress.earliest_deadline_ns = progress.earliest_deadline_ns.min(deadline_ns);
         }
         if context.relaxed.coalesced || !context.table.groups.is_empty() {
             let earliest_ns = progress.latest_write.map_or(0, |(earliest_ns, ..)| earliest_ns);
-            let MatchedEvent { item, key, .. } = event;
-            self.log.windows.push(ChangeWindow {
+            let EventWithWrites { item, key, .. } = event;
+            self.log.windows.push(ChangeTimeWindow {
                 earliest_ns,
                 deadline_ns,
                 item,
@@ -195,7 +208,7 @@ impl<'a> SequenceChecker<'a> {
         explain::format_operation(self.context, index)
     }
 
-    fn format_change(&self, event: MatchedEvent) -> String {
+    fn format_change(&self, event: EventWithWrites) -> String {
         explain::format_change(self.context, event.key, event.value, event.revision)
     }
 
@@ -205,28 +218,33 @@ impl<'a> SequenceChecker<'a> {
         self.violations.push(FeedViolation { rule, message, evidence });
     }
 
-    fn report_duplicate(&mut self, before: u32, event: MatchedEvent) {
+    fn report_duplicate_event(&mut self, earlier_item: u32, event: EventWithWrites) {
         if !self.context.relaxed.duplicates {
             let detail =
                 format!("delivered {} twice within one subscription", self.format_change(event));
             self.report(
                 FeedRule::Duplicate,
                 detail,
-                vec![self.format_item(before), self.format_item(event.item)],
+                vec![self.format_item(earlier_item), self.format_item(event.item)],
             );
         }
     }
 
-    /// Checks an event that has the same key and revision as item `before`. Returns true if it
-    /// definitely is not a further change of the same transaction.
-    fn check_repeated_revision(&mut self, before: u32, event: MatchedEvent) -> bool {
-        let FeedPayload::Event { value, .. } = self.item(before).what else { return false };
+    /// Reports `event` if it duplicates or contradicts `earlier_item`, which has the same key and
+    /// revision. Returns whether it did. One transaction may write a key twice, which is no
+    /// violation.
+    fn report_if_duplicate_or_conflicting(
+        &mut self,
+        earlier_item: u32,
+        event: EventWithWrites,
+    ) -> bool {
+        let FeedPayload::Event { value, .. } = self.item(earlier_item).what else { return false };
         let table = &self.context.table;
-        let has_values = ![value, event.value].contains(&FeedValue::UNSTATED);
-        if !table.is_comparable(event.key) {
+        let has_values = ![value, event.value].contains(&FeedValue::UNSPECIFIED);
+        if !table.has_only_known_writes(event.key) {
             let is_same = has_values && value == event.value;
             if is_same {
-                self.report_duplicate(before, event);
+                self.report_duplicate_event(earlier_item, event);
             }
             return is_same;
         }
@@ -241,19 +259,20 @@ impl<'a> SequenceChecker<'a> {
             self.report(
                 FeedRule::Contradiction,
                 detail,
-                vec![self.format_item(before), self.format_item(event.item)],
+                vec![self.format_item(earlier_item), self.format_item(event.item)],
             );
         } else {
-            self.report_duplicate(before, event);
+            self.report_duplicate_event(earlier_item, event);
         }
         true
     }
 
-    /// Records the delivery of `write`. Returns whether this subscription had already delivered it.
-    fn check_repeated_write(&mut self, event: MatchedEvent, write: u32) -> bool {
+    /// Records that `event` delivered a write, and reports a violation if that conflicts with an
+    /// earlier delivery. Returns whether this subscription had already delivered the write.
+    fn check_redelivery(&mut self, event: EventWithWrites, write_index: u32) -> bool {
         let context = self.context;
-        let Some((subscription, before)) = self.deliveries.get(write) else {
-            self.deliveries.set(write, self.index, event.item);
+        let Some((subscription, before)) = self.deliveries.get(write_index) else {
+            self.deliveries.set(write_index, self.index, event.item);
             return false;
         };
         let earlier = &context.subscription(subscription).items[before as usize];
@@ -266,7 +285,7 @@ impl<'a> SequenceChecker<'a> {
                          revision",
                     self.format_change(event)
                 );
-                let operation = self.format_operation(context.write(write).operation);
+                let operation = self.format_operation(context.client_write(write_index).operation);
                 let evidence = vec![
                     explain::format_item(context, earlier),
                     self.format_item(event.item),
@@ -276,15 +295,15 @@ impl<'a> SequenceChecker<'a> {
                 self.report(rule, detail, evidence);
             }
         } else if is_same_feed && (revisions.is_some() || !context.has_retries) {
-            self.report_duplicate(before, event);
+            self.report_duplicate_event(before, event);
         }
         if !is_same_feed || earlier.revision.is_none() {
-            self.deliveries.set(write, self.index, event.item);
+            self.deliveries.set(write_index, self.index, event.item);
         }
         is_same_feed
     }
 
-    fn check_arrival_time(&mut self, event: MatchedEvent, write: &ClientWrite) {
+    fn check_arrival_time(&mut self, event: EventWithWrites, write: &ClientWrite) {
         let item = self.item(event.item);
         if self.context.clock.arrived_ns(item) < write.earliest_ns {
             let detail =
@@ -297,12 +316,14 @@ impl<'a> SequenceChecker<'a> {
         }
     }
 
-    /// Checks the revision of a new event against the bookmark, the start and earlier events.
+    /// Checks that revisions do not go backwards, or below the subscription's start revision. After
+    /// the feed has announced that it is complete up to some revision, they must be higher than
+    /// that.
     fn check_revision_order(
         &mut self,
         revision: i64,
-        event: MatchedEvent,
-        progress: &ScopeProgress,
+        event: EventWithWrites,
+        progress: &DeliveryProgress,
     ) {
         if let Some((bookmark, item)) = self.log.bookmark.filter(|(it, _)| revision <= *it) {
             let detail = format!(
@@ -337,7 +358,7 @@ impl<'a> SequenceChecker<'a> {
                 detail,
                 vec![self.format_item(item), self.format_item(event.item)],
             );
-        } else if revision == highest && self.is_next_message(item, event) {
+        } else if revision == highest && self.arrived_in_later_message(item, event) {
             let detail = format!(
                 "split the changes of one transaction (revision {revision}) across two messages"
             );
@@ -349,12 +370,12 @@ impl<'a> SequenceChecker<'a> {
         }
     }
 
-    fn is_next_message(&self, before: u32, event: MatchedEvent) -> bool {
+    fn arrived_in_later_message(&self, earlier_item: u32, event: EventWithWrites) -> bool {
         event.starts_message
-            && matches!(self.item(before).what, FeedPayload::Event { place: Some(_), .. })
+            && matches!(self.item(earlier_item).what, FeedPayload::Event { place: Some(_), .. })
     }
 
-    fn report_spurious(&mut self, event: MatchedEvent, progress: &ScopeProgress) {
+    fn report_spurious_event(&mut self, event: EventWithWrites, progress: &DeliveryProgress) {
         let failed = self.context.table.failed.get(&(event.key, event.value));
         let failed_write = failed.map(|&operation| self.format_operation(operation));
         let why = match (failed, event.value) {
@@ -373,12 +394,19 @@ impl<'a> SequenceChecker<'a> {
         );
     }
 
-    /// Checks the first event of a uniquely matched write against real-time order and reads.
-    fn check_write_order(&mut self, event: MatchedEvent, index: u32, progress: &mut ScopeProgress) {
+    /// Checks that the feed delivers a write in an order consistent with real time and with client
+    /// reads. Call it only for the write's first event, and only if no other write could have
+    /// caused that event.
+    fn check_write_order(
+        &mut self,
+        event: EventWithWrites,
+        write_index: u32,
+        progress: &mut DeliveryProgress,
+    ) {
         let context = self.context;
-        let write = context.write(index);
+        let write = context.client_write(write_index);
         if event.revision.is_none() {
-            self.log.without_revision.push((index, event.item));
+            self.log.without_revision.push((write_index, event.item));
         }
         // A change that took effect before another was invoked must be delivered first.
         if let Some((_, item, later)) = progress.latest_write.filter(|it| write.deadline_ns < it.0)
@@ -392,18 +420,18 @@ impl<'a> SequenceChecker<'a> {
                 self.format_item(item),
                 self.format_item(event.item),
                 self.format_operation(write.confirmed_by),
-                self.format_operation(context.write(later).operation),
+                self.format_operation(context.client_write(later).operation),
             ];
             self.report(FeedRule::OutOfOrder, detail, evidence);
         }
         progress.latest_write =
-            progress.latest_write.max(Some((write.earliest_ns, event.item, index)));
+            progress.latest_write.max(Some((write.earliest_ns, event.item, write_index)));
         if write.has_siblings && !context.relaxed.per_key {
             self.check_atomicity(event, write, progress);
         }
         progress.last_operation = Some(write.operation);
         if let Some(&(_, read, before)) =
-            self.reads.get(&event.key).filter(|it| write.deadline_ns < it.0)
+            self.latest_reads.get(&event.key).filter(|it| write.deadline_ns < it.0)
         {
             let detail = format!(
                 "disagrees with reads on the order of changes: {} had already taken effect, but a \
@@ -419,25 +447,28 @@ impl<'a> SequenceChecker<'a> {
             self.report(FeedRule::OutOfOrder, detail, evidence);
         }
         if write.last_read != NONE {
-            let read_ns = context.clock.invoked_ns(context.operation(write.last_read));
-            let latest = self.reads.entry(event.key).or_default();
+            let read_ns = context.clock.earliest_effect_ns(context.operation(write.last_read));
+            let latest = self.latest_reads.entry(event.key).or_default();
             *latest = (*latest).max((read_ns, write.last_read, event.item));
         }
     }
 
-    /// Checks that the changes of one transaction are consecutive and arrive in one message.
+    /// Checks that the feed does not split a transaction: its events must arrive together, with no
+    /// other event between them.
     fn check_atomicity(
         &mut self,
-        event: MatchedEvent,
+        event: EventWithWrites,
         write: &ClientWrite,
-        progress: &ScopeProgress,
+        progress: &DeliveryProgress,
     ) {
-        let Some(before) = self.transactions.insert(write.operation, event.item) else { return };
+        let Some(before) = self.last_item_by_transaction.insert(write.operation, event.item) else {
+            return;
+        };
         let is_found_by_revision =
             event.revision.is_some() && self.item(before).revision == event.revision;
         let how = if progress.last_operation != Some(write.operation) {
             "with another change between them"
-        } else if self.is_next_message(before, event) && !is_found_by_revision {
+        } else if self.arrived_in_later_message(before, event) && !is_found_by_revision {
             "in two separate messages"
         } else {
             return;

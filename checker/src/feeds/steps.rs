@@ -13,27 +13,29 @@ use crate::history::values::ValueId;
 
 /// The effect of an operation on one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum KeyEffect {
+pub(super) enum KeyReadOrWrite {
     /// The key held this value.
     Read(FeedValue),
     /// The key held some other value, as a compare-and-set mismatch proves.
     ReadOther(FeedValue),
     /// The key is set to this value. Null deletes it.
     Write(FeedValue),
-    /// The key is neither changed nor observed.
+    /// The operation reveals nothing about the key and does not change it, like a read without a
+    /// result.
     NoEffect,
-    /// A write whose event cannot be predicted, such as an append.
+    /// A write whose resulting value cannot be predicted from the operation, such as an append.
     Opaque,
 }
 
-/// Interns the strings that occur in no event. Its IDs start at `first`, after those of events.
+/// Assigns IDs to the keys or values that occur in client operations but in no feed event. The feed
+/// events' own strings use the IDs below `first`.
 #[derive(Default)]
-struct ExtraInterner {
+struct ClientStringInterner {
     first: usize,
     names: NameTable,
 }
 
-impl ExtraInterner {
+impl ClientStringInterner {
     fn intern(&mut self, name: &str) -> u32 {
         (self.first + self.names.intern(name)) as u32
     }
@@ -44,31 +46,41 @@ impl ExtraInterner {
 }
 
 /// Translates the operations of one history into per-key reads and writes.
-pub(super) struct AccessTranslator<'a> {
+pub(super) struct ReadWriteExtractor<'a> {
     history: &'a History,
-    keys: ExtraInterner,
-    texts: ExtraInterner,
-    /// Feed key ID for each key of the history.
+    keys: ClientStringInterner,
+    texts: ClientStringInterner,
+    /// Translates the key IDs of client operations (the index) to the key IDs that feed events use.
     key_ids: Vec<u32>,
-    /// Value of every key before its first write.
+    /// The value that every key holds before it is first written.
     pub(super) initial: FeedValue,
     /// Whether the history combines several workloads, each of which has its own keys.
-    pub(super) has_parts: bool,
-    /// The first operation that may have changed any key unpredictably.
-    pub(super) opaque_for_all: Option<&'a Operation>,
+    pub(super) is_mixed_workload: bool,
+    /// The first operation whose effect is unknown and not limited to known keys. If there is one,
+    /// no feed event can be matched with a write.
+    pub(super) unknown_global_write: Option<&'a Operation>,
 }
 
-impl<'a> AccessTranslator<'a> {
-    pub(super) fn new(history: &'a History) -> AccessTranslator<'a> {
+impl<'a> ReadWriteExtractor<'a> {
+    pub(super) fn new(history: &'a History) -> ReadWriteExtractor<'a> {
         let feeds = &history.feeds;
-        let mut translator = AccessTranslator {
+        let mut translator = ReadWriteExtractor {
             history,
-            keys: ExtraInterner { first: feeds.keys.len(), ..ExtraInterner::default() },
-            texts: ExtraInterner { first: feeds.text_count(), ..ExtraInterner::default() },
+            keys: ClientStringInterner {
+                first: feeds.keys.len(),
+                ..ClientStringInterner::default()
+            },
+            texts: ClientStringInterner {
+                first: feeds.n_interned_values(),
+                ..ClientStringInterner::default()
+            },
             key_ids: Vec::new(),
             initial: FeedValue::Null,
-            has_parts: history.header.as_ref().is_some_and(|it| it.extra.contains_key(PARTS)),
-            opaque_for_all: None,
+            is_mixed_workload: history
+                .header
+                .as_ref()
+                .is_some_and(|it| it.extra.contains_key(PARTS)),
+            unknown_global_write: None,
         };
         translator.key_ids = history.keys.iter().map(|name| translator.intern_key(name)).collect();
         if let Some(initial) = &history.initial {
@@ -96,7 +108,8 @@ impl<'a> AccessTranslator<'a> {
         in_events.map_or_else(|| self.keys.intern(name), |key| key as u32)
     }
 
-    /// Converts a JSON value. With `--init`, null means the initial value in operations only.
+    /// Converts a JSON value from a client operation to a feed value. In an operation, unlike in a
+    /// feed event, `null` stands for the key's initial value (`--init`).
     fn convert_json(&mut self, json: &str) -> FeedValue {
         let feeds = &self.history.feeds;
         match json {
@@ -115,8 +128,13 @@ impl<'a> AccessTranslator<'a> {
         }
     }
 
-    /// Appends the operation's accesses to `out`, each with its key. Includes failed writes.
-    pub(super) fn translate(&mut self, operation: &'a Operation, out: &mut Vec<(u32, KeyEffect)>) {
+    /// Appends a (key, effect) pair to `out` for each key that the operation reads or writes.
+    /// Writes that failed are included.
+    pub(super) fn append_reads_and_writes(
+        &mut self,
+        operation: &'a Operation,
+        out: &mut Vec<(u32, KeyReadOrWrite)>,
+    ) {
         let history = self.history;
         let function = history.function(operation);
         if function == "txn"
@@ -131,45 +149,48 @@ impl<'a> AccessTranslator<'a> {
         };
         let observed = operation.observed();
         let access = match (function, operation.outcome, observed) {
-            ("write" | "put", ..) => KeyEffect::Write(self.convert_value(operation.argument)),
+            ("write" | "put", ..) => KeyReadOrWrite::Write(self.convert_value(operation.argument)),
             ("read" | "get", Outcome::Ok, Some(observed)) => {
-                KeyEffect::Read(self.convert_value(observed))
+                KeyReadOrWrite::Read(self.convert_value(observed))
             }
-            ("read" | "get", ..) => KeyEffect::NoEffect,
-            ("delete", ..) => KeyEffect::Write(FeedValue::Null),
+            ("read" | "get", ..) => KeyReadOrWrite::NoEffect,
+            ("delete", ..) => KeyReadOrWrite::Write(FeedValue::Null),
             ("cas", outcome, _) => match history.values.pair(operation.argument) {
                 Some((expected, new)) => {
                     let is_mismatch = history.error_kind(operation) == Some(MISMATCH);
                     let compared = match (outcome, observed) {
-                        (Outcome::Fail, _) if !is_mismatch => KeyEffect::NoEffect,
+                        (Outcome::Fail, _) if !is_mismatch => KeyReadOrWrite::NoEffect,
                         (Outcome::Fail, Some(observed)) => {
-                            KeyEffect::Read(self.convert_value(observed))
+                            KeyReadOrWrite::Read(self.convert_value(observed))
                         }
-                        (Outcome::Fail, None) => KeyEffect::ReadOther(self.convert_value(expected)),
-                        _ => KeyEffect::Read(self.convert_value(expected)),
+                        (Outcome::Fail, None) => {
+                            KeyReadOrWrite::ReadOther(self.convert_value(expected))
+                        }
+                        _ => KeyReadOrWrite::Read(self.convert_value(expected)),
                     };
                     out.push((key, compared));
-                    KeyEffect::Write(self.convert_value(new))
+                    KeyReadOrWrite::Write(self.convert_value(new))
                 }
-                None => KeyEffect::Opaque,
+                None => KeyReadOrWrite::Opaque,
             },
-            (_, Outcome::Fail, _) => KeyEffect::NoEffect,
-            _ => KeyEffect::Opaque,
+            (_, Outcome::Fail, _) => KeyReadOrWrite::NoEffect,
+            _ => KeyReadOrWrite::Opaque,
         };
-        if access == KeyEffect::Opaque
+        if access == KeyReadOrWrite::Opaque
             && (operation.key.is_none() || function == "txn")
-            && !self.has_parts
+            && !self.is_mixed_workload
         {
-            self.opaque_for_all.get_or_insert(operation);
+            self.unknown_global_write.get_or_insert(operation);
         }
         out.push((key, access));
     }
 
-    /// Appends the accesses of a transaction. Returns false unless all micro-operations are known.
+    /// Appends the reads and writes of a transaction to `out`. Returns false if the transaction
+    /// cannot be parsed or has a micro-operation of an unknown kind.
     fn translate_transaction(
         &mut self,
         operation: &Operation,
-        out: &mut Vec<(u32, KeyEffect)>,
+        out: &mut Vec<(u32, KeyReadOrWrite)>,
     ) -> bool {
         let history = self.history;
         let response = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
@@ -186,11 +207,13 @@ impl<'a> AccessTranslator<'a> {
             let part = MicroOpKind::from_json(function);
             is_known &= part.is_some();
             let access = match part {
-                Some(MicroOpKind::Read) if has_results => KeyEffect::Read(self.convert_json(value)),
-                Some(MicroOpKind::Read) => KeyEffect::NoEffect,
-                Some(MicroOpKind::Write) => KeyEffect::Write(self.convert_json(value)),
-                Some(MicroOpKind::Delete) => KeyEffect::Write(FeedValue::Null),
-                _ => KeyEffect::Opaque,
+                Some(MicroOpKind::Read) if has_results => {
+                    KeyReadOrWrite::Read(self.convert_json(value))
+                }
+                Some(MicroOpKind::Read) => KeyReadOrWrite::NoEffect,
+                Some(MicroOpKind::Write) => KeyReadOrWrite::Write(self.convert_json(value)),
+                Some(MicroOpKind::Delete) => KeyReadOrWrite::Write(FeedValue::Null),
+                _ => KeyReadOrWrite::Opaque,
             };
             out.push((key, access));
         }

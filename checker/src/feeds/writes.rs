@@ -6,7 +6,7 @@ use rustc_hash::FxHashMap;
 
 use super::clock::{FeedClock, NEVER};
 use super::index::{PREFETCH_BATCH, WriteIndex};
-use super::steps::{AccessTranslator, KeyEffect};
+use super::steps::{KeyReadOrWrite, ReadWriteExtractor};
 use crate::history::History;
 use crate::history::feeds::{FeedItem, FeedPayload, FeedValue};
 use crate::history::operation::{Operation, Outcome};
@@ -20,93 +20,103 @@ pub(super) struct ClientWrite {
     pub(super) value: FeedValue,
     /// Earliest time at which the write can have taken effect.
     pub(super) earliest_ns: u64,
-    /// Time by which the write had completed or been read, or [`NEVER`] if neither happened.
+    /// Latest time at which the write can have taken effect: when it completed or a read returned
+    /// its value. [`NEVER`] if neither happened.
     pub(super) deadline_ns: u64,
     pub(super) key: u32,
     /// Index of the writing operation in the history.
     pub(super) operation: u32,
-    /// The operation whose completion determines `deadline_ns`.
+    /// Index of the operation that proves that the write had taken effect by `deadline_ns`: the
+    /// write itself, or a read of its value.
     pub(super) confirmed_by: u32,
-    /// The last-invoked read that returned this write's value, or [`NONE`].
+    /// Operation index of the latest read, by invocation time, that returned this write's value;
+    /// [`NONE`] if no read did.
     pub(super) last_read: u32,
-    /// Index of the write's [`WriteGroup`], or [`NONE`].
+    /// Index of the [`WriteGroup`] that holds this write and those indistinguishable from it;
+    /// [`NONE`] if it is in no group.
     pub(super) group: u32,
-    /// Whether an event with this key and value may also come from another change.
+    /// Whether a feed event with this write's key and value could also come from another write, or
+    /// from before the history began.
     pub(super) is_ambiguous: bool,
     /// Whether the same transaction writes the key again later.
     pub(super) is_intermediate: bool,
     /// Whether the same transaction has other writes.
     pub(super) has_siblings: bool,
-    /// Whether the write must produce an event if it takes effect.
+    /// Whether feeds must deliver an event for this write if it takes effect.
     pub(super) causes_event: bool,
 }
 
-/// The value of a key that an operation observed before writing that key itself.
+/// A value that a client observed for a key. A transaction's reads of its own writes are left out.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClientRead {
     pub(super) value: FeedValue,
     pub(super) key: u32,
     pub(super) operation: u32,
-    /// False if the key is only known to differ from `value`.
-    pub(super) is_equal: bool,
+    /// True if the client saw `value`. False if it learned only that the key did not hold `value`,
+    /// as from a failed compare-and-set.
+    pub(super) saw_value: bool,
 }
 
-/// Writes of one key whose events are indistinguishable, in invocation order.
+/// Writes of one key that would produce identical feed events, such as two deletes.
 #[derive(Default)]
 pub(super) struct WriteGroup {
     pub(super) writes: Vec<u32>,
-    /// Running maximum of `deadline_ns` over `writes`.
+    /// Element `i` is the latest `deadline_ns` among `writes[..=i]`. It is sorted, so it allows
+    /// binary search.
     pub(super) max_deadlines_ns: Vec<u64>,
 }
 
 /// Summary of how the clients used one key.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct KeyUsage {
+pub(super) struct KeyAccessSummary {
     pub(super) is_used: bool,
     is_opaque: bool,
     /// Whether some transaction writes the key more than once.
     pub(super) is_rewritten: bool,
-    /// Group of all writes of the key, if one of its events has no value.
+    /// Set if the feed sent an event without a value for this key. Any write of the key could have
+    /// caused that event, so they all go into one [`WriteGroup`], which has this index.
     pub(super) group: Option<u32>,
 }
 
-/// The writes that a feed item may correspond to.
+/// The client writes that could have caused a feed item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WriteMatch {
-    /// A bookmark, or an event on a key whose writes are not known.
-    Uncompared,
+pub(super) enum CandidateWrites {
+    /// No write was looked for. Either the item is only a progress notification, or the history
+    /// does not reveal all writes of its key.
+    NotApplicable,
     /// A value that no client wrote to the key.
     Unwritten,
-    /// Exactly the write with this index.
+    /// The item matches exactly one write, which has this index.
     Unique(u32),
-    /// One of the writes in the group with this index.
+    /// Several writes may have caused the item. Holds the index of their [`WriteGroup`].
     Ambiguous(u32),
 }
 
 /// All writes and reads of a history, and the writes that each feed event matches.
 pub(super) struct WriteTable<'a> {
-    pub(super) translator: AccessTranslator<'a>,
+    pub(super) translator: ReadWriteExtractor<'a>,
     /// The writes in invocation order, and in program order within a transaction.
     pub(super) writes: Vec<ClientWrite>,
     pub(super) reads: Vec<ClientRead>,
     pub(super) groups: Vec<WriteGroup>,
-    pub(super) keys: Vec<KeyUsage>,
-    /// The match of each item, indexed by subscription and then by item.
-    pub(super) matches: Vec<Vec<WriteMatch>>,
+    pub(super) keys: Vec<KeyAccessSummary>,
+    /// `matches[s][i]` holds the writes that could have caused item `i` of subscription `s`.
+    pub(super) matches: Vec<Vec<CandidateWrites>>,
     /// The first failed operation that tried to write each (key, value).
     pub(super) failed: FxHashMap<(u32, FeedValue), u32>,
     by_key: OnceCell<Vec<Vec<u32>>>,
 }
 
 impl<'a> WriteTable<'a> {
-    /// Builds the table. With `trust_reads`, reads are linearizable and so bound a write's time.
+    /// Collects the writes and reads of `history`. If `reads_are_linearizable`, a write must have
+    /// taken effect before any read of its value returned.
     pub(super) fn new(
         history: &'a History,
         clock: FeedClock<'_>,
-        trust_reads: bool,
+        reads_are_linearizable: bool,
     ) -> WriteTable<'a> {
         let mut table = WriteTable {
-            translator: AccessTranslator::new(history),
+            translator: ReadWriteExtractor::new(history),
             writes: Vec::with_capacity(history.operations.len()),
             reads: Vec::new(),
             groups: Vec::new(),
@@ -115,14 +125,15 @@ impl<'a> WriteTable<'a> {
             failed: FxHashMap::default(),
             by_key: OnceCell::new(),
         };
-        table.collect_accesses(history, clock, trust_reads);
+        table.collect_reads_and_writes(history, clock, reads_are_linearizable);
         if !table.writes.is_sorted_by_key(|write| write.earliest_ns) {
             table.writes.sort_by_key(|write| write.earliest_ns);
         }
-        let index = table.group_writes(history);
-        table.tighten_deadlines_by_reads(history, clock, &index);
+        let index = table.group_indistinguishable_writes(history);
+        table.narrow_write_times_using_reads(history, clock, &index);
         let subscriptions = history.feeds.openings.iter();
-        table.matches = subscriptions.map(|it| table.match_items(&index, &it.items)).collect();
+        table.matches =
+            subscriptions.map(|it| table.candidate_writes_per_item(&index, &it.items)).collect();
         for group in &mut table.groups {
             let mut latest_ns = 0;
             for &write in &group.writes {
@@ -130,12 +141,17 @@ impl<'a> WriteTable<'a> {
                 group.max_deadlines_ns.push(latest_ns);
             }
         }
-        table.mark_required_writes();
+        table.mark_writes_that_feeds_must_deliver();
         table
     }
 
-    fn collect_accesses(&mut self, history: &'a History, clock: FeedClock<'_>, trust_reads: bool) {
-        let is_recorded = history.is_native();
+    fn collect_reads_and_writes(
+        &mut self,
+        history: &'a History,
+        clock: FeedClock<'_>,
+        reads_are_linearizable: bool,
+    ) {
+        let is_recorded = history.is_recorded_by_squall();
         let mut doubted: Vec<usize> = history.doubts.iter().map(|doubt| doubt.place).collect();
         doubted.sort_unstable();
         let mut accesses = Vec::new();
@@ -143,12 +159,13 @@ impl<'a> WriteTable<'a> {
         let mut last_writes: Vec<(u32, u32)> = Vec::new();
         for (index, operation) in (0..).zip(&history.operations) {
             accesses.clear();
-            self.translator.translate(operation, &mut accesses);
-            self.keys.resize(self.translator.key_count(), KeyUsage::default());
+            self.translator.append_reads_and_writes(operation, &mut accesses);
+            self.keys.resize(self.translator.key_count(), KeyAccessSummary::default());
             last_writes.resize(self.keys.len(), (NONE, 0));
             let is_txn = operation.key.is_none() && history.function(operation) == "txn";
             // In a combined workload, transactions may run at a weaker isolation level.
-            let uses_reads = trust_reads && !(is_txn && self.translator.has_parts);
+            let uses_reads =
+                reads_are_linearizable && !(is_txn && self.translator.is_mixed_workload);
             let is_doubted = doubted.binary_search(&(index as usize)).is_ok();
             let first = self.writes.len();
             for &(key, access) in &accesses {
@@ -157,19 +174,24 @@ impl<'a> WriteTable<'a> {
                     is_recorded && is_txn && key as usize >= history.feeds.keys.len();
                 let usage = &mut self.keys[key as usize];
                 usage.is_used = true;
-                usage.is_opaque |= access == KeyEffect::Opaque || is_doubted || is_unwatched;
+                usage.is_opaque |= access == KeyReadOrWrite::Opaque || is_doubted || is_unwatched;
                 let (writer, earlier) = last_writes[key as usize];
                 match access {
-                    KeyEffect::Read(value) | KeyEffect::ReadOther(value)
+                    KeyReadOrWrite::Read(value) | KeyReadOrWrite::ReadOther(value)
                         if uses_reads && writer != index =>
                     {
-                        let is_equal = access == KeyEffect::Read(value);
-                        self.reads.push(ClientRead { value, key, operation: index, is_equal });
+                        let is_equal = access == KeyReadOrWrite::Read(value);
+                        self.reads.push(ClientRead {
+                            value,
+                            key,
+                            operation: index,
+                            saw_value: is_equal,
+                        });
                     }
-                    KeyEffect::Write(value) if operation.outcome == Outcome::Fail => {
+                    KeyReadOrWrite::Write(value) if operation.outcome == Outcome::Fail => {
                         self.failed.entry((key, value)).or_insert(index);
                     }
-                    KeyEffect::Write(value) => {
+                    KeyReadOrWrite::Write(value) => {
                         if writer == index {
                             usage.is_rewritten = true;
                             let earlier = &mut self.writes[earlier as usize];
@@ -188,14 +210,17 @@ impl<'a> WriteTable<'a> {
                 self.writes[first..].iter_mut().for_each(|write| write.has_siblings = true);
             }
         }
-        self.keys.resize(self.translator.key_count(), KeyUsage::default());
+        self.keys.resize(self.translator.key_count(), KeyAccessSummary::default());
     }
 
-    /// Groups the writes whose events are indistinguishable, and returns an index of all writes.
-    fn group_writes(&mut self, history: &History) -> WriteIndex {
+    /// Groups the writes that would produce indistinguishable feed events. Returns an index for
+    /// finding a write by key and value.
+    fn group_indistinguishable_writes(&mut self, history: &History) -> WriteIndex {
         for item in history.feeds.openings.iter().flat_map(|subscription| &subscription.items) {
-            if let FeedPayload::Event { key, value: FeedValue::UNSTATED, .. } = item.what {
-                self.keys[key as usize].group.get_or_insert_with(|| add_group(&mut self.groups));
+            if let FeedPayload::Event { key, value: FeedValue::UNSPECIFIED, .. } = item.what {
+                self.keys[key as usize]
+                    .group
+                    .get_or_insert_with(|| push_empty_write_group(&mut self.groups));
             }
         }
         let mut index = WriteIndex::with_capacity(self.writes.len());
@@ -205,13 +230,13 @@ impl<'a> WriteTable<'a> {
             }
             let first = index.insert(&self.writes, number);
             let ClientWrite { key, value, .. } = self.writes[number as usize];
-            let is_ambiguous = first != number || self.may_predate_history(value);
+            let is_ambiguous = first != number || self.may_be_initial_value(value);
             let key_group = self.keys[key as usize].group;
             if !is_ambiguous && key_group.is_none() {
                 continue;
             }
             if self.writes[first as usize].group == NONE {
-                let group = key_group.unwrap_or_else(|| add_group(&mut self.groups));
+                let group = key_group.unwrap_or_else(|| push_empty_write_group(&mut self.groups));
                 self.writes[first as usize].group = group;
                 self.groups[group as usize].writes.push(first);
             }
@@ -227,18 +252,19 @@ impl<'a> WriteTable<'a> {
         index
     }
 
-    /// Returns whether an event with `value` may predate the history even if a client wrote it.
-    pub(super) fn may_predate_history(&self, value: FeedValue) -> bool {
-        [FeedValue::Null, FeedValue::UNSTATED, self.translator.initial].contains(&value)
+    /// Returns whether a feed event with `value` could describe the state before the history began:
+    /// `value` is null, omitted or the initial value.
+    pub(super) fn may_be_initial_value(&self, value: FeedValue) -> bool {
+        [FeedValue::Null, FeedValue::UNSPECIFIED, self.translator.initial].contains(&value)
     }
 
-    fn tighten_deadlines_by_reads(
+    fn narrow_write_times_using_reads(
         &mut self,
         history: &History,
         clock: FeedClock<'_>,
         index: &WriteIndex,
     ) {
-        for read in self.reads.iter().filter(|read| read.is_equal) {
+        for read in self.reads.iter().filter(|read| read.saw_value) {
             let Some(write) = index.find(&self.writes, read.key, read.value) else { continue };
             let write = &mut self.writes[write as usize];
             let operation = &history.operations[read.operation as usize];
@@ -256,47 +282,58 @@ impl<'a> WriteTable<'a> {
         }
     }
 
-    fn match_items(&self, index: &WriteIndex, items: &[FeedItem]) -> Vec<WriteMatch> {
+    fn candidate_writes_per_item(
+        &self,
+        index: &WriteIndex,
+        items: &[FeedItem],
+    ) -> Vec<CandidateWrites> {
         let mut matches = Vec::with_capacity(items.len());
         for batch in items.chunks(PREFETCH_BATCH) {
             index.prefetch(batch.iter().filter_map(|item| match item.what {
                 FeedPayload::Event { key, value, .. } => Some((key, value)),
                 FeedPayload::Bookmark => None,
             }));
-            matches.extend(batch.iter().map(|item| self.match_item(index, item)));
+            matches.extend(batch.iter().map(|item| self.candidate_writes(index, item)));
         }
         matches
     }
 
-    fn match_item(&self, index: &WriteIndex, item: &FeedItem) -> WriteMatch {
+    fn candidate_writes(&self, index: &WriteIndex, item: &FeedItem) -> CandidateWrites {
         let FeedPayload::Event { key, value, .. } = item.what else {
-            return WriteMatch::Uncompared;
+            return CandidateWrites::NotApplicable;
         };
-        if !self.is_comparable(key) {
-            return WriteMatch::Uncompared;
+        if !self.has_only_known_writes(key) {
+            return CandidateWrites::NotApplicable;
         }
-        if let (FeedValue::UNSTATED, Some(group)) = (value, self.keys[key as usize].group) {
-            return WriteMatch::Ambiguous(group);
+        if let (FeedValue::UNSPECIFIED, Some(group)) = (value, self.keys[key as usize].group) {
+            return CandidateWrites::Ambiguous(group);
         }
         match index.find(&self.writes, key, value) {
-            None => WriteMatch::Unwritten,
+            None => CandidateWrites::Unwritten,
             Some(number) => match &self.writes[number as usize] {
-                write if write.is_ambiguous => WriteMatch::Ambiguous(write.group),
-                _ => WriteMatch::Unique(number),
+                write if write.is_ambiguous => CandidateWrites::Ambiguous(write.group),
+                _ => CandidateWrites::Unique(number),
             },
         }
     }
 
-    /// Sets `causes_event`. Some stores send only a transaction's last change of each key, so
-    /// intermediate writes are required only if some feed delivered one. A delete is required only
-    /// if the key definitely had a value.
-    fn mark_required_writes(&mut self) {
-        let is_intermediate = |matched: &WriteMatch| matches!(matched, WriteMatch::Unique(write) if self.writes[*write as usize].is_intermediate);
+    /// Sets `causes_event` on each write that feeds must deliver.
+    ///
+    /// If a transaction writes a key twice, some stores send only the last change, so the earlier
+    /// one is expected only if some feed has sent such a change. A delete is expected only if the
+    /// key certainly existed.
+    fn mark_writes_that_feeds_must_deliver(&mut self) {
+        let is_intermediate = |matched: &CandidateWrites| {
+            matches!(
+                matched,
+                CandidateWrites::Unique(write) if self.writes[*write as usize].is_intermediate
+            )
+        };
         let sends_intermediate = self.keys.iter().any(|key| key.is_rewritten)
             && self.matches.iter().flatten().any(is_intermediate);
         let mut deletes: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
         for number in 0..self.writes.len() {
-            let is_compared = self.is_comparable(self.writes[number].key);
+            let is_compared = self.has_only_known_writes(self.writes[number].key);
             let write = &mut self.writes[number];
             write.causes_event = is_compared && (sends_intermediate || !write.is_intermediate);
             if write.value == FeedValue::Null {
@@ -304,15 +341,16 @@ impl<'a> WriteTable<'a> {
             }
         }
         for (key, deletes) in deletes {
-            for delete in self.possible_noop_deletes(key, &deletes) {
+            for delete in self.possible_no_op_deletes(key, &deletes) {
                 self.writes[delete as usize].causes_event = false;
             }
         }
     }
 
-    /// Returns the deletes that may have found `key` absent: either no put definitely preceded
-    /// them, or another delete may have followed the last such put.
-    fn possible_noop_deletes(&self, key: u32, deletes: &[u32]) -> Vec<u32> {
+    /// Returns those `deletes` that may have changed nothing, because `key` may not have existed. A
+    /// delete is known to change the key only if a put preceded it with no other delete possibly in
+    /// between.
+    fn possible_no_op_deletes(&self, key: u32, deletes: &[u32]) -> Vec<u32> {
         let write = |index: &u32| &self.writes[*index as usize];
         let puts = self.writes_of_key(key).iter().map(write);
         let puts = puts.filter(|put| put.value != FeedValue::Null && !put.is_intermediate);
@@ -325,7 +363,7 @@ impl<'a> WriteTable<'a> {
         }
         let mut latest = TwoLatestTimes::default();
         let running = deletes.iter().map(|delete| {
-            latest.add(write(delete).deadline_ns);
+            latest.insert(write(delete).deadline_ns);
             latest
         });
         let running: Vec<TwoLatestTimes> = running.collect();
@@ -335,16 +373,18 @@ impl<'a> WriteTable<'a> {
                 puts.partition_point(|&(deadline_ns, _)| deadline_ns < delete.earliest_ns);
             let n_invoked =
                 deletes.partition_point(|other| write(other).earliest_ns <= delete.deadline_ns);
-            let other_ns = running[n_invoked.saturating_sub(1)].latest_except(delete.deadline_ns);
+            let other_ns =
+                running[n_invoked.saturating_sub(1)].latest_excluding(delete.deadline_ns);
             puts[..n_before].last().is_none_or(|&(_, put_ns)| other_ns >= Some(put_ns))
         };
         deletes.iter().filter(may_be_absent).copied().collect()
     }
 
-    /// Returns whether clients used `key`, and only with operations whose effect is known.
-    pub(super) fn is_comparable(&self, key: u32) -> bool {
+    /// Returns whether the history reveals every value written to `key`. False if no client used
+    /// the key, or if an operation such as an append may have changed it to an unknown value.
+    pub(super) fn has_only_known_writes(&self, key: u32) -> bool {
         let usage = self.keys[key as usize];
-        usage.is_used && !usage.is_opaque && self.translator.opaque_for_all.is_none()
+        usage.is_used && !usage.is_opaque && self.translator.unknown_global_write.is_none()
     }
 
     /// Returns the indices of the writes of `key`, in invocation order.
@@ -370,7 +410,7 @@ impl ClientWrite {
         let (index, operation) = operation;
         ClientWrite {
             value,
-            earliest_ns: clock.invoked_ns(operation),
+            earliest_ns: clock.earliest_effect_ns(operation),
             deadline_ns: clock.returned_ns(operation),
             key,
             operation: index,
@@ -385,7 +425,7 @@ impl ClientWrite {
     }
 }
 
-fn add_group(groups: &mut Vec<WriteGroup>) -> u32 {
+fn push_empty_write_group(groups: &mut Vec<WriteGroup>) -> u32 {
     groups.push(WriteGroup::default());
     groups.len() as u32 - 1
 }
@@ -395,13 +435,13 @@ fn add_group(groups: &mut Vec<WriteGroup>) -> u32 {
 pub(super) struct TwoLatestTimes([Option<u64>; 2]);
 
 impl TwoLatestTimes {
-    pub(super) fn add(&mut self, time_ns: u64) {
+    pub(super) fn insert(&mut self, time_ns: u64) {
         let [first, second] = self.0;
         self.0 = [first.max(Some(time_ns)), second.max(first.min(Some(time_ns)))];
     }
 
-    /// Returns the latest timestamp after removing one occurrence of `time_ns`.
-    pub(super) fn latest_except(self, time_ns: u64) -> Option<u64> {
+    /// Returns the latest time, or the second latest if the latest equals `time_ns`.
+    pub(super) fn latest_excluding(self, time_ns: u64) -> Option<u64> {
         self.0[usize::from(self.0[0] == Some(time_ns))]
     }
 }

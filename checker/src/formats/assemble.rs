@@ -22,13 +22,13 @@ use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::{EventProcess, EventType, HistoryEvent};
 use crate::history::extra_fields::ExtraFields;
 use crate::history::feeds::ChangeFeeds;
-use crate::history::line::{BorrowedEvent, EventValue, NameText, ProcessRef};
+use crate::history::line::{EventValue, ParsedEventLine, ProcessRef, StringOrIntName};
 use crate::history::names::NameTable;
 use crate::history::operation::{MISMATCH, UNSPECIFIED_ERROR};
-use crate::history::pairing::{EventPairer, NON_CLIENT_PROCESSES, may_poll};
+use crate::history::pairing::{EventPairer, NON_CLIENT_PROCESSES, may_poll_kafka_log};
 use crate::history::time_mapping::{SYNTHETIC_STEP_NS, TimeMapping};
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
-use crate::history::vocabulary::reports_absence;
+use crate::history::vocabulary::field_reports_missing_key;
 use crate::history::{History, NonClientEvent};
 use crate::sorting::LightSort as _;
 
@@ -47,8 +47,9 @@ pub(super) fn assemble_history(
     assembler.finish(lines)
 }
 
-/// Sentinels for an absent ID or column, and for an absent time or index.
+/// Sentinel for an absent ID or column number.
 const NONE: u32 = u32::MAX;
+/// Sentinel for an absent time or index.
 const NO_TIME: u64 = u64::MAX;
 
 /// A compact form of an entry. Names are indices into the tables of the [`HistoryAssembler`].
@@ -56,7 +57,7 @@ const NO_TIME: u64 = u64::MAX;
 struct CompactEntry {
     index: u64,
     time_ns: u64,
-    /// The client's process number, or the interned name if `is_named`.
+    /// The process number or, if `is_named` is set, the ID of the process's name in the name table.
     process: u64,
     /// The entry's value, or [`ValueId::NONE`] if it has none.
     value: ValueId,
@@ -67,7 +68,8 @@ struct CompactEntry {
     key: u32,
     node: u32,
     error: u32,
-    /// Index into `non_client_events`, if the entry may be a non-client event.
+    /// Index into `non_client_events`, or `NONE` if the entry is known to be a client's. An entry
+    /// of a named process such as `:nemesis` is also stored there in full.
     non_client_event: u32,
     kind: EventType,
     is_named: bool,
@@ -83,7 +85,8 @@ pub(super) struct HistoryAssembler {
     /// Interned errors, as JSON text.
     errors: NameTable,
     non_client_events: Vec<HistoryEvent>,
-    /// Named processes that have invoked an operation.
+    /// The processes that have a name instead of a number and have invoked an operation, as IDs in
+    /// `names`.
     clients: FxHashSet<usize>,
     feeds: ChangeFeeds,
     /// Extra fields of client entries, as (entry ordinal, name, JSON text).
@@ -121,9 +124,10 @@ impl HistoryAssembler {
             at_entry(ReadErrorKind::TooMany { what, limit })
         };
         let to_u32 = |number: u64| u32::try_from(number).map_err(|_| too_many());
-        let has_no_result = is_without_result(entry.kind, &entry.f);
-        let is_absent =
-            |(name, value): &(String, EdnForm)| reports_absence(name, &form_to_json(value));
+        let has_no_result = completion_has_no_result(entry.kind, &entry.f);
+        let is_absent = |(name, value): &(String, EdnForm)| {
+            field_reports_missing_key(name, &form_to_json(value))
+        };
         let value = match &entry.value {
             // A completion other than `ok` has observed nothing.
             _ if has_no_result => ValueId::NULL,
@@ -131,7 +135,7 @@ impl HistoryAssembler {
             _ if !entry.has_value => ValueId::NONE,
             value => intern_form(&mut self.values, value).map_err(at_entry)?,
         };
-        let error = self.entry_error(&entry);
+        let error = self.error_json_for_entry(&entry);
         let (process, is_named) = match &entry.process {
             EventProcess::Client(process) => (*process, false),
             EventProcess::Named(name) => {
@@ -181,12 +185,12 @@ impl HistoryAssembler {
         Ok(())
     }
 
-    /// Tries the EDN fast path on the operation at the start of `bytes`. On success, adds the
-    /// operation and returns its length.
+    /// Adds the EDN operation at the start of `bytes` if it is simple enough for the fast parser.
+    /// Returns its length in bytes, or `None` if the full parser must read it.
     ///
     /// # Errors
     /// If there are too many entries.
-    pub(super) fn try_push_fast(
+    pub(super) fn try_push_simple_edn(
         &mut self,
         bytes: &[u8],
         line: u64,
@@ -201,7 +205,7 @@ impl HistoryAssembler {
             let (what, limit) = ("entries", u64::from(NONE));
             return Err(error_at((line, column, ordinal), ReadErrorKind::TooMany { what, limit }));
         };
-        let has_no_result = is_without_result(parsed.kind, parsed.f);
+        let has_no_result = completion_has_no_result(parsed.kind, parsed.f);
         let key = self.intern_name(parsed.key);
         self.entries.push(CompactEntry {
             index: parsed.index.unwrap_or(NO_TIME),
@@ -237,8 +241,10 @@ impl HistoryAssembler {
         })
     }
 
-    /// Builds the table of extra fields by line. Entries that share a line are renumbered, so that
-    /// one operation's fields are never attributed to another.
+    /// Removes and returns the fields that Squall does not interpret, keyed by line number.
+    ///
+    /// If several entries are on one line, they are first renumbered. Otherwise the fields of one
+    /// operation would be attributed to another.
     fn take_extra_fields(&mut self) -> ExtraFields {
         let mut fields = ExtraFields::default();
         if self.extra.is_empty() {
@@ -259,10 +265,13 @@ impl HistoryAssembler {
         name.map_or(NONE, |name| self.names.intern(name) as u32)
     }
 
-    /// Returns the entry's error as JSON. A failed compare-and-set without an error is a mismatch
-    /// only in Jepsen logs: clients also fail silently on refused connections, and Knossos treats
-    /// no failure as an observation.
-    fn entry_error(&self, entry: &JepsenEntry) -> Option<String> {
+    /// Returns the entry's error as JSON, if it has one.
+    ///
+    /// A failed compare-and-set always gets an error. In a Jepsen log it is a mismatch: the
+    /// register held another value. In other formats the default is an unspecified error, because
+    /// the connection may simply have been refused. Knossos infers nothing from such failures
+    /// either.
+    fn error_json_for_entry(&self, entry: &JepsenEntry) -> Option<String> {
         let stated = entry.error.as_ref().map(error_json).filter(|error| error != "null");
         let is_cas =
             entry.kind == EventType::Fail && &*entry.f == "cas" && entry.value.as_pair().is_some();
@@ -286,7 +295,7 @@ impl HistoryAssembler {
         let (values, feeds) = (std::mem::take(&mut self.values), std::mem::take(&mut self.feeds));
         let mut history = History { lines, values, feeds, ..History::default() };
         history.set_extra_fields(extra_fields);
-        let mut pairing = EventPairer::for_raw_values();
+        let mut pairing = EventPairer::allowing_write_value_mismatch();
         let mut clock = TimeAssigner::new(&self.entries);
         for entry in std::mem::take(&mut self.entries) {
             let time_ns = clock.next_time(&entry);
@@ -294,22 +303,22 @@ impl HistoryAssembler {
                 error_at((entry.line.into(), entry.column as usize, entry.ordinal.into()), kind)
             };
             let process = if entry.is_named {
-                pairing.resolve_named_process(
+                pairing.process_number_for_name(
                     self.resolve_name(entry.process as u32).unwrap_or_default(),
                     entry.kind,
                 )
             } else {
-                Some(entry.process).filter(|&process| {
-                    entry.kind != EventType::Info || !pairing.has_no_pending(process)
-                })
+                Some(entry.process)
+                    .filter(|&process| entry.kind != EventType::Info || !pairing.is_idle(process))
             };
-            let text =
-                |name: u32| self.resolve_name(name).map(|name| NameText(Cow::Borrowed(name)));
-            let line = BorrowedEvent {
+            let text = |name: u32| {
+                self.resolve_name(name).map(|name| StringOrIntName(Cow::Borrowed(name)))
+            };
+            let line = ParsedEventLine {
                 time: time_ns,
                 kind: entry.kind,
                 process: ProcessRef::Client(process.unwrap_or_default()),
-                f: text(entry.f).unwrap_or(NameText("nil".into())),
+                f: text(entry.f).unwrap_or(StringOrIntName("nil".into())),
                 key: text(entry.key),
                 value: (entry.value != ValueId::NONE).then_some(EventValue::Known(entry.value)),
                 node: text(entry.node),
@@ -323,7 +332,7 @@ impl HistoryAssembler {
                     let kept = self.non_client_events.get(entry.non_client_event as usize).cloned();
                     let event = HistoryEvent {
                         time: time_ns,
-                        ..kept.unwrap_or_else(|| line.to_mark(entry.process))
+                        ..kept.unwrap_or_else(|| line.to_non_client_event(entry.process))
                     };
                     history.marks.push(NonClientEvent { line: entry.line.into(), event });
                 }
@@ -342,8 +351,8 @@ fn error_at((line, column, ordinal): (u64, usize, u64), kind: ReadErrorKind) -> 
     HistoryReadError { line, column: Some(column), operation: Some(ordinal), kind }
 }
 
-fn is_without_result(kind: EventType, f: &str) -> bool {
-    kind == EventType::Info || kind == EventType::Fail && !may_poll(f)
+fn completion_has_no_result(event_type: EventType, f: &str) -> bool {
+    event_type == EventType::Info || event_type == EventType::Fail && !may_poll_kafka_log(f)
 }
 
 fn sort_by_index(entries: &mut [CompactEntry]) -> Result<(), HistoryReadError> {
@@ -388,8 +397,8 @@ impl TimeAssigner {
     }
 
     fn next_time(&mut self, entry: &CompactEntry) -> u64 {
-        // Without any times, entries are `SYNTHETIC_STEP_NS` apart. A single missing time is one nanosecond
-        // after the previous entry.
+        // Without any times, entries are `SYNTHETIC_STEP_NS` apart. A single missing time is one
+        // nanosecond after the previous entry.
         let step_ns = if self.is_untimed { SYNTHETIC_STEP_NS } else { 1 };
         let earliest_ns = self.last_ns.map_or(0, |last_ns| last_ns.saturating_add(step_ns));
         let file_ns = Some(entry.time_ns).filter(|&time_ns| time_ns != NO_TIME);
@@ -412,7 +421,9 @@ impl TimeAssigner {
             moved => TimeMapping::Moved(moved),
         };
         if self.went_backwards {
-            return TimeMapping::from_line_order(history, |time_ns| moments.recorded_ns(time_ns));
+            return TimeMapping::for_line_ordered_history(history, |time_ns| {
+                moments.to_file_time_ns(time_ns)
+            });
         }
         moments
     }
@@ -441,8 +452,9 @@ fn intern_form(values: &mut ValueTable, form: &EdnForm) -> Result<ValueId, ReadE
     values.intern(&form_to_json(form)).map_err(too_deep)
 }
 
-/// Converts an EDN error to JSON. Squall exports a failed compare-and-set as `[:mismatch 5]`; for
-/// any other error, the first name is its kind.
+/// Converts an EDN error to JSON. `[:mismatch 5]`, Squall's export of a failed compare-and-set,
+/// keeps the observed value. Any other error is reduced to its leading name, such as `"timeout"`
+/// for `[:timeout 3]`.
 pub(super) fn error_json(error: &EdnForm) -> String {
     let kind =
         |form: &EdnForm| form.as_name().map(|name| serde_json::Value::from(name).to_string());

@@ -114,7 +114,8 @@ fn detect_json_format(head: &[u8]) -> HistoryFormat {
     }
 }
 
-/// Tells Porcupine's key-value files, which have a `:key` in each operation, from other EDN.
+/// Returns the format of an EDN file: Porcupine's key-value format if the first operation is a get,
+/// put or append with a `:key`, and otherwise ordinary EDN.
 fn detect_edn_format(text: &[u8]) -> HistoryFormat {
     let text = skip_comments(text);
     let end = text.iter().position(|&byte| byte == b'}').unwrap_or(text.len());

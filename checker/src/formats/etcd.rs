@@ -38,7 +38,7 @@ const ERROR_CHARS_MAX: usize = 200;
 /// pending. The error gives the line.
 pub(super) fn read_etcd(
     mut source: impl BufRead,
-    findings: &ReadDiagnostics,
+    diagnostics: &ReadDiagnostics,
 ) -> Result<History, HistoryReadError> {
     let mut records: Vec<(u64, EtcdRecord)> = Vec::new();
     let (mut line, mut number) = (Vec::new(), 0);
@@ -57,15 +57,14 @@ pub(super) fn read_etcd(
         {
             watches += 1;
             number += 1;
-            watch.add_to(&mut feeds, watches, number);
+            watch.append_to_feeds(&mut feeds, watches, number);
             continue;
         }
         match serde_json::from_slice(text) {
             _ if text.is_empty() => {}
             Ok(record) => records.push((number + 1, record)),
-            Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
-                findings.set_truncated_line(TruncatedLine { line: number + 1, bytes: text.len() })
-            }
+            Err(error) if error.is_eof() && line.last() != Some(&b'\n') => diagnostics
+                .set_truncated_line(TruncatedLine { line: number + 1, bytes: text.len() }),
             Err(error) => {
                 let message = error.to_string();
                 let reason =
@@ -84,12 +83,12 @@ pub(super) fn read_etcd(
     let mut rows = OperationLineReader::default();
     let mut omissions = OmissionCounts::default();
     for (line, record) in &records {
-        for row in translator.translate_request(record, &mut omissions) {
-            rows.add_line_at(*line, row.to_string().as_bytes())?;
+        for row in translator.request_to_operations(record, &mut omissions) {
+            rows.add_converted_line(*line, row.to_string().as_bytes())?;
         }
     }
     for note in omissions.notes() {
-        findings.add_note(note);
+        diagnostics.add_note(note);
     }
     let mut history = rows.finish()?;
     history.lines = number;

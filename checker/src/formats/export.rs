@@ -88,7 +88,8 @@ struct ExportEvent {
     source: ExportSource,
 }
 
-/// An index into the history's operations or non-client events. The variant order breaks time ties.
+/// The origin of an exported event: an index into the history's operations or its non-client
+/// events. Simultaneous events are sorted in variant order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ExportSource {
     Invocation(usize),
@@ -187,16 +188,18 @@ impl<W: Write> EdnWriter<'_, W> {
 
     fn value_form(&self, f: OpFunction, value: ValueId) -> EdnForm {
         match (f, self.history.values.pair(value)) {
-            (OpFunction::Cas, Some((expected, new))) => {
-                EdnForm::Vector(vec![self.register_form(expected), self.register_form(new)])
-            }
-            (OpFunction::Read | OpFunction::Write, _) => self.register_form(value),
+            (OpFunction::Cas, Some((expected, new))) => EdnForm::Vector(vec![
+                self.register_value_to_edn(expected),
+                self.register_value_to_edn(new),
+            ]),
+            (OpFunction::Read | OpFunction::Write, _) => self.register_value_to_edn(value),
             _ => json_to_form(&self.history.value(value)),
         }
     }
 
-    /// Converts a register value to EDN, replacing null with the `absent` value.
-    fn register_form(&self, value: ValueId) -> EdnForm {
+    /// Converts a register value to EDN. Null becomes the configured value of an unwritten
+    /// register.
+    fn register_value_to_edn(&self, value: ValueId) -> EdnForm {
         match value.integer() {
             Some(integer) => EdnForm::Integer(integer),
             None if value == ValueId::NULL => self.absent.clone(),

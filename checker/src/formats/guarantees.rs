@@ -21,7 +21,7 @@ pub(super) fn validate_header(header: &HistoryHeader) -> Result<(), HistoryReadE
     let of_parts = workload_parts(header).unwrap_or_default();
     let mut all = std::iter::once(&header.extra).chain(of_parts.iter().map(|part| &part.says));
     let Some(message) =
-        feed_guarantee_error(header).or_else(|| all.find_map(isolation_level_error))
+        describe_unknown_feed_guarantee(header).or_else(|| all.find_map(isolation_level_error))
     else {
         return Ok(());
     };
@@ -33,7 +33,7 @@ pub(super) fn validate_header(header: &HistoryHeader) -> Result<(), HistoryReadE
     })
 }
 
-fn feed_guarantee_error(header: &HistoryHeader) -> Option<String> {
+fn describe_unknown_feed_guarantee(header: &HistoryHeader) -> Option<String> {
     let mut words = guarantees::declared_guarantees(header).into_iter();
     let word = words.find(|word| !guarantees::GUARANTEE_NAMES.contains(&word.as_str()))?;
     Some(format!(

@@ -7,9 +7,9 @@ use super::text::PeekedSource;
 use crate::history::mark::HistoryHeader;
 use crate::history::read::FORMAT_VERSION;
 
-/// Removes a user-written header from the start of `text` and returns it. Its newlines stay, to
-/// preserve line numbers. A malformed header is left for the reader to report.
-pub(super) fn take_external_header(text: &mut PeekedSource<'_>) -> Option<HistoryHeader> {
+/// Removes a header that the user added to the start of `text`, and returns it. Its newlines stay,
+/// to preserve line numbers. A malformed header is left for the reader to report.
+pub(super) fn extract_custom_header(text: &mut PeekedSource<'_>) -> Option<HistoryHeader> {
     let head = &text.head;
     let start = memchr::memchr(b'{', head)?;
     let is_preamble = |line: &[u8]| {
@@ -21,7 +21,7 @@ pub(super) fn take_external_header(text: &mut PeekedSource<'_>) -> Option<Histor
     let mut objects =
         serde_json::Deserializer::from_slice(&head[start..]).into_iter::<HistoryHeader>();
     let header = objects.next()?.ok()?;
-    if header.is_recorded() || header.squall_history != FORMAT_VERSION {
+    if header.is_recorded_by_squall() || header.squall_history != FORMAT_VERSION {
         return None;
     }
     let mut end = start + objects.byte_offset();

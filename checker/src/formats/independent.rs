@@ -2,10 +2,10 @@
 
 /// Whether values are `[key value]` tuples, as in `jepsen.independent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum IndependentKeys {
+pub enum IndependentKeyMode {
     /// Values are `[key value]` tuples.
     Yes,
-    /// Values are plain values without a key.
+    /// Values are not `[key value]` tuples.
     No,
     /// Infer the answer from the history, and try both if it is ambiguous.
     #[default]

@@ -15,7 +15,7 @@ mod line;
 
 use std::io::{BufRead, Read};
 
-use self::line::{LogLineStyle, has_logger, locate_operation, parse_entry};
+use self::line::{LogLineStyle, locate_operation, mentions_jepsen_logger, parse_entry};
 use super::HistoryFormat;
 use super::edn::EdnForm;
 use super::entry::JepsenEntry;
@@ -31,7 +31,7 @@ pub(super) fn is_jepsen_log(head: &[u8]) -> bool {
         locate_operation(line).is_some_and(|location| location.style == LogLineStyle::Row)
     };
     lines.clone().next().is_some_and(is_row)
-        || has_logger(head)
+        || mentions_jepsen_logger(head)
             && lines.any(|line| {
                 locate_operation(line).is_some_and(|location| location.style != LogLineStyle::Row)
             })
@@ -40,7 +40,7 @@ pub(super) fn is_jepsen_log(head: &[u8]) -> bool {
 /// Returns whether a file that starts with `head` is a Jepsen log with one JSON object per line.
 pub(super) fn is_json_log(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n');
-    has_logger(head)
+    mentions_jepsen_logger(head)
         && lines.any(|line| {
             locate_operation(line).is_some_and(|location| location.style == LogLineStyle::Json)
                 && memchr::memmem::find(line, b"\"logger_name\"").is_some()
@@ -53,10 +53,12 @@ pub(super) struct JepsenLog {
     pub(super) entries: Vec<JepsenEntry>,
     /// Number of lines in the log.
     pub(super) lines: u64,
-    /// The format whose rules interpret the values. In Porcupine's logs, a compare-and-set that
-    /// fails with its own pair as the value saw a mismatch, as Porcupine's model of these files
-    /// assumes. In Jepsen's own logs a failure may have any reason.
-    pub(super) rules: HistoryFormat,
+    /// Whether the log follows Jepsen's or Porcupine's conventions, which differ on a failed
+    /// compare-and-set.
+    ///
+    /// For Jepsen, the failure may have any reason. For Porcupine, it means that the register did
+    /// not hold the expected value, provided that the line still shows the `[expected new]` pair.
+    pub(super) conventions: HistoryFormat,
 }
 
 /// Parses all operations of a log, in file order.
@@ -67,7 +69,7 @@ pub(super) fn read(
     mut source: impl BufRead,
     findings: &ReadDiagnostics,
 ) -> Result<JepsenLog, HistoryReadError> {
-    let mut log = JepsenLog { entries: Vec::new(), lines: 0, rules: HistoryFormat::Edn };
+    let mut log = JepsenLog { entries: Vec::new(), lines: 0, conventions: HistoryFormat::Edn };
     let mut line = Vec::new();
     // Whether the file is a `history.txt`, and whether a multi-line error may continue on this
     // line.
@@ -107,10 +109,10 @@ pub(super) fn read(
         };
         has_rows |= location.style == LogLineStyle::Row;
         if location.style == LogLineStyle::Porcupine {
-            log.rules = HistoryFormat::JepsenLog;
+            log.conventions = HistoryFormat::JepsenLog;
         }
         match parse_entry(&location, text, number, count) {
-            Ok(Some(entry)) if !is_last || is_value_complete(&entry, &log.entries) => {
+            Ok(Some(entry)) if !is_last || last_value_looks_complete(&entry, &log.entries) => {
                 in_error = entry.error.is_some();
                 log.entries.push(entry);
             }
@@ -123,10 +125,12 @@ pub(super) fn read(
     }
 }
 
-/// Returns whether the value on an unterminated last line is complete. Editors leave such lines,
-/// but so does a full disk, and then `1` may be a truncated `12`. The value counts as complete
-/// unless it is a proper prefix of an earlier value, or of `nil`, `true` or `false`.
-fn is_value_complete(last: &JepsenEntry, before: &[JepsenEntry]) -> bool {
+/// Guesses whether the value is intact on a last line that has no newline. An editor may have
+/// omitted the newline, but a full disk may also have cut `12` down to `1`.
+///
+/// The value counts as truncated if it is a proper prefix of an earlier value, `nil`, `true` or
+/// `false`.
+fn last_value_looks_complete(last: &JepsenEntry, earlier_entries: &[JepsenEntry]) -> bool {
     let value = last.value.to_string();
     if matches!(
         last.value,
@@ -142,5 +146,5 @@ fn is_value_complete(last: &JepsenEntry, before: &[JepsenEntry]) -> bool {
     let any_extends =
         |text: &str| text.split([' ', ',', '[', ']', '(', ')', '{', '}']).any(extends);
     !["nil", "true", "false"].into_iter().any(extends)
-        && !before.iter().any(|entry| any_extends(&entry.value.to_string()))
+        && !earlier_entries.iter().any(|entry| any_extends(&entry.value.to_string()))
 }

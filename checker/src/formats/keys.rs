@@ -47,7 +47,8 @@ pub(super) fn name_to_key(name: &str) -> EdnForm {
     EdnForm::Text(text.unwrap_or_else(|| name.to_owned()))
 }
 
-/// Returns the non-string key that has this name, if there is one.
+/// Parses a key name as an EDN key other than a string, such as a keyword or a number. Returns
+/// `None` if the name stands for a string key.
 fn parse_non_string_key(name: &str) -> Option<EdnForm> {
     if is_plain_keyword(name) {
         return Some(EdnForm::Keyword(name.to_owned()));
@@ -63,7 +64,8 @@ fn parse_non_string_key(name: &str) -> Option<EdnForm> {
     (!matches!(form, EdnForm::Text(_)) && form_to_json(&form) == name).then_some(form)
 }
 
-/// Returns whether a string, if left unquoted, would be mistaken for the name of another key.
+/// Returns whether a string key must be quoted in its name, so that, for example, the string `"1"`
+/// is not confused with the number 1.
 fn needs_quotes(text: &str) -> bool {
     parse_non_string_key(text).is_some()
         || parse_canonical_string(text).is_some_and(|inner| needs_quotes(&inner))

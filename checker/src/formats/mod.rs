@@ -46,23 +46,24 @@ use std::io::{BufReader, Read};
 
 pub use self::detect::detect;
 use self::detect::{FileSyntax, has_squall_header};
-pub use self::independent::IndependentKeys;
+pub use self::independent::IndependentKeyMode;
 use self::interpret::InterpretContext;
-pub use self::interpret::{EventOrder, Interpretation, InterpretationSet, ValueEquality};
+pub use self::interpret::{EventOrder, HistoryInterpretations, Interpretation, ValueEquality};
 pub(crate) use self::normalize::unrecognized::format_name_list;
 use self::normalize::{functions, nested, unrecognized};
 pub use self::records::FieldMapping;
 use self::records::RecordSyntax;
 pub(crate) use self::records::is_known_function;
 use self::route::ReaderChoice;
-use self::text::{FileAmbiguities, PeekedSource, ReadDiagnostics};
+use self::text::{ImportAmbiguities, PeekedSource, ReadDiagnostics};
 pub use self::transactions::{TransactionFile, read_transactions};
 use crate::history::History;
 use crate::history::binary;
 pub use crate::history::chunks::ChunkOptions;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 
-/// Buffer size for formats that are not read in chunks. All of it is touched even for a short file.
+/// Size of the read buffer for formats that are parsed sequentially. The whole buffer is touched
+/// even for a short file, so it is kept small.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A supported history file format.
@@ -73,7 +74,8 @@ pub enum HistoryFormat {
     Squall,
     /// Squall's binary history (`.sqh`).
     Binary,
-    /// One JSON line per operation, as `histgen` writes them.
+    /// One JSON line per whole operation, as written by the `histgen` history generator and the
+    /// benchmarks.
     OperationLines,
     /// Jepsen's EDN.
     Edn,
@@ -97,7 +99,7 @@ impl HistoryFormat {
         HistoryFormat::Etcd,
     ];
 
-    /// Returns the format's name on the command line, such as `jepsen-log`.
+    /// Returns the name by which the command line selects this format, such as `jepsen-log`.
     pub fn name(self) -> &'static str {
         match self {
             HistoryFormat::Squall => "squall",
@@ -146,13 +148,15 @@ pub struct ReadOptions {
     /// The file format, or `None` to detect it from the start of the file.
     pub format: Option<HistoryFormat>,
     /// Whether EDN values are `[key value]` tuples, as in `jepsen.independent`.
-    pub independent: IndependentKeys,
-    /// Initial register value in EDN and log files; nil if `None`. It is imported as `null`, the
-    /// checkers' initial state. If it is not nil, a read of nil is ignored, as in Knossos.
+    pub independent: IndependentKeyMode,
+    /// The initial value of registers in EDN and Jepsen log files; `None` means nil. The importer
+    /// replaces this value with `null`, which the checkers treat as the initial state. If the value
+    /// is not nil, reads of nil are ignored, as in Knossos.
     pub initial: Option<EdnValue>,
     /// User-supplied meanings for the names in the file that Squall does not know.
     pub fields: FieldMapping,
-    /// Whether different representations of a value are equal. With `None`, both are tried.
+    /// Whether different encodings of a value, such as `1` and `"1"`, count as equal. With `None`,
+    /// the history is interpreted both ways.
     pub values: Option<ValueEquality>,
     /// Thread count and chunk size for reading JSON lines. They do not affect the result.
     pub chunking: ChunkOptions,
@@ -171,9 +175,10 @@ pub struct ImportedHistory {
 
 /// An imported file with all of its plausible interpretations.
 #[derive(Debug, Clone)]
-pub struct InterpretedFile {
-    /// The histories that the file may describe.
-    pub interpretations: InterpretationSet,
+pub struct HistoryFileInterpretations {
+    /// One history for each plausible way to read the file. There are several if the file is
+    /// ambiguous.
+    pub interpretations: HistoryInterpretations,
     /// The format that the file was read as.
     pub format: HistoryFormat,
     /// One-line notes on the guesses made while reading.
@@ -198,33 +203,37 @@ pub fn read(
     })
 }
 
-/// Reads a history file of any format and returns every plausible interpretation.
+/// Reads a history file of any format. An ambiguous file can describe several histories, so this
+/// returns every plausible interpretation.
 ///
 /// # Errors
-/// As for [`read()`], and if the history does not support the requested `order`.
+/// If the source cannot be read, is malformed, has contradictory operations, or does not support
+/// the requested `order`.
 pub fn read_interpretations(
     mut source: impl Read + Send,
     options: &ReadOptions,
     order: Option<EventOrder>,
-) -> Result<InterpretedFile, HistoryReadError> {
+) -> Result<HistoryFileInterpretations, HistoryReadError> {
     read_and_interpret(&mut source, options, order, true)
 }
 
-/// Reads and interprets a file. Not generic, so that the readers are compiled in this crate, at its
-/// optimisation level.
+/// Reads a history file and returns its plausible interpretations. `source` is a trait object so
+/// that the parsers are compiled in this crate, at its optimisation level, rather than in the
+/// caller's.
 fn read_and_interpret(
     source: &mut (dyn Read + Send),
     options: &ReadOptions,
     order: Option<EventOrder>,
-    wants_all: bool,
-) -> Result<InterpretedFile, HistoryReadError> {
-    let RawImport { mut history, format, mut notes, ambiguities } = read_raw(source, options)?;
+    include_alternatives: bool,
+) -> Result<HistoryFileInterpretations, HistoryReadError> {
+    let UninterpretedHistory { mut history, format, mut notes, ambiguities } =
+        read_uninterpreted(source, options)?;
     history.header.as_ref().map_or(Ok(()), guarantees::validate_header)?;
     let fields = &options.fields;
-    let dropped = functions::drop_ignored(&mut history, fields);
-    unrecognized::check_mapped_names_exist(&history, fields, &dropped)?;
-    if !history.is_native() && !fields.is_verbatim() {
-        functions::translate_names(&mut history, fields, format, &ambiguities);
+    let dropped = functions::drop_ignored_operations(&mut history, fields);
+    unrecognized::check_fields_option_names_exist(&history, fields, &dropped)?;
+    if !history.is_recorded_by_squall() && !fields.keeps_operations_verbatim() {
+        functions::standardize_function_names(&mut history, fields, format, &ambiguities);
         nested::flatten_request_options(&mut history, fields);
     }
     if matches!(format, HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog)
@@ -232,88 +241,99 @@ fn read_and_interpret(
         history.annotations_mut().is_edn = true;
     }
     let question = RefCell::default();
-    let context =
-        InterpretContext { format, options, order, ambiguities: &ambiguities, question: &question };
-    let (mut interpretations, guesses) = interpret::interpret_history(history, context, wants_all)?;
+    let context = InterpretContext {
+        format,
+        options,
+        order,
+        ambiguities: &ambiguities,
+        ambiguous_field: &question,
+    };
+    let (mut interpretations, guesses) =
+        interpret::interpret_history(history, context, include_alternatives)?;
     notes.extend(guesses);
-    if wants_all {
+    if include_alternatives {
         interpret::add_sequential_interpretations(&mut interpretations, fields, &ambiguities);
     }
     interpretations.lacks_real_time =
         ambiguities.lacks_invocations || ambiguities.lacks_completions;
-    interpretations.possible_failures.clone_from(&ambiguities.possible_failures);
+    interpretations.possible_failures.clone_from(&ambiguities.suspected_failure_fields);
     interpretations.dropped_functions = dropped;
     let ignored = unrecognized::ignored_fields(&interpretations.main.history, fields);
     interpretations.ignored_fields.splice(..0, ignored);
-    if fields.is_strict() {
-        unrecognized::enforce_strict(&interpretations, &ambiguities)?;
+    if fields.is_strict_mode() {
+        unrecognized::enforce_strict_mode(&interpretations, &ambiguities)?;
     }
-    Ok(InterpretedFile { interpretations, format, notes })
+    Ok(HistoryFileInterpretations { interpretations, format, notes })
 }
 
-/// A parsed file whose values have not been interpreted yet.
-struct RawImport {
+/// A history file as parsed, before guessing what its function names and values mean.
+struct UninterpretedHistory {
     history: History,
     format: HistoryFormat,
     notes: Vec<String>,
-    /// Ambiguities caused by field names that are not Squall's own.
-    ambiguities: FileAmbiguities,
+    /// Information that is missing or ambiguous in another tool's file, such as invocation times.
+    ambiguities: ImportAmbiguities,
 }
 
-fn read_raw(
+fn read_uninterpreted(
     source: &mut (dyn Read + Send),
     options: &ReadOptions,
-) -> Result<RawImport, HistoryReadError> {
-    let findings = ReadDiagnostics::default();
+) -> Result<UninterpretedHistory, HistoryReadError> {
+    let diagnostics = ReadDiagnostics::default();
     let file_error = |kind| HistoryReadError { line: 1, column: None, operation: None, kind };
-    let text = PeekedSource::open(source, &findings).map_err(|error| file_error(error.into()))?;
-    let mut text = strip_line_numbers(text, &findings).map_err(|error| file_error(error.into()))?;
-    let header = header::take_external_header(&mut text);
-    let text = text.unwrap_operation_array(&findings).map_err(|error| file_error(error.into()))?;
-    let route = route::choose_reader(text, &options.fields, options.format, &findings);
+    let text =
+        PeekedSource::open(source, &diagnostics).map_err(|error| file_error(error.into()))?;
+    let mut text =
+        strip_line_number_prefixes(text, &diagnostics).map_err(|error| file_error(error.into()))?;
+    let header = header::extract_custom_header(&mut text);
+    let text =
+        text.unwrap_operation_array(&diagnostics).map_err(|error| file_error(error.into()))?;
+    let route = route::choose_reader(text, &options.fields, options.format, &diagnostics);
     let (read, format) = match route.map_err(file_error)? {
-        ReaderChoice::Known(text) => {
-            let text = prepare_text(text, options.format, &findings).map_err(file_error)?;
+        ReaderChoice::FormatSpecific(text) => {
+            let text =
+                split_into_records(text, options.format, &diagnostics).map_err(file_error)?;
             let format = options.format.unwrap_or_else(|| detect(&text.head));
-            (read_known_format(text, format, options, &findings), format)
+            (read_known_format(text, format, options, &diagnostics), format)
         }
-        ReaderChoice::Records(text, sample, format) => {
+        ReaderChoice::Generic(text, sample, format) => {
             let (source, names) = (text.into_source(), &options.fields);
-            (records::read(source, &sample, names, &findings, options.chunking), format)
+            (records::read(source, &sample, names, &diagnostics, options.chunking), format)
         }
     };
-    let ambiguities = findings.take_ambiguities();
-    let (mut history, notes) = findings.finish(read)?;
+    let ambiguities = diagnostics.take_ambiguities();
+    let (mut history, notes) = diagnostics.finish_history(read)?;
     history.header = history.header.or(header);
-    Ok(RawImport { history, format, notes, ambiguities })
+    Ok(UninterpretedHistory { history, format, notes, ambiguities })
 }
 
-/// Parses a text whose field names are those of a known format.
+/// Parses `text` with the parser for `format`, without translating any field names.
 fn read_known_format(
     text: PeekedSource<'_>,
     format: HistoryFormat,
     options: &ReadOptions,
-    findings: &ReadDiagnostics,
+    diagnostics: &ReadDiagnostics,
 ) -> Result<History, HistoryReadError> {
     let source = text.into_source();
     let buffered = |source| BufReader::with_capacity(READ_BUFFER_BYTES, source);
     match format {
-        HistoryFormat::Squall => History::read_raw(source, options.chunking),
+        HistoryFormat::Squall => History::read_with_raw_values(source, options.chunking),
         HistoryFormat::Binary => binary::read_binary(source, options.chunking.threads),
         HistoryFormat::OperationLines => operation_lines::read(source, options.chunking),
         HistoryFormat::Edn | HistoryFormat::PorcupineKv => {
             edn::operations::read_edn(buffered(source), format)
         }
-        HistoryFormat::Etcd => etcd::read_etcd(buffered(source), findings),
-        HistoryFormat::JepsenLog => jepsen_log::read(buffered(source), findings)
-            .and_then(|log| assemble::assemble_history(log.entries, log.lines, log.rules)),
+        HistoryFormat::Etcd => etcd::read_etcd(buffered(source), diagnostics),
+        HistoryFormat::JepsenLog => jepsen_log::read(buffered(source), diagnostics)
+            .and_then(|log| assemble::assemble_history(log.entries, log.lines, log.conventions)),
     }
 }
 
-/// Strips leading line numbers from `text` if that makes its format recognisable.
-fn strip_line_numbers<'a>(
+/// Removes the line number from the start of each line, if the text then looks like a known history
+/// format. Otherwise returns `text` unchanged.
+fn strip_line_number_prefixes<'a>(
     text: PeekedSource<'a>,
-    findings: &ReadDiagnostics,
+    diagnostics: &ReadDiagnostics,
 ) -> std::io::Result<PeekedSource<'a>> {
     if !matches!(FileSyntax::detect(&text.head), FileSyntax::Unknown | FileSyntax::Edn) {
         return Ok(text);
@@ -325,20 +345,21 @@ fn strip_line_numbers<'a>(
     if text::strip_line_numbers(&text.head).filter(is_known).is_none() {
         return Ok(text);
     }
-    findings.add_note("the line numbers at the start of each line were ignored");
-    text.into_unnumbered()
+    diagnostics.add_note("the line numbers at the start of each line were ignored");
+    text.without_line_numbers()
 }
 
-/// Rearranges `text` into the lines or forms that its parser expects. Rejects non-history files.
-fn prepare_text<'a>(
+/// Prepares `text` for its parser: JSON is split into one record per line, and a truncated last EDN
+/// form is dropped. Unless a format was `requested`, rejects files that are clearly not histories.
+fn split_into_records<'a>(
     text: PeekedSource<'a>,
     requested: Option<HistoryFormat>,
-    findings: &ReadDiagnostics,
+    diagnostics: &ReadDiagnostics,
 ) -> Result<PeekedSource<'a>, ReadErrorKind> {
     let notation =
         requested.map_or_else(|| FileSyntax::detect(&text.head), FileSyntax::from_format);
     if requested.is_none() && notation != FileSyntax::Binary {
-        let description = non_history::identify_file_type(&text.head);
+        let description = non_history::describe_known_file_type(&text.head);
         let guessed =
             || non_history::guess_file_type(&text.head).filter(|_| notation == FileSyntax::Unknown);
         if let Some(description) = description.or_else(guessed) {
@@ -346,8 +367,8 @@ fn prepare_text<'a>(
         }
     }
     Ok(match notation {
-        FileSyntax::Json if !has_squall_header(&text.head) => text.into_json_lines(findings)?,
-        FileSyntax::Edn => text.into_complete_forms(findings)?,
+        FileSyntax::Json if !has_squall_header(&text.head) => text.into_json_lines(diagnostics)?,
+        FileSyntax::Edn => text.drop_truncated_last_edn_form(diagnostics)?,
         FileSyntax::Json | FileSyntax::Binary | FileSyntax::JepsenLog | FileSyntax::Unknown => text,
     })
 }
@@ -356,8 +377,8 @@ fn prepare_text<'a>(
 #[doc(hidden)]
 pub use self::{
     ChunkOptions as Chunking, EventOrder as Order, FieldMapping as FieldNames,
-    HistoryFormat as Format, ImportedHistory as Import, IndependentKeys as Independent,
-    InterpretationSet as Interpretations, InterpretedFile as Understood,
-    ValueEquality as Spellings, read_interpretations as understand,
-    read_transactions as transactions,
+    HistoryFileInterpretations as Understood, HistoryFormat as Format,
+    HistoryInterpretations as Interpretations, ImportedHistory as Import,
+    IndependentKeyMode as Independent, ValueEquality as Spellings,
+    read_interpretations as understand, read_transactions as transactions,
 };

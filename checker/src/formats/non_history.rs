@@ -38,17 +38,20 @@ const TAR_MAGIC: (usize, &[u8]) = (257, b"ustar");
 /// Maximum length of a file excerpt in an error message, in characters.
 const EXCERPT_CHARS_MAX: usize = 40;
 
-/// Describes the file that starts with `head`, if it is of a known type that is not a history.
-pub(super) fn identify_file_type(head: &[u8]) -> Option<String> {
-    if let Some((_, description)) = SIGNATURES.iter().find(|(prefix, _)| head.starts_with(prefix)) {
+/// Describes a file that is not a history, such as a tar archive, and says what to do with it.
+/// Returns `None` if `first_bytes` match no known file type.
+pub(super) fn describe_known_file_type(first_bytes: &[u8]) -> Option<String> {
+    if let Some((_, description)) =
+        SIGNATURES.iter().find(|(prefix, _)| first_bytes.starts_with(prefix))
+    {
         return Some((*description).to_owned());
     }
-    if head.get(TAR_MAGIC.0..).is_some_and(|rest| rest.starts_with(TAR_MAGIC.1)) {
+    if first_bytes.get(TAR_MAGIC.0..).is_some_and(|rest| rest.starts_with(TAR_MAGIC.1)) {
         return Some(
             "a tar archive; extract it with `tar xf FILE` and pass the history file inside".into(),
         );
     }
-    let text = head.trim_ascii_start();
+    let text = first_bytes.trim_ascii_start();
     let starts_with = |word: &str| {
         text.get(..word.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(word.as_bytes()))
     };
@@ -78,9 +81,9 @@ pub(super) fn identify_file_type(head: &[u8]) -> Option<String> {
             "a Docker JSON log file; type `docker logs CONTAINER | squall check -`".into(),
         );
     }
-    if let Err(error) = std::str::from_utf8(head)
+    if let Err(error) = std::str::from_utf8(first_bytes)
         && error.error_len().is_some()
-        && !head.contains(&0)
+        && !first_bytes.contains(&0)
     {
         return Some(
             "not encoded as UTF-8 or UTF-16; if it is Latin-1, type `iconv -f LATIN1 -t UTF-8 \
@@ -143,10 +146,11 @@ mod tests {
     fn a_history_that_holds_its_plan_is_a_history() {
         let plan = br#"{"squall_plan":1,"seed":7}"#;
         assert!(
-            identify_file_type(plan).is_some_and(|description| description.starts_with("a plan"))
+            describe_known_file_type(plan)
+                .is_some_and(|description| description.starts_with("a plan"))
         );
         assert_eq!(
-            identify_file_type(br#"{"squall_history":1,"plan":{"squall_plan":1,"seed":7}}"#),
+            describe_known_file_type(br#"{"squall_history":1,"plan":{"squall_plan":1,"seed":7}}"#),
             None
         );
     }

@@ -19,19 +19,19 @@ use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
 use self::processes::OverlapChecker;
-use self::row::{FastRow, SlowRow};
+use self::row::{DeserializedRow, FastPathRow};
 use crate::escape::printable;
 use crate::history::chunks::{self, ChunkOptions, LineConsumer};
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::extra_fields::unknown_fields;
 use crate::history::line::ProcessRef;
 use crate::history::operation::{
-    KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId, UNSPECIFIED_ERROR,
+    KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId, UNSPECIFIED_ERROR,
 };
 use crate::history::pairing::{self, FIRST_NAMED_PROCESS, TIME_NS_MAX};
 use crate::history::read::LINE_BYTES_MAX;
-use crate::history::values::{DEPTH_MAX, NestingTooDeep, ValueId};
-use crate::history::vocabulary::reports_absence;
+use crate::history::values::{DEPTH_MAX, NestingTooDeepError, ValueId};
+use crate::history::vocabulary::field_reports_missing_key;
 use crate::history::{History, TruncatedLine};
 
 /// Maximum length of a parse error message, which may quote the line.
@@ -64,26 +64,31 @@ pub(super) fn read(
 pub(crate) struct OperationLineReader {
     history: History,
     processes: OverlapChecker,
-    cas_failure_kind: Option<SmallId>,
+    cas_failure_kind: Option<SmallNameId>,
     last_key: Option<KeyId>,
-    /// Names of the named processes, indexed by process number minus [`FIRST_NAMED_PROCESS`].
+    /// Names of the processes that the file identifies by a string instead of a number. Entry `i`
+    /// belongs to process number [`FIRST_NAMED_PROCESS`] + `i`.
     names: Vec<Arc<str>>,
     by_name: FxHashMap<Box<str>, u64>,
 }
 
 impl LineConsumer for OperationLineReader {
-    type ParsedLine = FastRow;
+    type ParsedLine = FastPathRow;
 
     const TYPICAL_LINE_BYTES: usize = 90;
 
-    fn parse(chunk: &[u8], begin: usize) -> Option<(FastRow, usize)> {
-        FastRow::parse(chunk, begin)
+    fn parse(chunk: &[u8], begin: usize) -> Option<(FastPathRow, usize)> {
+        FastPathRow::parse(chunk, begin)
     }
 
-    fn consume_rows(&mut self, chunk: &[u8], rows: &[FastRow]) -> Result<(), HistoryReadError> {
+    fn consume_parsed_lines(
+        &mut self,
+        chunk: &[u8],
+        rows: &[FastPathRow],
+    ) -> Result<(), HistoryReadError> {
         for row in rows {
             self.history.lines += 1;
-            self.add_fast_row(chunk, row)?;
+            self.add_fast_path_row(chunk, row)?;
         }
         Ok(())
     }
@@ -106,10 +111,10 @@ impl LineConsumer for OperationLineReader {
         if is_feed.map_err(|error| self.error(ReadErrorKind::Row(error.to_string())))? {
             return Ok(());
         }
-        match serde_json::from_slice::<SlowRow<'_>>(text) {
+        match serde_json::from_slice::<DeserializedRow<'_>>(text) {
             Ok(mut row) => {
                 self.store_extra_fields(text, &mut row);
-                self.add_slow_row(&row)
+                self.add_deserialized_row(&row)
             }
             Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
                 self.history.cut_line =
@@ -135,14 +140,22 @@ impl LineConsumer for OperationLineReader {
 }
 
 impl OperationLineReader {
-    /// Adds an operation line that was converted from another format, under its original line
-    /// number.
-    pub(super) fn add_line_at(&mut self, line: u64, text: &[u8]) -> Result<(), HistoryReadError> {
+    /// Adds the operation in `text`, which was converted from another file format. `line` is its
+    /// line number in the original file.
+    pub(super) fn add_converted_line(
+        &mut self,
+        line: u64,
+        text: &[u8],
+    ) -> Result<(), HistoryReadError> {
         self.history.lines = line - 1;
         self.consume_line(text)
     }
 
-    fn add_fast_row(&mut self, chunk: &[u8], row: &FastRow) -> Result<(), HistoryReadError> {
+    fn add_fast_path_row(
+        &mut self,
+        chunk: &[u8],
+        row: &FastPathRow,
+    ) -> Result<(), HistoryReadError> {
         let key = row.key.slice(chunk);
         let last = self.last_key.and_then(|last| self.history.keys.get(last.index()));
         if last.map(str::as_bytes) != Some(key) {
@@ -165,13 +178,13 @@ impl OperationLineReader {
         self.add_operation(operation)
     }
 
-    /// Stores the non-standard fields of a line. A line that reports an absent key gets a null
-    /// result.
-    fn store_extra_fields(&mut self, text: &[u8], row: &mut SlowRow<'_>) {
+    /// Stores the non-standard fields of a line. If one of them says that the key was not found,
+    /// and the line has no result, sets the result to null.
+    fn store_extra_fields(&mut self, text: &[u8], row: &mut DeserializedRow<'_>) {
         let optional = [row.key.is_some(), row.arg.is_some(), row.res.is_some()];
         let n_known = 4 + optional.into_iter().filter(|is_present| *is_present).count();
         for (name, value) in unknown_fields(text, &ROW_FIELDS, n_known) {
-            if row.res.is_none() && reports_absence(name.as_str(), value.get()) {
+            if row.res.is_none() && field_reports_missing_key(name.as_str(), value.get()) {
                 row.res = Some(RawValue::NULL);
             }
             let number = self.history.lines;
@@ -179,14 +192,14 @@ impl OperationLineReader {
         }
     }
 
-    fn add_slow_row(&mut self, row: &SlowRow<'_>) -> Result<(), HistoryReadError> {
+    fn add_deserialized_row(&mut self, row: &DeserializedRow<'_>) -> Result<(), HistoryReadError> {
         let f = pairing::intern_function(&mut self.history, row.f.as_str())
             .map_err(|kind| self.error(kind))?;
         let key = match &row.key {
             Some(key) => self.intern_key(key.as_str())?,
             None => None,
         };
-        self.reject_omitted_values(row)?;
+        self.require_arg_and_res_fields(row)?;
         let mut value = |json: Option<&RawValue>| match json.map(RawValue::get) {
             None | Some("null") => Ok(ValueId::NULL),
             Some(json) => self.history.values.intern(json),
@@ -194,7 +207,7 @@ impl OperationLineReader {
         // The success flag of a `cas` is not a register value.
         let res = row.res.filter(|_| f != OpFunction::Cas);
         let values = value(row.arg).and_then(|argument| Ok((argument, value(res)?)));
-        let (argument, result) = values.map_err(|NestingTooDeep| {
+        let (argument, result) = values.map_err(|NestingTooDeepError| {
             self.error(ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX })
         })?;
         let cas_done = match row.res.map(|res| res.get()) {
@@ -202,7 +215,7 @@ impl OperationLineReader {
             Some("false") => Some(false),
             _ => None,
         };
-        let process = self.process_number(&row.process, row.returned_ns.is_none());
+        let process = self.resolve_process_number(&row.process, row.returned_ns.is_none());
         self.build_operation(
             process,
             f,
@@ -213,27 +226,31 @@ impl OperationLineReader {
         )
     }
 
-    /// Returns the number of a numbered or named process. An indeterminate operation of a named
-    /// process may overlap all its later operations, so it gets a fresh number.
-    fn process_number(&mut self, process: &ProcessRef<'_>, is_unknown: bool) -> u64 {
+    /// Returns the number of `process`, assigning one if the file identifies it by name. An
+    /// indeterminate operation of such a process gets a number of its own, because it may overlap
+    /// the process's later operations.
+    fn resolve_process_number(&mut self, process: &ProcessRef<'_>, is_indeterminate: bool) -> u64 {
         let name = match process {
             ProcessRef::Client(process) => return *process,
             ProcessRef::Named(name) => name.as_ref(),
         };
-        if let Some(&known) = self.by_name.get(name).filter(|_| !is_unknown) {
+        if let Some(&known) = self.by_name.get(name).filter(|_| !is_indeterminate) {
             return known;
         }
         let process = FIRST_NAMED_PROCESS + self.names.len() as u64;
         self.names.push(name.into());
-        if !is_unknown {
+        if !is_indeterminate {
             self.by_name.insert(name.into(), process);
         }
         process
     }
 
-    /// Rejects a line without a required `arg` or `res`. Go's `omitempty` drops 0, `""` and
-    /// `false`, so a missing value could be any of them, or null.
-    fn reject_omitted_values(&self, row: &SlowRow<'_>) -> Result<(), HistoryReadError> {
+    /// Fails if the line lacks an `arg` or `res` field that its function needs. The value cannot be
+    /// guessed: Go's `omitempty` omits 0, `""`, `false` and null alike.
+    fn require_arg_and_res_fields(
+        &self,
+        row: &DeserializedRow<'_>,
+    ) -> Result<(), HistoryReadError> {
         let f = row.f.as_str();
         let missing = if row.arg.is_none() && WITH_ARGUMENT.contains(&f) {
             "arg"
@@ -256,7 +273,7 @@ impl OperationLineReader {
         f: OpFunction,
         key: Option<KeyId>,
         argument: ValueId,
-        (result, cas_done): (ValueId, Option<bool>),
+        (result, cas_succeeded): (ValueId, Option<bool>),
         (invoked_ns, returned_ns): (u64, Option<u64>),
     ) -> Result<(), HistoryReadError> {
         let line = u32::try_from(self.history.lines).map_err(|_| self.error(TOO_MANY_LINES))?;
@@ -290,7 +307,7 @@ impl OperationLineReader {
             }));
         }
         if f == OpFunction::Cas {
-            self.complete_cas(&mut operation, cas_done)?;
+            self.set_cas_outcome(&mut operation, cas_succeeded)?;
         } else if returned_ns.is_some() {
             operation.observed = if f == OpFunction::Write { argument } else { result };
         }
@@ -304,12 +321,12 @@ impl OperationLineReader {
     }
 
     /// Sets the outcome of a completed compare-and-set from its boolean result.
-    fn complete_cas(
+    fn set_cas_outcome(
         &mut self,
         operation: &mut Operation,
-        done: Option<bool>,
+        succeeded: Option<bool>,
     ) -> Result<(), HistoryReadError> {
-        match (operation.outcome, done) {
+        match (operation.outcome, succeeded) {
             (Outcome::Unknown, _) => {}
             (_, Some(true)) => operation.observed = operation.argument,
             (_, Some(false)) => {
@@ -331,13 +348,13 @@ impl OperationLineReader {
         })
     }
 
-    /// Returns the error kind of a failed `cas`, which leaves open whether the comparison failed or
-    /// the store refused for another reason.
-    fn cas_failure_kind(&mut self) -> SmallId {
+    /// Returns the ID of `UNSPECIFIED_ERROR`, the error kind given to every failed `cas`. The file
+    /// does not say whether the comparison failed or the store refused for another reason.
+    fn cas_failure_kind(&mut self) -> SmallNameId {
         let kinds = &mut self.history.error_kinds;
         *self.cas_failure_kind.get_or_insert_with(|| {
-            SmallId::new(kinds.intern(UNSPECIFIED_ERROR))
-                .expect("it is the only kind of error these files have")
+            SmallNameId::new(kinds.intern(UNSPECIFIED_ERROR))
+                .expect("this format has only one error kind")
         })
     }
 

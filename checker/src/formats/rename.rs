@@ -16,8 +16,9 @@ use crate::history::read::LINE_BYTES_MAX;
 pub(super) struct FieldRenames {
     /// Pairs of old and new name.
     pub(super) names: Vec<(String, &'static str)>,
-    /// Nested fields to move to the top level, since the fast readers do not look inside objects.
-    pub(super) nested: Vec<String>,
+    /// Paths of nested fields, such as `data.op`, that must move to the top level. The history
+    /// parsers do not look inside nested objects.
+    pub(super) paths_to_hoist: Vec<String>,
 }
 
 impl FieldRenames {
@@ -25,17 +26,24 @@ impl FieldRenames {
         self.names.iter().find(|(old, _)| old == path).map_or(path, |(_, new)| new)
     }
 
-    /// Returns whether the object at `path` contains a field that must move to the top level.
-    fn needs_flattening(&self, path: &str) -> bool {
-        let is_within = |old: &str| old.strip_prefix(path).is_some_and(|it| it.starts_with('.'));
-        self.nested.iter().any(|nested| is_within(nested))
+    /// Returns whether the object at `object_path` contains a field that must move to the top
+    /// level.
+    fn contains_field_to_hoist(&self, object_path: &str) -> bool {
+        let is_within =
+            |old: &str| old.strip_prefix(object_path).is_some_and(|it| it.starts_with('.'));
+        self.paths_to_hoist.iter().any(|nested| is_within(nested))
     }
 
-    fn push_json(&self, object: &[u8], prefix: &str, out: &mut Vec<String>) -> Option<()> {
+    fn collect_renamed_json_fields(
+        &self,
+        object: &[u8],
+        prefix: &str,
+        out: &mut Vec<String>,
+    ) -> Option<()> {
         for (name, value) in object_fields(object).ok()? {
             let path = format!("{prefix}{}", name.as_str());
-            if value.get().starts_with('{') && self.needs_flattening(&path) {
-                self.push_json(value.get().as_bytes(), &format!("{path}."), out)?;
+            if value.get().starts_with('{') && self.contains_field_to_hoist(&path) {
+                self.collect_renamed_json_fields(value.get().as_bytes(), &format!("{path}."), out)?;
             } else {
                 out.push(format!("{}:{value}", serde_json::Value::from(self.new_name(&path))));
             }
@@ -43,7 +51,7 @@ impl FieldRenames {
         Some(())
     }
 
-    fn push_edn(
+    fn collect_renamed_edn_fields(
         &self,
         pairs: Vec<(EdnForm, EdnForm)>,
         prefix: &str,
@@ -55,8 +63,8 @@ impl FieldRenames {
                 continue;
             };
             match value {
-                EdnForm::Map(inner) if self.needs_flattening(&path) => {
-                    self.push_edn(inner, &format!("{path}."), out);
+                EdnForm::Map(inner) if self.contains_field_to_hoist(&path) => {
+                    self.collect_renamed_edn_fields(inner, &format!("{path}."), out);
                 }
                 value if prefix.is_empty() && self.new_name(&path) == path => {
                     out.push((name, value))
@@ -73,7 +81,7 @@ impl FieldRenames {
             let mut line = Vec::new();
             source.by_ref().take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line)?;
             let mut fields = Vec::new();
-            Ok(match self.push_json(&line, "", &mut fields) {
+            Ok(match self.collect_renamed_json_fields(&line, "", &mut fields) {
                 Some(()) => format!("{{{}}}\n", fields.join(",")).into_bytes(),
                 None => line,
             })
@@ -109,7 +117,7 @@ impl FieldRenames {
                 let form = match form {
                     EdnForm::Map(pairs) => {
                         let mut renamed = Vec::new();
-                        self.push_edn(pairs, "", &mut renamed);
+                        self.collect_renamed_edn_fields(pairs, "", &mut renamed);
                         EdnForm::Map(renamed)
                     }
                     other => other,
@@ -122,7 +130,7 @@ impl FieldRenames {
         };
         reader_from_fn(move || {
             Ok(next().unwrap_or_else(|error| {
-                diagnostics.reject(error);
+                diagnostics.set_fatal_error(error);
                 Vec::new()
             }))
         })

@@ -2,7 +2,7 @@
 //! general reader for [records](super::parse_transactions) with arbitrary names.
 
 use super::detect::{FileSyntax, has_squall_header};
-use super::edn::keywords::has_only_common_keywords;
+use super::edn::keywords::has_only_standard_keywords;
 use super::records::{RecordSample, RecordSyntax};
 use super::rename::FieldRenames;
 use super::text::{PeekedSource, ReadDiagnostics};
@@ -14,10 +14,11 @@ const SAMPLE_BYTES: usize = 8 << 10;
 
 /// The reader chosen for a file, with that reader's input.
 pub(super) enum ReaderChoice<'a> {
-    /// The file uses the names of a known format, so a fast reader applies.
-    Known(PeekedSource<'a>),
-    /// The file uses other names and needs the general reader.
-    Records(PeekedSource<'a>, RecordSample, HistoryFormat),
+    /// The file uses a known format's field names, so that format's own fast reader can parse it.
+    FormatSpecific(PeekedSource<'a>),
+    /// The file has its own field names. It needs the generic reader, which works out the meaning
+    /// of each field from a sample of records.
+    Generic(PeekedSource<'a>, RecordSample, HistoryFormat),
 }
 
 /// Chooses the reader for a file, given the user's field mapping and requested format.
@@ -33,34 +34,35 @@ pub(super) fn choose_reader<'a>(
     let notation = FileSyntax::detect(&text.head);
     let is_fixed = has_squall_header(&text.head)
         || matches!(notation, FileSyntax::Binary | FileSyntax::JepsenLog);
-    if is_fixed && mapping.maps_core_fields() {
+    if is_fixed && mapping.assigns_field_roles() {
         let message =
             "this file format has fixed field names; remove the field mappings from `--fields`";
         return Err(ReadErrorKind::Meaning(message.into()));
     }
-    let is_named = mapping.needs_general_reader();
+    let is_named = mapping.rules_out_fast_readers();
     if is_fixed
         || (requested.is_some() && !is_named)
-        || non_history::identify_file_type(&text.head).is_some()
+        || non_history::describe_known_file_type(&text.head).is_some()
     {
-        return Ok(ReaderChoice::Known(text));
+        return Ok(ReaderChoice::FormatSpecific(text));
     }
     let (syntax, format) = match notation {
         FileSyntax::Json => (RecordSyntax::Json, HistoryFormat::Squall),
         FileSyntax::Edn => (RecordSyntax::Edn, HistoryFormat::Edn),
         _ => match RecordSyntax::detect(&text.head, !mapping.is_empty()) {
             Some(syntax) => (syntax, HistoryFormat::Squall),
-            None => return Ok(ReaderChoice::Known(text)),
+            None => return Ok(ReaderChoice::FormatSpecific(text)),
         },
     };
     let start = &text.head[..SAMPLE_BYTES.min(text.head.len())];
-    let keeps_names = mapping.is_verbatim() && syntax == RecordSyntax::Json;
-    if !is_named && has_known_names(&syntax, start, mapping)? {
-        return Ok(ReaderChoice::Known(text));
+    let keeps_names = mapping.keeps_operations_verbatim() && syntax == RecordSyntax::Json;
+    if !is_named && can_use_format_specific_reader(&syntax, start, mapping)? {
+        return Ok(ReaderChoice::FormatSpecific(text));
     }
     let sample = sample_records(&syntax, &text.head, mapping)?;
-    let renames =
-        mapping.renames().filter(|renames| !keeps_names && sample.can_apply_renames(renames));
+    let renames = mapping
+        .to_field_renames()
+        .filter(|renames| !keeps_names && sample.can_apply_renames(renames));
     if let Some(renames) = renames {
         // Errors are ignored in this trial; they are reported when the whole file is read.
         let trial = apply_renames(
@@ -70,17 +72,22 @@ pub(super) fn choose_reader<'a>(
             &ReadDiagnostics::default(),
         )?;
         if !trial.head.is_empty()
-            && has_known_names(&syntax, &trial.head, &mapping.without_core_fields())?
+            && can_use_format_specific_reader(&syntax, &trial.head, &mapping.without_field_roles())?
         {
-            return Ok(ReaderChoice::Known(apply_renames(text, &syntax, &renames, diagnostics)?));
+            return Ok(ReaderChoice::FormatSpecific(apply_renames(
+                text,
+                &syntax,
+                &renames,
+                diagnostics,
+            )?));
         }
     }
     let text = match notation {
-        FileSyntax::Json => text.into_raw_json_lines(diagnostics)?,
-        FileSyntax::Edn => text.into_complete_forms(diagnostics)?,
+        FileSyntax::Json => text.into_json_lines_without_adding_times(diagnostics)?,
+        FileSyntax::Edn => text.drop_truncated_last_edn_form(diagnostics)?,
         _ => text,
     };
-    Ok(ReaderChoice::Records(text, sample, format))
+    Ok(ReaderChoice::Generic(text, sample, format))
 }
 
 fn apply_renames<'a>(
@@ -91,33 +98,38 @@ fn apply_renames<'a>(
 ) -> std::io::Result<PeekedSource<'a>> {
     let renames = renames.clone();
     PeekedSource::peek(match syntax {
-        RecordSyntax::Json => {
-            renames.apply_to_json(text.into_raw_json_lines(diagnostics)?.into_source())
-        }
-        RecordSyntax::Edn => {
-            renames.apply_to_edn(text.into_complete_forms(diagnostics)?.into_source(), diagnostics)
-        }
+        RecordSyntax::Json => renames
+            .apply_to_json(text.into_json_lines_without_adding_times(diagnostics)?.into_source()),
+        RecordSyntax::Edn => renames.apply_to_edn(
+            text.drop_truncated_last_edn_form(diagnostics)?.into_source(),
+            diagnostics,
+        ),
         _ => Box::new(std::io::empty()),
     })
 }
 
-/// Returns whether a fast reader knows every name in these first bytes.
-fn has_known_names(
+/// Returns whether the fast reader of a known format, such as Jepsen's EDN, can parse the file.
+/// Decides from the field names in `file_start`.
+fn can_use_format_specific_reader(
     syntax: &RecordSyntax,
-    start: &[u8],
+    file_start: &[u8],
     mapping: &FieldMapping,
 ) -> Result<bool, ReadErrorKind> {
-    let has = |piece: &[u8]| memchr::memmem::find(start, piece).is_some();
+    let has = |piece: &[u8]| memchr::memmem::find(file_start, piece).is_some();
     let is_standard_edn = *syntax == RecordSyntax::Edn
         && [&b":invoke"[..], b":process"].into_iter().all(has)
         && !has(b":time \"")
-        && has_only_common_keywords(start);
+        && has_only_standard_keywords(file_start);
     if is_standard_edn {
         return Ok(true);
     }
-    let sample = sample_records(syntax, start, mapping)?;
-    let keeps_names = mapping.is_verbatim() && *syntax == RecordSyntax::Json;
-    Ok(if keeps_names { sample.needs_fast_reader() } else { sample.suits_fast_reader(mapping) })
+    let sample = sample_records(syntax, file_start, mapping)?;
+    let keeps_names = mapping.keeps_operations_verbatim() && *syntax == RecordSyntax::Json;
+    Ok(if keeps_names {
+        sample.is_empty_or_from_etcd()
+    } else {
+        sample.can_use_fast_reader(mapping)
+    })
 }
 
 fn sample_records(
@@ -128,10 +140,10 @@ fn sample_records(
     let objects = match syntax {
         RecordSyntax::Json => Some(
             PeekedSource::from_bytes(start.to_vec())
-                .into_raw_json_lines(&ReadDiagnostics::default())?
+                .into_json_lines_without_adding_times(&ReadDiagnostics::default())?
                 .head,
         ),
         _ => None,
     };
-    Ok(RecordSample::from_head(syntax.clone(), objects.as_deref().unwrap_or(start), mapping))
+    Ok(RecordSample::from_file_prefix(syntax.clone(), objects.as_deref().unwrap_or(start), mapping))
 }

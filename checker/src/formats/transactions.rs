@@ -17,23 +17,25 @@ use super::edn::reader::{EdnItem, EdnReader};
 use super::interpret::describe_encoding_mismatch;
 use super::route::{self, ReaderChoice};
 use super::text::{ByteSource, PeekedSource, ReadDiagnostics};
-use super::{FieldMapping, HistoryFormat, detect, prepare_text, strip_line_numbers};
+use super::{FieldMapping, HistoryFormat, detect, split_into_records, strip_line_number_prefixes};
 use crate::history::event::HistoryEvent;
 use crate::history::line::ParsedError;
-use crate::history::operation::{OpFunction, Operation, Outcome, SmallId};
+use crate::history::operation::{OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::pairing::intern_error_kind;
 use crate::history::read::LINE_BYTES_MAX;
 use crate::history::values::ValueId;
 use crate::history::{History, NonClientEvent};
-use crate::transactions::{QuotingMismatch, ScanExtras, TxnHistory, TxnScanner};
+use crate::transactions::{NumberStringMismatch, RawEventsAndErrors, TxnHistory, TxnScanner};
 
 /// Initial size of the read buffer.
 const READ_BYTES: usize = 256 << 10;
 
-/// Number of leading bytes searched for `txn` to decide whether to try the fast path.
-const PROBE_BYTES: usize = 4 << 10;
+/// Number of bytes at the start of a file that are searched for the text `txn`. If it is absent,
+/// the file is left to the general reader.
+const DETECTION_BYTES: usize = 4 << 10;
 
-/// Placeholder result for a transaction that read something.
+/// Dummy result that marks a transaction as having read something, in a history built without the
+/// real values.
 const READ_PLACEHOLDER: &str = r#"[["r",null,null]]"#;
 
 /// A parsed history file that contains only transactions.
@@ -42,42 +44,48 @@ const READ_PLACEHOLDER: &str = r#"[["r",null,null]]"#;
 pub struct TransactionFile {
     /// The detected format of the file.
     pub format: HistoryFormat,
-    /// Notes for the user on what the reader guessed, one line each.
+    /// One-line notes that tell the user what had to be guessed while parsing the file.
     pub notes: Vec<String>,
     pub(crate) transactions: TxnHistory,
     /// Whether some transaction completed at the same time as another was invoked.
     pub(crate) has_ties: bool,
-    /// The transactions with numeric strings converted to numbers. Present only if a read spells a
-    /// value differently from its write.
-    pub(crate) with_numbers: Option<TxnHistory>,
+    /// A copy of the transactions with strings such as `"7"` converted to numbers. Present only if
+    /// the file mixes the two forms, for example by writing `7` and reading `"7"`.
+    pub(crate) with_unquoted_numbers: Option<TxnHistory>,
     /// The history without its operations.
     base_history: History,
     /// The error kind of each failed or indeterminate transaction, by completion line.
-    failures: FxHashMap<u32, SmallId>,
+    failures: FxHashMap<u32, SmallNameId>,
 }
 
-/// Reads a file that contains only transactions in the standard spelling, in any compression,
-/// encoding or layout. Returns `None` for any other file, and where an error needs a full
-/// [`History`] to report; use [`interpret_results`](super::interpret_results) then. `begins_empty` declares that
-/// the store started empty.
+/// Reads a history file that contains only transactions, without building a full [`History`]. The
+/// file must use the standard field names. Any supported compression, text encoding and line layout
+/// is accepted. `begins_empty` declares that the store started empty.
+///
+/// Returns `None` for any other file, and for a file with an error that only the general reader can
+/// report. Use [`interpret_results`](super::interpret_results) in that case.
 pub fn read_transactions(
     mut source: impl Read + Send,
     begins_empty: bool,
 ) -> Option<TransactionFile> {
-    read_dyn(&mut source, begins_empty)
+    read_transactions_inner(&mut source, begins_empty)
 }
 
-/// Not generic, so that it is compiled with this crate's optimisation level.
-fn read_dyn(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<TransactionFile> {
+/// Non-generic body of [`read_transactions`]. Generic code would be compiled in the caller's crate,
+/// which may have a lower optimisation level.
+fn read_transactions_inner(
+    source: &mut (dyn Read + Send),
+    begins_empty: bool,
+) -> Option<TransactionFile> {
     let diagnostics = ReadDiagnostics::default();
     let text = PeekedSource::open(source, &diagnostics).ok()?;
-    let first = &text.head[..text.head.len().min(PROBE_BYTES)];
+    let first = &text.head[..text.head.len().min(DETECTION_BYTES)];
     memchr::memmem::find(first, b"txn")?;
-    let text = strip_line_numbers(text, &diagnostics).ok()?;
+    let text = strip_line_number_prefixes(text, &diagnostics).ok()?;
     if memchr::memmem::find(&text.head, b"squall_history").is_some() {
         return None;
     }
-    let ReaderChoice::Known(text) =
+    let ReaderChoice::FormatSpecific(text) =
         route::choose_reader(text, &FieldMapping::default(), None, &diagnostics).ok()?
     else {
         return None;
@@ -87,24 +95,24 @@ fn read_dyn(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<Transa
         // reader.
         FileSyntax::Edn => text,
         FileSyntax::Json if is_timed_json_lines(&text.head) => text,
-        _ => prepare_text(text, None, &diagnostics).ok()?,
+        _ => split_into_records(text, None, &diagnostics).ok()?,
     };
     let format = detect(&text.head);
     if !matches!(format, HistoryFormat::Squall | HistoryFormat::Edn) {
         return None;
     }
-    let mut scan = TxnScanner::for_file(begins_empty).with_extras();
+    let mut scan = TxnScanner::new(begins_empty).keep_nemesis_events_and_errors();
     scan_lines(text.into_source(), &mut scan)?;
-    let (is_edn, has_ties, lines) = (scan.is_edn(), scan.has_ties(), scan.n_lines());
-    let aside = scan.take_extras();
+    let (is_edn, has_ties, lines) = (scan.is_edn(), scan.has_timestamp_ties(), scan.n_lines_read());
+    let aside = scan.take_nemesis_events_and_errors();
     let transactions = scan.finish()?.ok()?;
     let begun = History { lines: lines.into(), ..History::default() };
-    let (base_history, mut notes) = diagnostics.finish(Ok(begun)).ok()?;
+    let (base_history, mut notes) = diagnostics.finish_history(Ok(begun)).ok()?;
     let other = transactions.find_quoting_mismatch();
-    if other.is_none() && transactions.may_have_wrapped_values() {
+    if other.is_none() && transactions.reads_never_match_writes() {
         return None;
     }
-    notes.extend(other.as_ref().map(|QuotingMismatch { line, written, returned: seen }| {
+    notes.extend(other.as_ref().map(|NumberStringMismatch { line, written, returned: seen }| {
         describe_encoding_mismatch(written, (*line).into(), seen)
     }));
     let with_numbers = match other {
@@ -116,16 +124,16 @@ fn read_dyn(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<Transa
         notes,
         transactions,
         has_ties,
-        with_numbers,
+        with_unquoted_numbers: with_numbers,
         base_history,
         failures: FxHashMap::default(),
     };
-    file.add_marks_and_errors(aside, is_edn)?;
+    file.parse_raw_events_and_errors(aside, is_edn)?;
     Some(file)
 }
 
-/// Returns whether the first line is one JSON object with a time, so that no reformatting is
-/// needed.
+/// Returns whether the file appears to be JSON Lines with timestamps: its first line is a JSON
+/// object that contains `"time"`. Such a file can be scanned as it is.
 fn is_timed_json_lines(head: &[u8]) -> bool {
     let first = head.split(|&byte| byte == b'\n').next().unwrap_or_default().trim_ascii();
     let has_time = memchr::memmem::find(first, b"\"time\"").is_some();
@@ -176,35 +184,36 @@ impl TransactionFile {
         self.transactions.is_empty()
     }
 
-    /// Parses the non-client events and errors that the scanner set aside; `None` if one is
-    /// malformed.
-    fn add_marks_and_errors(&mut self, aside: ScanExtras, is_edn: bool) -> Option<()> {
-        for (line, time_ns, bytes) in aside.marks {
+    /// Parses and stores the non-client events and error values that the fast scanner kept as raw
+    /// bytes. Returns `None` if any is malformed.
+    fn parse_raw_events_and_errors(&mut self, raw: RawEventsAndErrors, is_edn: bool) -> Option<()> {
+        for (line, time_ns, bytes) in raw.marks {
             let event = match is_edn {
-                true => HistoryEvent { time: time_ns, ..parse_edn_mark(&bytes)? },
+                true => HistoryEvent { time: time_ns, ..parse_edn_non_client_event(&bytes)? },
                 false => serde_json::from_slice(&bytes).ok()?,
             };
             self.base_history.marks.push(NonClientEvent { line: line.into(), event });
         }
-        let kind = |bytes: &Vec<u8>| -> Option<Option<SmallId>> {
+        let kind = |bytes: &Vec<u8>| -> Option<Option<SmallNameId>> {
             let json =
                 if is_edn { error_json(&parse_single_form(bytes)?) } else { json_text(bytes)? };
             let note = if json == "null" { None } else { ParsedError::parse(&json).kind };
             Some(note.and_then(|kind| intern_error_kind(&mut self.base_history, &kind)))
         };
-        let kinds: Option<Vec<Option<SmallId>>> = aside.errors.iter().map(kind).collect();
+        let kinds: Option<Vec<Option<SmallNameId>>> = raw.errors.iter().map(kind).collect();
         let kinds = kinds?;
-        let failures = aside.failures.into_iter();
+        let failures = raw.failures.into_iter();
         self.failures =
             failures.filter_map(|(line, index)| Some((line, kinds[index as usize]?))).collect();
         Some(())
     }
 
-    /// Builds a history with the processes, times and outcomes of the transactions, but without
-    /// their values. `transactions` is one interpretation of this file.
-    pub(crate) fn skeleton_history(&self, transactions: &TxnHistory) -> History {
+    /// Builds a [`History`] that has each transaction's process, times and outcome, but not the
+    /// values that it read or wrote. `transactions` must have been parsed from this file.
+    pub(crate) fn history_without_values(&self, transactions: &TxnHistory) -> History {
         let mut history = self.base_history.clone();
-        let txn = SmallId::new(history.functions.intern("txn")).expect("it is the first name");
+        let txn = SmallNameId::new(history.functions.intern("txn"))
+            .expect("`txn` is the first interned function name");
         let read = history.values.intern(READ_PLACEHOLDER).unwrap_or(ValueId::NULL);
         let operation = |index: usize| {
             let transaction = transactions.get(index)?;
@@ -247,7 +256,7 @@ fn parse_single_form(bytes: &[u8]) -> Option<EdnForm> {
     matches!(reader.read_item(None, 0), Ok(EdnItem::Eof)).then_some(form)
 }
 
-fn parse_edn_mark(bytes: &[u8]) -> Option<HistoryEvent> {
+fn parse_edn_non_client_event(bytes: &[u8]) -> Option<HistoryEvent> {
     // Skip the bracket that may enclose all forms.
     let begin = memchr::memchr(b'{', bytes)?;
     let mut reader = EdnReader::new(&bytes[begin..], 1);

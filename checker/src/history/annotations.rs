@@ -11,33 +11,40 @@ use super::History;
 use super::operation::Operation;
 use super::values::ValueId;
 
-/// An operation's line and process, which identify it in every interpretation of its file.
-type AnnotationKey = (u64, u64);
+/// Identifies an operation by its line number and process. Unlike its index, these stay the same
+/// when the file is parsed again with other options.
+type OperationLineAndProcess = (u64, u64);
 
-fn annotation_key(operation: &Operation) -> AnnotationKey {
+fn annotation_key(operation: &Operation) -> OperationLineAndProcess {
     (operation.invoke_line(), operation.process)
 }
 
-/// Side tables with the normalisation results of one history.
+/// Extra information about a history imported from another tool, such as TTLs and the original form
+/// of rewritten operations.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HistoryAnnotations {
-    details: FxHashMap<AnnotationKey, KeyMetadata>,
-    /// The original argument and result of the operations that `--values alike` changed.
-    original_values: FxHashMap<AnnotationKey, (ValueId, ValueId)>,
-    /// Description of the original form of each operation that normalisation rewrote.
-    origins: FxHashMap<AnnotationKey, Cow<'static, str>>,
-    /// Names of the extra fields whose meaning normalisation has applied.
+    details: FxHashMap<OperationLineAndProcess, KeyMetadata>,
+    /// Each operation's argument and result as they appear in the file. Saved only if the option
+    /// `--values alike` rewrote them so that equivalent values compare equal.
+    original_values: FxHashMap<OperationLineAndProcess, (ValueId, ValueId)>,
+    /// For each operation that was rewritten during import, what it originally was, such as "a
+    /// `delete`".
+    origins: FxHashMap<OperationLineAndProcess, Cow<'static, str>>,
+    /// Names of the file's non-standard fields that the importer recognised and applied to the
+    /// operations.
     pub(crate) applied_fields: BTreeSet<String>,
     /// Whether the values were written as EDN.
     pub(crate) is_edn: bool,
-    /// Whether a conditional write was converted to a compare-and-set.
-    pub(crate) has_conditions: bool,
-    /// The first field that turned a range or multi-key operation into a transaction.
+    /// Whether the import converted any conditional write in the file to a compare-and-set.
+    pub(crate) has_converted_conditional_write: bool,
+    /// Name of the input field that first showed an operation to cover a range or several keys. The
+    /// import converts such operations to transactions. `None` if there were none.
     pub(crate) multi_key_field: Option<String>,
-    /// The first field that gave an operation [`KeyMetadata`].
-    pub(crate) detail_field: Option<String>,
-    /// Fields whose meaning is known but could not be applied.
-    pub(crate) unchecked: Vec<UncheckedField>,
+    /// Name of the first input field, such as `ttl`, that gave an operation [`KeyMetadata`]. `None`
+    /// if no operation has any.
+    pub(crate) first_metadata_field: Option<String>,
+    /// Input fields that the importer recognises, but that the checkers cannot take into account.
+    pub(crate) unsupported_fields: Vec<UnsupportedField>,
 }
 
 /// Preconditions, version tag and expiry of an operation on a key.
@@ -55,16 +62,18 @@ pub(crate) struct KeyMetadata {
     pub(crate) n_removed: Option<i64>,
 }
 
-/// A field that changes an operation's meaning in a way that no checker models.
+/// A field in an imported history that changes what an operation means, but that no checker can
+/// take into account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct UncheckedField {
+pub(crate) struct UnsupportedField {
     pub(crate) name: String,
-    /// Description of what is unchecked, with the line; lower case, without a full stop.
+    /// Message that says what cannot be checked, and on which line. It is in lower case and has no
+    /// full stop.
     pub(crate) reason: String,
     /// Whether ignoring the field may hide a violation.
     pub(crate) may_hide_violation: bool,
-    /// Whether the field may explain an apparent violation.
-    pub(crate) may_explain_violation: bool,
+    /// Whether ignoring the field may make a correct history look like a violation.
+    pub(crate) may_cause_false_positive: bool,
 }
 
 impl HistoryAnnotations {
@@ -72,14 +81,19 @@ impl HistoryAnnotations {
         self.details.get(&annotation_key(operation))
     }
 
-    /// Returns the operation's metadata for updating, and records `field` as a source of metadata.
-    pub(crate) fn metadata_mut(&mut self, operation: &Operation, field: &str) -> &mut KeyMetadata {
-        self.detail_field.get_or_insert_with(|| field.to_owned());
+    /// Returns the operation's [`KeyMetadata`], inserting a default if it has none. `source_field`
+    /// is the input field, such as `ttl`, that the caller is about to store in it.
+    pub(crate) fn metadata_mut(
+        &mut self,
+        operation: &Operation,
+        source_field: &str,
+    ) -> &mut KeyMetadata {
+        self.first_metadata_field.get_or_insert_with(|| source_field.to_owned());
         self.details.entry(annotation_key(operation)).or_default()
     }
 
     /// Describes the operation's original form as a sentence fragment, such as "a `delete`".
-    pub(crate) fn origin(&self, operation: &Operation) -> Option<&str> {
+    pub(crate) fn original_form(&self, operation: &Operation) -> Option<&str> {
         self.origins.get(&annotation_key(operation)).map(|origin| &**origin)
     }
 
@@ -92,24 +106,28 @@ impl HistoryAnnotations {
         self.origins.entry(annotation_key(operation)).or_insert_with(|| origin.into());
     }
 
-    pub(crate) fn has_expiry(&self) -> bool {
+    pub(crate) fn has_any_ttl(&self) -> bool {
         self.details.values().any(|detail| detail.ttl_ns.is_some())
     }
 
-    pub(crate) fn original_values(&self, line: u64, process: u64) -> Option<(ValueId, ValueId)> {
+    pub(crate) fn original_argument_and_result(
+        &self,
+        line: u64,
+        process: u64,
+    ) -> Option<(ValueId, ValueId)> {
         self.original_values.get(&(line, process)).copied()
     }
 
-    pub(crate) fn save_original_values(&mut self, operation: &Operation) {
+    pub(crate) fn save_original_argument_and_result(&mut self, operation: &Operation) {
         self.original_values
             .insert(annotation_key(operation), (operation.argument, operation.observed));
     }
 
-    /// Records an unchecked field, at most once per field name.
-    pub(crate) fn record_unchecked(&mut self, field: UncheckedField) {
+    /// Records an input field that no checker supports. Repeats of the same field name are ignored.
+    pub(crate) fn record_unsupported_field(&mut self, field: UnsupportedField) {
         self.applied_fields.insert(field.name.clone());
-        if self.unchecked.iter().all(|known| known.name != field.name) {
-            self.unchecked.push(field);
+        if self.unsupported_fields.iter().all(|known| known.name != field.name) {
+            self.unsupported_fields.push(field);
         }
     }
 }
@@ -123,12 +141,13 @@ impl History {
         Arc::make_mut(self.values.annotations.get_or_insert_default())
     }
 
-    /// Returns a field that affects the verdict but that no export or proof can express, such as
-    /// `ttl` or `if_match`.
-    pub fn unportable_field(&self) -> Option<&str> {
+    /// Returns the name of an input field, such as `ttl` or `if_match`, that would be lost if this
+    /// history were exported or turned into a proof. Only fields that affect the verdict count.
+    pub fn unexportable_field(&self) -> Option<&str> {
         let annotations = self.annotations()?;
-        let unchecked = annotations.unchecked.first().map(|field| &field.name);
-        let field = annotations.detail_field.as_ref().or(annotations.multi_key_field.as_ref());
+        let unchecked = annotations.unsupported_fields.first().map(|field| &field.name);
+        let field =
+            annotations.first_metadata_field.as_ref().or(annotations.multi_key_field.as_ref());
         field.or(unchecked).map(String::as_str)
     }
 }

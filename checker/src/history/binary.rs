@@ -42,11 +42,12 @@ const ROW_BYTES: usize = 60;
 /// Operations per section. About 1 MiB stays in a core's cache between reading and decoding.
 const SECTION_ROWS: usize = 16_384;
 
-/// Type tags of the entries in the value table.
+/// Tag of a value table entry that holds JSON text.
 const TAG_TEXT: u8 = 0;
 const TAG_PAIR: u8 = 1;
 
-/// Function codes. Other functions are numbered from `FIRST_OTHER` in name table order.
+/// Number that stands for the function `read` in the binary format. Functions that have no such
+/// constant are numbered from `FIRST_OTHER`, in the order of the file's table of function names.
 const READ: u32 = 0;
 const WRITE: u32 = 1;
 const CAS: u32 = 2;

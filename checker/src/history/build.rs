@@ -7,10 +7,10 @@ use rustc_hash::FxHashMap;
 
 use super::event::{EventType, HistoryEvent};
 use super::mark::HistoryHeader;
-use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId};
+use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId};
 use super::pairing;
 use super::values::ValueId;
-use super::write::{LineValue, OperationLine};
+use super::write::{OperationLine, OperationLineValue};
 use super::{History, NonClientEvent};
 
 /// Builds a [`History`] incrementally from trusted events.
@@ -39,7 +39,7 @@ impl HistoryBuilder {
         self.history.lines += 1;
         match line.kind {
             EventType::Invoke => self.invoke(line),
-            kind => self.complete(kind, line),
+            kind => self.record_completion(kind, line),
         }
     }
 
@@ -69,7 +69,7 @@ impl HistoryBuilder {
             .map(|key| KeyId::new(history.keys.intern(key)).expect("a simulated run has few keys"));
         let f =
             pairing::intern_function(history, line.f).expect("a simulated run has few functions");
-        let node = line.node.map(|node| small_id(history.nodes.intern(node)));
+        let node = line.node.map(|node| small_id_or_panic(history.nodes.intern(node)));
         let operation = Operation {
             process: line.process,
             invoked_ns: line.time_ns,
@@ -87,7 +87,7 @@ impl HistoryBuilder {
         self.history.operations.push(operation);
     }
 
-    fn complete(&mut self, kind: EventType, line: &OperationLine<'_>) {
+    fn record_completion(&mut self, kind: EventType, line: &OperationLine<'_>) {
         let index = self.pending.remove(&line.process);
         let index = index.unwrap_or_else(|| {
             panic!("process {} completes an operation, but has no pending invocation", line.process)
@@ -95,7 +95,7 @@ impl HistoryBuilder {
         let observed = self.intern_value(line.value);
         let seen = line.error.and_then(|error| error.seen).map(|seen| self.intern_value(seen));
         let error_kind =
-            line.error.map(|error| small_id(self.history.error_kinds.intern(error.kind)));
+            line.error.map(|error| small_id_or_panic(self.history.error_kinds.intern(error.kind)));
         let complete_line = self.line_number();
         let operation = &mut self.history.operations[index];
         operation.complete_line = complete_line;
@@ -121,24 +121,26 @@ impl HistoryBuilder {
         }
     }
 
-    fn intern_value(&mut self, value: LineValue<'_>) -> ValueId {
+    fn intern_value(&mut self, value: OperationLineValue<'_>) -> ValueId {
         let text = match value {
-            LineValue::Null => return ValueId::NULL,
-            LineValue::Number(number) => match ValueId::from_integer(number) {
+            OperationLineValue::Null => return ValueId::NULL,
+            OperationLineValue::Number(number) => match ValueId::from_integer(number) {
                 Some(value) => return value,
                 None => number.to_string(),
             },
-            LineValue::Pair(expected, new) => {
-                let expected =
-                    self.intern_value(expected.map_or(LineValue::Null, LineValue::Number));
-                let new = self.intern_value(LineValue::Number(new));
+            OperationLineValue::Pair(expected, new) => {
+                let expected = self.intern_value(
+                    expected.map_or(OperationLineValue::Null, OperationLineValue::Number),
+                );
+                let new = self.intern_value(OperationLineValue::Number(new));
                 return self.history.values.intern_pair(expected, new);
             }
-            LineValue::Text(_) | LineValue::List(_) => {
-                serde_json::to_string(&value).expect("a text and a list of numbers are JSON")
+            OperationLineValue::Text(_) | OperationLineValue::List(_) => {
+                serde_json::to_string(&value)
+                    .expect("strings and lists of numbers serialise to JSON")
             }
         };
-        self.history.values.intern(&text).expect("none of them is nested deeply")
+        self.history.values.intern(&text).expect("simulated values are not deeply nested")
     }
 
     fn line_number(&self) -> u32 {
@@ -146,8 +148,8 @@ impl HistoryBuilder {
     }
 }
 
-fn small_id(index: usize) -> SmallId {
-    SmallId::new(index).expect("a simulated run has few nodes and kinds of errors")
+fn small_id_or_panic(index: usize) -> SmallNameId {
+    SmallNameId::new(index).expect("a simulated run has few nodes and kinds of errors")
 }
 
 #[cfg(test)]
@@ -164,7 +166,7 @@ mod tests {
         kind: EventType,
         process: u64,
         f: &'a str,
-        value: LineValue<'a>,
+        value: OperationLineValue<'a>,
     ) -> OperationLine<'a> {
         OperationLine {
             index: time_ns,
@@ -178,7 +180,7 @@ mod tests {
             error: matches!(kind, EventType::Fail | EventType::Info).then_some(LineError {
                 kind: if f == "cas" { "mismatch" } else { "timeout" },
                 message: "late",
-                seen: (f == "cas").then_some(LineValue::Number(3)),
+                seen: (f == "cas").then_some(OperationLineValue::Number(3)),
             }),
         }
     }
@@ -187,21 +189,21 @@ mod tests {
     fn matches_the_history_parsed_from_the_same_lines() {
         use EventType::{Fail, Info, Invoke, Ok};
         let lines = [
-            operation_line(1, Invoke, 1, "write", LineValue::Number(5)),
-            operation_line(2, Invoke, 2, "read", LineValue::Null),
-            operation_line(3, Ok, 1, "write", LineValue::Number(5)),
-            operation_line(4, Ok, 2, "read", LineValue::Text("g\"arbage")),
-            operation_line(5, Invoke, 1, "write", LineValue::Number(i64::MAX)),
-            operation_line(6, Info, 1, "write", LineValue::Number(i64::MAX)),
-            operation_line(7, Invoke, 3, "read", LineValue::Null),
-            operation_line(8, Fail, 3, "read", LineValue::Null),
-            operation_line(9, Invoke, 4, "add", LineValue::Number(1)),
-            operation_line(10, Invoke, 5, "cas", LineValue::Pair(None, 7)),
-            operation_line(11, Fail, 5, "cas", LineValue::Pair(None, 7)),
-            operation_line(12, Invoke, 5, "cas", LineValue::Pair(Some(7), 8)),
-            operation_line(13, Ok, 5, "cas", LineValue::Pair(Some(7), 8)),
-            operation_line(14, Invoke, 6, "read", LineValue::Null),
-            operation_line(15, Ok, 6, "read", LineValue::List(&[1, 2])),
+            operation_line(1, Invoke, 1, "write", OperationLineValue::Number(5)),
+            operation_line(2, Invoke, 2, "read", OperationLineValue::Null),
+            operation_line(3, Ok, 1, "write", OperationLineValue::Number(5)),
+            operation_line(4, Ok, 2, "read", OperationLineValue::Text("g\"arbage")),
+            operation_line(5, Invoke, 1, "write", OperationLineValue::Number(i64::MAX)),
+            operation_line(6, Info, 1, "write", OperationLineValue::Number(i64::MAX)),
+            operation_line(7, Invoke, 3, "read", OperationLineValue::Null),
+            operation_line(8, Fail, 3, "read", OperationLineValue::Null),
+            operation_line(9, Invoke, 4, "add", OperationLineValue::Number(1)),
+            operation_line(10, Invoke, 5, "cas", OperationLineValue::Pair(None, 7)),
+            operation_line(11, Fail, 5, "cas", OperationLineValue::Pair(None, 7)),
+            operation_line(12, Invoke, 5, "cas", OperationLineValue::Pair(Some(7), 8)),
+            operation_line(13, Ok, 5, "cas", OperationLineValue::Pair(Some(7), 8)),
+            operation_line(14, Invoke, 6, "read", OperationLineValue::Null),
+            operation_line(15, Ok, 6, "read", OperationLineValue::List(&[1, 2])),
         ];
         let mark: HistoryEvent =
             serde_json::from_str(r#"{"index":16,"time":16,"type":"info","process":"harness","f":"phase","value":{"name":"storm"}}"#)
@@ -242,7 +244,19 @@ mod tests {
     #[should_panic(expected = "while another one is still pending")]
     fn a_process_does_one_thing_at_a_time() {
         let mut builder = HistoryBuilder::new(header());
-        builder.push_operation(&operation_line(1, EventType::Invoke, 1, "read", LineValue::Null));
-        builder.push_operation(&operation_line(2, EventType::Invoke, 1, "read", LineValue::Null));
+        builder.push_operation(&operation_line(
+            1,
+            EventType::Invoke,
+            1,
+            "read",
+            OperationLineValue::Null,
+        ));
+        builder.push_operation(&operation_line(
+            2,
+            EventType::Invoke,
+            1,
+            "read",
+            OperationLineValue::Null,
+        ));
     }
 }

@@ -8,7 +8,8 @@ use super::operation::KeyId;
 pub(crate) struct OperationsByKey {
     /// Indices into [`History::operations`], grouped by key and ascending within each key.
     indices: Vec<u32>,
-    /// Offset of each key's group in `indices`, keyless operations first, plus a final end offset.
+    /// The position in `indices` at which each key's operations start. The first entry is for
+    /// operations without a key, and the last is the length of `indices`.
     offsets: Vec<usize>,
 }
 

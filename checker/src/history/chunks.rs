@@ -32,39 +32,45 @@ impl ChunkOptions {
 }
 
 impl Default for ChunkOptions {
-    /// One thread and 2 MiB chunks. At that size a chunk and its rows stay in a core's cache until
-    /// they are consumed, and spawning threads costs less than a tenth of parsing it.
+    /// Uses one thread and 2 MiB chunks. A chunk of that size and its parsed lines fit in a core's
+    /// cache. It is also large enough that spawning threads costs less than a tenth of the parse
+    /// time.
     fn default() -> ChunkOptions {
         ChunkOptions { threads: 1, bytes: 2 << 20 }
     }
 }
 
-/// Maximum pieces per thread and chunk. Several keep a slow last piece from stalling the rest.
+/// Maximum number of pieces per parser thread into which a chunk is split. With several each, one
+/// slow piece does not leave the other threads idle.
 const PIECES_PER_THREAD: usize = 4;
 
-/// Smallest piece that is worth a parallel task, unless the chunks are small too.
+/// Minimum number of bytes to give one parser task; less is not worth running in parallel. With
+/// small chunks, a quarter of the chunk size is the minimum instead.
 const PIECE_BYTES_MIN: usize = 64 << 10;
 
 /// Initial size of the read buffer.
 const INITIAL_BUFFER_BYTES: usize = 16 << 10;
 
-/// A longer line is too long in every format. Some count the line ending of up to two bytes.
+/// Length above which an incomplete line is rejected as too long. The two extra bytes allow for
+/// `\r\n`, which some formats count towards the limit.
 const PARTIAL_LINE_BYTES_MAX: usize = LINE_BYTES_MAX + 2;
 
-/// A reader of one line-based format: a stateless fast-path parser and an in-order consumer.
+/// A reader for one line-based file format. Lines are first parsed in parallel by `parse`, and then
+/// passed to the `consume_*` methods in file order.
 pub(crate) trait LineConsumer: Send {
-    /// A line as parsed by the fast path, without any context.
+    /// The result of parsing one line on its own, without knowing the lines before it.
     type ParsedLine: Send + Sync;
 
-    /// Typical length of a line, used to preallocate rows.
+    /// Typical length of a line, used to estimate how many lines a buffer holds.
     const TYPICAL_LINE_BYTES: usize;
 
-    /// Parses the line at offset `begin` and returns it with the offset of the next line. Returns
-    /// `None` if the line does not fit the fast path or does not end within `piece`.
+    /// Parses the line at offset `begin` of `piece`, which is a slice of the file. Returns it with
+    /// the offset of the next line, or `None` if the line is incomplete or needs the slow parser.
     fn parse(piece: &[u8], begin: usize) -> Option<(Self::ParsedLine, usize)>;
 
-    /// Consumes the next lines of the file, which the fast path parsed from `piece`.
-    fn consume_rows(
+    /// Consumes the next lines of the file. `rows` are the results of `parse`, and `piece` is the
+    /// slice of the file that they were parsed from.
+    fn consume_parsed_lines(
         &mut self,
         piece: &[u8],
         rows: &[Self::ParsedLine],
@@ -88,10 +94,10 @@ pub(crate) fn read_lines<L: LineConsumer>(
 ) -> Result<(), HistoryReadError> {
     let mut reader = ChunkReader { source, chunk_bytes: chunking.bytes.max(1) };
     let mut unparsed = Some(reader.read_chunk(Vec::new(), &[]));
-    let mut parsed: Option<(FileChunk, Vec<ParsedPiece<L::ParsedLine>>)> = None;
+    let mut parsed: Option<(FileChunk, Vec<ParsedChunkSlice<L::ParsedLine>>)> = None;
     let mut spare = Vec::new();
     while unparsed.is_some() || parsed.is_some() {
-        let tasks = pipeline_tasks(
+        let tasks = tasks_for_pipeline_step(
             &mut reader,
             consumer,
             unparsed.as_ref(),
@@ -110,7 +116,7 @@ pub(crate) fn read_lines<L: LineConsumer>(
         }
         drop(tasks);
         if let Some((chunk, _)) = parsed {
-            spare = finish_chunk(chunk, consumer)?;
+            spare = handle_end_of_input(chunk, consumer)?;
         }
         parsed = unparsed.map(|chunk| (chunk, pieces));
         unparsed = next;
@@ -118,24 +124,25 @@ pub(crate) fn read_lines<L: LineConsumer>(
     Ok(())
 }
 
-/// Handles the partial line or error that ends the last chunk. Returns the buffer for reuse.
-fn finish_chunk<L: LineConsumer>(
+/// If `chunk` is the file's last, consumes any final line that lacks a newline, or returns the
+/// error that stopped the reading. On success, returns the chunk's buffer for reuse.
+fn handle_end_of_input<L: LineConsumer>(
     chunk: FileChunk,
     consumer: &mut L,
 ) -> Result<Vec<u8>, HistoryReadError> {
     match chunk.end {
-        Some(StopReason::EndOfFile) if !chunk.partial_line().is_empty() => {
-            consumer.consume_line(chunk.partial_line())?
+        Some(ReadStopReason::EndOfFile) if !chunk.incomplete_last_line().is_empty() => {
+            consumer.consume_line(chunk.incomplete_last_line())?
         }
-        Some(StopReason::LineTooLong) => {
+        Some(ReadStopReason::LineTooLong) => {
             return Err(
                 consumer.error_at_next_line(ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX })
             );
         }
-        Some(StopReason::Failed(error)) => {
+        Some(ReadStopReason::Failed(error)) => {
             return Err(consumer.error_at_next_line(ReadErrorKind::Io(error)));
         }
-        None | Some(StopReason::EndOfFile) => {}
+        None | Some(ReadStopReason::EndOfFile) => {}
     }
     Ok(chunk.bytes)
 }
@@ -148,22 +155,22 @@ struct FileChunk {
     /// Length of the prefix that consists of complete lines.
     complete_len: usize,
     /// The reason why this is the last chunk, if it is.
-    end: Option<StopReason>,
+    end: Option<ReadStopReason>,
 }
 
-enum StopReason {
+enum ReadStopReason {
     EndOfFile,
     LineTooLong,
     Failed(io::Error),
 }
 
 impl FileChunk {
-    fn partial_line(&self) -> &[u8] {
+    fn incomplete_last_line(&self) -> &[u8] {
         &self.bytes[self.complete_len..self.filled]
     }
 
     /// Splits the complete lines into ranges that end at line boundaries.
-    fn split_into_pieces(&self, chunking: ChunkOptions) -> Vec<Range<usize>> {
+    fn split_for_parallel_parsing(&self, chunking: ChunkOptions) -> Vec<Range<usize>> {
         let share = self.complete_len / (PIECES_PER_THREAD * chunking.threads.max(1));
         let size = share.max(PIECE_BYTES_MIN.min(chunking.bytes / 4)).max(1);
         let mut pieces = Vec::new();
@@ -212,15 +219,15 @@ impl<S: Read> ChunkReader<S> {
                     break None;
                 }
                 if filled > PARTIAL_LINE_BYTES_MAX {
-                    break Some(StopReason::LineTooLong);
+                    break Some(ReadStopReason::LineTooLong);
                 }
                 buffer.resize(2 * filled, 0);
             }
             match self.source.read(&mut buffer[filled..]) {
-                Ok(0) => break Some(StopReason::EndOfFile),
+                Ok(0) => break Some(ReadStopReason::EndOfFile),
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => break Some(StopReason::Failed(error)),
+                Err(error) => break Some(ReadStopReason::Failed(error)),
             }
         };
         complete_len = last_line_end(&buffer, searched, filled).unwrap_or(complete_len);
@@ -234,25 +241,27 @@ fn last_line_end(bytes: &[u8], start: usize, end: usize) -> Option<usize> {
     Some(start + offset + 1)
 }
 
-/// The parsed part of a chunk: fast-path rows, interleaved with lines for the slow path.
-struct ParsedPiece<R> {
+/// One thread's share of a chunk after parsing: the lines that the fast parser handled, and the
+/// positions of those left for the slow parser.
+struct ParsedChunkSlice<R> {
     range: Range<usize>,
     rows: Vec<R>,
-    slow_lines: Vec<SlowPathLine>,
+    slow_lines: Vec<UnparsedLine>,
 }
 
-struct SlowPathLine {
-    /// Number of rows of the piece that precede this line.
-    rows_before: usize,
-    /// Byte range of the line within the piece.
+struct UnparsedLine {
+    /// Number of lines that the fast parser handled before it met this one. Used to consume parsed
+    /// and unparsed lines in file order.
+    n_parsed_before: usize,
+    /// Byte range of the line, relative to the slice of the chunk that contains it.
     line: Range<usize>,
 }
 
-impl<R> ParsedPiece<R> {
+impl<R> ParsedChunkSlice<R> {
     fn parse<L: LineConsumer<ParsedLine = R>>(
         chunk: &FileChunk,
         range: Range<usize>,
-    ) -> ParsedPiece<R> {
+    ) -> ParsedChunkSlice<R> {
         let bytes = &chunk.bytes[range.clone()];
         let mut rows = Vec::with_capacity(bytes.len() / L::TYPICAL_LINE_BYTES);
         let mut slow_lines = Vec::new();
@@ -267,10 +276,10 @@ impl<R> ParsedPiece<R> {
             }
             let line_end = bytes[start..].iter().position(|&byte| byte == b'\n');
             let end = line_end.map_or(bytes.len(), |range| start + range + 1);
-            slow_lines.push(SlowPathLine { rows_before: rows.len(), line: start..end });
+            slow_lines.push(UnparsedLine { n_parsed_before: rows.len(), line: start..end });
             start = end;
         }
-        ParsedPiece { range, rows, slow_lines }
+        ParsedChunkSlice { range, rows, slow_lines }
     }
 
     fn consume<L: LineConsumer<ParsedLine = R>>(
@@ -281,17 +290,17 @@ impl<R> ParsedPiece<R> {
         let bytes = &chunk.bytes[self.range.clone()];
         let mut n_consumed = 0;
         for slow in &self.slow_lines {
-            consumer.consume_rows(bytes, &self.rows[n_consumed..slow.rows_before])?;
-            n_consumed = slow.rows_before;
+            consumer.consume_parsed_lines(bytes, &self.rows[n_consumed..slow.n_parsed_before])?;
+            n_consumed = slow.n_parsed_before;
             consumer.consume_line(&bytes[slow.line.clone()])?;
         }
-        consumer.consume_rows(bytes, &self.rows[n_consumed..])
+        consumer.consume_parsed_lines(bytes, &self.rows[n_consumed..])
     }
 }
 
 /// A unit of work in one step of the read, parse and consume pipeline.
 enum ChunkTask<'a, S, L: LineConsumer> {
-    Consume(Mutex<&'a mut L>, &'a FileChunk, &'a [ParsedPiece<L::ParsedLine>]),
+    Consume(Mutex<&'a mut L>, &'a FileChunk, &'a [ParsedChunkSlice<L::ParsedLine>]),
     /// Reads the next chunk, given a buffer to reuse and the previous chunk.
     Read(Mutex<(&'a mut ChunkReader<S>, Vec<u8>)>, &'a FileChunk),
     Parse(&'a FileChunk, Range<usize>),
@@ -300,16 +309,17 @@ enum ChunkTask<'a, S, L: LineConsumer> {
 enum ChunkTaskOutput<R> {
     Consumed(Result<(), HistoryReadError>),
     Read(FileChunk),
-    Parsed(ParsedPiece<R>),
+    Parsed(ParsedChunkSlice<R>),
 }
 
-/// Returns the tasks of one step: consume `parsed`, parse `unparsed`, and read the next chunk.
-fn pipeline_tasks<'a, S, L: LineConsumer>(
+/// Returns the tasks that run in parallel in one step of the pipeline. They consume the already
+/// `parsed` chunk, parse the `unparsed` one, and read the next from the file.
+fn tasks_for_pipeline_step<'a, S, L: LineConsumer>(
     reader: &'a mut ChunkReader<S>,
     consumer: &'a mut L,
     unparsed: Option<&'a FileChunk>,
-    parsed: Option<&'a (FileChunk, Vec<ParsedPiece<L::ParsedLine>>)>,
-    spare: &mut Vec<u8>,
+    parsed: Option<&'a (FileChunk, Vec<ParsedChunkSlice<L::ParsedLine>>)>,
+    spare_buffer: &mut Vec<u8>,
     chunking: ChunkOptions,
 ) -> Vec<ChunkTask<'a, S, L>> {
     let mut tasks = Vec::new();
@@ -318,11 +328,11 @@ fn pipeline_tasks<'a, S, L: LineConsumer>(
     }
     if let Some(chunk) = unparsed {
         if chunk.end.is_none() {
-            tasks.push(ChunkTask::Read(Mutex::new((reader, std::mem::take(spare))), chunk));
+            tasks.push(ChunkTask::Read(Mutex::new((reader, std::mem::take(spare_buffer))), chunk));
         }
         tasks.extend(
             chunk
-                .split_into_pieces(chunking)
+                .split_for_parallel_parsing(chunking)
                 .into_iter()
                 .map(|range| ChunkTask::Parse(chunk, range)),
         );
@@ -331,7 +341,8 @@ fn pipeline_tasks<'a, S, L: LineConsumer>(
 }
 
 impl<S: Read + Send, L: LineConsumer> ChunkTask<'_, S, L> {
-    /// Returns the start priority. Consuming is sequential and reading may block, so they go first.
+    /// Returns the scheduling priority; higher starts first. Consuming and reading outrank parsing,
+    /// because consuming is sequential and reading may block.
     fn priority(&self) -> u64 {
         match self {
             ChunkTask::Consume(..) => 2,
@@ -352,11 +363,11 @@ impl<S: Read + Send, L: LineConsumer> ChunkTask<'_, S, L> {
             ChunkTask::Read(reader, previous) => {
                 let (reader, buffer) = &mut *reader.lock().unwrap_or_else(PoisonError::into_inner);
                 ChunkTaskOutput::Read(
-                    reader.read_chunk(std::mem::take(buffer), previous.partial_line()),
+                    reader.read_chunk(std::mem::take(buffer), previous.incomplete_last_line()),
                 )
             }
             ChunkTask::Parse(chunk, range) => {
-                ChunkTaskOutput::Parsed(ParsedPiece::parse::<L>(chunk, range.clone()))
+                ChunkTaskOutput::Parsed(ParsedChunkSlice::parse::<L>(chunk, range.clone()))
             }
         }
     }

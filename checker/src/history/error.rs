@@ -48,7 +48,7 @@ pub enum ReadErrorKind {
     /// The line is not a valid JSON event.
     #[error("invalid history event: {0}")]
     Json(String),
-    /// The line is not a valid JSON operation, in a file with one operation per line.
+    /// A line of a JSON Lines file does not describe a valid operation.
     #[error("invalid operation record: {0}")]
     Row(String),
     /// The file is not a binary history, or is corrupt.
@@ -65,7 +65,7 @@ pub enum ReadErrorKind {
     /// An EDN form or log line does not describe a valid operation.
     #[error("invalid operation: {0}")]
     Operation(String),
-    /// The user's options for interpreting the file do not fit it.
+    /// The command-line options that say how to read the file do not match its content.
     #[error("{0}")]
     Meaning(String),
     /// An operation is longer than [`LINE_BYTES_MAX`](super::read::LINE_BYTES_MAX).
@@ -129,10 +129,11 @@ pub enum ReadErrorKind {
         /// Line of the `info` completion.
         retired_line: u64,
     },
-    /// An error in an event of a client that the file identifies by name.
+    /// An error about one client process. The message calls the process by its name in the file,
+    /// rather than by the number that Squall assigned to it.
     #[error("{0}")]
     OfClient(String),
-    /// A completion has no pending invocation.
+    /// A process completes an operation that it never invoked.
     #[error("process {process} has a completion (`{kind}`) but no pending invocation", kind = event_type_name(*.kind))]
     NothingOpen {
         /// ID of the offending process.
@@ -234,7 +235,7 @@ pub enum ReadErrorKind {
     /// The history has more names or entries than the compact IDs can represent.
     #[error("the history exceeds the limit of {limit} {what}")]
     TooMany {
-        /// Plural noun for the things that exceed the limit.
+        /// The kind of item that exceeds the limit, as a plural noun such as `keys`.
         what: &'static str,
         /// Maximum supported count.
         limit: u64,

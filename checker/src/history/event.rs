@@ -22,14 +22,14 @@ pub enum EventType {
     Info,
 }
 
-/// The source of an event: a numbered single-threaded process, or a named actor such as `nemesis`
-/// or `harness`.
+/// The source of an event: a client process, identified by its number as in Jepsen, or a named
+/// actor such as `nemesis` or `harness`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum EventProcess {
     /// A client process. After an `info` completion, the client continues under a new number.
     Client(u64),
-    /// An actor that issues no operations.
+    /// A source of events that is not a client, such as `nemesis` or `harness`.
     Named(String),
 }
 
@@ -56,7 +56,7 @@ pub struct HistoryEvent {
     /// The client process or named actor that caused the event.
     pub process: EventProcess,
     /// Name of the operation or non-client event: `read`, `write`, `partition`, `phase`, …
-    #[serde(deserialize_with = "super::line::name")]
+    #[serde(deserialize_with = "super::line::deserialize_name")]
     pub f: String,
     /// The key acted on. Absent for non-client events and whole-store operations.
     #[serde(

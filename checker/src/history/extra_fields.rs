@@ -11,7 +11,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::History;
-use super::line::NameText;
+use super::line::StringOrIntName;
 use super::names::NameTable;
 use super::operation::Operation;
 
@@ -23,10 +23,12 @@ pub(crate) struct ExtraFields {
     texts: String,
     /// One entry per field, sorted by line.
     entries: Vec<ExtraFieldEntry>,
-    /// Line and time of each `info` completion. An indeterminate [`Operation`] stores no completion
-    /// time, but its error may later turn out to be a definite result.
-    info_times: Vec<(u64, u64)>,
-    /// Names of the fields that the reader used as an operation's status.
+    /// Line number and timestamp of each `info` completion. An [`Operation`] with an unknown
+    /// outcome does not store its completion time. The time is needed if its error later turns out
+    /// to mean a definite result.
+    info_completion_times: Vec<(u64, u64)>,
+    /// Names of the fields from which the file's parser took each operation's status (success or
+    /// failure).
     pub(crate) status_names: Vec<String>,
 }
 
@@ -53,8 +55,8 @@ impl ExtraFields {
     }
 
     /// Records the time of the `info` completion on `line`.
-    pub(super) fn push_info_time(&mut self, line: u64, time_ns: u64) {
-        self.info_times.push((line, time_ns));
+    pub(super) fn record_info_completion(&mut self, line: u64, time_ns: u64) {
+        self.info_completion_times.push((line, time_ns));
     }
 
     /// The names of all fields, in the order of their first appearance.
@@ -64,14 +66,19 @@ impl ExtraFields {
 
     /// Returns a copy in which each field is replaced by the fields that `replace` returns for its
     /// name and value, or `None` if no field is replaced.
-    pub(crate) fn with_replacements(
+    pub(crate) fn with_fields_replaced(
         &self,
         replace: impl Fn(&str, &str) -> Option<Vec<(String, String)>>,
     ) -> Option<ExtraFields> {
         let fields = || self.entries.iter().map(|entry| (entry.line, self.name_and_value(entry)));
         fields().find_map(|(_, (name, json))| replace(name, json))?;
-        let (info_times, status_names) = (self.info_times.clone(), self.status_names.clone());
-        let mut table = ExtraFields { info_times, status_names, ..ExtraFields::default() };
+        let (info_times, status_names) =
+            (self.info_completion_times.clone(), self.status_names.clone());
+        let mut table = ExtraFields {
+            info_completion_times: info_times,
+            status_names,
+            ..ExtraFields::default()
+        };
         for (line, (name, json)) in fields() {
             match replace(name, json) {
                 Some(fields) => fields.iter().for_each(|(name, json)| table.push(line, name, json)),
@@ -82,7 +89,7 @@ impl ExtraFields {
     }
 
     /// Returns each field name with its first value in the file.
-    pub(crate) fn first_values(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn first_value_per_field(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut is_seen = vec![false; self.names.len()];
         let firsts =
             self.entries.iter().filter(move |it| !std::mem::replace(&mut is_seen[it.name], true));
@@ -94,8 +101,8 @@ impl ExtraFields {
     }
 
     /// Returns the line and time of each `info` completion.
-    pub(crate) fn info_times(&self) -> &[(u64, u64)] {
-        &self.info_times
+    pub(crate) fn info_completion_times(&self) -> &[(u64, u64)] {
+        &self.info_completion_times
     }
 
     fn line_fields(&self, line: u64) -> impl Iterator<Item = (&str, &str)> {
@@ -141,7 +148,7 @@ impl History {
 
     /// Attaches the extra fields of the file that this history was read from.
     pub(crate) fn set_extra_fields(&mut self, fields: ExtraFields) {
-        let is_empty = fields.entries.is_empty() && fields.info_times.is_empty();
+        let is_empty = fields.entries.is_empty() && fields.info_completion_times.is_empty();
         self.values.extra_fields = (!is_empty).then(|| Arc::new(fields));
     }
 
@@ -150,8 +157,9 @@ impl History {
         Arc::make_mut(self.values.extra_fields.get_or_insert_default())
     }
 
-    /// Returns a shared handle to the extra fields, which stays usable while the history changes.
-    pub(crate) fn extra_field_table(&self) -> Arc<ExtraFields> {
+    /// Returns the table of the file's non-standard fields. It is reference-counted, so the caller
+    /// can keep reading it while modifying the history.
+    pub(crate) fn shared_extra_fields(&self) -> Arc<ExtraFields> {
         self.values.extra_fields.clone().unwrap_or_default()
     }
 }
@@ -160,10 +168,12 @@ impl History {
 ///
 /// # Errors
 /// If the text is not one object.
-pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(NameText<'_>, &RawValue)>> {
-    struct OrderedFieldsVisitor;
-    impl<'de> Visitor<'de> for OrderedFieldsVisitor {
-        type Value = Vec<(NameText<'de>, &'de RawValue)>;
+pub(crate) fn object_fields(
+    json: &[u8],
+) -> serde_json::Result<Vec<(StringOrIntName<'_>, &RawValue)>> {
+    struct JsonObjectFieldsVisitor;
+    impl<'de> Visitor<'de> for JsonObjectFieldsVisitor {
+        type Value = Vec<(StringOrIntName<'de>, &'de RawValue)>;
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an object")
         }
@@ -176,19 +186,21 @@ pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(NameText<'_>
         }
     }
     let mut deserializer = serde_json::Deserializer::from_slice(json);
-    let fields = deserializer.deserialize_map(OrderedFieldsVisitor)?;
+    let fields = deserializer.deserialize_map(JsonObjectFieldsVisitor)?;
     deserializer.end()?;
     Ok(fields)
 }
 
-/// Returns the fields of a JSON line that are not in `known`. The line has at least `n_known` known
-/// fields, so counting its colons spares most lines a second parse.
+/// Returns the fields of a JSON line whose names are not in `known`.
+///
+/// `n_known_found` is the number of known fields that the caller saw in the line. Every field needs
+/// a colon, so a line with only that many colons has no other fields and need not be parsed.
 pub(crate) fn unknown_fields<'a>(
     line: &'a [u8],
     known: &[&str],
-    n_known: usize,
-) -> Vec<(NameText<'a>, &'a RawValue)> {
-    if memchr::memchr_iter(b':', line).count() <= n_known {
+    n_known_found: usize,
+) -> Vec<(StringOrIntName<'a>, &'a RawValue)> {
+    if memchr::memchr_iter(b':', line).count() <= n_known_found {
         return Vec::new();
     }
     let mut fields = object_fields(line).unwrap_or_default();

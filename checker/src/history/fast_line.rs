@@ -1,11 +1,11 @@
 //! Parses client operation lines in the exact layout of Squall's recorder, bypassing serde.
 
 use super::event::EventType;
-use super::line::{BorrowedEvent, EventValue, NameText, ProcessRef};
+use super::line::{EventValue, ParsedEventLine, ProcessRef, StringOrIntName};
 use super::values::ValueId;
 use crate::scanner::{ByteCursor, ByteSpan};
 
-/// The fields of a [`BorrowedEvent`], with strings as spans into the parsed buffer.
+/// The fields of a [`ParsedEventLine`], with strings as spans into the parsed buffer.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FastLine {
     time_ns: u64,
@@ -29,8 +29,8 @@ impl FastLine {
     /// Parses the line at offset `start` and returns it with the offset of the next line. Returns
     /// `None` unless it is a complete client operation in the recorder's layout.
     #[inline]
-    pub(super) fn parse(piece: &[u8], start: usize) -> Option<(FastLine, usize)> {
-        let mut cursor = ByteCursor::new(piece, start);
+    pub(super) fn parse(bytes: &[u8], start: usize) -> Option<(FastLine, usize)> {
+        let mut cursor = ByteCursor::new(bytes, start);
         cursor.eat(b"{\"")?;
         if cursor.eat(b"index\":").is_some() {
             cursor.parse_u64()?;
@@ -67,15 +67,19 @@ impl FastLine {
         Some((line, cursor.position()))
     }
 
-    /// Resolves the spans to the line that serde would produce. `piece` is the parsed buffer, and
-    /// `utf8` is the same buffer if it is known to be valid UTF-8.
+    /// Converts the parsed spans into the event that serde would produce. `buffer` holds the parsed
+    /// bytes, and `buffer_as_str` is the same bytes if they are known to be valid UTF-8.
     #[inline]
-    pub(super) fn to_line<'p>(self, piece: &'p [u8], utf8: Option<&'p str>) -> BorrowedEvent<'p> {
+    pub(super) fn to_borrowed_event<'p>(
+        self,
+        buffer: &'p [u8],
+        buffer_as_str: Option<&'p str>,
+    ) -> ParsedEventLine<'p> {
         let read = |span: ByteSpan| {
-            utf8.map_or_else(|| span.decode_str(piece), |text| span.slice_str(text))
+            buffer_as_str.map_or_else(|| span.decode_str(buffer), |text| span.slice_str(text))
         };
-        let text = |span: ByteSpan| NameText(read(span).into());
-        BorrowedEvent {
+        let text = |span: ByteSpan| StringOrIntName(read(span).into());
+        ParsedEventLine {
             time: self.time_ns,
             kind: self.kind,
             process: ProcessRef::Client(self.process),
@@ -98,7 +102,7 @@ fn parse_value(cursor: &mut ByteCursor<'_>) -> Option<FastValue> {
         return Some(FastValue::Inline(ValueId::NULL));
     }
     let start = cursor.position();
-    if let Some(value) = cursor.parse_inline_int().and_then(ValueId::from_integer) {
+    if let Some(value) = cursor.parse_i64().and_then(ValueId::from_integer) {
         // `1` may be the start of `1.5`.
         if matches!(cursor.peek()?, b',' | b'}') {
             return Some(FastValue::Inline(value));

@@ -18,7 +18,7 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::line::{NameText, ProcessRef};
+use super::line::{ProcessRef, StringOrIntName};
 use super::names::NameTable;
 
 mod fast_event;
@@ -26,12 +26,12 @@ mod lines;
 mod revision;
 
 pub(super) use self::fast_event::FastFeedEvent;
-use self::revision::{BookmarkField, ClosedField, FeedRevision, OpenedField};
+use self::revision::{FeedRevision, RawFeedBookmark, RawSubscriptionClosed, RawSubscriptionOpened};
 
 /// All change feeds of a history.
 #[derive(Debug, Clone, Default)]
 pub struct ChangeFeeds {
-    /// All subscriptions, in line order.
+    /// All subscriptions, in the order in which they start in the history file.
     pub openings: Vec<FeedSubscription>,
     /// Interned keys of the events.
     pub keys: NameTable,
@@ -54,7 +54,8 @@ pub struct FeedSubscription {
     pub filter: Option<FeedFilter>,
     /// The requested start revision, or `None` to start with the next change.
     pub from: Option<i64>,
-    /// Time in nanoseconds at which the store confirmed the subscription, and its revision then.
+    /// The store's confirmation of the subscription: its time in nanoseconds, and the store's
+    /// current revision if it reported one.
     pub opened: Option<(u64, Option<i64>)>,
     /// The delivered events and bookmarks, in arrival order.
     pub items: Vec<FeedItem>,
@@ -95,7 +96,8 @@ pub struct SubscriptionEnd {
     pub why: String,
     /// The revision up to which the store had compacted its changes.
     pub compacted: Option<i64>,
-    /// How long the feed had been idle at the end, after all faults were healed.
+    /// How long the subscriber kept waiting without receiving anything before it closed the feed.
+    /// Counted only after all faults were healed.
     pub waited_ms: Option<u64>,
 }
 
@@ -108,7 +110,7 @@ pub struct FeedItem {
     pub revision: Option<i64>,
     /// Line number in the history file.
     pub line: u32,
-    /// The event's key and value, or that the item is a bookmark.
+    /// The content of the item: a change to a key, or a progress notification.
     pub what: FeedPayload,
 }
 
@@ -121,27 +123,30 @@ pub enum FeedPayload {
         key: u32,
         /// The new value of the key.
         value: FeedValue,
-        /// Position of the event in its message, or `None` if message boundaries are unknown.
+        /// Index of this event among those that the store delivered in the same message, or `None`
+        /// if the history does not record messages.
         place: Option<u32>,
     },
     /// A notice that all changes up to the item's revision have been sent.
     Bookmark,
 }
 
-/// A value normalised for matching events to writes. `"17"` equals 17, as many stores keep strings.
+/// A value in a change feed event, normalised so that it can be compared with written values. For
+/// example, `"17"` equals `17`, because many stores keep numbers as strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FeedValue {
     /// No value: the key was deleted.
     Null,
-    /// An integer, or a string that is the canonical form of one.
+    /// An integer, or a string that spells one, such as `"17"` (but not `"017"`).
     Integer(i64),
     /// Any other value, by its interned ID.
     Text(u32),
 }
 
 impl FeedValue {
-    /// Placeholder for an event without a value, which matches any change of its key.
-    pub(crate) const UNSTATED: FeedValue = FeedValue::Text(u32::MAX);
+    /// Placeholder for an event that says that a key changed, but not to which value. Such an event
+    /// can match any write to the key.
+    pub(crate) const UNSPECIFIED: FeedValue = FeedValue::Text(u32::MAX);
 }
 
 /// Normalises JSON text to a feed value. `intern` assigns IDs to values other than null and
@@ -156,7 +161,7 @@ pub(crate) fn parse_feed_value(json: &str, mut intern: impl FnMut(&str) -> u32) 
         return FeedValue::Null;
     }
     let text: Cow<'_, str> = match json.as_bytes().first() {
-        Some(b'"') => match serde_json::from_str::<NameText<'_>>(json) {
+        Some(b'"') => match serde_json::from_str::<StringOrIntName<'_>>(json) {
             Ok(text) => text.0,
             Err(_) => json.into(),
         },
@@ -177,42 +182,43 @@ pub(crate) fn parse_feed_value(json: &str, mut intern: impl FnMut(&str) -> u32) 
 struct RawFeedLine<'a> {
     time: u64,
     #[serde(borrow, rename = "type")]
-    kind: NameText<'a>,
+    kind: StringOrIntName<'a>,
     #[serde(borrow, default)]
     process: Option<ProcessRef<'a>>,
     #[serde(borrow, default)]
-    f: Option<NameText<'a>>,
+    f: Option<StringOrIntName<'a>>,
     #[serde(borrow, default)]
-    key: Option<NameText<'a>>,
+    key: Option<StringOrIntName<'a>>,
     #[serde(borrow, default)]
-    prefix: Option<NameText<'a>>,
+    prefix: Option<StringOrIntName<'a>>,
     #[serde(default)]
     from: Option<FeedRevision>,
     #[serde(borrow, default)]
-    node: Option<NameText<'a>>,
+    node: Option<StringOrIntName<'a>>,
     #[serde(default)]
-    opened: Option<OpenedField>,
+    opened: Option<RawSubscriptionOpened>,
     #[serde(borrow, default)]
     event: Option<RawFeedEvent<'a>>,
     #[serde(borrow, default)]
     events: Option<Vec<RawFeedEvent<'a>>>,
     #[serde(default)]
-    bookmark: Option<BookmarkField>,
+    bookmark: Option<RawFeedBookmark>,
     #[serde(default)]
-    closed: Option<ClosedField>,
+    closed: Option<RawSubscriptionClosed>,
 }
 
 #[derive(Deserialize)]
 struct RawFeedEvent<'a> {
     #[serde(borrow, default)]
-    key: Option<NameText<'a>>,
+    key: Option<StringOrIntName<'a>>,
     #[serde(borrow, default, deserialize_with = "deserialize_keeping_null")]
     value: Option<&'a RawValue>,
     #[serde(default)]
     revision: Option<FeedRevision>,
 }
 
-/// Deserialises null as `Some`, because null means a delete and a missing value does not.
+/// Deserialises an explicit JSON `null` as `Some(null)` rather than `None`. A null value means that
+/// the key was deleted, so it must be distinguishable from a missing field.
 fn deserialize_keeping_null<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<&'de RawValue>, D::Error> {
@@ -227,12 +233,12 @@ fn may_be_feed_line(text: &[u8]) -> bool {
 /// Returns whether `text` is a JSON object whose `type` is `feed`.
 pub(crate) fn is_feed_line(text: &[u8]) -> bool {
     #[derive(Deserialize)]
-    struct TypeOnlyLine<'a> {
+    struct LineWithTypeOnly<'a> {
         #[serde(borrow, rename = "type")]
-        kind: NameText<'a>,
+        kind: StringOrIntName<'a>,
     }
     may_be_feed_line(text)
-        && serde_json::from_slice::<TypeOnlyLine<'_>>(text)
+        && serde_json::from_slice::<LineWithTypeOnly<'_>>(text)
             .is_ok_and(|line| line.kind.as_str() == "feed")
 }
 
@@ -260,14 +266,14 @@ impl ChangeFeeds {
             None => Cow::Borrowed("0"),
         };
         if line.f.is_some() {
-            let owned = |text: &NameText<'_>| text.as_str().to_owned();
+            let owned = |text: &StringOrIntName<'_>| text.as_str().to_owned();
             let filter = match (&line.key, &line.prefix) {
                 (Some(key), _) => FeedFilter::Key(owned(key)),
                 (None, Some(prefix)) => FeedFilter::Prefix(owned(prefix)),
                 (None, None) => FeedFilter::Everything,
             };
             self.start_subscription(&process, line_number, Some(filter));
-            let subscription = self.openings.last_mut().expect("it was just added");
+            let subscription = self.openings.last_mut().expect("the subscription was just added");
             subscription.from = line.from.map(|from| from.0);
             subscription.node = line.node.as_ref().map(owned);
         }
@@ -283,12 +289,12 @@ impl ChangeFeeds {
         }
         let items = &mut self.openings[index].items;
         if let Some(bookmark) = line.bookmark {
-            let (revision, item_line) = (Some(bookmark.revision), clamp_line(line_number));
+            let (revision, item_line) = (Some(bookmark.revision), clamp_line_number(line_number));
             let what = FeedPayload::Bookmark;
             items.push(FeedItem { time_ns: line.time, revision, line: item_line, what });
         }
         if let Some(closed) = line.closed {
-            let ClosedField { why, compacted, waited_ms } = closed;
+            let RawSubscriptionClosed { why, compacted, waited_ms } = closed;
             let end = SubscriptionEnd {
                 time_ns: line.time,
                 line: line_number,
@@ -311,7 +317,7 @@ impl ChangeFeeds {
         }
     }
 
-    /// Converts JSON text to a feed value, interning it if needed.
+    /// Converts JSON text to a [`FeedValue`]. Values other than integers and null are interned.
     fn intern(&mut self, json: &str) -> FeedValue {
         parse_feed_value(json, |text| self.texts.intern(text) as u32)
     }
@@ -324,7 +330,7 @@ impl ChangeFeeds {
             if let FeedPayload::Event { value, .. } = &mut item.what {
                 *value = *replaced.entry(*value).or_insert_with(|| {
                     let Some(json) = self.value_json(*value) else { return *value };
-                    replacement(&json).map_or(FeedValue::UNSTATED, |json| self.intern(&json))
+                    replacement(&json).map_or(FeedValue::UNSPECIFIED, |json| self.intern(&json))
                 });
             }
         }
@@ -333,7 +339,7 @@ impl ChangeFeeds {
 
     /// Returns `value` as JSON text, or `None` for a delete or an event without a value.
     pub(crate) fn value_json(&self, value: FeedValue) -> Option<String> {
-        if [FeedValue::Null, FeedValue::UNSTATED].contains(&value) {
+        if [FeedValue::Null, FeedValue::UNSPECIFIED].contains(&value) {
             return None;
         }
         let text = self.display_value(value);
@@ -370,14 +376,14 @@ impl ChangeFeeds {
         event: &RawFeedEvent<'_>,
         position: Option<u32>,
     ) {
-        let key = self.keys.intern(event.key.as_ref().map_or("", NameText::as_str)) as u32;
-        let value = event.value.map_or(FeedValue::UNSTATED, |value| self.intern(value.get()));
+        let key = self.keys.intern(event.key.as_ref().map_or("", StringOrIntName::as_str)) as u32;
+        let value = event.value.map_or(FeedValue::UNSPECIFIED, |value| self.intern(value.get()));
         let what = FeedPayload::Event { key, value, place: position };
         let revision = event.revision.map(|revision| revision.0);
         self.openings[subscription].items.push(FeedItem {
             time_ns,
             revision,
-            line: clamp_line(line),
+            line: clamp_line_number(line),
             what,
         });
     }
@@ -387,13 +393,13 @@ impl ChangeFeeds {
         self.texts.find(text).map(|index| index as u32)
     }
 
-    /// Returns the event values that are neither integers nor null.
-    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+    /// Returns the distinct interned event values. Integers and null are never interned.
+    pub(crate) fn interned_values(&self) -> impl Iterator<Item = &str> {
         self.texts.iter()
     }
 
     /// Returns the number of distinct interned event values.
-    pub(crate) fn text_count(&self) -> usize {
+    pub(crate) fn n_interned_values(&self) -> usize {
         self.texts.len()
     }
 
@@ -416,7 +422,7 @@ impl ChangeFeeds {
 }
 
 /// Clamps a line number to `u32`. That is harmless, as item lines are only used in messages.
-fn clamp_line(line: u64) -> u32 {
+fn clamp_line_number(line: u64) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX)
 }
 

@@ -7,8 +7,12 @@ use super::operation::{Operation, Outcome};
 /// Return time of an indeterminate operation, which need not take effect.
 pub(crate) const NEVER: i64 = i64::MAX;
 
-/// Returns an operation's invocation and return times. A definite failure that the model interprets
-/// took effect within its interval, like an `ok`.
+/// Returns the earliest and latest time at which an operation can have taken effect, allowing for
+/// clock error.
+///
+/// If the outcome is unknown, the latest time is [`NEVER`]. A failed operation ends at its
+/// completion, like a successful one, because its failure may reveal the state (a failed
+/// compare-and-set, for example).
 pub(crate) fn interval(history: &History, operation: &Operation) -> (i64, i64) {
     let finite = |time_ns: u64| i64::try_from(time_ns).unwrap_or(NEVER - 1).min(NEVER - 1);
     let returned_ns = match operation.returned_ns() {

@@ -1,7 +1,7 @@
 //! One event line of a client operation, borrowed from the file's bytes.
 //!
-//! [`HistoryEvent`](super::event::HistoryEvent) is the owned form with all fields. It costs ten allocations,
-//! whereas this form costs none.
+//! [`HistoryEvent`](super::event::HistoryEvent) is the owned form with all fields. It costs ten
+//! allocations, whereas this form costs none.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,28 +14,29 @@ use serde_json::{Map, Value};
 use super::event::{EventProcess, EventType, HistoryEvent};
 use super::operation::MISMATCH;
 use super::values::ValueId;
-use super::vocabulary::VocabularyTerm;
+use super::vocabulary::FieldMeaning;
 
 /// The fields of an event line that the checker needs. Other fields are skipped.
 #[derive(Debug, Deserialize)]
-pub(crate) struct BorrowedEvent<'a> {
+pub(crate) struct ParsedEventLine<'a> {
     pub(crate) time: u64,
     #[serde(rename = "type")]
     pub(crate) kind: EventType,
     #[serde(borrow)]
     pub(crate) process: ProcessRef<'a>,
-    /// May be missing, since transactions are recognised by their value.
-    #[serde(borrow, default = "unnamed")]
-    pub(crate) f: NameText<'a>,
+    /// The operation's function name, such as `read`. A line may omit it, because a transaction is
+    /// recognised by its value.
+    #[serde(borrow, default = "default_function_name")]
+    pub(crate) f: StringOrIntName<'a>,
     #[serde(borrow, default)]
-    pub(crate) key: Option<NameText<'a>>,
+    pub(crate) key: Option<StringOrIntName<'a>>,
     /// `None` only if the field is missing; an explicit `null` is a value.
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow, default, deserialize_with = "deserialize_value_keeping_null")]
     pub(crate) value: Option<EventValue<'a>>,
     #[serde(borrow, default)]
-    pub(crate) node: Option<NameText<'a>>,
+    pub(crate) node: Option<StringOrIntName<'a>>,
     /// The error as JSON text; `None` if it is missing or null.
-    #[serde(borrow, default, deserialize_with = "error_text")]
+    #[serde(borrow, default, deserialize_with = "deserialize_error_json")]
     pub(crate) error: Option<&'a str>,
 }
 
@@ -46,16 +47,16 @@ pub(crate) const EVENT_FIELDS: [&str; 9] =
 /// Function name for an operation without an `f` field.
 pub(crate) const UNNAMED: &str = "nil";
 
-fn unnamed() -> NameText<'static> {
-    NameText(UNNAMED.into())
+fn default_function_name() -> StringOrIntName<'static> {
+    StringOrIntName(UNNAMED.into())
 }
 
-impl BorrowedEvent<'_> {
-    /// Converts the line to a non-client event, for an `info` whose process has no pending
-    /// operation.
-    pub(crate) fn to_mark(&self, process: u64) -> HistoryEvent {
+impl ParsedEventLine<'_> {
+    /// Converts the line to an event that is not part of any operation. This is used for an `info`
+    /// line that completes nothing, because its process has no pending operation.
+    pub(crate) fn to_non_client_event(&self, process: u64) -> HistoryEvent {
         let value = |json: &str| serde_json::from_str(json).unwrap_or_default();
-        let name = |text: &NameText<'_>| text.as_str().to_owned();
+        let name = |text: &StringOrIntName<'_>| text.as_str().to_owned();
         HistoryEvent {
             index: 0,
             time: self.time,
@@ -75,7 +76,8 @@ impl BorrowedEvent<'_> {
     }
 }
 
-/// The value of an event line, as text or already converted to an ID.
+/// The `value` field of an event line: either raw JSON text, or the ID of a value that is already
+/// parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EventValue<'a> {
     /// Valid JSON text, as in the file.
@@ -85,26 +87,30 @@ pub(crate) enum EventValue<'a> {
 }
 
 /// Deserialises a field so that an explicit `null` is a value, unlike a missing field.
-fn present<'de, D: Deserializer<'de>>(
+fn deserialize_value_keeping_null<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<EventValue<'de>>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(|json| Some(EventValue::Text(json.get())))
 }
 
-fn error_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de str>, D::Error> {
+fn deserialize_error_json<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<&'de str>, D::Error> {
     Ok(Option::<&RawValue>::deserialize(deserializer)?.map(RawValue::get))
 }
 
 /// Deserialises a name, given as a string or an integer, into an owned string.
-pub(super) fn name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    NameText::deserialize(deserializer).map(|text| text.0.into_owned())
+pub(super) fn deserialize_name<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<String, D::Error> {
+    StringOrIntName::deserialize(deserializer).map(|text| text.0.into_owned())
 }
 
 /// Deserialises an optional name, given as a string, an integer or null.
 pub(super) fn optional_name<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<String>, D::Error> {
-    Ok(Option::<NameText<'_>>::deserialize(deserializer)?.map(|text| text.0.into_owned()))
+    Ok(Option::<StringOrIntName<'_>>::deserialize(deserializer)?.map(|text| text.0.into_owned()))
 }
 
 /// The `process` field of an event: a number or a name.
@@ -116,9 +122,9 @@ pub(crate) enum ProcessRef<'a> {
 
 /// A name given as a string or as an integer, since other tools often number their keys.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NameText<'a>(pub(crate) Cow<'a, str>);
+pub(crate) struct StringOrIntName<'a>(pub(crate) Cow<'a, str>);
 
-impl NameText<'_> {
+impl StringOrIntName<'_> {
     #[inline]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
@@ -147,25 +153,25 @@ impl<'de: 'a, 'a> Deserialize<'de> for ProcessRef<'a> {
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for NameText<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for StringOrIntName<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct NameTextVisitor;
         impl<'de> Visitor<'de> for NameTextVisitor {
-            type Value = NameText<'de>;
+            type Value = StringOrIntName<'de>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string or an integer")
             }
             fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
-                Ok(NameText(number.to_string().into()))
+                Ok(StringOrIntName(number.to_string().into()))
             }
             fn visit_i64<E: Error>(self, number: i64) -> Result<Self::Value, E> {
-                Ok(NameText(number.to_string().into()))
+                Ok(StringOrIntName(number.to_string().into()))
             }
             fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<Self::Value, E> {
-                Ok(NameText(text.into()))
+                Ok(StringOrIntName(text.into()))
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
-                Ok(NameText(text.to_owned().into()))
+                Ok(StringOrIntName(text.to_owned().into()))
             }
         }
         deserializer.deserialize_any(NameTextVisitor)
@@ -185,25 +191,26 @@ impl<'a> ParsedError<'a> {
         #[derive(Deserialize)]
         struct ErrorObject<'a> {
             #[serde(borrow, default)]
-            kind: Option<NameText<'a>>,
+            kind: Option<StringOrIntName<'a>>,
             #[serde(borrow, default, alias = "Code")]
             code: Option<&'a RawValue>,
-            #[serde(borrow, default, deserialize_with = "present")]
+            #[serde(borrow, default, deserialize_with = "deserialize_value_keeping_null")]
             seen: Option<EventValue<'a>>,
         }
         if error.starts_with('{')
             && let Ok(ErrorObject { kind, code, seen }) = serde_json::from_str(error)
         {
             // Object store SDKs put the kind in `code`.
-            let code = code.and_then(|code| serde_json::from_str::<NameText<'_>>(code.get()).ok());
-            let kind =
-                kind.or(code.filter(|code| VocabularyTerm::from_response(code.as_str()).is_some()));
+            let code =
+                code.and_then(|code| serde_json::from_str::<StringOrIntName<'_>>(code.get()).ok());
+            let kind = kind
+                .or(code.filter(|code| FieldMeaning::from_response_text(code.as_str()).is_some()));
             return ParsedError { kind: kind.map(|kind| kind.0), seen };
         }
         // Jepsen writes `["mismatch", 5]` and `["timeout", "details"]`.
         let items = serde_json::from_str::<Vec<&RawValue>>(error).unwrap_or_default();
         let kind = items.first().map_or(error, |first| first.get());
-        let kind = serde_json::from_str::<NameText<'_>>(kind).ok().map(|text| text.0);
+        let kind = serde_json::from_str::<StringOrIntName<'_>>(kind).ok().map(|text| text.0);
         let kind = kind.map(|kind| match kind.strip_prefix(':') {
             Some(keyword) => keyword.to_owned().into(),
             None => kind,

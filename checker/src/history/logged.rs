@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 #[non_exhaustive]
-pub enum LogMatch {
-    /// A line that no node is allowed to log.
+pub enum MatchedLogLine {
+    /// A node logged a line that matches a forbidden pattern.
     LoggedNever {
-        /// Name of the node that logged the line.
+        /// Name of the node that logged the forbidden line.
         node: String,
         /// The pattern that matched.
         expression: String,
         /// Full text of the log line.
         line: String,
-        /// Whether an active fault may terminate the node, in which case a fatal message is
-        /// legitimate.
+        /// Whether a fault that may crash the node was active. If the node then exits, the line is
+        /// not a violation.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         may_end: bool,
     },
@@ -32,17 +32,18 @@ pub enum LogMatch {
         group: Option<String>,
         /// The term in which the node leads.
         term: u64,
-        /// Whether two leaders in one term violate a guarantee.
+        /// Whether it is a violation if another node also logs that it leads this term. If false,
+        /// the report only mentions the conflict.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         decides: bool,
     },
 }
 
-impl LogMatch {
+impl MatchedLogLine {
     /// The `f` value of each variant.
-    pub const NAMES: &'static [&'static str] = <LogMatch as strum::VariantNames>::VARIANTS;
+    pub const NAMES: &'static [&'static str] = <MatchedLogLine as strum::VariantNames>::VARIANTS;
 }
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::LogMatch as Logged;
+pub use self::MatchedLogLine as Logged;

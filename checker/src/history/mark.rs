@@ -2,8 +2,9 @@
 //! harness's findings.
 //!
 //! Every finding that affects a verdict is recorded as a mark, so a history file and its run
-//! directory get the same verdict. Marks have type `info` and process `nemesis` ([`FaultStage`]) or
-//! `harness` ([`HarnessFinding`]). Other marks, such as those of other tools, are kept but ignored.
+//! directory get the same verdict. Marks have type `info` and process `nemesis`
+//! ([`FaultStageEvent`]) or `harness` ([`HarnessObservation`]). Other marks, such as those of other
+//! tools, are kept but ignored.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ pub struct HistoryHeader {
     /// The clock that the `time` fields were read from.
     #[serde(default)]
     pub clock: HistoryClock,
-    /// The requested fault kinds. Each must take effect at least once.
+    /// The fault kinds that the user asked for. The run is expected to inject each of them
+    /// successfully at least once.
     #[serde(default)]
     pub requested: Vec<String>,
     /// The system under test in one phrase, for the report: `quorum N=3 R=2 W=2, 5 nodes`.
@@ -52,20 +54,20 @@ pub struct HistoryHeader {
 }
 
 impl HistoryHeader {
-    /// Returns whether the header describes a Squall run. A header that names neither nodes nor
-    /// faults only declares the clock of an external history.
-    pub fn describes_run(&self) -> bool {
+    /// Returns whether the header names any nodes or requested faults, as the header of a Squall
+    /// run does. A history from another tool may have a header just to describe its clock.
+    pub fn has_nodes_or_faults(&self) -> bool {
         !self.nodes.is_empty() || !self.requested.is_empty()
     }
 
     /// Returns whether Squall recorded this history.
-    pub(crate) fn is_recorded(&self) -> bool {
-        self.describes_run() || !self.run.is_empty()
+    pub(crate) fn is_recorded_by_squall(&self) -> bool {
+        self.has_nodes_or_faults() || !self.run.is_empty()
     }
 }
 
-/// Header field that lists the fault kinds that the system, as configured, does not claim to
-/// tolerate.
+/// Name of the header field that lists the fault kinds that the system does not promise to survive
+/// with its current settings.
 pub const OUTSIDE_THE_FAULT_MODEL: &str = "outside_the_fault_model";
 
 /// Header field that lists the requested fault kinds that the machine could not inject, with
@@ -75,29 +77,31 @@ pub const LEFT_OUT: &str = "left_out";
 /// Header field that names the isolation level that the system guarantees, such as `si`.
 pub const PROMISES: &str = "promises";
 
-/// Header field that names the model if the workload does not determine it, as with queues.
+/// Name of the header field that gives the model to check against. It is needed if the workload's
+/// name does not imply one model, as for queues.
 pub const MODEL: &str = "model";
 
 /// Header field with a lock's lease in milliseconds. Without it, locks never expire.
 pub const LEASE_MS: &str = "lease_ms";
 
-/// Header field that is true if only the leader must serve clients. A node's refusal then counts as
-/// a response to a final read.
+/// Name of the header field that is true if followers may refuse client requests. When checking
+/// that every node answered a final read, a refusal then counts as an answer.
 pub const REPLICAS_REFUSE: &str = "replicas_refuse";
 
 /// Error kind of an operation that a node refused and will never perform.
 pub const REFUSED: &str = "refused";
 
-/// Prefix of a node counter for files written in a directory that disk faults do not reach. The
-/// directory's path follows the prefix.
+/// Prefix of the name of a counter of files that a node wrote outside its simulated disk, where
+/// disk faults have no effect. The rest of the name is the directory's path.
 pub const OUT_OF_REACH: &str = "out_of_reach ";
 
-/// Header field with the maximum fault-free packet latency between nodes, in µs. Without it, the
-/// latency is negligible.
+/// Name of the header field that gives the maximum packet latency between nodes when no fault is
+/// active, in µs. If the field is missing, the latency is negligible.
 pub const LATENCY_US: &str = "latency_us";
 
-/// The `f` of a `harness` event reporting that a node waited for a wall-clock deadline that clock
-/// faults cannot affect: `{"node": "n1", "call": "timerfd_settime"}`.
+/// Function name (`f` field) of the harness event that reports a timer that clock faults cannot
+/// affect. Its value names the node and the system call that waited for a wall-clock deadline:
+/// `{"node": "n1", "call": "timerfd_settime"}`.
 pub const UNMOVED_DEADLINE: &str = "unmoved-deadline";
 
 /// Describes the clock that a history's timestamps were read from.
@@ -121,16 +125,16 @@ impl Default for HistoryClock {
 /// One lifecycle stage of a fault injection. It is the `value` of a `nemesis` event whose `f` is
 /// the fault kind.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct FaultStage {
-    /// Number of the injection within the run's schedule.
+pub struct FaultStageEvent {
+    /// The injection's number in the run's fault schedule. All stages of one injection share it.
     pub id: u64,
     /// The stage that the injection has reached.
     pub stage: InjectionStage,
     /// The fault as requested by the plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<Value>,
-    /// The resolved fault: concrete nodes for roles, node pairs for partition shapes, and the back
-    /// end.
+    /// The fault as it was actually injected. A role such as "leader" is replaced by a node name, a
+    /// partition by the pairs of nodes that it separates, and the injection back end is added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolved: Option<Value>,
     /// The probe's result: `{"ok": true, …}` or `{"ok": false, …}`.
@@ -141,11 +145,12 @@ pub struct FaultStage {
     pub reason: Option<String>,
 }
 
-/// The stages of a fault injection. The fault is active at most from `Asked` to `Healed`.
+/// A step in the life of one fault injection. The fault is never active before `Asked` or after
+/// `Healed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum InjectionStage {
-    /// The nemesis starts to inject the fault.
+    /// The nemesis has requested the fault, which may not be active yet.
     Asked,
     /// The injection mechanism reports that the fault is active.
     Applied,
@@ -153,7 +158,7 @@ pub enum InjectionStage {
     Probed,
     /// The nemesis starts to heal the fault.
     HealAsked,
-    /// The probe checked whether the fault is gone.
+    /// The heal has finished, and a probe has checked whether the fault is gone.
     Healed,
     /// The fault was not injected, for example because its target was already down; see `reason`.
     Skipped,
@@ -163,13 +168,15 @@ pub enum InjectionStage {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-pub enum HarnessFinding {
-    /// The run enters a phase: `warm-up`, `storm`, `recovery`, `final`.
+pub enum HarnessObservation {
+    /// The run entered a new phase: `warm-up`, `storm` (in which faults are injected), `recovery`
+    /// or `final`.
     Phase {
         /// The phase's name.
         name: String,
     },
-    /// A node was polled until it was ready or the timeout expired.
+    /// The harness finished waiting for a node to become ready, either successfully or by timing
+    /// out.
     Ready {
         /// Name of the polled node.
         node: String,
@@ -190,7 +197,7 @@ pub enum HarnessFinding {
     Exit {
         /// Name of the node that exited.
         node: String,
-        /// Whether an active fault explains the exit.
+        /// Whether the exit was expected because of an active fault, such as a kill.
         expected: bool,
         /// The exit status as text, such as `exit status 3` or `signal 6 (SIGABRT)`.
         status: String,
@@ -252,18 +259,19 @@ pub enum HarnessFinding {
     ClockWatch {
         /// Name of the observed node.
         node: String,
-        /// Seconds by which a time namespace puts the node's `CLOCK_MONOTONIC` ahead of the
-        /// history's clock.
+        /// How far the node's `CLOCK_MONOTONIC` is ahead of the harness's, in seconds. They differ
+        /// if the node runs in a time namespace.
         monotonic_offset_s: u64,
-        /// Number of wall-clock reads that bypassed the vDSO with a system call. Clock faults miss
-        /// these.
+        /// Number of times that the node read the wall clock by a system call instead of through
+        /// the vDSO. Clock faults do not affect such reads.
         n_past: u64,
         /// Total number of system calls observed.
         n_calls: u64,
-        /// Number of the node's processes whose clocks cannot be shifted at all.
+        /// Number of the node's processes that are immune to clock faults, such as 32-bit programs.
         #[serde(default)]
         n_unreached: u64,
-        /// The last program observed to escape clock faults.
+        /// The last of the node's programs that was seen to read the real time despite clock
+        /// faults.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         program: Option<String>,
         /// Why the node could not be observed, if it could not.
@@ -280,9 +288,10 @@ pub enum HarnessFinding {
     },
 }
 
-impl HarnessFinding {
-    /// The `f` value of each variant, in declaration order.
-    pub const NAMES: &'static [&'static str] = <HarnessFinding as strum::VariantNames>::VARIANTS;
+impl HarnessObservation {
+    /// The name of each variant as it appears in an event's `f` field, in declaration order.
+    pub const NAMES: &'static [&'static str] =
+        <HarnessObservation as strum::VariantNames>::VARIANTS;
 }
 
 /// The reason why a recording ended.
@@ -302,6 +311,6 @@ pub enum EndReason {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    HarnessFinding as Finding, HistoryClock as Clock, HistoryHeader as Header,
-    InjectionStage as Stage,
+    FaultStageEvent as FaultStage, HarnessObservation as Finding, HistoryClock as Clock,
+    HistoryHeader as Header, InjectionStage as Stage,
 };

@@ -42,11 +42,12 @@ pub(crate) fn contains_read(result_json: &str) -> bool {
     parse_known_micro_ops(result_json).unwrap_or_default().iter().any(is_read)
 }
 
-/// Returns the keys that a transaction reads if `reads` is set, otherwise the keys that it changes.
-pub(crate) fn accessed_keys(json: &str, reads: bool) -> Vec<String> {
-    let parts = parse_known_micro_ops(json).unwrap_or_default().into_iter();
-    let wanted =
-        parts.filter(|[f, ..]| (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == reads);
+/// Returns the keys that a transaction reads if `want_reads` is true, or else the keys that it
+/// changes.
+pub(crate) fn keys_read_or_written(txn_json: &str, want_reads: bool) -> Vec<String> {
+    let parts = parse_known_micro_ops(txn_json).unwrap_or_default().into_iter();
+    let wanted = parts
+        .filter(|[f, ..]| (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == want_reads);
     wanted.map(|[_, key, _]| key.trim_matches('"').to_owned()).collect()
 }
 
@@ -73,9 +74,10 @@ fn parse_micro_op(items: Vec<&RawValue>) -> Option<[&str; 3]> {
     unquote_name(step[0]).is_some().then_some(step)
 }
 
-/// Returns whether a write or append completed with a different value than it was invoked with. An
-/// invocation with null takes its value from the completion, so it never differs.
-pub(crate) fn returns_different_value(invoked: [&str; 3], completed: [&str; 3]) -> bool {
+/// Returns whether a write or append micro-operation has a different value in its completion than
+/// in its invocation. Both are `[f, key, value]` as JSON text. An invoked value of `null` is a
+/// placeholder that matches any value.
+pub(crate) fn write_value_differs(invoked: [&str; 3], completed: [&str; 3]) -> bool {
     invoked[2] != completed[2]
         && invoked[..2] == completed[..2]
         && invoked[2] != "null"

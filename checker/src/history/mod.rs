@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 
 use self::event::{EventProcess, EventType, HistoryEvent};
 use self::feeds::ChangeFeeds;
-use self::logged::LogMatch;
-use self::mark::{FaultStage, HarnessFinding, HistoryHeader, InjectionStage};
+use self::logged::MatchedLogLine;
+use self::mark::{FaultStageEvent, HarnessObservation, HistoryHeader, InjectionStage};
 use self::names::NameTable;
 use self::operation::{OpFunction, Operation};
 use self::pairing::NON_CLIENT_PROCESSES;
@@ -74,7 +74,7 @@ pub struct History {
     pub header: Option<HistoryHeader>,
     /// The client operations, in the line order of their invocations.
     pub operations: Vec<Operation>,
-    /// The non-client events, such as nemesis actions, in file order.
+    /// The events that are not client operations, such as nemesis actions, in file order.
     pub marks: Vec<NonClientEvent>,
     /// The recorded change feeds.
     pub feeds: ChangeFeeds,
@@ -90,25 +90,31 @@ pub struct History {
     pub values: ValueTable,
     /// Number of lines in the file, including a truncated last line.
     pub lines: u64,
-    /// The last line, if it is truncated. Its content is not part of the history.
+    /// The file's last line, if it was cut off. That line is otherwise ignored.
     pub cut_line: Option<TruncatedLine>,
-    /// Original names of the processes that the file identifies by name, by assigned number.
+    /// Maps a process number to the process's original name. Used for files that name their
+    /// processes instead of numbering them.
     pub process_names: BTreeMap<u64, Arc<str>>,
-    /// Mapping between the operations' times and the timestamps in the file.
+    /// Converts the operations' times back to the file's timestamps. They differ if the file has no
+    /// timestamps or its events had to be reordered.
     pub moments: TimeMapping,
-    /// Operations whose effect cannot be determined from the file.
+    /// Operations whose effect is unknown, because their line in the file can be interpreted in two
+    /// ways.
     pub doubts: Vec<AmbiguousOperation>,
-    /// Initial register value as JSON text, if it is not null. In the operations' values, null then
-    /// represents this initial value.
+    /// The value that registers hold before the first write, as JSON text; `None` if that value is
+    /// null. If it is set, operations store this value as null, so that checkers can always start
+    /// from null.
     pub initial: Option<Arc<str>>,
 }
 
-/// An operation with two possible meanings. Whatever it touches is never reported as valid.
+/// An operation whose line in the history file can be interpreted in two ways, so that its effect
+/// is unknown. The keys that it accesses are never reported as valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AmbiguousOperation {
-    /// Index of the operation in [`History::operations`].
+    /// Index of the ambiguous operation in [`History::operations`].
     pub place: usize,
-    /// Explanation that names the line, in lower case and without a full stop.
+    /// Message that explains the ambiguity and gives the line number. It is in lower case and has
+    /// no full stop.
     pub reason: String,
 }
 
@@ -133,15 +139,16 @@ pub struct NonClientEvent {
 
 impl NonClientEvent {
     /// Returns the fault stage, if this is a nemesis event in Squall's format.
-    pub fn fault_stage(&self) -> Option<FaultStage> {
+    pub fn fault_stage(&self) -> Option<FaultStageEvent> {
         if !self.has_actor("nemesis") {
             return None;
         }
         serde_json::from_value(self.event.value.clone()).ok()
     }
 
-    /// Returns the finding, if this is a harness event in Squall's format.
-    pub fn finding(&self) -> Option<HarnessFinding> {
+    /// Parses this event as something that the harness observed during the run. Returns `None` for
+    /// any other event.
+    pub fn finding(&self) -> Option<HarnessObservation> {
         if !self.has_actor("harness") {
             return None;
         }
@@ -149,26 +156,27 @@ impl NonClientEvent {
     }
 
     /// Returns the node log line that this harness event reports, if it reports one.
-    pub fn log_match(&self) -> Option<LogMatch> {
-        if !self.has_actor("harness") || !LogMatch::NAMES.contains(&self.event.f.as_str()) {
+    pub fn matched_log_line(&self) -> Option<MatchedLogLine> {
+        if !self.has_actor("harness") || !MatchedLogLine::NAMES.contains(&self.event.f.as_str()) {
             return None;
         }
         serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
     }
 
-    /// Returns whether this is a nemesis or harness event of a known type that cannot be parsed, so
-    /// that information is lost. `kinds` lists the requested faults. Unknown names belong to
-    /// another tool or a later version and lose nothing, unless they are one byte away from a known
-    /// name.
+    /// Returns whether this is one of Squall's nemesis or harness events, but is too corrupt to
+    /// parse. `kinds` lists the fault kinds that the run requested.
+    ///
+    /// An event with an unknown name is not corrupt: it comes from another tool or a later version.
+    /// The exception is a name that differs from a known one by a single byte.
     pub fn is_unreadable(&self, kinds: &[String]) -> bool {
-        let is_damaged = |known: &&str| differ_in_one_byte(&self.event.f, known);
+        let is_damaged = |known: &&str| is_one_edit_apart(&self.event.f, known);
         if self.has_actor("harness") {
-            let mut known = HarnessFinding::NAMES.iter().chain(LogMatch::NAMES);
+            let mut known = HarnessObservation::NAMES.iter().chain(MatchedLogLine::NAMES);
             let is_known = known.any(|known| *known == self.event.f || is_damaged(known));
-            return is_known && self.finding().is_none() && self.log_match().is_none();
+            return is_known && self.finding().is_none() && self.matched_log_line().is_none();
         }
         if let EventProcess::Named(name) = &self.event.process
-            && NON_CLIENT_PROCESSES.iter().any(|actor| differ_in_one_byte(name, actor))
+            && NON_CLIENT_PROCESSES.iter().any(|actor| is_one_edit_apart(name, actor))
         {
             return true;
         }
@@ -189,7 +197,7 @@ impl NonClientEvent {
 
     /// Returns whether this is an invocation or completion by a named process other than Squall's
     /// nemesis or harness.
-    pub fn is_external_operation(&self) -> bool {
+    pub fn is_other_tools_operation(&self) -> bool {
         self.event.kind != EventType::Info
             && !self.has_actor("nemesis")
             && !self.has_actor("harness")
@@ -201,7 +209,7 @@ impl NonClientEvent {
 }
 
 /// Returns whether the two strings differ by exactly one changed, inserted or deleted byte.
-fn differ_in_one_byte(one: &str, other: &str) -> bool {
+fn is_one_edit_apart(one: &str, other: &str) -> bool {
     let (one, other) = (one.as_bytes(), other.as_bytes());
     let count_equal = |pairs: &mut dyn Iterator<Item = (&u8, &u8)>| {
         pairs.take_while(|(one, other)| one == other).count()
@@ -222,10 +230,10 @@ impl History {
         lines.map(|mark| &mark.event)
     }
 
-    /// Returns whether Squall recorded this history. Any other history is normalised on reading,
-    /// even if it has a header.
-    pub(crate) fn is_native(&self) -> bool {
-        self.header.as_ref().is_some_and(HistoryHeader::is_recorded)
+    /// Returns whether Squall recorded this history, as opposed to another tool. Other tools'
+    /// histories are normalised when they are read, even if they have a header.
+    pub(crate) fn is_recorded_by_squall(&self) -> bool {
+        self.header.as_ref().is_some_and(HistoryHeader::is_recorded_by_squall)
     }
 
     /// Returns the key that `operation` acts on, if it has one.
@@ -270,10 +278,10 @@ impl History {
 
     /// Formats the JSON text of a value for display, undoing the internal encodings.
     pub fn display_json<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let text = unwrap_floats(text);
+        let text = decode_float_wrappers(text);
         match &self.initial {
             Some(initial) if text.contains("null") => {
-                Cow::Owned(restore_initial_value(&text, initial))
+                Cow::Owned(expand_initial_value_placeholders(&text, initial))
             }
             _ => text,
         }
@@ -286,8 +294,9 @@ impl History {
     }
 }
 
-/// Restores floats such as `1.0`, which are stored as `{"float":"1.0"}` to differ from integers.
-fn unwrap_floats(text: &str) -> Cow<'_, str> {
+/// Replaces each `{"float":"1.0"}` in `text` with `1.0`. Floats are stored in that wrapper to keep
+/// them distinct from integers.
+fn decode_float_wrappers(text: &str) -> Cow<'_, str> {
     const PREFIX: &str = "{\"float\":\"";
     if !text.contains(PREFIX) {
         return Cow::Borrowed(text);
@@ -309,9 +318,10 @@ fn unwrap_floats(text: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// Replaces each null with the initial value, and each `REAL_NULL` with null.
-fn restore_initial_value(text: &str, initial: &str) -> String {
-    let pieces = text.split(value_text::REAL_NULL).map(|it| replace_nulls(it, initial));
+/// Converts a value's JSON text from its internal form back to the original. Internally, the
+/// register's initial value `initial` is stored as null, and a real null as `REAL_NULL`.
+fn expand_initial_value_placeholders(json: &str, initial: &str) -> String {
+    let pieces = json.split(value_text::REAL_NULL).map(|it| replace_nulls(it, initial));
     pieces.collect::<Vec<_>>().join("null")
 }
 
@@ -337,8 +347,15 @@ pub(crate) fn replace_nulls<'a>(json: &'a str, replacement: &str) -> Cow<'a, str
     Cow::Owned(replaced + &json[copied..])
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AmbiguousOperation as Doubt, NonClientEvent as Mark, TruncatedLine as CutLine,
+    time_mapping as moments,
+};
+
 #[cfg(test)]
-mod shown {
+mod value_display_tests {
     use super::History;
 
     #[test]
@@ -350,10 +367,3 @@ mod shown {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AmbiguousOperation as Doubt, NonClientEvent as Mark, TruncatedLine as CutLine,
-    time_mapping as moments,
-};

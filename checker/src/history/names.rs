@@ -9,7 +9,7 @@ use rustc_hash::FxHashMap;
 #[derive(Debug, Clone, Default)]
 pub struct NameTable {
     names: Vec<Arc<str>>,
-    /// Never iterated, so the hash order cannot affect results.
+    /// Index of each name in `names`. Never iterated, so the hash order cannot affect results.
     indices: FxHashMap<Arc<str>, usize>,
 }
 

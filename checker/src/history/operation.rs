@@ -37,12 +37,12 @@ impl KeyId {
 
 /// The two-byte ID of a node, function or error kind, numbered in order of first appearance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SmallId(NonZeroU16);
+pub struct SmallNameId(NonZeroU16);
 
-impl SmallId {
+impl SmallNameId {
     /// Returns the ID for this index into a name table; `None` beyond 65,535 names.
-    pub fn new(index: usize) -> Option<SmallId> {
-        u16::try_from(index).ok()?.checked_add(1).and_then(NonZeroU16::new).map(SmallId)
+    pub fn new(index: usize) -> Option<SmallNameId> {
+        u16::try_from(index).ok()?.checked_add(1).and_then(NonZeroU16::new).map(SmallNameId)
     }
 
     /// Returns the index of the name in its table.
@@ -65,7 +65,7 @@ pub enum OpFunction {
     /// only that the operation had no effect.
     Cas,
     /// Any other function, as an ID into [`History::functions`](super::History::functions).
-    Other(SmallId),
+    Other(SmallNameId),
 }
 
 /// The outcome of an operation: Jepsen's `ok`, `fail` or `info`.
@@ -101,10 +101,10 @@ pub struct Operation {
     /// The operation's function, such as read or write.
     pub f: OpFunction,
     /// The node to which the request was sent, if known.
-    pub node: Option<SmallId>,
+    pub node: Option<SmallNameId>,
     /// Why the operation failed or is indeterminate, as an ID into
     /// [`History::error_kinds`](super::History::error_kinds).
-    pub error_kind: Option<SmallId>,
+    pub error_kind: Option<SmallNameId>,
     /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
 }
@@ -113,8 +113,8 @@ pub struct Operation {
 /// it is in [`Operation::observed`].
 pub const MISMATCH: &str = "mismatch";
 
-/// Error kind of a compare-and-set that failed without a reason, so the comparison may not have
-/// run.
+/// Error kind given to a failed compare-and-set that reports no error. Such a failure says nothing
+/// about the register's value, because the comparison may never have run.
 pub(crate) const UNSPECIFIED_ERROR: &str = "unsaid";
 
 /// Completion time of an operation whose outcome is unknown.
@@ -166,7 +166,7 @@ impl Operation {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::OpFunction as Function;
+pub use self::{OpFunction as Function, SmallNameId as SmallId};
 
 #[cfg(test)]
 mod tests {
@@ -179,8 +179,8 @@ mod tests {
 
     #[test]
     fn ids_reject_indices_that_do_not_fit() {
-        assert_eq!(SmallId::new(65_534).map(SmallId::index), Some(65_534));
-        assert_eq!(SmallId::new(65_535), None);
+        assert_eq!(SmallNameId::new(65_534).map(SmallNameId::index), Some(65_534));
+        assert_eq!(SmallNameId::new(65_535), None);
         assert_eq!(KeyId::new(7).map(KeyId::index), Some(7));
         assert_eq!(KeyId::new(u32::MAX as usize), None);
     }

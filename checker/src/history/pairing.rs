@@ -11,8 +11,8 @@ use rustc_hash::FxHashMap;
 
 use super::error::ReadErrorKind;
 use super::event::EventType;
-use super::line::{BorrowedEvent, EventValue, NameText, ParsedError};
-use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId};
+use super::line::{EventValue, ParsedError, ParsedEventLine, StringOrIntName};
+use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId};
 use super::values::{DEPTH_MAX, ValueId};
 use super::{History, NameTable};
 use crate::escape::printable;
@@ -20,8 +20,8 @@ use crate::escape::printable;
 /// Largest accepted timestamp, about 146 years, so that the sum of two times never overflows.
 pub(crate) const TIME_NS_MAX: u64 = 1 << 62;
 
-/// Limits on the number and length of error kinds, which come from untrusted nodes. Kinds beyond
-/// the limits are counted as [`OTHER_ERROR`].
+/// Maximum number of distinct error kinds, which come from untrusted nodes. Further kinds, and
+/// overlong ones, are counted as [`OTHER_ERROR`].
 const ERROR_KINDS_MAX: usize = 1_000;
 const ERROR_KIND_BYTES_MAX: usize = 100;
 const OTHER_ERROR: &str = "other";
@@ -29,8 +29,8 @@ const OTHER_ERROR: &str = "other";
 /// Maximum length of a name quoted in a message.
 const NAME_CHARS_MAX: usize = 60;
 
-/// First provisional number for named clients. After reading, they are renumbered to follow the
-/// file's highest process number.
+/// Temporary process number of the first client that the file identifies by name instead of by
+/// number. After reading, such clients get the numbers that follow the file's highest one.
 pub(crate) const FIRST_NAMED_PROCESS: u64 = 1 << 63;
 
 /// Process names that are not clients. Their events are never operations.
@@ -39,14 +39,15 @@ pub(crate) const NON_CLIENT_PROCESSES: [&str; 2] = ["nemesis", "harness"];
 /// Pairs invocations with completions by tracking the state of each process.
 #[derive(Default)]
 pub(crate) struct EventPairer {
-    /// Never iterated, so the hash order cannot affect results.
+    /// The state of each process, by process number. Never iterated, so the hash order cannot
+    /// affect results.
     processes: FxHashMap<u64, PairingState>,
     /// The current process number of each client name. Never iterated.
     by_name: FxHashMap<Arc<str>, u64>,
     /// The name of each process from [`FIRST_NAMED_PROCESS`] on.
     names: Vec<Arc<str>>,
-    /// Whether values are not yet interpreted, so a write's completion may differ from its
-    /// invocation.
+    /// Whether values are kept as another tool wrote them. If so, a write's completion need not
+    /// repeat the invoked value.
     values_are_raw: bool,
 }
 
@@ -58,25 +59,28 @@ enum PairingState {
     Idle { line: u64, time_ns: u64 },
     /// Holds the index of the pending operation.
     Pending(usize),
-    /// The process ended with an `info` on this line.
+    /// The process's last operation completed with `info`, so its number may not be used again.
+    /// Holds the line number of that completion.
     Retired(u64),
 }
 
 impl EventPairer {
-    /// Creates a pairer for uninterpreted values, where a write's completion may differ from its
-    /// invocation.
-    pub(crate) fn for_raw_values() -> EventPairer {
+    /// Creates a pairer for a history from another tool. It allows a write's completion to have a
+    /// different value than its invocation, since the values are only interpreted later.
+    pub(crate) fn allowing_write_value_mismatch() -> EventPairer {
         EventPairer { values_are_raw: true, ..EventPairer::default() }
     }
 
-    /// Returns the process number for a client name; `None` if the line is a non-client event. Any
-    /// name that invokes is a client. After an indeterminate operation, the name gets a new process
-    /// number.
-    pub(crate) fn resolve_named_process(&mut self, name: &str, kind: EventType) -> Option<u64> {
+    /// Returns the process number for an event whose `process` field is a name, or `None` if the
+    /// event is not part of a client operation.
+    ///
+    /// A name becomes a client when it first invokes an operation. As in Jepsen, it gets a new
+    /// number after an `info` completion.
+    pub(crate) fn process_number_for_name(&mut self, name: &str, kind: EventType) -> Option<u64> {
         let known = self.by_name.get(name).copied();
         match (known, kind) {
             _ if NON_CLIENT_PROCESSES.contains(&name) => None,
-            (Some(process), EventType::Info) if self.has_no_pending(process) => None,
+            (Some(process), EventType::Info) if self.is_idle(process) => None,
             (Some(process), EventType::Invoke)
                 if matches!(self.processes.get(&process), Some(PairingState::Retired(_))) =>
             {
@@ -96,18 +100,19 @@ impl EventPairer {
         process
     }
 
-    /// Returns whether a process has no pending operation, in which case its `info` is a non-client
-    /// event.
-    pub(crate) fn has_no_pending(&self, process: u64) -> bool {
+    /// Returns whether the process has no pending operation. An `info` line from an idle process
+    /// completes nothing and is treated as a plain message.
+    pub(crate) fn is_idle(&self, process: u64) -> bool {
         !matches!(self.processes.get(&process), Some(PairingState::Pending(_)))
     }
 
-    /// Adds a client's next event to the history. Errors refer to named clients by name.
+    /// Adds a client's invocation or completion to the history. If the file gives the client a
+    /// name, error messages use it instead of the process number.
     pub(crate) fn add_event(
         &mut self,
         history: &mut History,
         process: u64,
-        line: &BorrowedEvent<'_>,
+        line: &ParsedEventLine<'_>,
         line_number: u64,
     ) -> Result<(), ReadErrorKind> {
         self.pair_event(history, process, line, line_number).map_err(|kind| {
@@ -127,7 +132,7 @@ impl EventPairer {
         &mut self,
         history: &mut History,
         process: u64,
-        line: &BorrowedEvent<'_>,
+        line: &ParsedEventLine<'_>,
         line_number: u64,
     ) -> Result<(), ReadErrorKind> {
         if line.time > TIME_NS_MAX {
@@ -188,7 +193,8 @@ impl EventPairer {
     }
 }
 
-/// Renumbers the named processes to follow the highest numbered process.
+/// Gives final process numbers to the clients that the file identifies by name. They continue after
+/// the highest process number in the file.
 pub(crate) fn renumber_named_processes(history: &mut History, names: Vec<Arc<str>>) {
     if names.is_empty() {
         return;
@@ -215,7 +221,7 @@ const RETURNS_VALUE: [&str; 4] = ["get", "dequeue", "drain", "generate"];
 fn build_invocation(
     history: &mut History,
     process: u64,
-    line: &BorrowedEvent<'_>,
+    line: &ParsedEventLine<'_>,
     line_number: u64,
 ) -> Result<Operation, ReadErrorKind> {
     let key = match &line.key {
@@ -251,7 +257,7 @@ fn build_invocation(
 fn apply_completion(
     history: &mut History,
     index: usize,
-    line: &BorrowedEvent<'_>,
+    line: &ParsedEventLine<'_>,
     line_number: u64,
     values_are_raw: bool,
 ) -> Result<(), ReadErrorKind> {
@@ -275,14 +281,14 @@ fn apply_completion(
             operation.returned_ns = line.time;
             if error.seen.is_some() {
                 operation.observed = intern_value(history, error.seen)?;
-            } else if may_poll(line.f.as_str()) && has_poll(history, line.value) {
+            } else if may_poll_kafka_log(line.f.as_str()) && has_poll_result(history, line.value) {
                 operation.observed = intern_value(history, line.value)?;
             }
         }
         EventType::Invoke | EventType::Info => {
             operation.outcome = Outcome::Unknown;
             if values_are_raw {
-                history.extra_fields_mut().push_info_time(line_number, line.time);
+                history.extra_fields_mut().record_info_completion(line_number, line.time);
             }
         }
     }
@@ -290,13 +296,14 @@ fn apply_completion(
     Ok(())
 }
 
-/// Returns whether a function's value matters even on failure: a poll in an aborted transaction may
-/// have advanced a log consumer.
-pub(crate) fn may_poll(f: &str) -> bool {
+/// Returns whether an operation with function `f` can poll a Kafka-style log. Its value is then
+/// kept even on failure, because a poll in an aborted transaction may have advanced the consumer's
+/// offset.
+pub(crate) fn may_poll_kafka_log(f: &str) -> bool {
     matches!(f, "txn" | "poll")
 }
 
-fn has_poll(history: &History, json: Option<EventValue<'_>>) -> bool {
+fn has_poll_result(history: &History, json: Option<EventValue<'_>>) -> bool {
     let has_result = |json: &str| json.contains("poll\",");
     match json {
         None => false,
@@ -310,7 +317,7 @@ fn has_poll(history: &History, json: Option<EventValue<'_>>) -> bool {
 fn check_same_operation(
     history: &History,
     operation: &Operation,
-    line: &BorrowedEvent<'_>,
+    line: &ParsedEventLine<'_>,
 ) -> Result<(), ReadErrorKind> {
     let other = |field, found: &str, expected: &str| ReadErrorKind::OtherOperation {
         process: operation.process,
@@ -345,7 +352,7 @@ fn check_same_operation(
 fn check_completion_value(
     history: &History,
     operation: &Operation,
-    line: &BorrowedEvent<'_>,
+    line: &ParsedEventLine<'_>,
     values_are_raw: bool,
 ) -> Result<(), ReadErrorKind> {
     let (process, invoke_line) = (operation.process, operation.invoke_line());
@@ -416,29 +423,30 @@ pub(crate) fn intern_function(
         "read" => OpFunction::Read,
         "write" => OpFunction::Write,
         "cas" => OpFunction::Cas,
-        other => OpFunction::Other(intern_small_id(&mut history.functions, other, "functions")?),
+        other => OpFunction::Other(intern_name(&mut history.functions, other, "functions")?),
     })
 }
 
 fn intern_node(
     history: &mut History,
-    name: Option<&NameText<'_>>,
-) -> Result<Option<SmallId>, ReadErrorKind> {
-    name.map(|name| intern_small_id(&mut history.nodes, name.as_str(), "nodes")).transpose()
+    name: Option<&StringOrIntName<'_>>,
+) -> Result<Option<SmallNameId>, ReadErrorKind> {
+    name.map(|name| intern_name(&mut history.nodes, name.as_str(), "nodes")).transpose()
 }
 
-fn intern_small_id(
+fn intern_name(
     names: &mut NameTable,
     name: &str,
-    what: &'static str,
-) -> Result<SmallId, ReadErrorKind> {
+    description: &'static str,
+) -> Result<SmallNameId, ReadErrorKind> {
     // Check before interning, so that a hostile file cannot grow the table beyond the range of IDs.
     let full = names.len() > usize::from(u16::MAX) - 1 && names.find(name).is_none();
     let index = if full { usize::MAX } else { names.intern(name) };
-    SmallId::new(index).ok_or(ReadErrorKind::TooMany { what, limit: u64::from(u16::MAX) })
+    SmallNameId::new(index)
+        .ok_or(ReadErrorKind::TooMany { what: description, limit: u64::from(u16::MAX) })
 }
 
-pub(crate) fn intern_error_kind(history: &mut History, kind: &str) -> Option<SmallId> {
+pub(crate) fn intern_error_kind(history: &mut History, kind: &str) -> Option<SmallNameId> {
     let known = history.error_kinds.find(kind).is_some();
     let kind = if known
         || (kind.len() <= ERROR_KIND_BYTES_MAX && history.error_kinds.len() < ERROR_KINDS_MAX)
@@ -447,5 +455,5 @@ pub(crate) fn intern_error_kind(history: &mut History, kind: &str) -> Option<Sma
     } else {
         OTHER_ERROR
     };
-    SmallId::new(history.error_kinds.intern(kind))
+    SmallNameId::new(history.error_kinds.intern(kind))
 }

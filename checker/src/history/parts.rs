@@ -12,7 +12,7 @@ use super::mark::HistoryHeader;
 use super::operation::Operation;
 use super::{AmbiguousOperation, History, NonClientEvent};
 
-/// Header field that lists the workloads, each as a [`WorkloadPart`].
+/// Header field that lists the workloads, each as a [`ConcurrentWorkload`].
 pub const PARTS: &str = "parts";
 
 /// Header field with the total number of clients across all workloads.
@@ -23,21 +23,23 @@ pub const LEFT_OUT_WORKLOAD: &str = "left-out-workload";
 
 /// One workload in a history of several concurrent workloads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct WorkloadPart {
+pub struct ConcurrentWorkload {
     /// Name of the workload.
     pub workload: String,
-    /// Half-open ranges of the client indices that run this workload.
+    /// The clients that run this workload, as `(start, end)` ranges of client indices with `end`
+    /// excluded.
     pub seats: Vec<(u64, u64)>,
-    /// Whether the store guarantees nothing for this workload, so that its anomalies are not
-    /// violations.
+    /// Whether the store gives no guarantee for this workload. If so, anomalies in it do not count
+    /// as violations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpromised: bool,
-    /// The other header fields that a history of this workload alone would have.
+    /// The workload's own header fields, which it would have put into the history's header if it
+    /// had run alone.
     #[serde(flatten)]
     pub says: Map<String, Value>,
 }
 
-/// A workload that was skipped before the run's load started.
+/// A workload that the harness left out of a run before starting the clients, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedWorkload {
     /// Name of the skipped workload.
@@ -47,15 +49,16 @@ pub struct SkippedWorkload {
 }
 
 /// Returns the workloads that the header lists; `None` if it has no valid list.
-pub fn workload_parts(header: &HistoryHeader) -> Option<Vec<WorkloadPart>> {
+pub fn workload_parts(header: &HistoryHeader) -> Option<Vec<ConcurrentWorkload>> {
     Vec::deserialize(header.extra.get(PARTS)?).ok()
 }
 
 /// Returns whether every operation of the history belongs to exactly one of these workloads.
-pub fn covers_all_operations(parts: &[WorkloadPart], history: &History) -> bool {
+pub fn covers_all_operations(parts: &[ConcurrentWorkload], history: &History) -> bool {
     let n_clients = history.header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
     let has_one = |operation: &Operation, n_clients| {
-        parts.iter().filter(|part| part.owns_process(operation.process, n_clients)).count() == 1
+        parts.iter().filter(|part| part.is_run_by_process(operation.process, n_clients)).count()
+            == 1
     };
     n_clients.is_some_and(|n_clients| {
         history.operations.iter().all(|operation| has_one(operation, n_clients))
@@ -72,10 +75,10 @@ pub fn skipped_workloads(history: &History) -> Vec<SkippedWorkload> {
     marks.filter_map(|mark| SkippedWorkload::deserialize(&mark.event.value).ok()).collect()
 }
 
-impl WorkloadPart {
+impl ConcurrentWorkload {
     /// Returns whether a process belongs to this workload. `n_clients` counts the clients of all
     /// workloads.
-    pub(crate) fn owns_process(&self, process: u64, n_clients: u64) -> bool {
+    pub(crate) fn is_run_by_process(&self, process: u64, n_clients: u64) -> bool {
         let client_index = process % n_clients.max(1);
         self.seats.iter().any(|(first, end)| (*first..*end).contains(&client_index))
     }
@@ -88,7 +91,7 @@ impl WorkloadPart {
         let mut new_indices = vec![None; history.operations.len()];
         let mut operations: Vec<Operation> = Vec::new();
         for (index, operation) in history.operations.iter().enumerate() {
-            if self.owns_process(operation.process, n_clients) {
+            if self.is_run_by_process(operation.process, n_clients) {
                 new_indices[index] = Some(operations.len());
                 operations.push(*operation);
             }
@@ -117,6 +120,6 @@ impl WorkloadPart {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    SkippedWorkload as LeftOut, WorkloadPart as Part, covers_all_operations as cover,
+    ConcurrentWorkload as Part, SkippedWorkload as LeftOut, covers_all_operations as cover,
     skipped_workloads as left_out, workload_parts as parts,
 };

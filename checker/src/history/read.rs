@@ -15,11 +15,11 @@ use super::event::{EventType, HistoryEvent};
 use super::extra_fields::unknown_fields;
 use super::fast_line::FastLine;
 use super::feeds::FastFeedEvent;
-use super::line::{BorrowedEvent, EVENT_FIELDS, EventValue, ParsedError, ProcessRef, UNNAMED};
+use super::line::{EVENT_FIELDS, EventValue, ParsedError, ParsedEventLine, ProcessRef, UNNAMED};
 use super::mark::HistoryHeader;
 use super::pairing::EventPairer;
 use super::values::ValueId;
-use super::vocabulary::{VocabularyTerm, reports_absence};
+use super::vocabulary::{FieldMeaning, field_reports_missing_key};
 use super::{History, NonClientEvent, TruncatedLine};
 use crate::escape::printable;
 
@@ -55,14 +55,17 @@ impl History {
         HistoryReader::default().read(&mut source, chunking)
     }
 
-    /// Reads a history that may come from another tool, leaving its values to be interpreted later.
-    /// If the header shows that Squall recorded it, this is the same as [`History::read`].
-    pub(crate) fn read_raw(
+    /// Reads a history that may come from another tool. Values are stored as written, so that the
+    /// caller can decide later how to interpret them. If the header shows that Squall recorded the
+    /// file, this is the same as [`History::read`].
+    pub(crate) fn read_with_raw_values(
         mut source: impl Read + Send,
         chunking: ChunkOptions,
     ) -> Result<History, HistoryReadError> {
-        let reader =
-            HistoryReader { pairing: EventPairer::for_raw_values(), ..HistoryReader::default() };
+        let reader = HistoryReader {
+            pairing: EventPairer::allowing_write_value_mismatch(),
+            ..HistoryReader::default()
+        };
         reader.read(&mut source, chunking)
     }
 }
@@ -75,29 +78,30 @@ pub(super) struct HistoryReader {
     begun: bool,
 }
 
-/// A line that the fast path has parsed: an operation's event or a change feed event.
-pub(super) enum FastParsedLine {
+/// A line parsed by the fast, specialised parser rather than by serde. It is either an invocation
+/// or completion, or an event from a change feed.
+pub(super) enum FastPathLine {
     Operation(FastLine),
     Event(FastFeedEvent),
 }
 
 impl LineConsumer for HistoryReader {
-    type ParsedLine = FastParsedLine;
+    type ParsedLine = FastPathLine;
 
     const TYPICAL_LINE_BYTES: usize = 90;
 
-    fn parse(chunk: &[u8], begin: usize) -> Option<(FastParsedLine, usize)> {
+    fn parse(chunk: &[u8], begin: usize) -> Option<(FastPathLine, usize)> {
         match FastLine::parse(chunk, begin) {
-            Some((line, end)) => Some((FastParsedLine::Operation(line), end)),
+            Some((line, end)) => Some((FastPathLine::Operation(line), end)),
             None => FastFeedEvent::parse(chunk, begin)
-                .map(|(event, end)| (FastParsedLine::Event(event), end)),
+                .map(|(event, end)| (FastPathLine::Event(event), end)),
         }
     }
 
-    fn consume_rows(
+    fn consume_parsed_lines(
         &mut self,
         chunk: &[u8],
-        rows: &[FastParsedLine],
+        rows: &[FastPathLine],
     ) -> Result<(), HistoryReadError> {
         // Validating UTF-8 once for the whole chunk is faster than for each name, unless there are
         // few rows.
@@ -108,15 +112,15 @@ impl LineConsumer for HistoryReader {
             self.history.lines += 1;
             let number = self.history.lines;
             let row = match row {
-                FastParsedLine::Operation(row) => row,
-                FastParsedLine::Event(event) => {
+                FastPathLine::Operation(row) => row,
+                FastPathLine::Event(event) => {
                     event.add_to(&mut self.history.feeds, (chunk, chunk_text), number);
                     continue;
                 }
             };
-            let line = row.to_line(chunk, chunk_text);
-            if line.kind == EventType::Info && self.pairing.has_no_pending(row.process) {
-                let event = line.to_mark(row.process);
+            let line = row.to_borrowed_event(chunk, chunk_text);
+            if line.kind == EventType::Info && self.pairing.is_idle(row.process) {
+                let event = line.to_non_client_event(row.process);
                 self.history.marks.push(NonClientEvent { line: number, event });
                 continue;
             }
@@ -149,8 +153,8 @@ fn error_at_line(line: u64, kind: ReadErrorKind) -> HistoryReadError {
 }
 
 impl HistoryReader {
-    /// Not generic, so that it is compiled with this crate's optimisation level rather than the
-    /// caller's.
+    /// Reads all lines of `source` into a history. This function is not generic, so that it is
+    /// compiled with this crate's optimisation level rather than the caller's.
     fn read(
         mut self,
         source: &mut (dyn Read + Send),
@@ -206,16 +210,16 @@ impl HistoryReader {
             }
             .into());
         }
-        if header.is_recorded() {
+        if header.is_recorded_by_squall() {
             self.pairing = EventPairer::default();
         }
         self.history.header = Some(header);
         Ok(())
     }
 
-    /// Stores the non-standard fields of a line from another tool. A line that reports an absent
-    /// key gets a null value.
-    fn store_extra_fields(&mut self, text: &[u8], line: &mut BorrowedEvent<'_>) {
+    /// Saves the fields of a line that are not part of Squall's format. If an `ok` line has no
+    /// value and reports that the key was not found, its value is set to null.
+    fn store_extra_fields(&mut self, text: &[u8], line: &mut ParsedEventLine<'_>) {
         let optional = [
             line.f.as_str() != UNNAMED,
             line.key.is_some(),
@@ -227,7 +231,7 @@ impl HistoryReader {
         let n_known = 3 + optional.into_iter().filter(|is_present| *is_present).count();
         let mut is_absent = false;
         for (name, value) in unknown_fields(text, &EVENT_FIELDS, n_known) {
-            is_absent |= reports_absence(name.as_str(), value.get());
+            is_absent |= field_reports_missing_key(name.as_str(), value.get());
             let number = self.history.lines;
             self.history.extra_fields_mut().push(number, name.as_str(), value.get());
         }
@@ -235,7 +239,7 @@ impl HistoryReader {
             let error = line.error.and_then(|error| ParsedError::parse(error).kind);
             if is_absent
                 || error.is_some_and(|it| {
-                    VocabularyTerm::from_response(&it) == Some(VocabularyTerm::Absent)
+                    FieldMeaning::from_response_text(&it) == Some(FieldMeaning::Absent)
                 })
             {
                 line.value = Some(EventValue::Known(ValueId::NULL));
@@ -261,17 +265,16 @@ impl HistoryReader {
         {
             return Ok(());
         }
-        let mut line: BorrowedEvent<'_> = serde_json::from_slice(text)
+        let mut line: ParsedEventLine<'_> = serde_json::from_slice(text)
             .map_err(|error| LineParseError::from_json_error(&error, text))?;
         let process = match &line.process {
-            ProcessRef::Client(process) => Some(*process).filter(|&process| {
-                line.kind != EventType::Info || !self.pairing.has_no_pending(process)
-            }),
-            ProcessRef::Named(name) => self.pairing.resolve_named_process(name, line.kind),
+            ProcessRef::Client(process) => Some(*process)
+                .filter(|&process| line.kind != EventType::Info || !self.pairing.is_idle(process)),
+            ProcessRef::Named(name) => self.pairing.process_number_for_name(name, line.kind),
         };
         match process {
             Some(process) => {
-                if !self.history.is_native() {
+                if !self.history.is_recorded_by_squall() {
                     self.store_extra_fields(text, &mut line);
                 }
                 Ok(self.pairing.add_event(&mut self.history, process, &line, number)?)
@@ -290,7 +293,7 @@ impl HistoryReader {
 /// anywhere in the line, since `jq -S` sorts fields.
 fn is_header(text: &[u8]) -> bool {
     #[derive(Deserialize)]
-    struct HeaderMarker {
+    struct HeaderVersionField {
         #[serde(rename = "squall_history")]
         _version: IgnoredAny,
     }
@@ -298,7 +301,7 @@ fn is_header(text: &[u8]) -> bool {
     let begins = text
         .strip_prefix(b"{")
         .is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\"squall_history\""));
-    begins || (text.starts_with(b"{") && serde_json::from_slice::<HeaderMarker>(text).is_ok())
+    begins || (text.starts_with(b"{") && serde_json::from_slice::<HeaderVersionField>(text).is_ok())
 }
 
 /// An error within one line, without its line number.

@@ -3,7 +3,7 @@
 use std::env;
 
 use super::History;
-use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId};
+use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId};
 use super::values::ValueId;
 
 /// Builds an operation on key 0 whose process number is `index`. A `value` of `None` is null, and a
@@ -101,7 +101,9 @@ pub(crate) fn history_from_specs(specs: &[OperationSpec]) -> History {
                 "read" => OpFunction::Read,
                 "write" => OpFunction::Write,
                 "cas" => OpFunction::Cas,
-                other => OpFunction::Other(SmallId::new(history.functions.intern(other)).unwrap()),
+                other => {
+                    OpFunction::Other(SmallNameId::new(history.functions.intern(other)).unwrap())
+                }
             },
             node: None,
             error_kind: None,

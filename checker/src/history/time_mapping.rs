@@ -11,25 +11,27 @@ use crate::seconds::seconds_with_digits;
 /// Synthetic time between consecutive events in a file without timestamps.
 pub(crate) const SYNTHETIC_STEP_NS: u64 = 1_000;
 
-/// How the internal times of a history's operations relate to the times in its file.
+/// Relates the timestamps that the checker uses to those in the history file. They differ if the
+/// file has no timestamps or its events had to be reordered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum TimeMapping {
-    /// The internal times are the file's times.
+    /// The checker uses the file's timestamps unchanged.
     #[default]
     Recorded,
     /// The file has no times, so its events are placed one microsecond apart, in order.
     Counted,
-    /// Some events were shifted slightly to break ties. Holds their `(internal, file)` times,
-    /// sorted by internal time.
+    /// Some events were shifted slightly to break ties. Holds `(adjusted time, time in the file)`
+    /// for each of them, sorted by adjusted time.
     Moved(Vec<(u64, u64)>),
-    /// The line order overrides the file's times. Lists every event, sorted by internal time.
-    ByLines(Vec<LineOrderedEvent>),
+    /// Events were given new timestamps that follow the order of the file's lines. Holds every
+    /// event, sorted by new timestamp.
+    ByLines(Vec<RetimedEvent>),
 }
 
-/// An event whose internal time was derived from its line number.
+/// An event whose timestamp was replaced, so that time follows the order of the file's lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LineOrderedEvent {
-    /// Internal time, in nanoseconds.
+pub struct RetimedEvent {
+    /// The event's new timestamp, which the checker uses instead of `file_ns`, in nanoseconds.
     pub here_ns: u64,
     /// Time recorded in the file, in nanoseconds.
     pub file_ns: u64,
@@ -38,8 +40,8 @@ pub struct LineOrderedEvent {
 }
 
 impl TimeMapping {
-    /// Converts an event's internal time to its time in the file.
-    pub(crate) fn recorded_ns(&self, time_ns: u64) -> u64 {
+    /// Converts an event's timestamp, as the checker uses it, back to the timestamp in the file.
+    pub(crate) fn to_file_time_ns(&self, time_ns: u64) -> u64 {
         match self {
             TimeMapping::Recorded | TimeMapping::Counted => time_ns,
             TimeMapping::Moved(events) => {
@@ -52,48 +54,58 @@ impl TimeMapping {
         }
     }
 
-    /// Returns whether the line order only breaks ties between equal times, and never contradicts
-    /// the file's times.
-    pub fn only_break_ties(&self) -> bool {
-        matches!(self, TimeMapping::ByLines(events) if events.is_sorted_by_key(|event| event.file_ns))
+    /// Returns whether events were ordered by line number and the file's timestamps agree with that
+    /// order. The line order then only decided between events with equal timestamps.
+    pub fn line_order_only_breaks_ties(&self) -> bool {
+        matches!(
+            self, TimeMapping::ByLines(events) if events.is_sorted_by_key(|event| event.file_ns)
+        )
     }
 
-    /// Builds the mapping for a history ordered by line. `file_ns` converts internal times to file
-    /// times.
-    pub(crate) fn from_line_order(history: &History, file_ns: impl Fn(u64) -> u64) -> TimeMapping {
-        let placed = |here_ns, line| LineOrderedEvent { here_ns, file_ns: file_ns(here_ns), line };
+    /// Builds the mapping for a history whose timestamps were replaced so that they increase with
+    /// the line number. `to_file_ns` converts such a timestamp back to the original one.
+    pub(crate) fn for_line_ordered_history(
+        history: &History,
+        to_file_ns: impl Fn(u64) -> u64,
+    ) -> TimeMapping {
+        let placed = |here_ns, line| RetimedEvent { here_ns, file_ns: to_file_ns(here_ns), line };
         let events = history.operations.iter().flat_map(|operation| {
             let returned = operation.returned_ns().zip(operation.complete_line());
             [Some((operation.invoked_ns, operation.invoke_line())), returned].into_iter().flatten()
         });
-        let mut events: Vec<LineOrderedEvent> =
+        let mut events: Vec<RetimedEvent> =
             events.map(|(here_ns, line)| placed(here_ns, line)).collect();
         events.sort_unstable_by_key(|event| event.here_ns);
         TimeMapping::ByLines(events)
     }
 }
 
-fn find_event(events: &[LineOrderedEvent], time_ns: u64) -> Option<&LineOrderedEvent> {
+fn find_event(events: &[RetimedEvent], time_ns: u64) -> Option<&RetimedEvent> {
     let index = events.binary_search_by_key(&time_ns, |event| event.here_ns);
     index.ok().map(|index| &events[index])
 }
 
 impl History {
-    /// Formats a time for a report, such as `1.203 s`, or `event 17` if the file has no times.
-    /// Includes the line if the history is ordered by line.
-    pub fn format_time(&self, time_ns: u64, digits: usize) -> String {
+    /// Formats a timestamp for a report, such as `1.203 s`. The result looks like `event 17` if the
+    /// file has no timestamps, and like `line 42 (1.203 s)` if its events are ordered by line
+    /// number.
+    pub fn format_time(&self, time_ns: u64, decimal_places: usize) -> String {
         if let TimeMapping::ByLines(events) = &self.moments
             && let Some(event) = find_event(events, time_ns)
         {
-            return format!("line {} ({})", event.line, seconds_with_digits(event.file_ns, digits));
+            return format!(
+                "line {} ({})",
+                event.line,
+                seconds_with_digits(event.file_ns, decimal_places)
+            );
         }
         match &self.moments {
             TimeMapping::Counted => format!("event {}", time_ns / SYNTHETIC_STEP_NS + 1),
-            moments => seconds_with_digits(moments.recorded_ns(time_ns), digits),
+            moments => seconds_with_digits(moments.to_file_time_ns(time_ns), decimal_places),
         }
     }
 
-    /// Returns the name or number by which the file refers to a process.
+    /// Returns the process's name in the history file, or its number if it has no name.
     pub fn process_name(&self, process: u64) -> Cow<'_, str> {
         match self.process_names.get(&process) {
             Some(name) => Cow::Borrowed(name),
@@ -104,7 +116,7 @@ impl History {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{LineOrderedEvent as Placed, TimeMapping as Moments};
+pub use self::{RetimedEvent as Placed, TimeMapping as Moments};
 
 #[cfg(test)]
 mod tests {
@@ -112,15 +124,15 @@ mod tests {
 
     #[test]
     fn lines_break_ties_or_contradict_the_times() {
-        let placed = |here_ns, file_ns| LineOrderedEvent { here_ns, file_ns, line: here_ns };
+        let placed = |here_ns, file_ns| RetimedEvent { here_ns, file_ns, line: here_ns };
         let by_lines = |file_ns: [u64; 3]| {
             TimeMapping::ByLines(
                 (1..).zip(file_ns).map(|(here, file)| placed(here, file)).collect(),
             )
         };
-        assert!(by_lines([5, 5, 6]).only_break_ties());
-        assert!(!by_lines([5, 6, 5]).only_break_ties());
-        assert!(!TimeMapping::Recorded.only_break_ties());
+        assert!(by_lines([5, 5, 6]).line_order_only_breaks_ties());
+        assert!(!by_lines([5, 6, 5]).line_order_only_breaks_ties());
+        assert!(!TimeMapping::Recorded.line_order_only_breaks_ties());
     }
 
     #[test]
@@ -131,7 +143,7 @@ mod tests {
         let moved = with(TimeMapping::Moved(vec![(7, 6), (9, 6)]));
         assert_eq!(moved.format_time(9, 9), "0.000000006 s");
         assert_eq!(moved.format_time(8, 9), "0.000000008 s");
-        let placed = |here_ns, file_ns, line| LineOrderedEvent { here_ns, file_ns, line };
+        let placed = |here_ns, file_ns, line| RetimedEvent { here_ns, file_ns, line };
         let by_lines = with(TimeMapping::ByLines(vec![
             placed(7, 2_000_000_000, 3),
             placed(8, 1_000_000_000, 4),

@@ -1,12 +1,13 @@
 //! Conventions for the JSON text in which a history stores its values. The format readers produce
 //! this text, and the models and checkers interpret it.
 
-/// Placeholder for a real null, used when null represents a non-null initial value.
+/// Encoding of a JSON `null` that a client really wrote or read. It is used if keys start with a
+/// value other than null, because plain `null` then means "the initial value".
 pub(crate) const REAL_NULL: &str = "{\"nil\":null}";
 
 /// Strips the quotes and any leading colon from a JSON string; `None` for other JSON values.
-pub(crate) fn unquote_name(f: &str) -> Option<&str> {
-    let name = f.strip_prefix('"')?.strip_suffix('"')?;
+pub(crate) fn unquote_name(json: &str) -> Option<&str> {
+    let name = json.strip_prefix('"')?.strip_suffix('"')?;
     Some(name.strip_prefix(':').unwrap_or(name))
 }
 

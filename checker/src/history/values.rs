@@ -50,8 +50,8 @@ impl ValueId {
         let half =
             |value: ValueId| value.integer().filter(|integer| SMALL_PAIR_RANGE.contains(integer));
         let (first, second) = (half(first)?, half(second)?);
-        let packed =
-            (first - SMALL_PAIR_RANGE.start) << HALF_BITS | (second - SMALL_PAIR_RANGE.start);
+        let packed = (first - SMALL_PAIR_RANGE.start) << PAIR_ELEMENT_BITS
+            | (second - SMALL_PAIR_RANGE.start);
         Some(ValueId(FIRST_SMALL_PAIR - 2 * packed))
     }
 
@@ -60,8 +60,9 @@ impl ValueId {
         let packed = (self.0 & 1 == 1 && self.0 <= FIRST_SMALL_PAIR)
             .then(|| (FIRST_SMALL_PAIR - self.0) >> 1)?;
         let half = |bits: i64| ValueId((SMALL_PAIR_RANGE.start + bits) << 1);
-        (packed >> (2 * HALF_BITS) == 0)
-            .then(|| (half(packed >> HALF_BITS), half(packed & ((1 << HALF_BITS) - 1))))
+        (packed >> (2 * PAIR_ELEMENT_BITS) == 0).then(|| {
+            (half(packed >> PAIR_ELEMENT_BITS), half(packed & ((1 << PAIR_ELEMENT_BITS) - 1)))
+        })
     }
 
     /// Returns whether the ID encodes a pair of small integers inline.
@@ -90,26 +91,32 @@ impl ValueId {
     }
 }
 
-/// Number of bits for each integer in a small pair.
-const HALF_BITS: u32 = 30;
+/// Number of bits for each of the two integers in a pair that is packed into a [`ValueId`].
+const PAIR_ELEMENT_BITS: u32 = 30;
 
 /// Range of the integers that fit in a small pair.
-const SMALL_PAIR_RANGE: std::ops::Range<i64> = -(1 << (HALF_BITS - 1))..1 << (HALF_BITS - 1);
+const SMALL_PAIR_RANGE: std::ops::Range<i64> =
+    -(1 << (PAIR_ELEMENT_BITS - 1))..1 << (PAIR_ELEMENT_BITS - 1);
 
-/// ID of the first small pair. The other 2^60 - 1 pairs take the odd numbers below it.
+/// The first of the 2^60 IDs that pack a pair of small integers. These IDs are the odd numbers -5,
+/// -7, -9 and so on.
 const FIRST_SMALL_PAIR: i64 = -5;
 
 /// Interns the values of a history that a [`ValueId`] cannot encode inline.
 #[derive(Clone, Default)]
 pub struct ValueTable {
     entries: Vec<InternedValue>,
-    /// Never iterated, so the hash order cannot affect results.
+    /// Index into `entries` for each JSON text. Never iterated, so the hash order cannot affect
+    /// results.
     texts: FxHashMap<Arc<str>, usize>,
-    /// Never iterated, like `texts`.
+    /// Maps each interned two-element list to its index in `entries`. The map is never iterated, so
+    /// its hash order cannot affect results.
     pairs: FxHashMap<(ValueId, ValueId), usize>,
-    /// Stored here because `History` is a released type and cannot gain a field.
+    /// The non-standard fields of the history's lines. They are stored here because `History` is a
+    /// released type and cannot gain a field.
     pub(super) extra_fields: Option<Arc<ExtraFields>>,
-    /// Stored here because `History` cannot gain a field.
+    /// The history's annotations. They are stored here because `History` is a released type and
+    /// cannot gain a field.
     pub(super) annotations: Option<Arc<HistoryAnnotations>>,
 }
 
@@ -131,7 +138,7 @@ pub(crate) enum InternedValue {
 
 /// Error for a value that is nested deeper than [`DEPTH_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct NestingTooDeep;
+pub(crate) struct NestingTooDeepError;
 
 /// Maximum nesting of lists and maps. It equals serde_json's limit, so anything that serde_json
 /// parses can be compared without deep recursion.
@@ -195,11 +202,15 @@ impl ValueTable {
     }
 
     /// Returns the ID of a value given as JSON text in any spelling, interning it if necessary.
-    pub(crate) fn intern(&mut self, json: &str) -> Result<ValueId, NestingTooDeep> {
+    pub(crate) fn intern(&mut self, json: &str) -> Result<ValueId, NestingTooDeepError> {
         self.intern_at_depth(json, 0)
     }
 
-    fn intern_at_depth(&mut self, json: &str, depth: usize) -> Result<ValueId, NestingTooDeep> {
+    fn intern_at_depth(
+        &mut self,
+        json: &str,
+        depth: usize,
+    ) -> Result<ValueId, NestingTooDeepError> {
         if let Some(integer) = parse_inline_integer(json) {
             return Ok(integer);
         }
@@ -208,7 +219,7 @@ impl ValueTable {
         }
         if let Some((first, second)) = split_pair(json) {
             if depth >= DEPTH_MAX {
-                return Err(NestingTooDeep);
+                return Err(NestingTooDeepError);
             }
             let (first, second) =
                 (self.intern_at_depth(first, depth + 1)?, self.intern_at_depth(second, depth + 1)?);
@@ -250,11 +261,11 @@ fn parse_inline_integer(json: &str) -> Option<ValueId> {
 
 /// Returns the canonical JSON text: no white space, shortest escapes, sorted keys, normalised
 /// numbers.
-fn canonicalize(json: &str, depth: usize) -> Result<Cow<'_, str>, NestingTooDeep> {
+fn canonicalize(json: &str, depth: usize) -> Result<Cow<'_, str>, NestingTooDeepError> {
     if depth > DEPTH_MAX {
-        return Err(NestingTooDeep);
+        return Err(NestingTooDeepError);
     }
-    if is_canonical_integers(json) {
+    if is_canonical_integer_or_list(json) {
         return Ok(Cow::Borrowed(json));
     }
     match json.as_bytes().first() {
@@ -297,13 +308,13 @@ fn canonicalize(json: &str, depth: usize) -> Result<Cow<'_, str>, NestingTooDeep
 
 /// Returns whether the text is an integer, or a list of integers, in canonical form. This is a fast
 /// path for the long results of set reads.
-fn is_canonical_integers(json: &str) -> bool {
+fn is_canonical_integer_or_list(json: &str) -> bool {
     let items = json.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(json);
     let mut digits = 0;
     let mut last = b',';
     for byte in items.bytes() {
         match byte {
-            b'0'..=b'9' if digits < DIGITS_PLAIN_MAX && !(byte == b'0' && last == b'-') => {
+            b'0'..=b'9' if digits < FAST_PATH_DIGITS_MAX && !(byte == b'0' && last == b'-') => {
                 digits += 1
             }
             b'-' if last == b',' => {}
@@ -315,10 +326,11 @@ fn is_canonical_integers(json: &str) -> bool {
     last.is_ascii_digit()
 }
 
-/// Maximum digits of an integer that the fast path accepts as canonical.
-const DIGITS_PLAIN_MAX: usize = 18;
+/// Maximum number of digits in an integer that [`is_canonical_integer_or_list`] accepts.
+const FAST_PATH_DIGITS_MAX: usize = 18;
 
-/// Largest power of ten that is written out as zeros. Beyond it, a number keeps its exponent.
+/// Largest exponent that the canonical form of a number expands into zeros, as in `1e3` to `1000`.
+/// Larger exponents are kept.
 const DIGITS_MAX: i64 = 40;
 
 /// Returns the same text for all numerically equal numbers: all significant digits, with an
@@ -487,7 +499,7 @@ mod tests {
         }
         for raw in [
             i64::MIN + 1,
-            FIRST_SMALL_PAIR - (2 << (2 * HALF_BITS)),
+            FIRST_SMALL_PAIR - (2 << (2 * PAIR_ELEMENT_BITS)),
             ValueId::NULL.0,
             ValueId::NONE.0,
         ] {
@@ -500,6 +512,6 @@ mod tests {
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         let mut table = ValueTable::default();
         assert!(table.intern(&nested(100)).is_ok());
-        assert_eq!(table.intern(&nested(100_000)), Err(NestingTooDeep));
+        assert_eq!(table.intern(&nested(100_000)), Err(NestingTooDeepError));
     }
 }

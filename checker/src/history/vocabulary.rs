@@ -3,14 +3,16 @@
 //! `docs/formats.md` has the same table, and a test compares the two. Names are compared ignoring
 //! case and punctuation, so `If-Match` and `ifMatch` both match `if_match`.
 
-/// The meaning of a recognised field name or response.
+/// What a field name or a response text in a history means to the checker. For example, a field
+/// called `old_value` means [`FieldMeaning::Expected`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum VocabularyTerm {
+pub(crate) enum FieldMeaning {
     /// Field: the mutation applies only if the key holds this value.
     Expected,
     /// Field: the mutation applies only if the key has this ETag or version.
     IfMatch,
-    /// Field: like `IfMatch`, for versions that count the writes to a key from 0.
+    /// Field: the mutation applies only if the key has this version, where versions count the key's
+    /// writes from 0.
     IfVersion,
     /// Field: the mutation applies only if the key is absent.
     IfAbsent,
@@ -20,15 +22,17 @@ pub(crate) enum VocabularyTerm {
     Tag,
     /// Field: whether a read or a delete found the key.
     Found,
-    /// Field: whether a delete removed something, how many keys, or the value that it removed.
+    /// Field: the result of a delete. It is a boolean, the number of keys removed, or the removed
+    /// value.
     Deleted,
-    /// Field: the result of a delete, which is only an acknowledgement.
+    /// Field: a delete's result that only acknowledges the request, and does not say whether the
+    /// key existed.
     Ack,
     /// Field: the key may expire after this many seconds.
     Ttl,
     /// Field: the key may expire after this many milliseconds.
     TtlMs,
-    /// Field: the key may expire at any time.
+    /// Field: the key is attached to a lease, so it may expire at any time.
     Lease,
     /// Field: the first key of a range, if it is not the operation's key.
     RangeStart,
@@ -42,7 +46,8 @@ pub(crate) enum VocabularyTerm {
     Limit,
     /// Field: the list of keys of a multi-key operation.
     Keys,
-    /// Field: a list that is a single composite key.
+    /// Field: a list, such as `["users", 7]`, that names one composite key rather than several
+    /// keys.
     OneKey,
     /// Field: an ID that groups operations into transactions.
     Transaction,
@@ -50,21 +55,23 @@ pub(crate) enum VocabularyTerm {
     Absent,
     /// Response: the condition of a mutation did not hold.
     Mismatch,
-    /// A value of an `Expected` field that means "no condition".
+    /// A placeholder for the expected value, which means that the write has no condition. The user
+    /// names it in `--fields`.
     NoCondition,
-    /// The unit of timestamps whose field name has no unit suffix.
+    /// Setting: the time unit of timestamp fields whose names have no unit suffix such as `_ms`.
     Unit,
 }
 
-/// Each term with its name in `--fields` and the names that are recognised by default.
-pub(crate) const VOCABULARY: [(VocabularyTerm, &str, &[&str]); 24] = [
+/// The recognised names. Each row has a meaning, its keyword in the `--fields` option, and the
+/// names in a history that have this meaning by default.
+pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 24] = [
     (
-        VocabularyTerm::Expected,
+        FieldMeaning::Expected,
         "expected",
         &["expected", "expect", "expected_value", "old", "old_value", "prev_value", "if_value"],
     ),
     (
-        VocabularyTerm::IfMatch,
+        FieldMeaning::IfMatch,
         "if_match",
         &[
             "if_match",
@@ -79,42 +86,42 @@ pub(crate) const VOCABULARY: [(VocabularyTerm, &str, &[&str]); 24] = [
             "prev_index",
         ],
     ),
-    (VocabularyTerm::IfVersion, "if_version", &[]),
+    (FieldMeaning::IfVersion, "if_version", &[]),
     (
-        VocabularyTerm::IfAbsent,
+        FieldMeaning::IfAbsent,
         "if_absent",
         &["if_none_match", "nx", "if_absent", "if_not_exists", "create_only"],
     ),
-    (VocabularyTerm::IfPresent, "if_present", &["xx", "if_exists", "if_present"]),
+    (FieldMeaning::IfPresent, "if_present", &["xx", "if_exists", "if_present"]),
     (
-        VocabularyTerm::Tag,
+        FieldMeaning::Tag,
         "tag",
         &["etag", "version", "new_version", "generation", "mod_revision", "revision"],
     ),
-    (VocabularyTerm::Found, "found", &["found", "exists", "existed", "present"]),
-    (VocabularyTerm::Deleted, "deleted", &["deleted", "removed", "deleted_count"]),
-    (VocabularyTerm::Ack, "ack", &[]),
-    (VocabularyTerm::Ttl, "ttl", &["ttl", "ex", "ttl_s", "ttl_sec", "ttl_seconds", "expires_in"]),
-    (VocabularyTerm::TtlMs, "ttl_ms", &["px", "ttl_ms", "ttl_millis"]),
+    (FieldMeaning::Found, "found", &["found", "exists", "existed", "present"]),
+    (FieldMeaning::Deleted, "deleted", &["deleted", "removed", "deleted_count"]),
+    (FieldMeaning::Ack, "ack", &[]),
+    (FieldMeaning::Ttl, "ttl", &["ttl", "ex", "ttl_s", "ttl_sec", "ttl_seconds", "expires_in"]),
+    (FieldMeaning::TtlMs, "ttl_ms", &["px", "ttl_ms", "ttl_millis"]),
     (
-        VocabularyTerm::Lease,
+        FieldMeaning::Lease,
         "lease",
         &["lease", "lease_id", "ephemeral", "expire", "expires", "expiry", "expires_at", "exat"],
     ),
-    (VocabularyTerm::RangeStart, "range_start", &["range_start", "start_key", "from_key"]),
-    (VocabularyTerm::RangeEnd, "range_end", &["range_end", "end_key", "to_key"]),
-    (VocabularyTerm::RangeLast, "range_last", &["range_last", "last_key"]),
-    (VocabularyTerm::Prefix, "prefix", &["prefix", "with_prefix"]),
-    (VocabularyTerm::Limit, "limit", &["limit", "max_keys"]),
-    (VocabularyTerm::Keys, "keys", &["keys"]),
-    (VocabularyTerm::OneKey, "one_key", &[]),
+    (FieldMeaning::RangeStart, "range_start", &["range_start", "start_key", "from_key"]),
+    (FieldMeaning::RangeEnd, "range_end", &["range_end", "end_key", "to_key"]),
+    (FieldMeaning::RangeLast, "range_last", &["range_last", "last_key"]),
+    (FieldMeaning::Prefix, "prefix", &["prefix", "with_prefix"]),
+    (FieldMeaning::Limit, "limit", &["limit", "max_keys"]),
+    (FieldMeaning::Keys, "keys", &["keys"]),
+    (FieldMeaning::OneKey, "one_key", &[]),
     (
-        VocabularyTerm::Transaction,
+        FieldMeaning::Transaction,
         "transaction",
         &["txn", "txn_id", "tx", "tx_id", "xid", "transaction", "transaction_id"],
     ),
     (
-        VocabularyTerm::Absent,
+        FieldMeaning::Absent,
         "absent",
         &[
             "404",
@@ -131,7 +138,7 @@ pub(crate) const VOCABULARY: [(VocabularyTerm, &str, &[&str]); 24] = [
         ],
     ),
     (
-        VocabularyTerm::Mismatch,
+        FieldMeaning::Mismatch,
         "mismatch",
         &[
             "412",
@@ -148,45 +155,46 @@ pub(crate) const VOCABULARY: [(VocabularyTerm, &str, &[&str]); 24] = [
             "NodeExists",
         ],
     ),
-    (VocabularyTerm::NoCondition, "no_condition", &[]),
-    (VocabularyTerm::Unit, "unit", &[]),
+    (FieldMeaning::NoCondition, "no_condition", &[]),
+    (FieldMeaning::Unit, "unit", &[]),
 ];
 
-impl VocabularyTerm {
-    /// Parses a term's name as written in `--fields`.
-    pub(crate) fn from_option_name(name: &str) -> Option<VocabularyTerm> {
+impl FieldMeaning {
+    /// Parses a keyword of the `--fields` option, such as `if_match`.
+    pub(crate) fn from_option_name(name: &str) -> Option<FieldMeaning> {
         VOCABULARY.iter().find(|(_, option, _)| *option == name).map(|(term, ..)| *term)
     }
 
-    /// Returns the term's name in `--fields`.
+    /// Returns the keyword for this meaning in the `--fields` option, such as `if_match`.
     pub(crate) fn option_name(self) -> &'static str {
         VOCABULARY.iter().find(|(term, ..)| *term == self).map_or("", |(_, option, _)| option)
     }
 
-    /// Returns whether the term applies to a field name rather than to a response or a value.
-    pub(crate) fn is_field(self) -> bool {
+    /// Returns whether this meaning is conveyed by a field's name (such as `ttl`), rather than by a
+    /// response text or a value (such as `NoSuchKey`).
+    pub(crate) fn is_for_field_name(self) -> bool {
         !matches!(
             self,
-            VocabularyTerm::Absent
-                | VocabularyTerm::Mismatch
-                | VocabularyTerm::NoCondition
-                | VocabularyTerm::Unit
+            FieldMeaning::Absent
+                | FieldMeaning::Mismatch
+                | FieldMeaning::NoCondition
+                | FieldMeaning::Unit
         )
     }
 
     /// Looks up a field name. Only the last path segment counts, so `request.ttl` matches `ttl`.
-    pub(crate) fn from_field(name: &str) -> Option<VocabularyTerm> {
-        VocabularyTerm::find(name.rsplit('.').next().unwrap_or(name), true)
+    pub(crate) fn from_field(name: &str) -> Option<FieldMeaning> {
+        FieldMeaning::from_default_name(name.rsplit('.').next().unwrap_or(name), true)
     }
 
     /// Looks up a status or error such as `NoSuchKey`, `NoSuchKey: it does not exist` or
     /// `404 Not Found`.
-    pub(crate) fn from_response(text: &str) -> Option<VocabularyTerm> {
-        response_codes(text).find_map(|word| VocabularyTerm::find(word, false))
+    pub(crate) fn from_response_text(text: &str) -> Option<FieldMeaning> {
+        response_codes(text).find_map(|word| FieldMeaning::from_default_name(word, false))
     }
 
-    fn find(name: &str, is_field: bool) -> Option<VocabularyTerm> {
-        let rows = VOCABULARY.iter().filter(|(term, ..)| term.is_field() == is_field);
+    fn from_default_name(name: &str, is_field_name: bool) -> Option<FieldMeaning> {
+        let rows = VOCABULARY.iter().filter(|(term, ..)| term.is_for_field_name() == is_field_name);
         let mut rows = rows.filter(|(_, _, names)| names.iter().any(|it| same_name(it, name)));
         rows.next().map(|(term, ..)| *term)
     }
@@ -210,8 +218,9 @@ pub(crate) fn same_name(one: &str, other: &str) -> bool {
 }
 
 /// Returns whether a field, such as `"found":false`, reports that the key was not found.
-pub(crate) fn reports_absence(name: &str, json: &str) -> bool {
-    matches!(json, "false" | "0") && VocabularyTerm::from_field(name) == Some(VocabularyTerm::Found)
+pub(crate) fn field_reports_missing_key(name: &str, value_json: &str) -> bool {
+    matches!(value_json, "false" | "0")
+        && FieldMeaning::from_field(name) == Some(FieldMeaning::Found)
 }
 
 #[cfg(test)]
@@ -220,20 +229,20 @@ mod tests {
 
     #[test]
     fn names_are_found_in_any_spelling_and_other_names_are_not() {
-        assert_eq!(VocabularyTerm::from_field("If-None-Match"), Some(VocabularyTerm::IfAbsent));
-        assert_eq!(VocabularyTerm::from_field("request.rangeEnd"), Some(VocabularyTerm::RangeEnd));
+        assert_eq!(FieldMeaning::from_field("If-None-Match"), Some(FieldMeaning::IfAbsent));
+        assert_eq!(FieldMeaning::from_field("request.rangeEnd"), Some(FieldMeaning::RangeEnd));
         for answer in ["NOT_FOUND", "404 Not Found", "NoSuchKey: gone", "key not found"] {
             assert_eq!(
-                VocabularyTerm::from_response(answer),
-                Some(VocabularyTerm::Absent),
+                FieldMeaning::from_response_text(answer),
+                Some(FieldMeaning::Absent),
                 "{answer}"
             );
         }
         for other in ["NoSuchBucket", "host not found", "4040", "ttl", ""] {
-            assert_eq!(VocabularyTerm::from_response(other), None, "{other}");
+            assert_eq!(FieldMeaning::from_response_text(other), None, "{other}");
         }
         assert_eq!(
-            [VocabularyTerm::from_field("latency"), VocabularyTerm::from_field("not_found")],
+            [FieldMeaning::from_field("latency"), FieldMeaning::from_field("not_found")],
             [None, None]
         );
     }

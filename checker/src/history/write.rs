@@ -1,9 +1,9 @@
 //! Serialises the lines of a history file. The recorder writes two per operation while the workload
 //! runs.
 //!
-//! [`OperationLine`] is a borrowed [`HistoryEvent`] without any [`serde_json::Value`], so a line takes one
-//! pass and no allocation. Keys, values and node errors are untrusted; serde_json escapes them, so
-//! a line never contains a newline.
+//! [`OperationLine`] is a borrowed [`HistoryEvent`] without any [`serde_json::Value`], so a line
+//! takes one pass and no allocation. Keys, values and node errors are untrusted; serde_json escapes
+//! them, so a line never contains a newline.
 
 use serde::Serialize;
 
@@ -29,7 +29,7 @@ pub struct OperationLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<&'a str>,
     /// The argument of an invocation, or the result of a completion.
-    pub value: LineValue<'a>,
+    pub value: OperationLineValue<'a>,
     /// The node to which the request was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<&'a str>,
@@ -41,7 +41,7 @@ pub struct OperationLine<'a> {
 /// The `value` field of an operation line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum LineValue<'a> {
+pub enum OperationLineValue<'a> {
     /// `null`: no argument or no result.
     Null,
     /// An integer.
@@ -64,7 +64,7 @@ pub struct LineError<'a> {
     pub message: &'a str,
     /// The value that was found instead of the expected one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub seen: Option<LineValue<'a>>,
+    pub seen: Option<OperationLineValue<'a>>,
 }
 
 /// Appends the header to `out` as one JSON line.
@@ -103,6 +103,10 @@ pub fn write_operation(out: &mut Vec<u8>, line: &OperationLine<'_>) {
 
 fn write_line(out: &mut Vec<u8>, line: &impl Serialize) {
     serde_json::to_writer(&mut *out, line)
-        .expect("a vector takes every byte and our fields have string keys");
+        .expect("writing to a Vec cannot fail, and all keys are strings");
     out.push(b'\n');
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::OperationLineValue as LineValue;

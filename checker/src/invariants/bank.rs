@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::{OperationPhrases, display_value};
+use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::value_text::unquote_scalar;
 use crate::history::values::ValueId;
@@ -64,8 +64,8 @@ fn check_balances(object: &ObjectHistory<'_>, allows_negative: bool) -> Invarian
     let mut transfers = None;
     for read in reads {
         let balances = BalanceSummary::from_json(&read.result_json())
-            .ok_or_else(|| read.bad_value_reason())?;
-        let phrases = || OperationPhrases::new(object.history, &[read.index]);
+            .ok_or_else(|| read.describe_invalid_value())?;
+        let phrases = || OperationFormatter::new(object.history, &[read.index]);
         if let Some(account) = &balances.missing {
             let account = display_value(account);
             let explanation = format!(
@@ -110,14 +110,14 @@ fn check_balances(object: &ObjectHistory<'_>, allows_negative: bool) -> Invarian
         if balances.accounts != before.accounts
             && !transfers
                 .get_or_insert_with(|| TransferAccounts::new(object))
-                .explains_account_changes(before, &balances)
+                .could_open_or_close_accounts(before, &balances)
         {
             unknown_reason.get_or_insert_with(|| {
                 format!(
                     "the reads on lines {} and {} returned the same total but different sets of \
                      accounts; an account may have been opened or closed between them",
-                    first.result_line(),
-                    read.result_line()
+                    first.result_line_number(),
+                    read.result_line_number()
                 )
             });
         }
@@ -125,7 +125,8 @@ fn check_balances(object: &ObjectHistory<'_>, allows_negative: bool) -> Invarian
     unknown_reason.map_or(Ok(None), Err)
 }
 
-/// The accounts that transfers may have closed (sources) or opened (targets).
+/// The source and target accounts of all transfers. A transfer may close its source account or open
+/// its target account.
 #[derive(Default)]
 struct TransferAccounts {
     sources: BTreeSet<String>,
@@ -144,7 +145,11 @@ impl TransferAccounts {
         transfers
     }
 
-    fn explains_account_changes(&self, before: &BalanceSummary, after: &BalanceSummary) -> bool {
+    fn could_open_or_close_accounts(
+        &self,
+        before: &BalanceSummary,
+        after: &BalanceSummary,
+    ) -> bool {
         let all_in = |one: &BalanceSummary, other: &BalanceSummary, named: &BTreeSet<String>| {
             let mut extra =
                 one.accounts.iter().filter(|it| other.accounts.binary_search(it).is_err());
@@ -186,27 +191,33 @@ fn single_read_violation(
 
 fn total_changed_violation(
     object: &ObjectHistory<'_>,
-    first: (&TimedOperation<'_>, i128),
-    second: (&TimedOperation<'_>, i128),
+    first_read_and_total: (&TimedOperation<'_>, i128),
+    second_read_and_total: (&TimedOperation<'_>, i128),
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[first.0.index, second.0.index]);
+    let phrases = OperationFormatter::new(
+        object.history,
+        &[first_read_and_total.0.index, second_read_and_total.0.index],
+    );
     InvariantViolation {
         summary: "did not keep a constant total",
         explanation: format!(
             "the balances in {} add up to {}, but those in {} add up to {}",
-            phrases.describe_read(first.0.index),
-            first.1,
-            phrases.describe_read(second.0.index),
-            second.1
+            phrases.describe_read(first_read_and_total.0.index),
+            first_read_and_total.1,
+            phrases.describe_read(second_read_and_total.0.index),
+            second_read_and_total.1
         ),
         notes: vec![
             "transfers only move money between accounts, so the total must never change".to_owned(),
         ],
         witnesses: vec![
-            WitnessOperation::new(first.0.index),
-            WitnessOperation::new(second.0.index),
+            WitnessOperation::new(first_read_and_total.0.index),
+            WitnessOperation::new(second_read_and_total.0.index),
         ],
-        failing_operation: (second.0.index, format!("total {}, not {}", second.1, first.1)),
+        failing_operation: (
+            second_read_and_total.0.index,
+            format!("total {}, not {}", second_read_and_total.1, first_read_and_total.1),
+        ),
     }
 }
 

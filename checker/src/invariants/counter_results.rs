@@ -11,11 +11,13 @@ use rustc_hash::FxHashMap;
 
 use self::bounds::CounterBounds;
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::OperationPhrases;
+use super::violation::OperationFormatter;
 use super::{InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
-use crate::model::{CounterModel, CounterOp, EchoFilter, Model, ModelCall, ModelValue};
+use crate::model::{
+    AdditionResultClassifier, CounterModel, CounterOp, Model, ModelCall, ModelValue,
+};
 use crate::sorting::LightSort as _;
 
 mod bounds;
@@ -25,9 +27,11 @@ mod bounds;
 pub(super) struct CounterAddition<'a> {
     pub(super) op: TimedOperation<'a>,
     pub(super) amount: i64,
-    /// The integer recorded in the completion.
+    /// The integer that the history records as the addition's result. It need not be the counter's
+    /// value; see `returned`.
     raw_result: Option<i64>,
-    /// Like `raw_result`, but `None` if the recorder only echoed the argument.
+    /// The counter value that the addition returned; `None` if there is none, or if the recorder
+    /// merely echoed the amount added.
     pub(super) returned: Option<i64>,
 }
 
@@ -39,14 +43,14 @@ pub(super) fn parse_additions<'a>(
     object: &ObjectHistory<'a>,
 ) -> Result<Vec<CounterAddition<'a>>, String> {
     let operations = object.indices.iter().map(|&index| &object.history.operations[index as usize]);
-    let echoes = EchoFilter::from_operations(object.history, operations);
+    let echoes = AdditionResultClassifier::from_operations(object.history, operations);
     let parse = |op: TimedOperation<'a>| {
         let call = ModelCall::from_operation(object.history, &object.history.operations[op.index]);
         let Ok(Some(CounterOp::Add(amount))) = CounterModel.read(&call) else {
-            return Err(op.bad_value_reason());
+            return Err(op.describe_invalid_value());
         };
         let raw_result = call.seen.as_ref().and_then(ModelValue::integer);
-        let returned = echoes.returned_value(&call);
+        let returned = echoes.returned_counter_value(&call);
         Ok(CounterAddition { op, amount, raw_result, returned })
     };
     object.non_failed_ops().filter(|op| op.f != "read").map(parse).collect()
@@ -55,16 +59,16 @@ pub(super) fn parse_additions<'a>(
 /// Finds one or two additions of an object whose results no counter could have returned.
 pub(crate) fn find_counter_violation(
     history: &History,
-    indices: &[u32],
+    operation_indices: &[u32],
 ) -> Option<InvariantViolation> {
-    let object = ObjectHistory { history, indices };
+    let object = ObjectHistory { history, indices: operation_indices };
     check_addition_results(&object, &parse_additions(&object).ok()?)
 }
 
-/// Returns whether the results of additions may be something other than the counter's value, such
-/// as a row count or a store revision. That is assumed if they are all equal, or if none is a
-/// possible value of the counter.
-pub(crate) fn results_may_be_unrelated(history: &History) -> bool {
+/// Returns whether additions appear to return something other than the counter's value, such as a
+/// row count or a store revision. This is assumed if all results are equal, or if none of them is a
+/// value that the counter could have had.
+pub(crate) fn results_look_unrelated_to_counter(history: &History) -> bool {
     let by_key = OperationsByKey::new(history);
     let (mut first, mut are_same, mut fits) = (None, true, false);
     for key in by_key.keys() {
@@ -76,7 +80,8 @@ pub(crate) fn results_may_be_unrelated(history: &History) -> bool {
             are_same &= *first.get_or_insert(number) == number;
             let differs_from_amount = number != addition.amount;
             fits |= differs_from_amount
-                && (bounds.allows_result(addition, true) || bounds.allows_result(addition, false));
+                && (bounds.is_result_possible(addition, true)
+                    || bounds.is_result_possible(addition, false));
         }
     }
     first.is_some() && (are_same || !fits)
@@ -93,8 +98,8 @@ pub(super) fn check_addition_results(
     only_increases.then(|| find_order_violation(object, additions)).flatten().or_else(|| {
         let bounds = CounterBounds::new(additions);
         let wrong =
-            |after| additions.iter().find(|addition| !bounds.allows_result(addition, after));
-        Some(bounds_violation(object, additions, [wrong(true)?, wrong(false)?]))
+            |after| additions.iter().find(|addition| !bounds.is_result_possible(addition, after));
+        Some(impossible_results_violation(object, additions, [wrong(true)?, wrong(false)?]))
     })
 }
 
@@ -134,14 +139,14 @@ fn duplicate_result_violation(
     first: usize,
     second: usize,
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[first, second]);
+    let phrases = OperationFormatter::new(object.history, &[first, second]);
     InvariantViolation {
         summary: "returned the same value to two additions",
         explanation: format!(
             "the counter returned {number} to {} at {}, and again to {} at {}",
-            phrases.process(first),
+            phrases.format_process(first),
             phrases.completed_at(first),
-            phrases.process(second),
+            phrases.format_process(second),
             phrases.completed_at(second)
         ),
         notes: vec![
@@ -155,63 +160,75 @@ fn duplicate_result_violation(
 
 fn decreasing_result_violation(
     object: &ObjectHistory<'_>,
-    first: (i64, usize),
-    second: (i64, usize),
+    earlier_result_and_index: (i64, usize),
+    later_result_and_index: (i64, usize),
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[first.1, second.1]);
+    let phrases = OperationFormatter::new(
+        object.history,
+        &[earlier_result_and_index.1, later_result_and_index.1],
+    );
     InvariantViolation {
         summary: "went backwards",
         explanation: format!(
             "an addition by {} returned {} at {}, but an addition that {} began later, at {}, \
              returned the lower value {}",
-            phrases.process(first.1),
-            first.0,
-            phrases.completed_at(first.1),
-            phrases.process(second.1),
-            phrases.invoked_at(second.1),
-            second.0
+            phrases.format_process(earlier_result_and_index.1),
+            earlier_result_and_index.0,
+            phrases.completed_at(earlier_result_and_index.1),
+            phrases.format_process(later_result_and_index.1),
+            phrases.format_invocation_time(later_result_and_index.1),
+            later_result_and_index.0
         ),
         notes: vec![
             "every addition increases the counter, so a later addition must return a higher value"
                 .into(),
         ],
-        witnesses: vec![WitnessOperation::new(first.1), WitnessOperation::new(second.1)],
-        failing_operation: (second.1, format!("was already {}", first.0)),
+        witnesses: vec![
+            WitnessOperation::new(earlier_result_and_index.1),
+            WitnessOperation::new(later_result_and_index.1),
+        ],
+        failing_operation: (
+            later_result_and_index.1,
+            format!("was already {}", earlier_result_and_index.0),
+        ),
     }
 }
 
-/// Builds the violation for two additions, possibly the same one: the result of `new` cannot be the
-/// new value, and the result of `old` cannot be the old value.
-fn bounds_violation(
+/// Builds the violation for results that are wrong whether additions return the counter's new value
+/// or its old one.
+///
+/// The result of `not_new` cannot be the new value, and the result of `not_old` cannot be the old
+/// value. They may be the same addition.
+fn impossible_results_violation(
     object: &ObjectHistory<'_>,
     additions: &[CounterAddition<'_>],
-    [new, old]: [&CounterAddition<'_>; 2],
+    [not_new, not_old]: [&CounterAddition<'_>; 2],
 ) -> InvariantViolation {
-    let (new_index, old_index) = (new.op.index, old.op.index);
-    let phrases = OperationPhrases::new(object.history, &[new_index, old_index]);
+    let (new_index, old_index) = (not_new.op.index, not_old.op.index);
+    let phrases = OperationFormatter::new(object.history, &[new_index, old_index]);
     let describe = |addition: &CounterAddition<'_>| {
         let index = addition.op.index;
         let number = addition.returned.unwrap_or_default();
         format!(
             "an addition by {} returned {number} at {}",
-            phrases.process(index),
+            phrases.format_process(index),
             phrases.completed_at(index)
         )
     };
     let explanation = if new_index == old_index {
-        format!("{}, but the counter cannot have had that value at that time", describe(new))
+        format!("{}, but the counter cannot have had that value at that time", describe(not_new))
     } else {
         format!(
             "{}, which cannot be the counter's value after that addition, and {}, which cannot be \
              the counter's value before that addition",
-            describe(new),
-            describe(old)
+            describe(not_new),
+            describe(not_old)
         )
     };
     let mut named = vec![new_index, old_index];
     named.sort_unstable();
     named.dedup();
-    let failing = if new.op.end_ns > old.op.end_ns { new } else { old };
+    let failing = if not_new.op.end_ns > not_old.op.end_ns { not_new } else { not_old };
     let witnesses = named.iter().copied().map(WitnessOperation::new);
     InvariantViolation {
         summary: "returned an impossible value",
@@ -222,7 +239,7 @@ fn bounds_violation(
                 .into(),
         ],
         witnesses: witnesses
-            .chain(bounds::other_addition_witnesses(additions, [&new.op, &old.op]))
+            .chain(bounds::additions_affecting(additions, [&not_new.op, &not_old.op]))
             .collect(),
         failing_operation: (failing.op.index, "impossible value".to_owned()),
     }

@@ -9,7 +9,7 @@
 use rustc_hash::FxHashMap;
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::{OperationPhrases, display_value};
+use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
@@ -37,7 +37,7 @@ fn parse_transfer(op: &TimedOperation<'_>) -> Option<(ModelValue, i64)> {
 fn check_ledger(object: &ObjectHistory<'_>) -> InvariantResult {
     let mut events = Vec::new();
     for op in object.non_failed_ops() {
-        let (account, amount) = parse_transfer(&op).ok_or_else(|| op.bad_value_reason())?;
+        let (account, amount) = parse_transfer(&op).ok_or_else(|| op.describe_invalid_value())?;
         if amount >= 0 {
             events.push((op.start_ns, false, op.index, account, amount));
         } else if op.is_ok() {
@@ -71,7 +71,7 @@ fn overdraft_violation(
     balance: i128,
     indices: &[usize],
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, indices);
+    let phrases = OperationFormatter::new(object.history, indices);
     let last = indices[indices.len() - 1];
     let transfer = object.history.value(object.history.operations[last].argument);
     let in_account = match account {
@@ -83,7 +83,7 @@ fn overdraft_violation(
         explanation: format!(
             "transfer {} by {} succeeded at {}, although the balance{in_account} was at most {balance}",
             display_value(&transfer),
-            phrases.process(last),
+            phrases.format_process(last),
             phrases.completed_at(last)
         ),
         notes: vec!["every account starts with a balance of 0".to_owned()],

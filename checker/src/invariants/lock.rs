@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::OperationPhrases;
+use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::mark::LEASE_MS;
@@ -45,7 +45,7 @@ struct LockHold {
 }
 
 fn check_mutual_exclusion(object: &ObjectHistory<'_>) -> InvariantResult {
-    let mut holds = certain_holds(object);
+    let mut holds = definitely_held_intervals(object);
     holds.light_sort_by_key(|hold| (hold.from_ns, hold.acquire_index));
     let mut longest: Option<LockHold> = None;
     for hold in holds {
@@ -59,10 +59,10 @@ fn check_mutual_exclusion(object: &ObjectHistory<'_>) -> InvariantResult {
     Ok(None)
 }
 
-fn certain_holds(object: &ObjectHistory<'_>) -> Vec<LockHold> {
+fn definitely_held_intervals(object: &ObjectHistory<'_>) -> Vec<LockHold> {
     let lease_ns = lease_ms(object.history).map(|ms| ms.saturating_mul(NS_PER_MS));
     // A lease duration in the header implies that locks are kept until they expire.
-    let keeps_locks = object.history.is_native() || lease_ns.is_some();
+    let keeps_locks = object.history.is_recorded_by_squall() || lease_ns.is_some();
     let mut by_process: BTreeMap<u64, Vec<TimedOperation<'_>>> = BTreeMap::new();
     for op in object.ops_including_failed() {
         by_process.entry(op.process()).or_default().push(op);
@@ -97,9 +97,9 @@ fn overlap_violation(
     second: LockHold,
 ) -> InvariantViolation {
     let indices = [first.acquire_index, first.end_index, second.acquire_index, second.end_index];
-    let phrases = OperationPhrases::new(object.history, &indices);
+    let phrases = OperationFormatter::new(object.history, &indices);
     let (one, other) =
-        (phrases.process(first.acquire_index), phrases.process(second.acquire_index));
+        (phrases.format_process(first.acquire_index), phrases.format_process(second.acquire_index));
     let notes = lease_ms(object.history).map(|ms| {
         format!(
             "a lease expires {ms} ms after the lock is acquired, and the first holder's lease had \
@@ -112,7 +112,7 @@ fn overlap_violation(
             "{one} held the lock from {} until {}, but {other} also acquired it in that interval, \
              at {}",
             phrases.completed_at(first.acquire_index),
-            phrases.invoked_at(first.end_index),
+            phrases.format_invocation_time(first.end_index),
             phrases.completed_at(second.acquire_index)
         ),
         notes: notes.into_iter().collect(),

@@ -25,7 +25,7 @@ use self::messages::LogMessageIndex;
 use self::operations::ParsedLog;
 pub(crate) use self::operations::is_log_transaction;
 use super::object::ObjectHistory;
-use super::violation::OperationPhrases;
+use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 
@@ -63,25 +63,26 @@ pub(crate) fn count_unpolled_messages(history: &History, indices: &[u32]) -> usi
         .map_or(0, |messages| losses::unpolled_messages(&calls, &messages).len())
 }
 
-/// The output of one log check, or the violation that it found.
+/// The result of one check of a Kafka-style log. `Err` holds the violation that the check found.
 type LogCheckResult<T> = Result<T, Box<InvariantViolation>>;
 
-/// Builds a violation with `operations` as its witnesses. Diagrams mark the last one with `label`.
+/// Builds a violation with `witness_indices` as its witness operations. Diagrams mark the last one
+/// with `diagram_label`.
 fn build_violation(
     history: &History,
     summary: &'static str,
-    operations: &[usize],
-    label: String,
-    explain: impl FnOnce(&OperationPhrases<'_>) -> String,
+    witness_indices: &[usize],
+    diagram_label: String,
+    explain: impl FnOnce(&OperationFormatter<'_>) -> String,
 ) -> Box<InvariantViolation> {
-    let mut distinct = operations.to_vec();
+    let mut distinct = witness_indices.to_vec();
     distinct.sort_unstable();
     distinct.dedup();
     Box::new(InvariantViolation {
         summary,
-        explanation: explain(&OperationPhrases::new(history, &distinct)),
+        explanation: explain(&OperationFormatter::new(history, &distinct)),
         notes: Vec::new(),
         witnesses: distinct.into_iter().map(WitnessOperation::new).collect(),
-        failing_operation: (operations.last().copied().unwrap_or_default(), label),
+        failing_operation: (witness_indices.last().copied().unwrap_or_default(), diagram_label),
     })
 }

@@ -15,13 +15,13 @@ use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::{OperationPhrases, display_value};
+use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 
 pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["txn", "read", "write"],
     check: |object, _| check_long_fork(object),
-    is_observation: |act| act.is_ok() && is_group_read(act) == Some(true),
+    is_observation: |act| act.is_ok() && is_read_transaction(act) == Some(true),
     valid_message: "showed its writes in the same order to all reads",
     vacuous_message: "no group of keys was read",
     count_duplicates: None,
@@ -30,7 +30,7 @@ pub(super) static RULE: InvariantRule = InvariantRule {
 /// One read or write within a transaction, such as `["r", key, value]`.
 struct LongForkMicroOp<'a> {
     is_read: bool,
-    /// JSON text, as is `value`.
+    /// The key, as JSON text. `value` is JSON text too.
     key: &'a str,
     value: &'a str,
 }
@@ -51,8 +51,9 @@ fn parse_micro_ops<'a>(json: &'a str) -> Option<Vec<LongForkMicroOp<'a>>> {
     micro_ops.into_iter().map(micro_op).collect()
 }
 
-/// Returns `Some(true)` for a group read, `Some(false)` for a single write, and `None` otherwise.
-fn is_group_read(op: &TimedOperation<'_>) -> Option<bool> {
+/// Returns `Some(true)` if the transaction only reads, `Some(false)` if it is a single write, and
+/// `None` for any other shape.
+fn is_read_transaction(op: &TimedOperation<'_>) -> Option<bool> {
     if op.f == "read" {
         return Some(true);
     }
@@ -65,30 +66,32 @@ fn is_group_read(op: &TimedOperation<'_>) -> Option<bool> {
     }
 }
 
-/// The only write to a key.
-struct UniqueWrite {
+/// A write in the long fork workload, which writes each key only once.
+struct LongForkWrite {
     index: usize,
     line: u64,
     value: String,
 }
 
-/// Maps each distinct view to the earliest-completing read that returned it. A view is the group's
-/// sorted keys, the number of writes seen, and the sorted keys of those writes.
-type ReadsByView<'a> = BTreeMap<(Vec<String>, usize, Vec<String>), TimedOperation<'a>>;
+/// The distinct read results, each with the read that returned it first.
+///
+/// A result is `(keys read, number of keys found written, keys found written)`. Both lists are
+/// sorted.
+type ReadsByWritesSeen<'a> = BTreeMap<(Vec<String>, usize, Vec<String>), TimedOperation<'a>>;
 
 fn check_long_fork(object: &ObjectHistory<'_>) -> InvariantResult {
-    let mut writes: FxHashMap<String, UniqueWrite> = FxHashMap::default();
+    let mut writes: FxHashMap<String, LongForkWrite> = FxHashMap::default();
     let mut reads = Vec::new();
     for op in object.non_failed_ops() {
-        if is_group_read(&op).ok_or_else(|| op.bad_value_reason())? {
+        if is_read_transaction(&op).ok_or_else(|| op.describe_invalid_value())? {
             reads.extend(Some(op).filter(TimedOperation::is_ok));
             continue;
         }
         let json = op.argument_json();
         for micro_op in parse_micro_ops(&json).into_iter().flatten() {
-            let write = UniqueWrite {
+            let write = LongForkWrite {
                 index: op.index,
-                line: op.invoke_line(),
+                line: op.invoke_line_number(),
                 value: micro_op.value.to_owned(),
             };
             if let Some(other) = writes.insert(micro_op.key.to_owned(), write) {
@@ -97,14 +100,14 @@ fn check_long_fork(object: &ObjectHistory<'_>) -> InvariantResult {
                     "lines {} and {} both write key {key}, but this model requires that each key \
                      is written only once",
                     other.line,
-                    op.invoke_line()
+                    op.invoke_line_number()
                 ));
             }
         }
     }
-    let mut views = ReadsByView::new();
+    let mut views = ReadsByWritesSeen::new();
     for read in reads {
-        let view = parse_view(&read, &writes)?;
+        let view = parse_keys_read_and_writes_seen(&read, &writes)?;
         let first = views.entry(view).or_insert(read);
         if (read.end_ns, read.index) < (first.end_ns, first.index) {
             *first = read;
@@ -113,14 +116,14 @@ fn check_long_fork(object: &ObjectHistory<'_>) -> InvariantResult {
     Ok(find_long_fork(&views).map(|fork| long_fork_violation(object, &writes, fork)))
 }
 
-fn parse_view(
+fn parse_keys_read_and_writes_seen(
     read: &TimedOperation<'_>,
-    writes: &FxHashMap<String, UniqueWrite>,
+    writes: &FxHashMap<String, LongForkWrite>,
 ) -> Result<(Vec<String>, usize, Vec<String>), String> {
     let json = read.result_json();
     let micro_ops = parse_micro_ops(&json)
         .filter(|micro_ops| micro_ops.iter().all(|micro_op| micro_op.is_read));
-    let micro_ops = micro_ops.ok_or_else(|| read.bad_value_reason())?;
+    let micro_ops = micro_ops.ok_or_else(|| read.describe_invalid_value())?;
     let (mut keys, mut seen) = (Vec::with_capacity(micro_ops.len()), Vec::new());
     for micro_op in micro_ops {
         keys.push(micro_op.key.to_owned());
@@ -132,7 +135,7 @@ fn parse_view(
             return Err(format!(
                 "the read on line {} returned {value} for key {key}, but no operation wrote that \
                  value",
-                read.result_line()
+                read.result_line_number()
             ));
         }
         seen.push(micro_op.key.to_owned());
@@ -140,7 +143,7 @@ fn parse_view(
     keys.sort_unstable();
     seen.sort_unstable();
     if keys.windows(2).any(|two| two[0] == two[1]) {
-        return Err(read.bad_value_reason());
+        return Err(read.describe_invalid_value());
     }
     Ok((keys, seen.len(), seen))
 }
@@ -152,10 +155,13 @@ struct LongFork<'a> {
     exclusive_keys: [&'a str; 2],
 }
 
-/// Returns the long fork that became certain first. The views of a group are adjacent in the map,
-/// sorted by the number of writes seen.
-fn find_long_fork<'a>(views: &'a ReadsByView<'a>) -> Option<LongFork<'a>> {
-    let neighbours = views.iter().zip(views.iter().skip(1));
+/// Finds two reads that each saw a write which the other missed. Of several such pairs, returns the
+/// one that completed first.
+///
+/// It is enough to compare neighbours, because the map sorts reads by their keys and then by the
+/// number of writes seen.
+fn find_long_fork<'a>(distinct_reads: &'a ReadsByWritesSeen<'a>) -> Option<LongFork<'a>> {
+    let neighbours = distinct_reads.iter().zip(distinct_reads.iter().skip(1));
     let forks = neighbours.filter(|((one, _), (other, _))| one.0 == other.0).filter_map(
         |((one, read), (other, next))| {
             let lacks = |view: &'a [String], other: &[String]| {
@@ -173,12 +179,12 @@ fn find_long_fork<'a>(views: &'a ReadsByView<'a>) -> Option<LongFork<'a>> {
 
 fn long_fork_violation(
     object: &ObjectHistory<'_>,
-    writes: &FxHashMap<String, UniqueWrite>,
+    writes: &FxHashMap<String, LongForkWrite>,
     fork: LongFork<'_>,
 ) -> InvariantViolation {
     let [one, other] = fork.reads.map(|read| read.index);
     let [x, y] = fork.exclusive_keys;
-    let phrases = OperationPhrases::new(object.history, &[one, other]);
+    let phrases = OperationFormatter::new(object.history, &[one, other]);
     let value = |key: &str| writes.get(key).map_or("null", |write| &write.value);
     let (x_name, y_name) = (display_value(&x), display_value(&y));
     let write_witnesses = [x, y]
@@ -187,7 +193,7 @@ fn long_fork_violation(
         .map(|write| WitnessOperation::new(write.index));
     let read_witness = |index, x_seen: &str, y_seen: &str| {
         let micro_ops = [format!(r#"["r",{x},{x_seen}]"#), format!(r#"["r",{y},{y_seen}]"#)];
-        WitnessOperation::with_items(index, &micro_ops)
+        WitnessOperation::with_result_excerpt(index, &micro_ops)
     };
     let read_witnesses =
         [read_witness(one, value(x), "null"), read_witness(other, "null", value(y))];

@@ -47,7 +47,7 @@ mod upsert;
 mod violation;
 
 pub(crate) use self::bank::transfer_accounts;
-pub(crate) use self::counter_results::{find_counter_violation, results_may_be_unrelated};
+pub(crate) use self::counter_results::{find_counter_violation, results_look_unrelated_to_counter};
 pub(crate) use self::log::{SEEK_TO_BEGINNING, count_unpolled_messages, is_log_transaction};
 pub(crate) use self::object::has_flag;
 use self::object::{ObjectHistory, TimedOperation};
@@ -89,7 +89,8 @@ pub(crate) struct InvariantRule {
     pub(crate) valid_message: &'static str,
     /// Report text for a vacuous history, in which no operation tests the invariant.
     pub(crate) vacuous_message: &'static str,
-    /// Counts duplicate deliveries, for models that allow them.
+    /// Counts the elements that were dequeued more often than enqueued. Set only for models that
+    /// allow such duplicates.
     count_duplicates: Option<fn(&ObjectHistory<'_>) -> usize>,
 }
 
@@ -129,43 +130,53 @@ impl InvariantRule {
 
     /// Returns whether any of these operations could have violated the invariant. If none could,
     /// the check is vacuous.
-    pub(crate) fn has_observation(&self, history: &History, indices: &[u32]) -> bool {
-        ObjectHistory { history, indices }.non_failed_ops().any(|op| (self.is_observation)(&op))
+    pub(crate) fn is_tested_by(&self, history: &History, operation_indices: &[u32]) -> bool {
+        ObjectHistory { history, indices: operation_indices }
+            .non_failed_ops()
+            .any(|op| (self.is_observation)(&op))
     }
 
-    /// Counts the elements that were dequeued too often, which the model allows but reports
-    /// mention.
+    /// Counts the elements that were dequeued more often than they were enqueued. The model allows
+    /// such duplicates, but reports mention them.
     pub(crate) fn duplicate_count(&self, history: &History, indices: &[u32]) -> usize {
         self.count_duplicates.map_or(0, |count| count(&ObjectHistory { history, indices }))
     }
 
-    /// Returns whether the model supports every operation of `history` that did not fail.
-    pub(crate) fn supports_history(&self, history: &History) -> bool {
-        !history.operations.iter().any(|operation| self.is_unsupported(history, operation))
+    /// Returns whether the model supports all operations in `history`, ignoring failed ones.
+    pub(crate) fn supports_all_operations(&self, history: &History) -> bool {
+        !history
+            .operations
+            .iter()
+            .any(|operation| self.is_unsupported_operation(history, operation))
     }
 
-    pub(crate) fn is_unsupported(&self, history: &History, operation: &Operation) -> bool {
+    pub(crate) fn is_unsupported_operation(
+        &self,
+        history: &History,
+        operation: &Operation,
+    ) -> bool {
         operation.outcome != Outcome::Fail && !self.functions.contains(&history.function(operation))
     }
 
-    pub(crate) fn check_object(
+    pub(crate) fn check_object_history(
         &self,
         object: &ObjectHistory<'_>,
-        choice: ModelChoice,
+        model: ModelChoice,
     ) -> InvariantResult {
         let operations =
             object.indices.iter().map(|&index| &object.history.operations[index as usize]);
         let mut unsupported =
-            operations.filter(|operation| self.is_unsupported(object.history, operation));
+            operations.filter(|operation| self.is_unsupported_operation(object.history, operation));
         match unsupported.next() {
             Some(operation) => Err(object::unsupported_reason(object.history, operation)),
-            None => (self.check)(object, choice),
+            None => (self.check)(object, model),
         }
     }
 }
 
 impl ModelChoice {
-    /// Returns whether the model is checked by an invariant instead of a linearizability search.
+    /// Returns whether histories of this model are checked against a simple invariant, such as a
+    /// bank's constant total, instead of for linearizability.
     pub fn is_invariant(self) -> bool {
         InvariantRule::for_model(self).is_some()
     }

@@ -46,7 +46,7 @@ impl<'a> ObjectHistory<'a> {
     }
 
     /// Returns the first failed operation with function `f` and argument `value`.
-    pub(super) fn find_failed(&self, f: &str, value: &ModelValue) -> Option<TimedOperation<'a>> {
+    pub(super) fn find_failed_op(&self, f: &str, value: &ModelValue) -> Option<TimedOperation<'a>> {
         self.timed_ops().find(|op| {
             op.operation.outcome == Outcome::Fail && op.f == f && op.argument() == *value
         })
@@ -68,11 +68,11 @@ impl<'a> ObjectHistory<'a> {
         })
     }
 
-    /// Returns the successful reads that must be complete: the last one, and those marked `final?`.
-    /// Each comes with a clause that describes it in an explanation.
+    /// Returns the successful reads that must show the final state: the last read, and any marked
+    /// `final?`. Each comes with a phrase for violation messages, such as "which is the last read".
     pub(super) fn final_reads(&self) -> Vec<(TimedOperation<'a>, &'static str)> {
         let reads = || self.non_failed_ops().filter(|op| op.f == "read" && op.is_ok());
-        let Some(last) = reads().max_by_key(|read| (read.end_ns, read.result_line())) else {
+        let Some(last) = reads().max_by_key(|read| (read.end_ns, read.result_line_number())) else {
             return Vec::new();
         };
         let marked = reads().filter(|read| read.index != last.index && read.has_flag("final"));
@@ -132,22 +132,22 @@ impl<'a> TimedOperation<'a> {
         has_flag(self.history, self.operation, name)
     }
 
-    pub(super) fn invoke_line(&self) -> u64 {
+    pub(super) fn invoke_line_number(&self) -> u64 {
         self.operation.invoke_line()
     }
 
     /// Returns the line of the completion, or of the invocation if there is no completion.
-    pub(super) fn result_line(&self) -> u64 {
+    pub(super) fn result_line_number(&self) -> u64 {
         self.operation.complete_line().unwrap_or(self.operation.invoke_line())
     }
 
     /// Returns the reason for an unknown verdict when the model cannot interpret this operation's
     /// value.
-    pub(super) fn bad_value_reason(&self) -> String {
+    pub(super) fn describe_invalid_value(&self) -> String {
         format!(
             "`{}` on line {} has a value that this model cannot interpret",
             self.f,
-            self.result_line()
+            self.result_line_number()
         )
     }
 }

@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::OperationPhrases;
+use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
@@ -23,20 +23,20 @@ use crate::history::operation::{Operation, Outcome};
 use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
 
-pub(super) static OWNER: InvariantRule = owned_lock_rule(|object, _| {
-    check_owned_lock(object, LockFeatures { reentrant: false, fenced: false })
+pub(super) static OWNER: InvariantRule = lock_invariant_with_check(|object, _| {
+    check_owned_lock(object, LockSemantics { reentrant: false, fenced: false })
 });
-pub(super) static REENTRANT: InvariantRule = owned_lock_rule(|object, _| {
-    check_owned_lock(object, LockFeatures { reentrant: true, fenced: false })
+pub(super) static REENTRANT: InvariantRule = lock_invariant_with_check(|object, _| {
+    check_owned_lock(object, LockSemantics { reentrant: true, fenced: false })
 });
-pub(super) static FENCED: InvariantRule = owned_lock_rule(|object, _| {
-    check_owned_lock(object, LockFeatures { reentrant: false, fenced: true })
+pub(super) static FENCED: InvariantRule = lock_invariant_with_check(|object, _| {
+    check_owned_lock(object, LockSemantics { reentrant: false, fenced: true })
 });
-pub(super) static REENTRANT_FENCED: InvariantRule = owned_lock_rule(|object, _| {
-    check_owned_lock(object, LockFeatures { reentrant: true, fenced: true })
+pub(super) static REENTRANT_FENCED: InvariantRule = lock_invariant_with_check(|object, _| {
+    check_owned_lock(object, LockSemantics { reentrant: true, fenced: true })
 });
 
-const fn owned_lock_rule(
+const fn lock_invariant_with_check(
     check: fn(&ObjectHistory<'_>, crate::model::ModelChoice) -> InvariantResult,
 ) -> InvariantRule {
     InvariantRule {
@@ -49,17 +49,17 @@ const fn owned_lock_rule(
     }
 }
 
-/// The features of an owned lock.
+/// Says whether the lock under test is reentrant, and whether it issues fencing tokens.
 #[derive(Clone, Copy)]
-struct LockFeatures {
+struct LockSemantics {
     /// Whether the owner may acquire the lock again while holding it.
     reentrant: bool,
     /// Whether each new holder gets a larger fencing token.
     fenced: bool,
 }
 
-/// An interval during which a client certainly holds the lock.
-struct OwnedLockHold {
+/// A time interval during which one client definitely held the lock.
+struct LockHeldInterval {
     from_ns: i64,
     until_ns: i64,
     /// Indices of the hold's `acquire` operations, in order.
@@ -70,24 +70,25 @@ struct OwnedLockHold {
 
 /// The holds and misuses of a lock, collected over all clients.
 #[derive(Default)]
-struct LockUsage {
-    holds: Vec<OwnedLockHold>,
-    /// Indices of the first two `acquire` operations by which a client re-entered a non-reentrant
-    /// lock.
+struct LockHistorySummary {
+    holds: Vec<LockHeldInterval>,
+    /// The first case of a client acquiring a non-reentrant lock that it already held, as the
+    /// indices of its two `acquire` operations.
     double_acquire: Option<(usize, usize)>,
-    /// Index and completion time of each `release` by a client that did not hold the lock.
+    /// The `release` operations by clients that did not hold the lock, each as (operation index,
+    /// completion time).
     unheld_releases: Vec<(usize, i64)>,
     /// Invocation time of the earliest indeterminate operation.
     first_unknown_ns: Option<i64>,
 }
 
-fn check_owned_lock(object: &ObjectHistory<'_>, features: LockFeatures) -> InvariantResult {
-    let mut usage = LockUsage::from_object(object, features);
+fn check_owned_lock(object: &ObjectHistory<'_>, features: LockSemantics) -> InvariantResult {
+    let mut usage = LockHistorySummary::from_object(object, features);
     if let Some((first, second)) = usage.double_acquire {
         return Ok(Some(double_acquire_violation(object, first, second)));
     }
     usage.holds.light_sort_by_key(|hold| (hold.from_ns, hold.until_ns));
-    let mut longest: Option<&OwnedLockHold> = None;
+    let mut longest: Option<&LockHeldInterval> = None;
     for hold in &usage.holds {
         if let Some(before) = longest.filter(|before| before.until_ns > hold.from_ns) {
             return Ok(Some(overlap_violation(object, before, hold)));
@@ -112,23 +113,23 @@ fn check_owned_lock(object: &ObjectHistory<'_>, features: LockFeatures) -> Invar
     Ok(if features.fenced { find_stale_token(object, &usage.holds) } else { None })
 }
 
-impl LockUsage {
-    fn from_object(object: &ObjectHistory<'_>, features: LockFeatures) -> LockUsage {
+impl LockHistorySummary {
+    fn from_object(object: &ObjectHistory<'_>, features: LockSemantics) -> LockHistorySummary {
         let mut by_process: BTreeMap<u64, Vec<TimedOperation<'_>>> = BTreeMap::new();
         for op in object.non_failed_ops() {
             by_process.entry(op.process()).or_default().push(op);
         }
-        let mut usage = LockUsage::default();
+        let mut usage = LockHistorySummary::default();
         for ops in by_process.values_mut() {
             ops.light_sort_by_key(|op| (op.start_ns, op.end_ns));
-            usage.record_client(ops, features);
+            usage.record_client_operations(ops, features);
         }
         usage
     }
 
     /// Records the operations of one client, given in invocation order.
-    fn record_client(&mut self, ops: &[TimedOperation<'_>], features: LockFeatures) {
-        let mut held: Option<OwnedLockHold> = None;
+    fn record_client_operations(&mut self, ops: &[TimedOperation<'_>], semantics: LockSemantics) {
+        let mut held: Option<LockHeldInterval> = None;
         let mut depth = 0_usize;
         for op in ops {
             let is_acquire = op.f == "acquire";
@@ -139,7 +140,7 @@ impl LockUsage {
                 depth = 0;
             } else if is_acquire {
                 depth += 1;
-                let hold = held.get_or_insert_with(|| OwnedLockHold {
+                let hold = held.get_or_insert_with(|| LockHeldInterval {
                     from_ns: op.end_ns,
                     until_ns: i64::MAX,
                     acquire_indices: Vec::new(),
@@ -147,7 +148,7 @@ impl LockUsage {
                 });
                 hold.acquire_indices.push(op.index);
                 if let (false, &[.., first, second]) =
-                    (features.reentrant, &hold.acquire_indices[..])
+                    (semantics.reentrant, &hold.acquire_indices[..])
                 {
                     self.double_acquire.get_or_insert((first, second));
                 }
@@ -164,18 +165,18 @@ impl LockUsage {
     }
 }
 
-impl OwnedLockHold {
-    fn ended_by(self, op: &TimedOperation<'_>) -> OwnedLockHold {
-        OwnedLockHold { until_ns: op.start_ns, end_index: Some(op.index), ..self }
+impl LockHeldInterval {
+    fn ended_by(self, op: &TimedOperation<'_>) -> LockHeldInterval {
+        LockHeldInterval { until_ns: op.start_ns, end_index: Some(op.index), ..self }
     }
 }
 
 /// Finds the first holder whose fencing token is not greater than all earlier tokens.
 fn find_stale_token(
     object: &ObjectHistory<'_>,
-    holds: &[OwnedLockHold],
+    holds: &[LockHeldInterval],
 ) -> Option<InvariantViolation> {
-    let tokens = |hold: &OwnedLockHold| {
+    let tokens = |hold: &LockHeldInterval| {
         let with_token = |&index: &usize| Some((fencing_token(object.history, index)?, index));
         hold.acquire_indices.iter().filter_map(with_token).collect::<Vec<(i64, usize)>>()
     };
@@ -211,8 +212,10 @@ fn fencing_token(history: &History, index: usize) -> Option<i64> {
     }
 }
 
-/// Returns whether the results of `acquire` look like fencing tokens: every successful one returns
-/// a number, and the numbers differ or come from a token field.
+/// Returns whether `acquire` appears to return fencing tokens.
+///
+/// Every successful `acquire` must return a number. A constant is not taken for a token, so the
+/// numbers must also vary, unless they are in a token field of a map.
 pub(crate) fn has_fencing_tokens(history: &History) -> bool {
     let is_acquired = |operation: &Operation| {
         operation.outcome == Outcome::Ok && history.function(operation) == "acquire"
@@ -254,12 +257,12 @@ pub(crate) fn has_stale_fencing_token(history: &History) -> bool {
 
 fn overlap_violation(
     object: &ObjectHistory<'_>,
-    first: &OwnedLockHold,
-    second: &OwnedLockHold,
+    first: &LockHeldInterval,
+    second: &LockHeldInterval,
 ) -> InvariantViolation {
     let (one, other) = (first.acquire_indices[0], second.acquire_indices[0]);
     // A reentrant holder must release the lock as often as it acquired it.
-    let hold_indices = |hold: &OwnedLockHold| {
+    let hold_indices = |hold: &LockHeldInterval| {
         hold.acquire_indices.iter().copied().chain(hold.end_index).collect::<Vec<usize>>()
     };
     let indices: Vec<usize> = match (first.acquire_indices.len(), second.acquire_indices.len()) {
@@ -268,10 +271,10 @@ fn overlap_violation(
         // acquisitions.
         _ => vec![one, other],
     };
-    let phrases = OperationPhrases::new(object.history, &indices);
-    let (holder, taker) = (phrases.process(one), phrases.process(other));
+    let phrases = OperationFormatter::new(object.history, &indices);
+    let (holder, taker) = (phrases.format_process(one), phrases.format_process(other));
     let kept = match first.end_index {
-        Some(end_index) => format!("held it until {}", phrases.invoked_at(end_index)),
+        Some(end_index) => format!("held it until {}", phrases.format_invocation_time(end_index)),
         None => "never released it".to_owned(),
     };
     InvariantViolation {
@@ -292,8 +295,8 @@ fn double_acquire_violation(
     first: usize,
     second: usize,
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[first, second]);
-    let owner = phrases.process(first);
+    let phrases = OperationFormatter::new(object.history, &[first, second]);
+    let owner = phrases.format_process(first);
     InvariantViolation {
         summary: "was acquired twice by its owner",
         explanation: format!(
@@ -308,12 +311,12 @@ fn double_acquire_violation(
 }
 
 fn unheld_release_violation(object: &ObjectHistory<'_>, index: usize) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[index]);
+    let phrases = OperationFormatter::new(object.history, &[index]);
     InvariantViolation {
         summary: "was released by a client that did not hold it",
         explanation: format!(
             "{} released the lock at {} without holding it",
-            phrases.process(index),
+            phrases.format_process(index),
             phrases.completed_at(index)
         ),
         notes: Vec::new(),
@@ -322,27 +325,30 @@ fn unheld_release_violation(object: &ObjectHistory<'_>, index: usize) -> Invaria
     }
 }
 
-/// `higher` and `older` are `(token, index)` pairs; `end_index` ended the hold with the higher
-/// token.
+/// Builds the violation for a lock owner whose fencing token is not greater than an earlier
+/// owner's.
+///
+/// Each acquire is given as `(token, operation index)`. `release_index` is the operation with which
+/// the earlier owner gave up the lock, or may have.
 fn stale_token_violation(
     object: &ObjectHistory<'_>,
-    higher: (i64, usize),
-    end_index: Option<usize>,
-    older: (i64, usize),
+    earlier_acquire: (i64, usize),
+    release_index: Option<usize>,
+    later_acquire: (i64, usize),
 ) -> InvariantViolation {
-    let indices = [higher.1].into_iter().chain(end_index).chain([older.1]);
-    let phrases = OperationPhrases::new(object.history, &[higher.1, older.1]);
+    let indices = [earlier_acquire.1].into_iter().chain(release_index).chain([later_acquire.1]);
+    let phrases = OperationFormatter::new(object.history, &[earlier_acquire.1, later_acquire.1]);
     InvariantViolation {
         summary: "gave a new owner an older fencing token",
         explanation: format!(
             "{} acquired the lock with fencing token {} at {}, but {} acquired it later with \
              token {}, at {}",
-            phrases.process(higher.1),
-            higher.0,
-            phrases.completed_at(higher.1),
-            phrases.process(older.1),
-            older.0,
-            phrases.completed_at(older.1)
+            phrases.format_process(earlier_acquire.1),
+            earlier_acquire.0,
+            phrases.completed_at(earlier_acquire.1),
+            phrases.format_process(later_acquire.1),
+            later_acquire.0,
+            phrases.completed_at(later_acquire.1)
         ),
         notes: vec![
             "fencing tokens must increase; otherwise a store that checks them would reject the \
@@ -350,6 +356,6 @@ fn stale_token_violation(
                 .to_owned(),
         ],
         witnesses: indices.map(WitnessOperation::new).collect(),
-        failing_operation: (older.1, format!("token {} issued earlier", higher.0)),
+        failing_operation: (later_acquire.1, format!("token {} issued earlier", earlier_acquire.0)),
     }
 }

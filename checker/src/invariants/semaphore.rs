@@ -9,7 +9,7 @@
 //! message names the smallest capacity that makes the history valid.
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::OperationPhrases;
+use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
@@ -25,10 +25,11 @@ pub(super) static RULE: InvariantRule = InvariantRule {
     count_duplicates: None,
 };
 
-/// A new maximum in the number of permits held at once.
-struct PermitPeak {
+/// A moment at which more permits were held than ever before.
+struct PeakPermitsHeld {
     held: usize,
-    /// Indices of the unreleased acquisitions. These exceed `held` by one for each surplus release.
+    /// Indices of the `acquire` operations not yet released. There can be more than `held` of them,
+    /// because a `release` with no matching `acquire` also lowers `held`.
     acquired: Vec<usize>,
 }
 
@@ -38,9 +39,12 @@ fn check_semaphore(object: &ObjectHistory<'_>, choice: ModelChoice) -> Invariant
         _ => None,
     };
     let allowed = permits.unwrap_or(1);
-    let Some(peak) = permit_peaks(object).find(|peak| peak.held > allowed) else { return Ok(None) };
+    let Some(peak) = permits_held_record_highs(object).find(|peak| peak.held > allowed) else {
+        return Ok(None);
+    };
     if permits.is_none() {
-        let most = permit_peaks(object).map(|peak| peak.held).max().unwrap_or(peak.held);
+        let most =
+            permits_held_record_highs(object).map(|peak| peak.held).max().unwrap_or(peak.held);
         return Err(format!(
             "up to {most} permits were held at once, but the semaphore's capacity is unknown; \
              specify it, for example with `--model semaphore-{most}`"
@@ -49,20 +53,24 @@ fn check_semaphore(object: &ObjectHistory<'_>, choice: ModelChoice) -> Invariant
     Ok(Some(capacity_violation(object, &peak, allowed)))
 }
 
-/// Returns the most permits that were certainly held at once on any object; 0 if none was acquired.
+/// Returns the highest number of permits that clients certainly held at the same time, on any one
+/// semaphore in the history.
 pub(crate) fn max_permits_held(history: &History) -> usize {
     let by_key = OperationsByKey::new(history);
     let max_for_key = |key| {
         let object = ObjectHistory { history, indices: by_key.indices(key) };
-        permit_peaks(&object).map(|peak| peak.held).max().unwrap_or_default()
+        permits_held_record_highs(&object).map(|peak| peak.held).max().unwrap_or_default()
     };
     by_key.keys().map(max_for_key).max().unwrap_or_default()
 }
 
-/// Yields each new maximum in the number of permits held at once.
-fn permit_peaks<'a>(object: &ObjectHistory<'a>) -> impl Iterator<Item = PermitPeak> + use<'a> {
+/// Goes through the operations in time order, and yields an item whenever more permits are held
+/// than ever before.
+fn permits_held_record_highs<'a>(
+    object: &ObjectHistory<'a>,
+) -> impl Iterator<Item = PeakPermitsHeld> + use<'a> {
     let mut events: Vec<(i64, bool, TimedOperation<'a>)> =
-        object.non_failed_ops().filter_map(permit_event).collect();
+        object.non_failed_ops().filter_map(permit_count_change).collect();
     // At equal times releases come first, because the two operations may have overlapped.
     events.light_sort_by_key(|(time_ns, is_acquire, op)| (*time_ns, *is_acquire, op.index));
     let (mut unreleased, mut n_surplus_releases, mut most): (
@@ -84,14 +92,16 @@ fn permit_peaks<'a>(object: &ObjectHistory<'a>) -> impl Iterator<Item = PermitPe
         let held = unreleased.len().saturating_sub(n_surplus_releases);
         (held > most).then(|| {
             most = held;
-            PermitPeak { held, acquired: unreleased.iter().map(|op| op.index).collect() }
+            PeakPermitsHeld { held, acquired: unreleased.iter().map(|op| op.index).collect() }
         })
     })
 }
 
-/// Returns when the operation is assumed to take effect and whether it acquires a permit, or `None`
-/// for an indeterminate `acquire`.
-fn permit_event<'a>(op: TimedOperation<'a>) -> Option<(i64, bool, TimedOperation<'a>)> {
+/// Returns when `op` changes the number of permits held, as `(time_ns, is_acquire, op)`.
+///
+/// To avoid false positives, a permit counts as held for as short a time as possible: from the
+/// completion of `acquire` to the invocation of `release`. An indeterminate `acquire` gives `None`.
+fn permit_count_change<'a>(op: TimedOperation<'a>) -> Option<(i64, bool, TimedOperation<'a>)> {
     match op.f {
         "acquire" => op.is_ok().then_some((op.end_ns, true, op)),
         _ => Some((op.start_ns, false, op)),
@@ -100,10 +110,10 @@ fn permit_event<'a>(op: TimedOperation<'a>) -> Option<(i64, bool, TimedOperation
 
 fn capacity_violation(
     object: &ObjectHistory<'_>,
-    peak: &PermitPeak,
+    peak: &PeakPermitsHeld,
     allowed: usize,
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &peak.acquired);
+    let phrases = OperationFormatter::new(object.history, &peak.acquired);
     let last = peak.acquired[peak.acquired.len() - 1];
     let permits = if allowed == 1 { "1 permit".to_owned() } else { format!("{allowed} permits") };
     InvariantViolation {
@@ -111,7 +121,7 @@ fn capacity_violation(
         explanation: format!(
             "{} acquired a permit at {}, although the semaphore has only {permits}, with {} \
              already held and no release in progress",
-            phrases.process(last),
+            phrases.format_process(last),
             phrases.completed_at(last),
             peak.held - 1,
         ),

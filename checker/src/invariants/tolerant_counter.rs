@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use super::counter_results::{self, CounterAddition};
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::OperationPhrases;
+use super::violation::OperationFormatter;
 use super::{
     InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
 };
@@ -34,7 +34,8 @@ pub(super) static RULE: InvariantRule = InvariantRule {
 /// Maximum number of subset sums of pending additions to enumerate.
 const SUMS_MAX: usize = 1 << 20;
 
-/// Maximum number of pending additions that a witness lists individually.
+/// Maximum number of concurrent or indeterminate additions that a violation report lists one by
+/// one.
 const LISTED_MAX: usize = 20;
 
 fn check_counter(object: &ObjectHistory<'_>) -> InvariantResult {
@@ -50,9 +51,9 @@ fn check_counter(object: &ObjectHistory<'_>) -> InvariantResult {
 fn check_final_read(
     object: &ObjectHistory<'_>,
     additions: &[CounterAddition<'_>],
-    (read, description): &(TimedOperation<'_>, &str),
+    (read, why_final): &(TimedOperation<'_>, &str),
 ) -> InvariantResult {
-    let result = i128::from(read.result().integer().ok_or_else(|| read.bad_value_reason())?);
+    let result = i128::from(read.result().integer().ok_or_else(|| read.describe_invalid_value())?);
     let invoked = additions.iter().filter(|addition| addition.op.start_ns <= read.end_ns);
     let (certain, pending): (Vec<&CounterAddition<'_>>, Vec<&CounterAddition<'_>>) =
         invoked.partition(|addition| addition.op.end_ns < read.start_ns);
@@ -60,19 +61,20 @@ fn check_final_read(
     match has_subset_sum(result - sum, &pending) {
         Some(true) => Ok(None),
         Some(false) => {
-            Ok(Some(wrong_sum_violation(object, (read, description), sum, &certain, &pending)))
+            Ok(Some(wrong_sum_violation(object, (read, why_final), sum, &certain, &pending)))
         }
         None => Err(format!(
             "the read on line {} cannot be checked: so many additions were in progress or had an \
              unknown outcome that the checker cannot try all of their possible sums",
-            read.result_line()
+            read.result_line_number()
         )),
     }
 }
 
-/// Returns whether a subset of `pending` adds up to `target`, or `None` if there are too many sums.
-fn has_subset_sum(target: i128, pending: &[&CounterAddition<'_>]) -> Option<bool> {
-    let amounts = || pending.iter().map(|addition| i128::from(addition.amount));
+/// Returns whether the amounts of some subset of `additions` add up to `target`. Gives up and
+/// returns `None` after `SUMS_MAX` distinct sums.
+fn has_subset_sum(target: i128, additions: &[&CounterAddition<'_>]) -> Option<bool> {
+    let amounts = || additions.iter().map(|addition| i128::from(addition.amount));
     let least: i128 = amounts().filter(|amount| *amount < 0).sum();
     let most: i128 = amounts().filter(|amount| *amount > 0).sum();
     if !(least..=most).contains(&target) {
@@ -100,27 +102,29 @@ fn has_subset_sum(target: i128, pending: &[&CounterAddition<'_>]) -> Option<bool
 
 fn wrong_sum_violation(
     object: &ObjectHistory<'_>,
-    (read, description): (&TimedOperation<'_>, &str),
-    sum: i128,
-    certain: &[&CounterAddition<'_>],
-    pending: &[&CounterAddition<'_>],
+    (read, why_final): (&TimedOperation<'_>, &str),
+    completed_sum: i128,
+    completed_additions: &[&CounterAddition<'_>],
+    pending_additions: &[&CounterAddition<'_>],
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[read.index]);
+    let phrases = OperationFormatter::new(object.history, &[read.index]);
     let indices = |additions: &[&CounterAddition<'_>]| {
         additions.iter().map(|addition| addition.op.index).collect::<Vec<usize>>()
     };
     let mut witnesses: Vec<WitnessOperation> = vec![WitnessOperation::new(read.index)];
-    witnesses.extend(WitnessOperation::from_additions(indices(certain)));
-    if pending.len() <= LISTED_MAX {
-        witnesses.extend(indices(pending).into_iter().map(WitnessOperation::new));
+    witnesses.extend(WitnessOperation::from_counter_additions(indices(completed_additions)));
+    if pending_additions.len() <= LISTED_MAX {
+        witnesses.extend(indices(pending_additions).into_iter().map(WitnessOperation::new));
     } else {
         let (less, more): (Vec<&CounterAddition<'_>>, Vec<&CounterAddition<'_>>) =
-            pending.iter().partition(|addition| addition.amount < 0);
+            pending_additions.iter().partition(|addition| addition.amount < 0);
         witnesses.extend(
-            [less, more].iter().filter_map(|part| WitnessOperation::from_additions(indices(part))),
+            [less, more]
+                .iter()
+                .filter_map(|part| WitnessOperation::from_counter_additions(indices(part))),
         );
     }
-    let notes = match pending.len() {
+    let notes = match pending_additions.len() {
         0 => Vec::new(),
         1 => vec![
             "1 other addition may or may not have taken effect, but neither case explains the \
@@ -135,13 +139,13 @@ fn wrong_sum_violation(
     InvariantViolation {
         summary: "has the wrong final value",
         explanation: format!(
-            "{}, {description}, returned {}, although the additions acknowledged before it began add up \
-             to {sum}",
+            "{}, {why_final}, returned {}, although the additions acknowledged before it began add up \
+             to {completed_sum}",
             phrases.describe_read(read.index),
             read.result()
         ),
         notes,
         witnesses,
-        failing_operation: (read.index, format!("additions total {sum}")),
+        failing_operation: (read.index, format!("additions total {completed_sum}")),
     }
 }

@@ -13,7 +13,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::{OperationPhrases, display_value, pluralise};
+use super::violation::{OperationFormatter, display_value, pluralise};
 use super::{
     InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
 };
@@ -23,7 +23,7 @@ use crate::sorting::LightSort as _;
 
 pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["add", "broadcast", "read"],
-    check: |object, _| check_set(object),
+    check: |object, _| check_final_set_reads(object),
     is_observation: |act| act.f == "read" && act.is_ok() && act.result_id() != ValueId::NULL,
     valid_message: "contained every acknowledged element at the last read, and no unexpected element",
     vacuous_message: "the set was never read",
@@ -31,7 +31,7 @@ pub(super) static RULE: InvariantRule = InvariantRule {
 };
 
 pub(super) static FULL: InvariantRule = InvariantRule {
-    check: |object, _| check_set_full(object),
+    check: |object, _| check_all_set_reads(object),
     valid_message: "contained every acknowledged or previously read element at the last read, and no \
          unexpected element",
     ..RULE
@@ -43,16 +43,17 @@ fn is_add(op: &TimedOperation<'_>) -> bool {
     ADDS.contains(&op.f)
 }
 
-fn check_set_full(object: &ObjectHistory<'_>) -> InvariantResult {
-    if let Some(violation) = check_set(object)? {
+fn check_all_set_reads(object: &ObjectHistory<'_>) -> InvariantResult {
+    if let Some(violation) = check_final_set_reads(object)? {
         return Ok(Some(violation));
     }
     let mut reads: Vec<TimedOperation<'_>> =
         object.non_failed_ops().filter(|op| (RULE.is_observation)(op)).collect();
-    reads.light_sort_by_key(|read| (read.end_ns, read.result_line()));
+    reads.light_sort_by_key(|read| (read.end_ns, read.result_line_number()));
     let Some(last) = reads.last() else { return Ok(None) };
-    let members =
-        |read: &TimedOperation<'_>| read.result().members().ok_or_else(|| read.bad_value_reason());
+    let members = |read: &TimedOperation<'_>| {
+        read.result().members().ok_or_else(|| read.describe_invalid_value())
+    };
     let mut finals = vec![(*last, "which is the last read")];
     let is_other = |(read, _): &(TimedOperation<'_>, &str)| {
         read.index != last.index && (RULE.is_observation)(read)
@@ -88,27 +89,27 @@ fn check_set_full(object: &ObjectHistory<'_>) -> InvariantResult {
 
 fn vanished_element_violation(
     object: &ObjectHistory<'_>,
-    (last, description): &(TimedOperation<'_>, &str),
-    read: &TimedOperation<'_>,
+    (final_read, why_final): &(TimedOperation<'_>, &str),
+    earlier_read: &TimedOperation<'_>,
     element: &ModelValue,
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[read.index, last.index]);
+    let phrases = OperationFormatter::new(object.history, &[earlier_read.index, final_read.index]);
     let name = display_value(element);
     let add = object.non_failed_ops().find(|op| is_add(op) && op.argument() == *element);
     let witnesses = add.into_iter().map(|add| WitnessOperation::new(add.index)).chain([
-        WitnessOperation::with_items(read.index, &[element.to_string()]),
-        WitnessOperation::with_items(last.index, &[]),
+        WitnessOperation::with_result_excerpt(earlier_read.index, &[element.to_string()]),
+        WitnessOperation::with_result_excerpt(final_read.index, &[]),
     ]);
     InvariantViolation {
         summary: "lost an element",
         explanation: format!(
-            "{}, {description}, is missing {name}, although {} had returned that element",
-            phrases.describe_read(last.index),
-            phrases.describe_read(read.index)
+            "{}, {why_final}, is missing {name}, although {} had returned that element",
+            phrases.describe_read(final_read.index),
+            phrases.describe_read(earlier_read.index)
         ),
         notes: Vec::new(),
         witnesses: witnesses.collect(),
-        failing_operation: (last.index, format!("{name} was read earlier")),
+        failing_operation: (final_read.index, format!("{name} was read earlier")),
     }
 }
 
@@ -117,28 +118,28 @@ fn duplicate_element_violation(
     read: &TimedOperation<'_>,
     element: &ModelValue,
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[read.index]);
+    let phrases = OperationFormatter::new(object.history, &[read.index]);
     let (name, json) = (display_value(element), element.to_string());
     InvariantViolation {
         summary: "contains the same element twice",
         explanation: format!("{} returned {name} twice", phrases.describe_read(read.index)),
         notes: Vec::new(),
-        witnesses: vec![WitnessOperation::with_items(read.index, &[json.clone(), json])],
+        witnesses: vec![WitnessOperation::with_result_excerpt(read.index, &[json.clone(), json])],
         failing_operation: (read.index, format!("{name} appears twice")),
     }
 }
 
-fn check_set(object: &ObjectHistory<'_>) -> InvariantResult {
+fn check_final_set_reads(object: &ObjectHistory<'_>) -> InvariantResult {
     let is_null_add = |op: &TimedOperation<'_>| is_add(op) && op.argument() == ModelValue::Null;
     if let Some(add) = object.non_failed_ops().find(is_null_add) {
-        return Err(add.bad_value_reason());
+        return Err(add.describe_invalid_value());
     }
     first_violation(object.final_reads().into_iter().map(|read| check_final_read(object, read)))
 }
 
 fn check_final_read(
     object: &ObjectHistory<'_>,
-    (read, description): (TimedOperation<'_>, &str),
+    (read, why_final): (TimedOperation<'_>, &str),
 ) -> InvariantResult {
     let adds = || object.non_failed_ops().filter(is_add);
     let is_acknowledged = |add: &TimedOperation<'_>| add.end_ns < read.start_ns;
@@ -148,84 +149,91 @@ fn check_final_read(
         let is_ambiguous = adds().any(|add| is_acknowledged(&add));
         let reason = || {
             format!(
-                "the read on line {}, {description}, has no recorded result",
-                read.result_line()
+                "the read on line {}, {why_final}, has no recorded result",
+                read.result_line_number()
             )
         };
         return if is_ambiguous { Err(reason()) } else { Ok(None) };
     }
     let members: FxHashSet<ModelValue> =
-        result.members().ok_or_else(|| read.bad_value_reason())?.into_iter().collect();
+        result.members().ok_or_else(|| read.describe_invalid_value())?.into_iter().collect();
     let lost: Vec<TimedOperation<'_>> =
         adds().filter(|add| is_acknowledged(add) && !members.contains(&add.argument())).collect();
     if let Some(first) = lost.iter().min_by_key(|add| (add.end_ns, add.index)) {
-        return Ok(Some(lost_add_violation(object, (&read, description), first, lost.len() - 1)));
+        return Ok(Some(lost_add_violation(object, (&read, why_final), first, lost.len() - 1)));
     }
     let invoked: FxHashSet<ModelValue> =
         adds().filter(|add| add.start_ns <= read.end_ns).map(|add| add.argument()).collect();
     let unexpected = members.into_iter().filter(|member| !invoked.contains(member)).min();
     Ok(unexpected.map(|element| {
-        unexpected_element_violation(object, &read, &format!(", {description},"), &element)
+        unexpected_element_violation(object, &read, &format!(", {why_final},"), &element)
     }))
 }
 
 fn lost_add_violation(
     object: &ObjectHistory<'_>,
-    (read, description): (&TimedOperation<'_>, &str),
+    (read, why_final): (&TimedOperation<'_>, &str),
     add: &TimedOperation<'_>,
-    others: usize,
+    n_other_lost_adds: usize,
 ) -> InvariantViolation {
-    let phrases = OperationPhrases::new(object.history, &[read.index, add.index]);
+    let phrases = OperationFormatter::new(object.history, &[read.index, add.index]);
     let name = display_value(&add.argument());
-    let others = (others > 0).then(|| {
-        format!("the same read is also missing {}", pluralise(others, "other acknowledged element"))
+    let n_other_lost_adds = (n_other_lost_adds > 0).then(|| {
+        format!(
+            "the same read is also missing {}",
+            pluralise(n_other_lost_adds, "other acknowledged element")
+        )
     });
     InvariantViolation {
         summary: "lost an element",
         explanation: format!(
-            "{}, {description}, is missing {name}, although {} had finished adding that element at {}",
+            "{}, {why_final}, is missing {name}, although {} had finished adding that element at {}",
             phrases.describe_read(read.index),
-            phrases.process(add.index),
+            phrases.format_process(add.index),
             phrases.completed_at(add.index)
         ),
-        notes: others.into_iter().collect(),
+        notes: n_other_lost_adds.into_iter().collect(),
         witnesses: vec![
             WitnessOperation::new(add.index),
-            WitnessOperation::with_items(read.index, &[]),
+            WitnessOperation::with_result_excerpt(read.index, &[]),
         ],
         failing_operation: (read.index, format!("{name} is missing")),
     }
 }
 
-/// `description` is a clause that says which read this is, or empty.
+/// Builds the violation for a read that returned an element which had not been added. The message
+/// puts `read_clause` after the read; it is empty or a clause such as `, which is the last read,`.
 fn unexpected_element_violation(
     object: &ObjectHistory<'_>,
     read: &TimedOperation<'_>,
-    description: &str,
+    read_clause: &str,
     element: &ModelValue,
 ) -> InvariantViolation {
-    let failed = ADDS.iter().find_map(|f| object.find_failed(f, element));
+    let failed = ADDS.iter().find_map(|f| object.find_failed_op(f, element));
     let later = object.non_failed_ops().find(|op| is_add(op) && op.argument() == *element);
     let related = failed.or(later).map(|add| add.index);
     let indices: Vec<usize> = related.into_iter().chain([read.index]).collect();
-    let phrases = OperationPhrases::new(object.history, &indices);
+    let phrases = OperationFormatter::new(object.history, &indices);
     let name = display_value(element);
     let why = match (failed, later) {
         (Some(add), _) => {
-            format!("although the add of that element by {} had failed", phrases.process(add.index))
+            format!(
+                "although the add of that element by {} had failed",
+                phrases.format_process(add.index)
+            )
         }
         (None, Some(add)) => format!(
             "before {} began to add it at {}",
-            phrases.process(add.index),
-            phrases.invoked_at(add.index)
+            phrases.format_process(add.index),
+            phrases.format_invocation_time(add.index)
         ),
         (None, None) => "which no client added".to_owned(),
     };
-    let read_witness = WitnessOperation::with_items(read.index, &[element.to_string()]);
+    let read_witness = WitnessOperation::with_result_excerpt(read.index, &[element.to_string()]);
     InvariantViolation {
         summary: "contains an element that was never added",
         explanation: format!(
-            "{}{description} returned {name}, {why}",
+            "{}{read_clause} returned {name}, {why}",
             phrases.describe_read(read.index)
         ),
         notes: Vec::new(),

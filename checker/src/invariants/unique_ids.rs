@@ -6,7 +6,7 @@
 use rustc_hash::FxHashMap;
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::{OperationPhrases, display_value};
+use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
@@ -24,7 +24,10 @@ fn check_unique_ids(object: &ObjectHistory<'_>) -> InvariantResult {
     let mut generated: Vec<TimedOperation<'_>> =
         object.non_failed_ops().filter(TimedOperation::is_ok).collect();
     if let Some(without_id) = generated.iter().find(|op| op.result_id() == ValueId::NULL) {
-        return Err(format!("`generate` on line {} has no recorded id", without_id.result_line()));
+        return Err(format!(
+            "`generate` on line {} has no recorded id",
+            without_id.result_line_number()
+        ));
     }
     // Sort by completion, so that the earliest duplicate is reported.
     generated.light_sort_by_key(|op| (op.end_ns, op.index));
@@ -32,15 +35,15 @@ fn check_unique_ids(object: &ObjectHistory<'_>) -> InvariantResult {
     let twice =
         generated.iter().find_map(|op| Some((owners.insert(op.result_id(), op.index)?, op)));
     Ok(twice.map(|(first, second)| {
-        let phrases = OperationPhrases::new(object.history, &[first, second.index]);
+        let phrases = OperationFormatter::new(object.history, &[first, second.index]);
         let id = display_value(&second.result());
         InvariantViolation {
             summary: "returned the same id twice",
             explanation: format!(
                 "{} received the id {id} at {}, and {} received the same id at {}",
-                phrases.process(first),
+                phrases.format_process(first),
                 phrases.completed_at(first),
-                phrases.process(second.index),
+                phrases.format_process(second.index),
                 phrases.completed_at(second.index)
             ),
             notes: Vec::new(),

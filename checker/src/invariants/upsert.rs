@@ -8,7 +8,7 @@
 use rustc_hash::FxHashMap;
 
 use super::object::{ObjectHistory, TimedOperation};
-use super::violation::{OperationPhrases, display_value};
+use super::violation::{OperationFormatter, display_value};
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
@@ -39,7 +39,7 @@ fn check_upserts(object: &ObjectHistory<'_>) -> InvariantResult {
         object.non_failed_ops().filter(|op| (RULE.is_observation)(op)).collect();
     reads.light_sort_by_key(|read| (read.end_ns, read.index));
     for read in reads {
-        let ids = read.result().members().ok_or_else(|| read.bad_value_reason())?;
+        let ids = read.result().members().ok_or_else(|| read.describe_invalid_value())?;
         let mut id_by_argument: FxHashMap<ModelValue, (&ModelValue, &TimedOperation<'_>)> =
             FxHashMap::default();
         for id in &ids {
@@ -67,12 +67,15 @@ fn duplicate_record_violation(
     second: (&ModelValue, &TimedOperation<'_>),
 ) -> InvariantViolation {
     let indices = [first.1.index, second.1.index, read.index];
-    let phrases = OperationPhrases::new(object.history, &indices);
+    let phrases = OperationFormatter::new(object.history, &indices);
     let (one, other) = (display_value(first.0), display_value(second.0));
     let witnesses = vec![
         WitnessOperation::new(indices[0]),
         WitnessOperation::new(indices[1]),
-        WitnessOperation::with_items(read.index, &[first.0.to_string(), second.0.to_string()]),
+        WitnessOperation::with_result_excerpt(
+            read.index,
+            &[first.0.to_string(), second.0.to_string()],
+        ),
     ];
     InvariantViolation {
         summary: "contains a duplicate record",
@@ -80,8 +83,8 @@ fn duplicate_record_violation(
             "{} returned two records for the same upsert: {} had received the id {one}, and {} \
              the id {other}",
             phrases.describe_read(read.index),
-            phrases.process(indices[0]),
-            phrases.process(indices[1])
+            phrases.format_process(indices[0]),
+            phrases.format_process(indices[1])
         ),
         notes: Vec::new(),
         witnesses,

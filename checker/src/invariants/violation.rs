@@ -30,33 +30,37 @@ pub(crate) struct WitnessOperation {
     pub(crate) index: usize,
     /// The relevant part of the operation's result as JSON text, or `None` to show all of it.
     pub(crate) result_excerpt: Option<String>,
-    /// Indices of further counter additions that are shown with this one as a single sum.
+    /// For a counter: indices of other additions that the report merges with this operation and
+    /// shows as one total.
     pub(crate) summed_indices: Vec<usize>,
 }
 
 impl WitnessOperation {
-    /// Creates a witness that shows the operation's full result.
+    /// Cites the operation at `index`, to be shown with its full result.
     pub(super) fn new(index: usize) -> WitnessOperation {
         WitnessOperation { index, result_excerpt: None, summed_indices: Vec::new() }
     }
 
-    /// Creates a witness for a list read that shows only `items`.
-    pub(super) fn with_items(index: usize, items: &[String]) -> WitnessOperation {
+    /// Creates a witness operation for the read at `index`. Of the list that the read returned, the
+    /// report shows only `items`.
+    pub(super) fn with_result_excerpt(index: usize, items: &[String]) -> WitnessOperation {
         WitnessOperation {
             result_excerpt: Some(format!("[{}]", items.join(","))),
             ..WitnessOperation::new(index)
         }
     }
 
-    /// Merges counter additions into one witness. Returns `None` if `indices` is empty.
-    pub(super) fn from_additions(mut indices: Vec<usize>) -> Option<WitnessOperation> {
+    /// Creates one witness operation that shows the total of the counter additions at `indices`.
+    /// Returns `None` if `indices` is empty.
+    pub(super) fn from_counter_additions(mut indices: Vec<usize>) -> Option<WitnessOperation> {
         let last = indices.pop()?;
         Some(WitnessOperation { summed_indices: indices, ..WitnessOperation::new(last) })
     }
 }
 
 impl InvariantViolation {
-    /// Returns the time at which the violation became certain: when its last witness completed.
+    /// Returns the time at which the last operation of the proof completed. From then on the
+    /// violation is certain.
     pub(crate) fn certain_at_ns(&self, history: &History) -> u64 {
         let completed_ns = |witness: &WitnessOperation| {
             let operation = &history.operations[witness.index];
@@ -67,30 +71,31 @@ impl InvariantViolation {
 }
 
 /// Formats the processes and times of operations for a violation's explanation.
-pub(super) struct OperationPhrases<'a> {
+pub(super) struct OperationFormatter<'a> {
     history: &'a History,
     digits: usize,
 }
 
-impl<'a> OperationPhrases<'a> {
-    /// Chooses enough decimal digits to distinguish the times of the operations at `indices`.
-    pub(super) fn new(history: &'a History, indices: &[usize]) -> OperationPhrases<'a> {
+impl<'a> OperationFormatter<'a> {
+    /// Creates a formatter that prints times with just enough decimal places to tell apart the
+    /// operations at `indices`.
+    pub(super) fn new(history: &'a History, indices: &[usize]) -> OperationFormatter<'a> {
         let operations = indices.iter().map(|&index| &history.operations[index]);
         let times_ns: Vec<u64> = operations
             .flat_map(|operation| [Some(operation.invoked_ns), operation.returned_ns()])
             .flatten()
             .collect();
-        OperationPhrases { history, digits: digits_to_distinguish(&times_ns) }
+        OperationFormatter { history, digits: digits_to_distinguish(&times_ns) }
     }
 
     /// Names the operation's process, such as `process 3`.
-    pub(super) fn process(&self, index: usize) -> String {
-        format!("process {}", self.history.process_name(self.operation(index).process))
+    pub(super) fn format_process(&self, op_index: usize) -> String {
+        format!("process {}", self.history.process_name(self.operation(op_index).process))
     }
 
     /// Formats the operation's invocation time, such as `1.203 s`.
-    pub(super) fn invoked_at(&self, index: usize) -> String {
-        self.history.format_time(self.operation(index).invoked_ns, self.digits)
+    pub(super) fn format_invocation_time(&self, op_index: usize) -> String {
+        self.history.format_time(self.operation(op_index).invoked_ns, self.digits)
     }
 
     /// Formats the operation's completion time, such as `1.207 s`.
@@ -106,8 +111,8 @@ impl<'a> OperationPhrases<'a> {
     pub(super) fn describe_read(&self, index: usize) -> String {
         format!(
             "the read by {} ({} to {})",
-            self.process(index),
-            self.invoked_at(index),
+            self.format_process(index),
+            self.format_invocation_time(index),
             self.completed_at(index)
         )
     }

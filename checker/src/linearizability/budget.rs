@@ -3,8 +3,8 @@
 
 use std::cell::Cell;
 
-/// Resource limits of the search of one key or object, for any model. The search counts both
-/// itself, so it stops at the same point on every run.
+/// Limits on the work and memory of one linearizability search. The search counts its own steps and
+/// bytes instead of measuring time, so it stops at the same point on every run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
     /// Maximum number of configurations to visit. About two million per second is typical.
@@ -23,12 +23,13 @@ impl Default for Budget {
 /// Reason why a search stopped without a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchCutoff {
-    /// The search reached this value of [`Budget::configurations`].
+    /// The search visited the maximum number of configurations. Holds that limit,
+    /// [`Budget::configurations`].
     Configurations(u64),
     /// The search reached this value of [`Budget::bytes`].
     Bytes(u64),
-    /// The caller's [`SearchStopCallback`] cancelled the search, so the result depends on the
-    /// machine.
+    /// The caller cancelled the search through its [`SearchStopCallback`]. Unlike the other
+    /// reasons, this one depends on timing.
     Stopped,
 }
 
@@ -62,7 +63,7 @@ pub(super) struct BudgetMeter<'a> {
 /// Units of work between two polls of the stop callback: about a millisecond.
 const UNITS_PER_POLL: u64 = 1_024;
 
-/// Number of configurations that a search visits in about half a second.
+/// Minimum search budget for shrinking a counterexample, in configurations: about half a second.
 const SHRINK_CONFIGURATIONS_MIN: u64 = 1_000_000;
 
 /// Number of comparisons that cost as much as visiting one configuration.
@@ -73,7 +74,7 @@ impl<'a> BudgetMeter<'a> {
         BudgetMeter::with_reserved_bytes(budget, stop, 0)
     }
 
-    /// Creates a meter for a caller that already holds `reserved_bytes` of the memory budget.
+    /// Creates a meter with `reserved_bytes` of the memory budget already used up.
     pub(super) fn with_reserved_bytes(
         budget: Budget,
         stop: Option<SearchStopCallback<'a>>,
@@ -82,23 +83,25 @@ impl<'a> BudgetMeter<'a> {
         BudgetMeter { budget, spent: Cell::new(0), reserved_bytes, stop }
     }
 
-    /// Returns a fresh meter whose limit is capped at `configurations`.
-    pub(super) fn with_limit(&self, configurations: u64) -> BudgetMeter<'a> {
+    /// Returns a new meter with nothing spent. It has the same budget as this one, but allows no
+    /// more than `max_configurations` search configurations.
+    pub(super) fn new_capped_meter(&self, max_configurations: u64) -> BudgetMeter<'a> {
         let budget = Budget {
-            configurations: self.budget.configurations.min(configurations),
+            configurations: self.budget.configurations.min(max_configurations),
             ..self.budget
         };
         BudgetMeter::with_reserved_bytes(budget, self.stop, self.reserved_bytes)
     }
 
-    /// Returns a fresh meter for at most `configurations` of this meter's remaining budget.
-    pub(super) fn sub_meter(&self, configurations: u64) -> BudgetMeter<'a> {
-        self.with_limit(self.remaining().min(configurations))
+    /// Returns a new meter whose budget is what this meter has left, but no more than
+    /// `max_configurations` search configurations.
+    pub(super) fn new_sub_meter(&self, max_configurations: u64) -> BudgetMeter<'a> {
+        self.new_capped_meter(self.remaining().min(max_configurations))
     }
 
-    /// Returns a meter for shrinking a counterexample: a tenth of the work spent so far, plus half
-    /// a second.
-    pub(super) fn for_shrinking(&self) -> BudgetMeter<'a> {
+    /// Returns a new meter for shrinking a counterexample. Its budget is a tenth of the work spent
+    /// so far, plus about half a second's worth.
+    pub(super) fn new_meter_for_shrinking(&self) -> BudgetMeter<'a> {
         let budget = Budget {
             configurations: self.spent.get() / 10 + SHRINK_CONFIGURATIONS_MIN,
             ..self.budget
@@ -111,29 +114,29 @@ impl<'a> BudgetMeter<'a> {
         self.budget.configurations.saturating_sub(self.spent.get())
     }
 
-    /// Runs `work` with at most `configurations` of the remaining budget, and charges its usage to
-    /// this meter.
-    pub(super) fn run_limited<R>(
+    /// Runs `work` with at most `max_configurations` of the remaining budget, and charges its usage
+    /// to this meter.
+    pub(super) fn run_with_sub_budget<R>(
         &self,
-        configurations: u64,
+        max_configurations: u64,
         work: impl FnOnce(&BudgetMeter<'a>) -> R,
     ) -> R {
-        let sub_meter = self.sub_meter(configurations);
+        let sub_meter = self.new_sub_meter(max_configurations);
         let result = work(&sub_meter);
-        self.charge(sub_meter.spent.get());
+        self.charge_without_limit_check(sub_meter.spent.get());
         result
     }
 
     /// Adds work done under another meter, without checking the limit.
-    pub(super) fn charge(&self, configurations: u64) {
+    pub(super) fn charge_without_limit_check(&self, configurations: u64) {
         self.spent.set(self.spent.get().saturating_add(configurations));
     }
 
-    /// Counts one visited configuration and its `comparisons`. Fails if the budget is exhausted or
-    /// the search is cancelled.
-    pub(super) fn spend(&self, comparisons: u64) -> Result<(), SearchCutoff> {
+    /// Charges the budget for one step of the search, in which it visited a configuration and made
+    /// `n_comparisons` comparisons. Fails if the budget is exhausted or the search is cancelled.
+    pub(super) fn charge_search_step(&self, n_comparisons: u64) -> Result<(), SearchCutoff> {
         let before = self.spent.get();
-        let spent = before.saturating_add(1 + comparisons / COMPARISONS_PER_UNIT);
+        let spent = before.saturating_add(1 + n_comparisons / COMPARISONS_PER_UNIT);
         self.spent.set(spent);
         if spent > self.budget.configurations {
             return Err(SearchCutoff::Configurations(self.budget.configurations));

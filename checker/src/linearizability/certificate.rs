@@ -32,24 +32,28 @@ pub enum Certificate {
         /// The only write of the value read.
         write: RegisterOpRef,
     },
-    /// A chain of compare-and-sets orders two operations against their real-time order.
+    /// Successive compare-and-sets force one operation before another, but real time orders them
+    /// the other way round.
     AgainstChain {
-        /// The operation that the chain orders first.
+        /// The operation that must come first, according to the order of the compare-and-sets.
         first: RegisterOpRef,
-        /// The operation that the chain orders second, but that returned before `first` began.
+        /// The operation that must come second, according to the order of the compare-and-sets. Yet
+        /// it returned before `first` began.
         then: RegisterOpRef,
     },
     /// Two compare-and-sets replaced the same value, which was written once.
     ReplacedTwice {
-        /// Evidence that one compare-and-set took effect: that operation itself, or one that
-        /// observed a value derived from it.
+        /// An operation that proves that the first compare-and-set took effect. It is either the
+        /// compare-and-set itself, or an operation that observed a value derived from it.
         one: RegisterOpRef,
-        /// The same evidence for the other compare-and-set.
+        /// Evidence that the second compare-and-set took effect: that operation itself, or one that
+        /// observed a value derived from it.
         other: RegisterOpRef,
     },
-    /// Compare-and-sets that took effect form a cycle, with no write to start the chain.
+    /// Compare-and-sets took effect in a cycle, such as 1 → 2 and 2 → 1, although no write stored
+    /// any of these values.
     Circle {
-        /// An operation proving that a compare-and-set of the cycle took effect.
+        /// An operation that proves that one of the compare-and-sets in the cycle took effect.
         operation: RegisterOpRef,
     },
     /// A compare-and-set failed although the register held the expected value for its whole
@@ -61,51 +65,59 @@ pub enum Certificate {
         returned_first: RegisterOpRef,
         /// An operation that observed the expected value and began after `cas` returned.
         began_last: RegisterOpRef,
-        /// Evidence that `began_last` took effect: that operation itself, unless it is
-        /// indeterminate.
+        /// Evidence that `began_last` took effect. Usually this is the same operation. If the
+        /// outcome of `began_last` is unknown, it is another operation that observed its effect.
         shown_by: RegisterOpRef,
     },
-    /// A window of operations, with repeated values, that has no linearization.
+    /// The operations within one time window are not linearizable. This kind of certificate is used
+    /// for keys to which the same value is written more than once.
     Window(RegisterWindow),
-    /// Each of two values must come before the other.
+    /// Two values cannot be put in order. An operation on value A returned before one on value B
+    /// began, so A came first. Another pair of operations shows that B came first.
     Overlap {
         /// The operations on the first value.
-        one: OverlapSide,
+        one: ConflictingValueOps,
         /// The operations on the second value.
-        other: OverlapSide,
+        other: ConflictingValueOps,
     },
 }
 
-/// The operations on one of the two values of an overlap. Each writes or reads this value, or one
-/// derived from it by compare-and-sets.
+/// The operations on one of the two conflicting values of a [`Certificate::Overlap`]. Each writes
+/// or reads that value, or a value derived from it by compare-and-sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OverlapSide {
+pub struct ConflictingValueOps {
     /// The write of this side's value.
     pub write: RegisterOpRef,
-    /// An operation that returned before the other side's [`began_last`](OverlapSide::began_last) began.
+    /// An early operation on this value. It returned before a late operation on the other value
+    /// ([`began_last`](ConflictingValueOps::began_last)) began.
     pub returned_first: RegisterOpRef,
-    /// An operation that began after the other side's [`returned_first`](OverlapSide::returned_first) had
-    /// returned.
+    /// A late operation on this value. It began after an early operation on the other value
+    /// (`returned_first`) had returned.
     pub began_last: RegisterOpRef,
-    /// Evidence that [`began_last`](OverlapSide::began_last) took effect: that operation itself,
-    /// unless it is an indeterminate compare-and-set.
-    #[serde(default = "OverlapSide::default_shown_by")]
+    /// Evidence that `began_last` took effect. Usually this is the same operation. If `began_last`
+    /// is a compare-and-set with an unknown outcome, it is another operation that observed its
+    /// effect.
+    #[serde(default = "ConflictingValueOps::default_shown_by")]
     pub shown_by: RegisterOpRef,
 }
 
-impl OverlapSide {
+impl ConflictingValueOps {
+    /// Returns the placeholder for a saved certificate that lacks the `shown_by` field.
     fn default_shown_by() -> RegisterOpRef {
         RegisterOpRef::INITIAL
     }
 }
 
 impl Certificate {
-    /// Returns the sorted, distinct indices of the cited operations. Except in a window there are
-    /// at most six, or eight with indeterminate compare-and-sets. Further writes and
-    /// compare-and-sets that produced their values are not listed.
+    /// Returns the history indices of the operations in this certificate, sorted and without
+    /// duplicates.
+    ///
+    /// A [`Certificate::Window`] can have any number of operations. Other certificates have at most
+    /// six, or eight if compare-and-sets have unknown outcomes. They omit the remaining writes and
+    /// compare-and-sets that led to their values.
     pub fn operations(&self) -> Vec<usize> {
         let mut operations: Vec<usize> =
-            self.cited_operations().iter().filter_map(|op_ref| op_ref.operation()).collect();
+            self.cited_operations().iter().filter_map(|op_ref| op_ref.operation_index()).collect();
         operations.sort_unstable();
         operations.dedup();
         operations
@@ -134,38 +146,39 @@ impl Certificate {
         }
     }
 
-    /// Returns when the violation became certain on the history's clock, or `None` if before time
-    /// zero.
-    pub(super) fn certain_at_ns(&self, history: &History) -> Option<u64> {
-        u64::try_from(self.certain_ns(&OperationTimes::new(history))).ok()
+    /// Returns the time in the history at which the violation became certain, or `None` if that
+    /// time is negative.
+    pub(super) fn violation_time_ns(&self, history: &History) -> Option<u64> {
+        u64::try_from(self.last_event_ns(&OperationTimes::new(history))).ok()
     }
 
-    /// Returns when the violation became certain: the time at which its last operation was
-    /// observed.
-    pub(super) fn certain_ns(&self, times: &OperationTimes<'_>) -> i64 {
+    /// Returns the time at which the last of the certificate's operations returned. From then on,
+    /// the violation is certain. For an operation that never returned, the invocation time is used.
+    pub(super) fn last_event_ns(&self, times: &OperationTimes<'_>) -> i64 {
         if let Certificate::Window(window) = self {
-            return times.last_event_ns(window.unplaceable);
+            return times.returned_or_invoked_ns(window.unplaceable);
         }
         self.cited_operations()
             .into_iter()
-            .map(|op_ref| times.last_event_ns(op_ref))
+            .map(|op_ref| times.returned_or_invoked_ns(op_ref))
             .max()
             .unwrap_or(i64::MIN)
     }
 }
 
-/// The best certificate offered so far. Fewer operations win, then earlier certainty, then the
-/// earlier offer.
+/// Keeps the best of several certificates: the one with the fewest operations. Ties go to the one
+/// that ends earliest, then to the one seen first.
 #[derive(Debug, Clone, Default)]
-pub(super) struct BestCertificate(Option<(usize, i64, Certificate)>);
+pub(super) struct SmallestCertificate(Option<(usize, i64, Certificate)>);
 
-impl BestCertificate {
+impl SmallestCertificate {
     pub(super) fn into_certificate(self) -> Option<Certificate> {
         self.0.map(|(_, _, certificate)| certificate)
     }
 
-    pub(super) fn offer(&mut self, times: &OperationTimes<'_>, certificate: Certificate) {
-        let (count, certain_ns) = (certificate.operations().len(), certificate.certain_ns(times));
+    pub(super) fn keep_if_smaller(&mut self, times: &OperationTimes<'_>, certificate: Certificate) {
+        let (count, certain_ns) =
+            (certificate.operations().len(), certificate.last_event_ns(times));
         if self
             .0
             .as_ref()
@@ -175,34 +188,46 @@ impl BestCertificate {
         }
     }
 
-    /// Offers each small subset of two conflicting clusters that already conflicts. A write alone
-    /// may suffice, or the write with the reads that bound its cluster.
-    pub(super) fn offer_overlap(
+    /// Builds the certificates which prove that two values cannot be ordered, and keeps the
+    /// smallest one so far. For each value, a certificate needs its write and at most its first and
+    /// last read.
+    pub(super) fn consider_value_conflict(
         &mut self,
         times: &OperationTimes<'_>,
         one: &ValueCluster,
         other: &ValueCluster,
     ) {
-        for one in candidate_sides(times, one) {
-            for other in candidate_sides(times, other) {
-                let before = |a: OverlapSide, b: OverlapSide| {
+        for one in candidate_ops_for_value(times, one) {
+            for other in candidate_ops_for_value(times, other) {
+                let before = |a: ConflictingValueOps, b: ConflictingValueOps| {
                     times.returned_ns(a.returned_first) < times.invoked_ns(b.began_last)
                 };
                 if before(one, other) && before(other, one) {
-                    self.offer(times, Certificate::Overlap { one, other });
+                    self.keep_if_smaller(times, Certificate::Overlap { one, other });
                 }
             }
         }
     }
 }
 
-/// Returns the cluster reduced to its write plus none, one or both of its bounding operations,
-/// smallest first.
-fn candidate_sides(times: &OperationTimes<'_>, cluster: &ValueCluster) -> [OverlapSide; 4] {
-    let ValueCluster { write, first, last, .. } = *cluster;
+/// Returns four sets of operations that a certificate could cite for one value, smallest first:
+///
+/// 1. the write alone;
+/// 2. the write and the operation that returned first;
+/// 3. the write and the operation that began last;
+/// 4. all three.
+fn candidate_ops_for_value(
+    times: &OperationTimes<'_>,
+    cluster: &ValueCluster,
+) -> [ConflictingValueOps; 4] {
+    let ValueCluster { write, first_to_return: first, last_invoked: last, .. } = *cluster;
     [vec![], vec![first], vec![last], vec![first, last]].map(|reads| {
-        let mut side =
-            OverlapSide { write, returned_first: write, began_last: write, shown_by: write };
+        let mut side = ConflictingValueOps {
+            write,
+            returned_first: write,
+            began_last: write,
+            shown_by: write,
+        };
         for read in reads {
             if times.returned_ns(read) < times.returned_ns(side.returned_first) {
                 side.returned_first = read;
@@ -218,4 +243,4 @@ fn candidate_sides(times: &OperationTimes<'_>, cluster: &ValueCluster) -> [Overl
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::OverlapSide as Side;
+pub use self::ConflictingValueOps as Side;

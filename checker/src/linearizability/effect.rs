@@ -9,15 +9,16 @@ use crate::parallel;
 /// Number of operations whose effects one parallel task computes.
 const CHUNK_LEN: usize = 1 << 15;
 
-/// A history with the register effect of each operation.
+/// A history, together with the effect of each operation on a register.
 ///
-/// A compare-and-set's effect needs random accesses to the value table, several times per
-/// operation: half a second per million. If there are any, all effects are therefore computed once,
-/// in parallel. Otherwise they are read from the operations on demand and take no memory.
+/// Decoding the values of compare-and-sets is slow: it needs random accesses to the value table,
+/// about half a second per million operations. If the history has compare-and-sets, all effects are
+/// therefore precomputed in parallel. Otherwise they are decoded on demand, which saves memory.
 pub(super) struct RegisterHistory<'a> {
     history: &'a History,
     times: OperationTimes<'a>,
-    /// Precomputed effects in chunks. Empty if the history has no compare-and-set.
+    /// The precomputed effect of each operation, in fixed-size chunks. Empty if the history has no
+    /// compare-and-set, as effects are then decoded on demand.
     effects: Vec<Vec<RegisterEffect>>,
 }
 
@@ -65,19 +66,21 @@ impl<'a> RegisterHistory<'a> {
         }
     }
 
-    /// Like [`RegisterHistory::effect`], but also accepts the initial write.
-    pub(super) fn effect_at(&self, op_ref: RegisterOpRef) -> RegisterEffect {
+    /// Returns the effect of the referenced operation. The implicit initial write counts as a write
+    /// of null.
+    pub(super) fn effect_of(&self, op_ref: RegisterOpRef) -> RegisterEffect {
         op_ref
-            .operation()
+            .operation_index()
             .map_or(RegisterEffect::Wrote(ValueId::NULL), |op_ref| self.effect(op_ref as u32))
     }
 }
 
-/// The observation or update that an operation makes at its linearization point. An indeterminate
-/// operation may or may not make it.
+/// The effect of an operation on a register: the value that it read, the value that it wrote, or
+/// both. For an indeterminate operation, this is the effect that it has if it takes place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RegisterEffect {
-    /// The operation did not take effect, or its result is unknown.
+    /// The operation neither changed the register nor revealed its value. Examples are a failed
+    /// write and a read that timed out.
     NoEffect,
     /// The register held this value: a read, or a failed compare-and-set that reports the actual
     /// value.
@@ -123,7 +126,7 @@ impl RegisterEffect {
     }
 
     pub(super) fn from_op_ref(history: &History, op_ref: RegisterOpRef) -> RegisterEffect {
-        match op_ref.operation() {
+        match op_ref.operation_index() {
             Some(op_ref) => RegisterEffect::from_operation(history, &history.operations[op_ref]),
             None => RegisterEffect::Wrote(ValueId::NULL),
         }

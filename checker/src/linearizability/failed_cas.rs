@@ -10,42 +10,44 @@ use crate::parallel;
 /// Number of failed compare-and-sets that one parallel task positions.
 const CHUNK_LEN: usize = 1 << 14;
 
-/// A linearization, indexed to find where further operations can be inserted.
+/// A linearization with indexes for finding where another operation can be inserted.
 ///
-/// An operation fits before position i exactly if nothing before i began after its return, and
-/// nothing from i on returned before its invocation.
-pub(super) struct IndexedOrder<'a> {
+/// An operation can be inserted at a position if that respects real time: every operation before
+/// the position began by its return, and no operation after the position returned before its
+/// invocation.
+pub(super) struct IndexedLinearization<'a> {
     facts: &'a RegisterHistory<'a>,
     order: Vec<u32>,
     /// The register's value before each position of `order`.
     values: Vec<ValueId>,
-    /// Prefix maxima: the latest invocation up to and including each position.
+    /// For each position, the latest invocation time of the operations up to and including it.
     latest_ns: Vec<i64>,
     /// Suffix minima: the earliest return from each position on.
     earliest_ns: Vec<i64>,
 }
 
 /// A linearization with failed compare-and-sets inserted, and those that fit nowhere.
-pub(super) struct CasInsertion<'a> {
-    pub(super) indexed_order: IndexedOrder<'a>,
+pub(super) struct CasInsertionResult<'a> {
+    pub(super) indexed_order: IndexedLinearization<'a>,
     pub(super) unplaced: Vec<RegisterOpRef>,
 }
 
-impl<'a> IndexedOrder<'a> {
-    /// Indexes `order` in two independent passes, which run in parallel if `threads` allows.
+impl<'a> IndexedLinearization<'a> {
+    /// Builds the indexes for the linearization `order`. This takes one forward and one backward
+    /// pass, which run in parallel if `threads` allows.
     pub(super) fn new(
-        facts: &'a RegisterHistory<'a>,
+        history: &'a RegisterHistory<'a>,
         order: Vec<u32>,
         threads: usize,
-    ) -> IndexedOrder<'a> {
-        let times = facts.times();
+    ) -> IndexedLinearization<'a> {
+        let times = history.times();
         let forwards = || {
             let mut values = Vec::with_capacity(order.len() + 1);
             let mut latest_ns: Vec<i64> = Vec::with_capacity(order.len());
             let (mut value, mut before_ns) = (ValueId::NULL, i64::MIN);
             values.push(value);
             for &index in &order {
-                value = facts.effect(index).written().unwrap_or(value);
+                value = history.effect(index).written().unwrap_or(value);
                 values.push(value);
                 before_ns = before_ns.max(times.invoked_ns(RegisterOpRef::new(index)));
                 latest_ns.push(before_ns);
@@ -62,7 +64,7 @@ impl<'a> IndexedOrder<'a> {
             earliest_ns
         };
         let ((values, latest_ns), earliest_ns) = parallel::join(threads, forwards, backwards);
-        IndexedOrder { facts, order, values, latest_ns, earliest_ns }
+        IndexedLinearization { facts: history, order, values, latest_ns, earliest_ns }
     }
 
     pub(super) fn order(&self) -> &[u32] {
@@ -73,18 +75,18 @@ impl<'a> IndexedOrder<'a> {
         self.order
     }
 
-    /// Returns the first and last position before which `operation` can be inserted. The search
-    /// starts at `near`.
-    pub(super) fn insertion_range(&self, operation: RegisterOpRef, near: usize) -> (usize, usize) {
+    /// Returns the lowest and the highest position at which `operation` can be inserted without
+    /// violating real-time order. The search starts at position `hint`.
+    pub(super) fn insertion_range(&self, operation: RegisterOpRef, hint: usize) -> (usize, usize) {
         let times = self.facts.times();
         let invoked_ns = times.invoked_ns(operation);
         let first =
-            partition_point_near(&self.earliest_ns, near, |earliest_ns| *earliest_ns < invoked_ns);
-        (first, self.prefix_invoked_by(times.returned_ns(operation), first))
+            partition_point_near(&self.earliest_ns, hint, |earliest_ns| *earliest_ns < invoked_ns);
+        (first, self.first_position_invoked_after(times.returned_ns(operation), first))
     }
 
-    fn prefix_invoked_by(&self, time_ns: i64, near: usize) -> usize {
-        partition_point_near(&self.latest_ns, near, |latest_ns| *latest_ns <= time_ns)
+    fn first_position_invoked_after(&self, time_ns: i64, hint: usize) -> usize {
+        partition_point_near(&self.latest_ns, hint, |latest_ns| *latest_ns <= time_ns)
     }
 
     /// Returns the register's value just before `position`.
@@ -92,46 +94,52 @@ impl<'a> IndexedOrder<'a> {
         self.values[position]
     }
 
-    /// Returns the earliest return time from `position` on.
-    pub(super) fn earliest_ns(&self, position: usize) -> i64 {
+    /// Returns the earliest time at which an operation at or after `position` returned.
+    pub(super) fn earliest_return_ns_from_position(&self, position: usize) -> i64 {
         self.earliest_ns.get(position).copied().unwrap_or(OperationTimes::NEVER)
     }
 
-    /// Finds a position where `operation` fits and the register does not hold `expected`. Values
-    /// are unique, so `expected` is held during one contiguous range, and testing both ends
-    /// suffices. The invocation point is tried first, because operations inserted there never
-    /// conflict. `near` is a search hint, updated for the next call, since calls come roughly in
-    /// time order.
-    fn find_position(
+    /// Finds a position for a failed compare-and-set: one that respects real time, and at which the
+    /// register does not hold `expected`.
+    ///
+    /// Three positions are enough to try. The first is that of the invocation time, because
+    /// operations inserted there never conflict with each other. The other two are the ends of the
+    /// allowed range. Values are unique, so a register that holds `expected` at both ends holds it
+    /// in between too.
+    ///
+    /// The search starts at `hint` and updates it, since calls come roughly in time order.
+    fn find_cas_position(
         &self,
-        operation: RegisterOpRef,
+        failed_cas: RegisterOpRef,
         expected: ValueId,
-        near: &mut usize,
+        hint: &mut usize,
     ) -> Option<usize> {
-        let begun = self.prefix_invoked_by(self.facts.times().invoked_ns(operation), *near);
-        *near = begun;
+        let begun =
+            self.first_position_invoked_after(self.facts.times().invoked_ns(failed_cas), *hint);
+        *hint = begun;
         if self.values[begun] != expected {
             return Some(begun);
         }
-        let (first, last) = self.insertion_range(operation, begun);
+        let (first, last) = self.insertion_range(failed_cas, begun);
         [last, first].into_iter().find(|&position| self.values[position] != expected)
     }
 
-    /// Returns the insertion positions for `failed`, and the compare-and-sets that have none.
-    fn find_positions(
+    /// Finds a position in the linearization for each failed compare-and-set. Returns those that
+    /// fit, as (position, invocation time, operation index), and those that fit nowhere.
+    fn find_cas_positions(
         &self,
-        failed: &[RegisterOpRef],
+        failed_cas: &[RegisterOpRef],
     ) -> (Vec<(usize, i64, u32)>, Vec<RegisterOpRef>) {
         let times = self.facts.times();
-        let (mut placed, mut unplaced) = (Vec::with_capacity(failed.len()), Vec::new());
-        let mut near = 0;
-        for &cas in failed {
+        let (mut placed, mut unplaced) = (Vec::with_capacity(failed_cas.len()), Vec::new());
+        let mut hint = 0;
+        for &cas in failed_cas {
             let (RegisterEffect::ObservedOther(expected), Some(index)) =
-                (self.facts.effect_at(cas), cas.operation())
+                (self.facts.effect_of(cas), cas.operation_index())
             else {
                 continue;
             };
-            match self.find_position(cas, expected, &mut near) {
+            match self.find_cas_position(cas, expected, &mut hint) {
                 Some(before) => placed.push((before, times.invoked_ns(cas), index as u32)),
                 None => unplaced.push(cas),
             }
@@ -140,14 +148,14 @@ impl<'a> IndexedOrder<'a> {
     }
 
     /// Inserts as many of the failed compare-and-sets as fit into the order.
-    pub(super) fn insert_failed(
+    pub(super) fn insert_failed_cas(
         self,
         failed: &[RegisterOpRef],
         threads: usize,
-    ) -> CasInsertion<'a> {
+    ) -> CasInsertionResult<'a> {
         let chunks: Vec<&[RegisterOpRef]> = failed.chunks(CHUNK_LEN).collect();
         let (placed, unplaced): (Vec<_>, Vec<_>) =
-            parallel::map(&chunks, threads, |_| 0, |chunk| self.find_positions(chunk))
+            parallel::map(&chunks, threads, |_| 0, |chunk| self.find_cas_positions(chunk))
                 .into_iter()
                 .unzip();
         let (mut placed, mut unplaced) = (placed.concat(), unplaced.concat());
@@ -165,13 +173,19 @@ impl<'a> IndexedOrder<'a> {
             fits
         });
         unplaced.sort_unstable();
-        let placement = if placed.is_empty() { self } else { self.merge(&placed, threads) };
-        CasInsertion { indexed_order: placement, unplaced }
+        let placement =
+            if placed.is_empty() { self } else { self.insert_operations(&placed, threads) };
+        CasInsertionResult { indexed_order: placement, unplaced }
     }
 
-    /// Merges `placed` into the order. Each entry is (position, invocation time, operation index).
-    fn merge(self, placed: &[(usize, i64, u32)], threads: usize) -> IndexedOrder<'a> {
-        let count = self.order.len() + placed.len();
+    /// Inserts operations into the linearization. Each of `insertions` is (position, invocation
+    /// time, operation index).
+    fn insert_operations(
+        self,
+        insertions: &[(usize, i64, u32)],
+        threads: usize,
+    ) -> IndexedLinearization<'a> {
+        let count = self.order.len() + insertions.len();
         let forwards = || {
             let (mut order, mut values, mut latest_ns): (_, _, Vec<i64>) = (
                 Vec::with_capacity(count),
@@ -179,7 +193,7 @@ impl<'a> IndexedOrder<'a> {
                 Vec::with_capacity(count),
             );
             let (mut from, mut before_ns) = (0, i64::MIN);
-            for &(before, invoked_ns, index) in placed {
+            for &(before, invoked_ns, index) in insertions {
                 order.extend(&self.order[from..before]);
                 values.extend(&self.values[from..before]);
                 latest_ns.extend(
@@ -203,7 +217,7 @@ impl<'a> IndexedOrder<'a> {
             let times = self.facts.times();
             let mut earliest_ns = vec![OperationTimes::NEVER; count + 1];
             let (mut to, mut end, mut after_ns) = (self.order.len(), count, OperationTimes::NEVER);
-            for &(before, _, index) in placed.iter().rev() {
+            for &(before, _, index) in insertions.iter().rev() {
                 let segment = &self.earliest_ns[before..to];
                 for (earliest_ns, of_order) in
                     earliest_ns[end - segment.len()..end].iter_mut().zip(segment)
@@ -225,7 +239,7 @@ impl<'a> IndexedOrder<'a> {
         };
         let ((order, values, latest_ns), earliest_ns) =
             parallel::join(threads, forwards, backwards);
-        IndexedOrder { facts: self.facts, order, values, latest_ns, earliest_ns }
+        IndexedLinearization { facts: self.facts, order, values, latest_ns, earliest_ns }
     }
 }
 
@@ -266,8 +280,9 @@ mod tests {
                     (before, facts.times().invoked_ns(RegisterOpRef::new(index)), index)
                 })
                 .collect();
-            let merged = IndexedOrder::new(&facts, base, 1).merge(&placed, threads);
-            let rebuilt = IndexedOrder::new(&facts, merged.order.clone(), 1);
+            let merged =
+                IndexedLinearization::new(&facts, base, 1).insert_operations(&placed, threads);
+            let rebuilt = IndexedLinearization::new(&facts, merged.order.clone(), 1);
             assert_eq!(merged.order.len(), 60);
             assert_eq!(merged.values, rebuilt.values);
             assert_eq!(merged.latest_ns, rebuilt.latest_ns);

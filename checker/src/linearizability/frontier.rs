@@ -6,13 +6,13 @@
 //!
 //! **The sweep.** Events are processed in time order, invocations first. A *configuration* is one
 //! possible state: the register's value, which pending operations have taken effect, and which
-//! pending reads have observed their value. An invocation only marks a read as served if the
+//! pending reads have observed their value. An invocation only marks a read as satisfied if the
 //! register holds its value. When x returns, every configuration in which x has not taken effect is
 //! extended by all sequences of pending operations that end with x. If no configuration remains,
 //! the history is not linearizable. Branching only at returns suffices: an operation delayed to the
 //! next return that needs it stays within its interval and after all its predecessors.
 //!
-//! **Useful changes.** A sequence is tried only if each change in it is useful: it is x, or writes
+//! **Needed changes.** A sequence is tried only if each change in it is needed: it is x, or writes
 //! a value that a pending read or compare-and-set still needs, or is a compare-and-set that
 //! returns. Any other change can wait. The last change of one sequence can equally be the first of
 //! a later one, and a write that precedes another write can go unobserved.
@@ -23,11 +23,11 @@
 //! writes. Both branches are kept while some operation still needs the value. A compare-and-set
 //! absorbs nothing: only a write of the expected value fits directly before it.
 //!
-//! **Forgotten values.** Values that no pending or future operation reads or expects are
+//! **Unneeded values.** Values that no pending or future operation reads or expects are
 //! indistinguishable, and count as one value.
 //!
 //! **Dominance.** Take two configurations with the same value and the same compare-and-sets
-//! applied. One dominates if it used no more writes, served no fewer reads and was written no
+//! applied. One dominates if it used no more writes, satisfied no fewer reads and was written no
 //! earlier. The dominated configuration is dropped.
 //!
 //! **Indeterminate operations** never return, so they are never forced, and two with the same
@@ -49,10 +49,10 @@ mod sweep;
 mod trail;
 mod useful;
 
-use self::comparison::UsageComparison;
-use self::register::DenseEffect;
-pub(super) use self::register::RegisterItem;
+use self::comparison::DominanceStrictness;
+use self::register::CompactRegisterEffect;
 pub(super) use self::register::RegisterProblem;
+pub(super) use self::register::SweepOperation;
 use self::sweep::FrontierSweep;
 use super::budget::{BudgetMeter, SearchCutoff};
 
@@ -61,20 +61,22 @@ use super::budget::{BudgetMeter, SearchCutoff};
 pub(super) enum FrontierResult {
     /// Linearizable in this order of operation indices.
     Valid(Vec<u32>),
-    /// Not linearizable. Holds the index of the first register item that could not be linearized.
+    /// Not linearizable. Holds the index in `RegisterProblem::items` of the first operation that
+    /// could not be linearized.
     Invalid(usize),
     /// The search stopped before reaching a verdict.
     Unknown(FrontierProgress),
 }
 
-/// Progress of a frontier search that stopped early.
+/// How far a linearizability search got before it ran out of budget or was cancelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FrontierProgress {
     pub(super) cutoff: SearchCutoff,
-    /// The item at whose return the search stopped. Everything that returned earlier is
-    /// linearizable.
+    /// Index of the operation whose return the search was processing. All operations that returned
+    /// earlier are linearizable.
     pub(super) stopped_at: usize,
-    /// The last item after whose return exactly one configuration remained, if any.
+    /// The last point at which the search had narrowed down to a single possible state, as the
+    /// index of the operation that had just returned. `None` if that never happened.
     pub(super) last_converged: Option<usize>,
     /// Number of pending operations, not counting indeterminate ones.
     pub(super) n_pending: usize,
@@ -82,36 +84,42 @@ pub(super) struct FrontierProgress {
     pub(super) n_indeterminate: usize,
 }
 
-/// Searches for a linearization of the register's operations.
+/// Searches for a linearization of the register's operations, in one or more sweeps through time.
 ///
-/// The first sweep ignores how many indeterminate operations each configuration has used, and keeps
-/// only one of two otherwise equal configurations. Any order found this way is valid. If none is
-/// found and a class ran out, a dropped configuration might have succeeded, so the search restarts
-/// with stricter comparison ([`UsageComparison::refine`]). A failure is final once the only classes
-/// that ran out were compared from the start.
+/// The first sweep takes a shortcut. If two search states differ only in how many indeterminate
+/// operations they have used, it drops one of them. Any linearization that it finds is still valid.
+///
+/// A failure may be spurious, however. The state that was kept may have used up every indeterminate
+/// "write 3", say, while the dropped state had one left. If a sweep ran out of operations in this
+/// way, the search restarts and keeps more states ([`DominanceStrictness::tighten_after_failure`]).
+/// A failure is final only if the shortcut cannot have caused it.
 pub(super) fn search(register: &RegisterProblem, meter: &BudgetMeter<'_>) -> FrontierResult {
-    let mut comparison = UsageComparison::new(register.classes.len());
+    let mut comparison = DominanceStrictness::new(register.classes.len());
     loop {
         let (result, event, blocked) = run_sweep(register, meter, &comparison);
         if !matches!(result, FrontierResult::Invalid(_)) || blocked.iter().all(|event| *event == 0)
         {
             return result;
         }
-        comparison.refine(event, &blocked);
+        comparison.tighten_after_failure(event, &blocked);
     }
 }
 
-/// Runs one sweep, with a slot bitset sized for the register's maximum concurrency.
+/// Runs one sweep through the history, with the smallest bitset type that fits all concurrent
+/// operations.
+///
+/// Returns the result, the number of the last event processed, and for each class of indeterminate
+/// operations the event at which it last ran out (0 if it never did).
 fn run_sweep(
     register: &RegisterProblem,
     meter: &BudgetMeter<'_>,
-    comparison: &UsageComparison,
+    strictness: &DominanceStrictness,
 ) -> (FrontierResult, u32, Vec<u32>) {
-    let comparison = comparison.clone();
-    match register.width {
-        0..=64 => FrontierSweep::<[u64; 1]>::new(register, meter, comparison).run(),
-        65..=128 => FrontierSweep::<[u64; 2]>::new(register, meter, comparison).run(),
-        129..=512 => FrontierSweep::<[u64; 8]>::new(register, meter, comparison).run(),
-        _ => FrontierSweep::<Box<[u64]>>::new(register, meter, comparison).run(),
+    let strictness = strictness.clone();
+    match register.max_concurrency {
+        0..=64 => FrontierSweep::<[u64; 1]>::new(register, meter, strictness).run(),
+        65..=128 => FrontierSweep::<[u64; 2]>::new(register, meter, strictness).run(),
+        129..=512 => FrontierSweep::<[u64; 8]>::new(register, meter, strictness).run(),
+        _ => FrontierSweep::<Box<[u64]>>::new(register, meter, strictness).run(),
     }
 }

@@ -4,12 +4,12 @@ use super::Options;
 use super::budget::BudgetMeter;
 use super::certificate::Certificate;
 use super::effect::RegisterHistory;
-use super::failed_cas::IndexedOrder;
-use super::frontier::{FrontierProgress, FrontierResult, RegisterItem, RegisterProblem, search};
+use super::failed_cas::IndexedLinearization;
+use super::frontier::{FrontierProgress, FrontierResult, RegisterProblem, SweepOperation, search};
 use super::order::{self, ReadsByValue};
-use super::repair::{RepairResult, repair_order};
+use super::repair::{RepairResult, repair_linearization};
 use super::time::{OperationTimes, RegisterOpRef};
-use super::window::shrink_to_window;
+use super::window::shrink_to_failing_window;
 use super::zones::Zones;
 use crate::history::History;
 use crate::history::values::ValueId;
@@ -24,12 +24,13 @@ pub(super) enum KeyVerdict {
     Unknown(String),
 }
 
-/// Algorithm names, as reported in results.
+/// Name that results give for the zones algorithm of Gibbons and Korach.
 const ZONES: &str = "zones";
 const FRONTIER: &str = "frontier";
 
-/// Checks one key with zones, or with the frontier search if zones cannot decide. Returns the
-/// algorithm's name and the verdict.
+/// Checks whether one register is linearizable, and returns the name of the algorithm used and the
+/// verdict. Tries Gibbons and Korach's zones algorithm first, and falls back on a search over
+/// possible orders.
 pub(super) fn check_register(
     facts: &RegisterHistory<'_>,
     indices: &[u32],
@@ -46,19 +47,19 @@ pub(super) fn check_register(
         Err(reason) => return (ZONES, KeyVerdict::Unknown(reason)),
     };
     // A conflict makes the order useless, but only invalid keys pay for computing both.
-    let reads = reads.filter(|_| !zones.undecided && !zones.failed.is_empty());
+    let reads = reads.filter(|_| !zones.is_incomplete && !zones.failed_cas.is_empty());
     let (contradiction, order) = parallel::join(
         threads,
         || zones.find_conflict(facts, indices),
-        || reads.map(|reads| order::linearization(facts, &zones, &reads)),
+        || reads.map(|reads| order::build_linearization(facts, &zones, &reads)),
     );
     if let Some(certificate) = contradiction {
         return (ZONES, KeyVerdict::Invalid(certificate));
     }
     let meter = BudgetMeter::new(options.budget, options.stop);
     let by_zones = match order {
-        Some(order) => insert_failed_cas(facts, indices, &zones, order, threads, &meter),
-        None if zones.undecided => None,
+        Some(order) => try_insert_failed_cas_ops(facts, indices, &zones, order, threads, &meter),
+        None if zones.is_incomplete => None,
         None => Some(KeyVerdict::Valid(None)),
     };
     match by_zones {
@@ -68,7 +69,7 @@ pub(super) fn check_register(
 }
 
 /// Returns a linearization of the key, or `None` unless it is valid.
-pub(super) fn linearization(
+pub(super) fn compute_linearization(
     facts: &RegisterHistory<'_>,
     indices: &[u32],
     options: &Options<'_>,
@@ -77,16 +78,17 @@ pub(super) fn linearization(
         (_, KeyVerdict::Valid(Some(order))) => order,
         (_, KeyVerdict::Valid(None)) => {
             let zones = Zones::new(facts, indices, options.threads).ok()?;
-            order::linearization(facts, &zones, &ReadsByValue::new(facts, indices))
+            order::build_linearization(facts, &zones, &ReadsByValue::new(facts, indices))
         }
         _ => return None,
     };
     Some(order.into_iter().map(|index| index as usize).collect())
 }
 
-/// Inserts the failed compare-and-sets into the zones' order, or refutes them. Returns `None` if
-/// undecided.
-fn insert_failed_cas(
+/// Tries to fit the failed compare-and-sets into `order`, a linearization of the key's other
+/// operations. Returns a valid verdict if they fit, an invalid one if they provably cannot, and
+/// otherwise `None`.
+fn try_insert_failed_cas_ops(
     facts: &RegisterHistory<'_>,
     indices: &[u32],
     zones: &Zones,
@@ -94,8 +96,9 @@ fn insert_failed_cas(
     threads: usize,
     meter: &BudgetMeter<'_>,
 ) -> Option<KeyVerdict> {
-    let insertion = IndexedOrder::new(facts, order, threads).insert_failed(&zones.failed, threads);
-    match repair_order(facts, indices, insertion, &zones.unread, threads, meter) {
+    let insertion = IndexedLinearization::new(facts, order, threads)
+        .insert_failed_cas(&zones.failed_cas, threads);
+    match repair_linearization(facts, indices, insertion, &zones.unread_writes, threads, meter) {
         RepairResult::Valid(order) => Some(KeyVerdict::Valid(Some(order))),
         RepairResult::Invalid(window) => Some(KeyVerdict::Invalid(Certificate::Window(window))),
         RepairResult::Unknown => None,
@@ -103,12 +106,12 @@ fn insert_failed_cas(
 }
 
 fn search_whole_key(history: &History, indices: &[u32], meter: &BudgetMeter<'_>) -> KeyVerdict {
-    let register = register_problem(history, indices);
+    let register = build_search_input(history, indices);
     match search(&register, meter) {
         FrontierResult::Valid(order) => KeyVerdict::Valid(Some(order)),
         FrontierResult::Invalid(item) => {
-            let unplaceable = item_op_ref(&register, item);
-            KeyVerdict::Invalid(Certificate::Window(shrink_to_window(
+            let unplaceable = operation_at_search_index(&register, item);
+            KeyVerdict::Invalid(Certificate::Window(shrink_to_failing_window(
                 history,
                 indices,
                 unplaceable,
@@ -116,24 +119,24 @@ fn search_whole_key(history: &History, indices: &[u32], meter: &BudgetMeter<'_>)
             )))
         }
         FrontierResult::Unknown(progress) => {
-            KeyVerdict::Unknown(describe_cutoff(history, &register, &progress))
+            KeyVerdict::Unknown(explain_why_search_stopped(history, &register, &progress))
         }
     }
 }
 
-fn register_problem(history: &History, indices: &[u32]) -> RegisterProblem {
+fn build_search_input(history: &History, indices: &[u32]) -> RegisterProblem {
     RegisterProblem::new(
-        indices.iter().map(|&index| RegisterItem::from_history(history, index)),
+        indices.iter().map(|&index| SweepOperation::from_history(history, index)),
         ValueId::NULL,
     )
 }
 
-fn item_op_ref(register: &RegisterProblem, item: usize) -> RegisterOpRef {
-    register.items[item].index.map_or(RegisterOpRef::INITIAL, RegisterOpRef::new)
+fn operation_at_search_index(register: &RegisterProblem, search_index: usize) -> RegisterOpRef {
+    register.items[search_index].history_index.map_or(RegisterOpRef::INITIAL, RegisterOpRef::new)
 }
 
 /// Describes where and why the search stopped.
-fn describe_cutoff(
+fn explain_why_search_stopped(
     history: &History,
     register: &RegisterProblem,
     progress: &FrontierProgress,
@@ -146,8 +149,9 @@ fn describe_cutoff(
         n_indeterminate: unknown,
     } = *progress;
     let line = |item: usize| {
-        let operation =
-            item_op_ref(register, item).operation().map(|index| history.operations[index]);
+        let operation = operation_at_search_index(register, item)
+            .operation_index()
+            .map(|index| history.operations[index]);
         operation
             .map_or(0, |operation| operation.complete_line().unwrap_or(operation.invoke_line()))
     };

@@ -15,9 +15,9 @@
 //!   state, linearizes an operation only when a return requires it, and prunes dominated states.
 //!
 //! Each algorithm's module header argues its correctness. A [`certificate`] proves a violation and
-//! an `order` proves validity; [`RegisterProof`] serialises either, [`verify`] replays it and [`witness`]
-//! explains it to a person. The general search (Wing and Gong 1993) is exponential in the
-//! concurrency where one sort suffices, so [`general`] uses it only for the other models.
+//! an `order` proves validity; [`RegisterProof`] serialises either, [`verify`] replays it and
+//! [`witness`] explains it to a person. The general search (Wing and Gong 1993) is exponential in
+//! the concurrency where one sort suffices, so [`general`] uses it only for the other models.
 //!
 //! **Intervals are closed.** An operation that returns at time t is concurrent with one invoked at
 //! t, because two threads can read the same clock value in either order. Every comparison of a
@@ -72,7 +72,7 @@ pub mod verify;
 pub mod witness;
 
 pub use self::budget::{Budget, SearchCutoff, SearchStopCallback};
-pub use self::certificate::{Certificate, OverlapSide};
+pub use self::certificate::{Certificate, ConflictingValueOps};
 pub(crate) use self::effect::RegisterEffect;
 pub use self::object_proof::ObjectProof;
 pub use self::objects::{ObjectResult, check_objects, first_object_violation};
@@ -80,7 +80,7 @@ pub use self::proof::RegisterProof;
 pub use self::replay::{ProofConclusion, ProofError, replay};
 pub use self::time::RegisterOpRef;
 pub use self::window::RegisterWindow;
-pub(crate) use self::witness::is_transactional;
+pub(crate) use self::witness::has_multi_key_transactions;
 pub use self::witness::{FailingOperation, LinearizabilityWitness, WitnessRow};
 
 use self::effect::RegisterHistory;
@@ -111,10 +111,10 @@ impl Default for Options<'_> {
 }
 
 impl<'a> Options<'a> {
-    /// Returns the options for each of `n_objects` objects checked in parallel. Only a sole object
-    /// gets more than one thread.
-    fn per_object(&self, n_objects: usize) -> Options<'a> {
-        Options { threads: if n_objects > 1 { 1 } else { self.threads }, ..*self }
+    /// Returns the options with which to check each of `n_keys` keys. Several keys are checked in
+    /// parallel with one thread each, whereas a single key gets all threads.
+    fn per_key_options(&self, n_keys: usize) -> Options<'a> {
+        Options { threads: if n_keys > 1 { 1 } else { self.threads }, ..*self }
     }
 }
 
@@ -125,9 +125,11 @@ pub struct KeyResult {
     pub key: Option<KeyId>,
     /// Number of operations on the key, whatever their outcome.
     pub operations: usize,
-    /// The deciding algorithm: `zones`, or `frontier` if a value is written more than once. Zones
-    /// also use the frontier for short segments around failed compare-and-sets that report no
-    /// value.
+    /// Name of the algorithm that produced the verdict. `zones` is used if all written values are
+    /// unique, and the slower `frontier` search otherwise.
+    ///
+    /// `zones` also runs that search on short stretches of the history, around failed
+    /// compare-and-sets that do not report the value they found.
     pub algorithm: &'static str,
     /// [`Valid`](Verdict::Valid), [`Unknown`](Verdict::Unknown) or [`Invalid`](Verdict::Invalid).
     pub verdict: Verdict,
@@ -135,7 +137,7 @@ pub struct KeyResult {
     pub reason: Option<String>,
     /// Proof of the violation, if the verdict is invalid.
     pub certificate: Option<Certificate>,
-    /// Time at which the violation became certain, because its last operation had returned.
+    /// For a violation, the time at which the last operation of its proof returned.
     pub certain_ns: Option<u64>,
 }
 
@@ -147,12 +149,12 @@ pub fn check(history: &History) -> Vec<KeyResult> {
 
 /// Checks every key of a register history, in order of first appearance.
 pub fn check_with(history: &History, options: &Options<'_>) -> Vec<KeyResult> {
-    let (facts, by_key) = prepare(history, options.threads);
+    let (registers, by_key) = index_history(history, options.threads);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
     let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
-    let key_options = options.per_object(keys.len());
+    let key_options = options.per_key_options(keys.len());
     parallel::map(&keys, options.threads, weight, |&key| {
-        check_key(&facts, key, by_key.indices(key), &key_options)
+        check_key(&registers, key, by_key.indices(key), &key_options)
     })
 }
 
@@ -163,17 +165,19 @@ pub fn proofs(
     results: &[KeyResult],
     options: &Options<'_>,
 ) -> Vec<RegisterProof> {
-    let (facts, by_key) = prepare(history, options.threads);
+    let (registers, by_key) = index_history(history, options.threads);
     let weight = |result: &KeyResult| result.operations as u64;
-    let key_options = options.per_object(results.len());
+    let key_options = options.per_key_options(results.len());
     parallel::map(results, options.threads, weight, |result| {
-        let order = (result.verdict == Verdict::Valid)
-            .then(|| key::linearization(&facts, by_key.indices(result.key), &key_options));
+        let order = (result.verdict == Verdict::Valid).then(|| {
+            key::compute_linearization(&registers, by_key.indices(result.key), &key_options)
+        });
         RegisterProof::new(history, result, order.flatten())
     })
 }
 
-/// Returns the invalid result whose violation became certain first.
+/// Returns the result with the earliest violation, going by the time at which the history proves
+/// it. Returns `None` if no result is invalid.
 pub fn first_violation(results: &[KeyResult]) -> Option<&KeyResult> {
     results
         .iter()
@@ -189,18 +193,19 @@ pub fn linearization(history: &History, key: Option<KeyId>) -> Option<Vec<usize>
     linearization_with(history, key, &Options::default())
 }
 
-/// Like [`linearization`], but with the given budget and thread count.
+/// Returns a linearization of `key` as operation indices, or `None` unless the key is valid. Uses
+/// the budget and thread count in `options`.
 pub fn linearization_with(
     history: &History,
     key: Option<KeyId>,
     options: &Options<'_>,
 ) -> Option<Vec<usize>> {
-    let (facts, by_key) = prepare(history, options.threads);
-    key::linearization(&facts, by_key.indices(key), options)
+    let (registers, by_key) = index_history(history, options.threads);
+    key::compute_linearization(&registers, by_key.indices(key), options)
 }
 
-/// Computes the history-wide tables that checking any key needs.
-fn prepare(history: &History, threads: usize) -> (RegisterHistory<'_>, OperationsByKey) {
+/// Preprocesses the history once for all keys. Returns its register view and each key's operations.
+fn index_history(history: &History, threads: usize) -> (RegisterHistory<'_>, OperationsByKey) {
     let threads = parallel::effective_threads(threads, history.operations.len());
     parallel::join(
         threads,
@@ -210,23 +215,23 @@ fn prepare(history: &History, threads: usize) -> (RegisterHistory<'_>, Operation
 }
 
 fn check_key(
-    facts: &RegisterHistory<'_>,
+    registers: &RegisterHistory<'_>,
     key: Option<KeyId>,
-    indices: &[u32],
+    op_indices: &[u32],
     options: &Options<'_>,
 ) -> KeyResult {
-    let history = facts.history();
-    let (algorithm, outcome) = key::check_register(facts, indices, options);
+    let history = registers.history();
+    let (algorithm, outcome) = key::check_register(registers, op_indices, options);
     let (verdict, reason, certificate) = match outcome {
         KeyVerdict::Valid(_) => (Verdict::Valid, None, None),
         KeyVerdict::Unknown(reason) => (Verdict::Unknown, Some(reason), None),
         KeyVerdict::Invalid(certificate) => (Verdict::Invalid, None, Some(certificate)),
     };
     let certain_ns =
-        certificate.as_ref().and_then(|certificate| certificate.certain_at_ns(history));
+        certificate.as_ref().and_then(|certificate| certificate.violation_time_ns(history));
     let result = KeyResult {
         key,
-        operations: indices.len(),
+        operations: op_indices.len(),
         algorithm,
         verdict,
         reason,
@@ -241,7 +246,7 @@ fn check_key(
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    FailingOperation as Heart, LinearizabilityWitness as Witness, OverlapSide as Side,
+    ConflictingValueOps as Side, FailingOperation as Heart, LinearizabilityWitness as Witness,
     ProofConclusion as Proved, ProofError as Wrong, RegisterOpRef as Place, RegisterProof as Proof,
     RegisterWindow as Window, SearchCutoff as Ended, SearchStopCallback as Stop,
     WitnessRow as WitnessOperation, first_object_violation as first_violation_of,

@@ -6,21 +6,22 @@ use super::general::{ModelResult, check_custom_model};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
 use crate::model::{
-    EchoFilter, ListAppendModel, ModelCall, ModelChoice, ReturningCounter, has_non_echo_result,
-    is_list_append_txn,
+    AdditionResultClassifier, FetchAddCounterModel, ListAppendModel, ModelCall, ModelChoice,
+    is_list_append_txn, result_differs_from_argument,
 };
 use crate::verdict::Verdict;
 
-/// Checks `history` with a richer variant of the model, or returns `None` if the base model
-/// suffices.
-pub(super) fn check_with_variant(
+/// Checks `history` with a variant of the chosen model, or returns `None` if it needs no variant.
+/// There are two: a counter whose adds return its value (fetch-and-add), and a key-value store with
+/// list appends.
+pub(super) fn check_with_model_variant(
     history: &History,
     choice: ModelChoice,
     options: &Options<'_>,
 ) -> Option<Vec<ModelResult>> {
     match choice {
-        ModelChoice::Counter if adds_return_numbers(history) => {
-            Some(check_returning_counter(history, options))
+        ModelChoice::Counter if do_additions_return_values(history) => {
+            Some(check_fetch_and_add_counter(history, options))
         }
         ModelChoice::Kv if has_lists(history) => {
             Some(check_custom_model(history, &ListAppendModel, options))
@@ -29,7 +30,7 @@ pub(super) fn check_with_variant(
     }
 }
 
-fn any_custom_call(history: &History, predicate: fn(&ModelCall<'_>) -> bool) -> bool {
+fn any_non_register_call(history: &History, predicate: fn(&ModelCall<'_>) -> bool) -> bool {
     let other = |operation: &&Operation| matches!(operation.f, OpFunction::Other(_));
     history
         .operations
@@ -40,20 +41,23 @@ fn any_custom_call(history: &History, predicate: fn(&ModelCall<'_>) -> bool) -> 
 
 /// Returns whether any transaction appends to a list.
 pub(crate) fn has_lists(history: &History) -> bool {
-    history.functions.find("txn").is_some() && any_custom_call(history, is_list_append_txn)
+    history.functions.find("txn").is_some() && any_non_register_call(history, is_list_append_txn)
 }
 
-/// Returns whether any counter add returned a number that is not just an echo of its argument.
-pub(super) fn adds_return_numbers(history: &History) -> bool {
-    any_custom_call(history, has_non_echo_result)
-        || !EchoFilter::from_operations(history, [].iter()).value_returning_functions().is_empty()
+/// Returns whether adds report the counter's value, as in fetch-and-add. An add that merely returns
+/// its own argument does not count.
+pub(super) fn do_additions_return_values(history: &History) -> bool {
+    any_non_register_call(history, result_differs_from_argument)
+        || !AdditionResultClassifier::from_operations(history, [].iter())
+            .functions_returning_counter_value()
+            .is_empty()
 }
 
-/// Checks a counter whose adds all return the new value, or all the old one. The history is invalid
-/// only if it fits neither convention.
-fn check_returning_counter(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
+/// Checks a fetch-and-add counter. An add may return the value before or after it, so both
+/// conventions are tried. The history is invalid only if it fits neither.
+fn check_fetch_and_add_counter(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
     let check =
-        |after| check_custom_model(history, &ReturningCounter::new(history, after), options);
+        |after| check_custom_model(history, &FetchAddCounterModel::new(history, after), options);
     let worst =
         |results: &[ModelResult]| results.iter().map(|result| result.answer.verdict()).max();
     let after = check(true);

@@ -6,8 +6,8 @@
 /// costs about as much.
 const MOVES_PER_ITEM: usize = 24;
 
-/// Sorts by `key`, which must be unique. Uses insertion sort, and falls back on a general sort if
-/// the items are too far out of order.
+/// Sorts `items` by `key`; no two items may have the same key. Uses insertion sort, and switches to
+/// `sort_unstable_by_key` if the items are too far out of order.
 pub(super) fn sort_by_key<T: Copy, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     let mut moves_left = items.len().saturating_mul(MOVES_PER_ITEM);
     for index in 1..items.len() {

@@ -4,8 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::effect::RegisterHistory;
 use super::general::{ModelProof, ModelVerdict};
-use super::scheduler::check_in_rounds;
-use super::{Budget, KeyResult, ObjectResult, Options, RegisterProof, SearchCutoff, key, prepare};
+use super::scheduler::check_with_growing_budgets;
+use super::{
+    Budget, KeyResult, ObjectResult, Options, RegisterProof, SearchCutoff, index_history, key,
+};
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
 use crate::model::ModelChoice;
@@ -30,10 +32,10 @@ impl ObjectProof {
         objects: &[ObjectResult],
         options: &Options<'_>,
     ) -> Vec<ObjectProof> {
-        let (facts, by_key) = prepare(history, options.threads);
+        let (facts, by_key) = index_history(history, options.threads);
         let prove = |object: &ObjectResult, options: &Options<'_>| match object {
             ObjectResult::Register(result) => {
-                ObjectProof::Register(register_proof(&facts, &by_key, result, options))
+                ObjectProof::Register(build_register_proof(&facts, &by_key, result, options))
             }
             ObjectResult::Other(result) => {
                 let mut proof = ModelProof::from_result(history, choice, result);
@@ -49,7 +51,13 @@ impl ObjectProof {
             (proof.reason() == Some(ORDER_MISSING_REASON))
                 .then_some(SearchCutoff::Bytes(budget.bytes))
         };
-        check_in_rounds(objects, options, |object| object.operations() as u64, prove, cutoff)
+        check_with_growing_budgets(
+            objects,
+            options,
+            |object| object.n_operations() as u64,
+            prove,
+            cutoff,
+        )
     }
 
     /// Returns the verdict that the proof claims.
@@ -90,7 +98,7 @@ impl ObjectProof {
 const ORDER_MISSING_REASON: &str = "the object is linearizable, but the check was stopped before a linearization order was \
      recorded";
 
-fn register_proof(
+fn build_register_proof(
     facts: &RegisterHistory<'_>,
     by_key: &OperationsByKey,
     result: &KeyResult,
@@ -99,7 +107,7 @@ fn register_proof(
     let history = facts.history();
     let is_valid = result.verdict == Verdict::Valid;
     let order = if is_valid {
-        key::linearization(facts, by_key.indices(result.key), options)
+        key::compute_linearization(facts, by_key.indices(result.key), options)
     } else {
         None
     };

@@ -4,8 +4,10 @@
 use std::borrow::Cow;
 
 use super::general::{self, ModelResult, ModelVerdict};
-use super::scheduler::check_in_rounds;
-use super::{Budget, KeyResult, LinearizabilityWitness, Options, SearchCutoff, check_key, prepare};
+use super::scheduler::check_with_growing_budgets;
+use super::{
+    Budget, KeyResult, LinearizabilityWitness, Options, SearchCutoff, check_key, index_history,
+};
 use crate::escape::printable;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::{AmbiguousOperation, History};
@@ -30,7 +32,8 @@ pub fn check_objects(
     options: &Options<'_>,
 ) -> Vec<ObjectResult> {
     let other = |results: Vec<ModelResult>| results.into_iter().map(ObjectResult::Other).collect();
-    if let Some(results) = super::model_variants::check_with_variant(history, choice, options) {
+    if let Some(results) = super::model_variants::check_with_model_variant(history, choice, options)
+    {
         return other(results);
     }
     match choice {
@@ -46,8 +49,9 @@ pub fn check_objects(
     }
 }
 
-/// Checks each key as a separate register. An unsupported keyless operation may have changed any
-/// key, so it makes all of them unknown.
+/// Checks each key as a separate register. If the history has an operation with an unsupported
+/// function and no key, every key's verdict is unknown, because that operation may have changed any
+/// of them.
 fn check_registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
     let is_unsupported = |operation: &&Operation| {
         operation.key.is_none()
@@ -66,13 +70,15 @@ fn check_registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult
             operation.invoke_line()
         )
     };
-    let (facts, by_key) = prepare(history, options.threads);
+    let (facts, by_key) = index_history(history, options.threads);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
     let check_one = |key: &Option<KeyId>, options: &Options<'_>| {
         check_key(&facts, *key, by_key.indices(*key), options)
     };
     let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
-    let results = check_in_rounds(&keys, options, weight, check_one, search_cutoff).into_iter();
+    let results =
+        check_with_growing_budgets(&keys, options, weight, check_one, exceeded_search_limit)
+            .into_iter();
     let results = results.map(|result| match unsupported {
         Some(operation) if result.key.is_some() => mark_unknown(result, reason_for(operation)),
         _ => result,
@@ -83,8 +89,9 @@ fn check_registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult
 /// Maximum characters of a function name quoted in an unknown verdict's reason.
 const FUNCTION_CHARS_MAX: usize = 40;
 
-/// Returns the limit of `budget` that left the key undecided, if any.
-pub(super) fn search_cutoff(result: &KeyResult, budget: &Budget) -> Option<SearchCutoff> {
+/// Returns which limit of `budget` (search states or memory) stopped the search on this key, if any
+/// did.
+pub(super) fn exceeded_search_limit(result: &KeyResult, budget: &Budget) -> Option<SearchCutoff> {
     let reason = result.reason.as_ref()?;
     let limits =
         [SearchCutoff::Configurations(budget.configurations), SearchCutoff::Bytes(budget.bytes)];
@@ -101,7 +108,8 @@ fn mark_unknown(result: KeyResult, reason: String) -> KeyResult {
     }
 }
 
-/// Marks keys that have a compare-and-set as unknown, because a plain register does not support it.
+/// Sets the verdict of every key that has a compare-and-set to unknown. Used for the read/write
+/// register model, which has no such operation.
 fn mark_cas_keys_unknown(history: &History, results: Vec<ObjectResult>) -> Vec<ObjectResult> {
     let mut first_cas: Vec<Option<u64>> = vec![None; history.keys.len() + 1];
     for operation in history.operations.iter().filter(|operation| operation.f == OpFunction::Cas) {
@@ -109,7 +117,9 @@ fn mark_cas_keys_unknown(history: &History, results: Vec<ObjectResult>) -> Vec<O
             .get_or_insert(operation.invoke_line());
     }
     let results = results.into_iter().map(|result| match result {
-        ObjectResult::Register(result) => ObjectResult::Register(match first_cas[result.key.map_or(0, |key| key.index() + 1)] {
+        ObjectResult::Register(result) => ObjectResult::Register(match first_cas[
+            result.key.map_or(0, |key| key.index() + 1)
+        ] {
             None => result,
             Some(line) => mark_unknown(
                 result,
@@ -124,25 +134,30 @@ fn mark_cas_keys_unknown(history: &History, results: Vec<ObjectResult>) -> Vec<O
 /// Returns the invalid object whose violation became certain first.
 pub fn first_object_violation(results: &[ObjectResult]) -> Option<&ObjectResult> {
     let invalid = results.iter().filter(|result| result.verdict() == Verdict::Invalid);
-    invalid.min_by_key(|result| result.certain_ns())
+    invalid.min_by_key(|result| result.violation_time_ns())
 }
 
 impl ObjectResult {
-    /// Downgrades a valid result to unknown if the doubtful operation may have changed this object.
-    /// An invalid result stays, because the operation was checked as indeterminate.
-    pub(crate) fn apply_doubt(&mut self, history: &History, doubt: &AmbiguousOperation) {
-        let key = history.operations.get(doubt.place).and_then(|operation| operation.key);
+    /// Changes a valid verdict to unknown if this object is affected by `ambiguous`, an operation
+    /// that the file describes in a way that has two meanings. An invalid verdict is kept: the
+    /// check treated the operation as indeterminate.
+    pub(crate) fn mark_unknown_if_affected_by(
+        &mut self,
+        history: &History,
+        ambiguous: &AmbiguousOperation,
+    ) {
+        let key = history.operations.get(ambiguous.place).and_then(|operation| operation.key);
         if self.verdict() != Verdict::Valid {
             return;
         }
         match self {
             ObjectResult::Register(result) if key.is_none() || result.key == key => {
                 result.verdict = Verdict::Unknown;
-                result.reason = Some(doubt.reason.clone());
+                result.reason = Some(ambiguous.reason.clone());
             }
-            ObjectResult::Other(result) if result.places.contains(&(doubt.place as u32)) => {
-                result.answer = ModelVerdict::Unknown(general::UndecidedObject {
-                    reason: doubt.reason.clone(),
+            ObjectResult::Other(result) if result.places.contains(&(ambiguous.place as u32)) => {
+                result.answer = ModelVerdict::Unknown(general::InconclusiveSearch {
+                    reason: ambiguous.reason.clone(),
                     end: None,
                     prefix: Vec::new(),
                     proved_ns: 0,
@@ -164,8 +179,8 @@ impl ObjectResult {
         }
     }
 
-    /// Returns the object's key (the first, if operations join several), or `None` for keyless
-    /// operations.
+    /// Returns the object's key, or `None` if its operations have no key. If multi-key operations
+    /// combine several keys into one object, returns the first.
     pub fn key(&self) -> Option<KeyId> {
         match self {
             ObjectResult::Register(result) => result.key,
@@ -174,7 +189,7 @@ impl ObjectResult {
     }
 
     /// Returns the number of operations on the object, whatever their outcome.
-    pub fn operations(&self) -> usize {
+    pub fn n_operations(&self) -> usize {
         match self {
             ObjectResult::Register(result) => result.operations,
             ObjectResult::Other(result) => result.places.len(),
@@ -190,7 +205,7 @@ impl ObjectResult {
     }
 
     /// Returns the time at which the violation became certain, if the object is invalid.
-    pub fn certain_ns(&self) -> Option<u64> {
+    pub fn violation_time_ns(&self) -> Option<u64> {
         match self {
             ObjectResult::Register(result) => result.certain_ns,
             ObjectResult::Other(ModelResult { answer: ModelVerdict::Invalid(refusal), .. }) => {
@@ -212,14 +227,15 @@ impl ObjectResult {
         }
     }
 
-    /// Returns why the object is unknown, in lower case and without a full stop: what stopped the
-    /// search, where, and how far the object is proved.
+    /// Returns the reason for an unknown verdict: what stopped the search, where, and up to which
+    /// point the object is known to be linearizable. The text is in lower case, without a full
+    /// stop.
     pub fn reason(&self, history: &History) -> Option<String> {
         match self {
             ObjectResult::Register(result) => result.reason.clone(),
             ObjectResult::Other(ModelResult {
                 answer: ModelVerdict::Unknown(undecided), ..
-            }) => Some(describe_undecided(history, undecided)),
+            }) => Some(explain_unknown_verdict(history, undecided)),
             ObjectResult::Other(_) => None,
         }
     }
@@ -241,7 +257,7 @@ impl ObjectResult {
     }
 }
 
-fn describe_undecided(history: &History, undecided: &general::UndecidedObject) -> String {
+fn explain_unknown_verdict(history: &History, undecided: &general::InconclusiveSearch) -> String {
     let (Some(_), Some((index, since_ns))) = (undecided.end, undecided.window) else {
         return printable(&undecided.reason, usize::MAX);
     };

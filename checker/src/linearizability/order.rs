@@ -8,27 +8,32 @@ use super::value_index::ValueIndex;
 use super::zones::{ValueCluster, Zones};
 use crate::history::values::ValueId;
 
-/// Returns an order of the operations in `zones` that respects register semantics and real time.
-/// One exists whenever the zones have no conflict and nothing was set aside. Failed
-/// compare-and-sets that report no value are omitted; [`failed_cas`](super::failed_cas) inserts
-/// them.
+/// Returns a linearization of the operations in `zones`. One exists if the zones do not conflict,
+/// and no read was left out for having several possible writers. Failed compare-and-sets that
+/// report no value are omitted; [`failed_cas`](super::failed_cas) inserts them.
 ///
-/// Clusters with `f < s` (forward zones) are fixed: they are ordered by `f` and do not overlap. In
-/// any other cluster, all operations share a common instant. Such a cluster is placed at `s`, or at
-/// the end of the forward zone that covers `s`, which it must reach or the two would conflict.
-pub(super) fn linearization(
+/// A cluster is a write together with the reads of its value. There are two cases:
+///
+/// - One of its operations returned before another was invoked. The cluster then spans a forward
+///   zone, from its earliest return to its latest invocation. Forward zones do not overlap, so
+///   these clusters are ordered by the start of their zones.
+/// - All its operations overlap. The cluster is placed at its latest invocation. If that lies
+///   inside a forward zone, it is placed at the zone's end instead. Its operations are still
+///   running then, or the two clusters would conflict.
+pub(super) fn build_linearization(
     facts: &RegisterHistory<'_>,
     zones: &Zones,
     reads: &ReadsByValue,
 ) -> Vec<u32> {
-    let clusters = sort_clusters(&zones.clusters);
+    let clusters = order_value_clusters(&zones.clusters);
     let mut order = Vec::with_capacity(reads.reads.len() + 2 * clusters.len());
     for cluster in clusters {
         let cluster = &zones.clusters[cluster as usize];
-        for &write in std::iter::once(&cluster.write).chain(zones.chains.starting_at(cluster.write))
+        for &write in std::iter::once(&cluster.write)
+            .chain(zones.chains.cas_chain_starting_from(cluster.write))
         {
-            order.extend(write.operation().map(|index| index as u32));
-            let value = facts.effect_at(write).written().expect("a cluster begins with a write");
+            order.extend(write.operation_index().map(|index| index as u32));
+            let value = facts.effect_of(write).written().expect("a cluster begins with a write");
             order.extend(reads.get(value).iter().map(|(_, read)| *read));
         }
     }
@@ -36,7 +41,7 @@ pub(super) fn linearization(
 }
 
 /// Returns the indices of `clusters` in linearization order.
-fn sort_clusters(clusters: &[ValueCluster]) -> Vec<u32> {
+fn order_value_clusters(clusters: &[ValueCluster]) -> Vec<u32> {
     let is_forward = |cluster: &ValueCluster| cluster.first_ns < cluster.last_ns;
     let forward = clusters.iter().filter(|cluster| is_forward(cluster));
     let forward: Vec<(i64, i64)> =
@@ -64,14 +69,15 @@ fn sort_clusters(clusters: &[ValueCluster]) -> Vec<u32> {
 /// The operations that observed a value, grouped by value and sorted by invocation.
 pub(super) struct ReadsByValue {
     slots: ValueIndex,
-    /// End offset of each slot's reads. A slot starts where the previous one ends.
+    /// End offset in `reads` of each value's group of reads. Each group starts where the previous
+    /// one ends.
     ends: Vec<u32>,
     reads: Vec<(i64, u32)>,
 }
 
 impl ReadsByValue {
     pub(super) fn new(facts: &RegisterHistory<'_>, indices: &[u32]) -> ReadsByValue {
-        let mut slots = ValueIndex::for_operations(indices.len());
+        let mut slots = ValueIndex::new(indices.len());
         let mut ends: Vec<u32> = Vec::new();
         let mut slot_of = Vec::new();
         for &index in indices {

@@ -17,52 +17,57 @@ use rustc_hash::FxHashSet;
 
 use super::budget::BudgetMeter;
 use super::effect::{RegisterEffect, RegisterHistory};
-use super::failed_cas::{CasInsertion, IndexedOrder};
-use super::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use super::failed_cas::{CasInsertionResult, IndexedLinearization};
+use super::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use super::time::{OperationTimes, RegisterOpRef};
-use super::window::{RegisterWindow, find_window_around};
+use super::window::{RegisterWindow, find_failing_window_near};
 use crate::history::History;
 use crate::sorting::LightSort as _;
 
-/// Result of repairing an order into which some failed compare-and-sets did not fit.
+/// The result of reordering a linearization to make room for failed compare-and-sets.
 pub(super) enum RepairResult {
     /// A linearization that includes all failed compare-and-sets.
     Valid(Vec<u32>),
     /// A window of operations that has no linearization.
     Invalid(RegisterWindow),
-    /// The local search found neither a linearization nor a counterexample.
+    /// Reordering the nearby operations found neither a linearization nor a counterexample.
     Unknown,
 }
 
-/// Number of writes included on each side of a failed compare-and-set in the first attempt. Each
-/// retry multiplies it by `MARGIN_FACTOR`.
+/// Number of writes on each side of a failed compare-and-set that the first attempt may reorder.
+/// Each retry multiplies this margin by `MARGIN_FACTOR`.
 const MARGIN_MIN: usize = 2;
 const MARGIN_FACTOR: usize = 4;
 
-/// Margin beyond which repair gives up, and the whole key is searched instead.
+/// Maximum number of writes to reorder on each side of a failed compare-and-set. If that is not
+/// enough, the repair gives up and the key's whole history is searched.
 const MARGIN_MAX: usize = 1_000;
 
 /// Search budget of one segment, in configurations per operation.
 const CONFIGURATIONS_PER_OPERATION: u64 = 1_000;
 
-/// Maximum number of compare-and-sets per attempt around which a counterexample is sought. Each
-/// costs a pass over the key.
-const WINDOWS_MAX: usize = 4;
+/// Maximum number of searches for a counterexample per repair attempt. Each search looks around one
+/// failed compare-and-set, and costs a pass over the key's operations.
+const COUNTEREXAMPLE_SEARCHES_MAX: usize = 4;
 
-/// Maximum number of unread indeterminate writes offered to one segment.
-const UNREAD_MAX: usize = 4;
+/// Maximum number of extra writes to try when reordering one segment of a linearization. These are
+/// indeterminate writes whose value no read returned.
+const UNREAD_WRITES_MAX: usize = 4;
 
-/// Tries to fit the unplaced compare-and-sets into the order. `indices` lists all operations of the
-/// key, and `unread` its writes that need not have taken effect.
-pub(super) fn repair_order<'a>(
+/// Tries to make room in a linearization for the failed compare-and-sets that did not fit, by
+/// reordering the operations near each.
+///
+/// `indices` lists all operations on the key. `unread_writes` lists the indeterminate writes whose
+/// value no read returned.
+pub(super) fn repair_linearization<'a>(
     facts: &'a RegisterHistory<'a>,
     indices: &[u32],
-    mut insertion: CasInsertion<'a>,
-    unread: &[RegisterOpRef],
+    mut insertion: CasInsertionResult<'a>,
+    unread_writes: &[RegisterOpRef],
     threads: usize,
     meter: &BudgetMeter<'_>,
 ) -> RepairResult {
-    let mut unread = UnreadWrites::new(facts, unread);
+    let mut unread_writes = UnreadIndeterminateWrites::new(facts, unread_writes);
     let mut margin = MARGIN_MIN;
     loop {
         if insertion.unplaced.is_empty() {
@@ -71,36 +76,38 @@ pub(super) fn repair_order<'a>(
         if margin > MARGIN_MAX {
             return RepairResult::Unknown;
         }
-        let (order, unplaced) = reorder_segments(facts, &insertion, margin, &mut unread, meter);
+        let (order, unplaced) =
+            reorder_to_fit_failed_cas_ops(facts, &insertion, margin, &mut unread_writes, meter);
         if unplaced.is_empty() {
             return RepairResult::Valid(order);
         }
-        let mut windows = unplaced.iter().take(WINDOWS_MAX);
+        let mut windows = unplaced.iter().take(COUNTEREXAMPLE_SEARCHES_MAX);
         if let Some(window) = windows
-            .find_map(|&cas| find_window_around(facts.history(), indices, cas, margin, meter))
+            .find_map(|&cas| find_failing_window_near(facts.history(), indices, cas, margin, meter))
         {
             return RepairResult::Invalid(window);
         }
-        let indexed_order = IndexedOrder::new(facts, order, threads);
-        insertion = CasInsertion { indexed_order, unplaced };
+        let indexed_order = IndexedLinearization::new(facts, order, threads);
+        insertion = CasInsertionResult { indexed_order, unplaced };
         margin *= MARGIN_FACTOR;
     }
 }
 
-/// A range of positions in the order, and the failed compare-and-sets to insert there.
-struct OrderSegment {
+/// A contiguous range of a linearization, and the failed compare-and-sets to insert into it.
+struct LinearizationSegment {
     from: usize,
     to: usize,
     failed: Vec<RegisterOpRef>,
 }
 
-/// Reorders a segment around each unplaced compare-and-set. Returns the new order and those still
-/// unplaced.
-fn reorder_segments(
+/// Makes room for failed compare-and-sets by reordering the linearization up to `margin` writes
+/// before and after each. Returns the new linearization, and the compare-and-sets that still do not
+/// fit.
+fn reorder_to_fit_failed_cas_ops(
     facts: &RegisterHistory<'_>,
-    insertion: &CasInsertion<'_>,
+    insertion: &CasInsertionResult<'_>,
     margin: usize,
-    unread: &mut UnreadWrites<'_>,
+    unread: &mut UnreadIndeterminateWrites<'_>,
     meter: &BudgetMeter<'_>,
 ) -> (Vec<u32>, Vec<RegisterOpRef>) {
     let indexed_order = &insertion.indexed_order;
@@ -123,12 +130,13 @@ fn reorder_segments(
     (next, unplaced)
 }
 
-/// Returns the segments around the unplaced compare-and-sets, sorted, with touching ones merged.
+/// Returns the ranges of the linearization to reorder: one around each failed compare-and-set that
+/// does not fit yet. The ranges are sorted, and merged where they touch.
 fn segments_to_repair(
     facts: &RegisterHistory<'_>,
-    insertion: &CasInsertion<'_>,
+    insertion: &CasInsertionResult<'_>,
     margin: usize,
-) -> Vec<OrderSegment> {
+) -> Vec<LinearizationSegment> {
     let indexed_order = &insertion.indexed_order;
     let order = indexed_order.order();
     let is_boundary = |index: &usize| {
@@ -146,39 +154,42 @@ fn segments_to_repair(
         })
         .collect();
     ranges.sort_unstable();
-    let mut segments: Vec<OrderSegment> = Vec::new();
+    let mut segments: Vec<LinearizationSegment> = Vec::new();
     for (from, to, cas) in ranges {
         match segments.last_mut() {
             Some(last) if from <= last.to => {
                 last.to = last.to.max(to);
                 last.failed.push(cas);
             }
-            _ => segments.push(OrderSegment { from, to, failed: vec![cas] }),
+            _ => segments.push(LinearizationSegment { from, to, failed: vec![cas] }),
         }
     }
     segments
 }
 
-/// Searches for a linearization of `segment` that includes its failed compare-and-sets.
+/// Reorders `segment` of the linearization so that its failed compare-and-sets can be inserted.
+/// Returns the operation indices in their new order, or `None` if no such order is found.
 fn reorder_segment(
     history: &History,
-    segment: &OrderSegment,
-    indexed_order: &IndexedOrder<'_>,
-    unread: &mut UnreadWrites<'_>,
+    segment: &LinearizationSegment,
+    indexed_order: &IndexedLinearization<'_>,
+    unread: &mut UnreadIndeterminateWrites<'_>,
     meter: &BudgetMeter<'_>,
 ) -> Option<Vec<u32>> {
-    let failed = segment.failed.iter().filter_map(|cas| cas.operation()).map(|index| index as u32);
-    let offered = unread.latest_invoked_by(indexed_order.earliest_ns(segment.to));
+    let failed =
+        segment.failed.iter().filter_map(|cas| cas.operation_index()).map(|index| index as u32);
+    let offered =
+        unread.latest_writes_invoked_by(indexed_order.earliest_return_ns_from_position(segment.to));
     let indices = indexed_order.order()[segment.from..segment.to]
         .iter()
         .copied()
         .chain(failed)
         .chain(offered);
     let register = RegisterProblem::new(
-        indices.map(|index| RegisterItem::from_history(history, index)),
+        indices.map(|index| SweepOperation::from_history(history, index)),
         indexed_order.value_before(segment.from),
     );
-    let meter = meter.with_limit(CONFIGURATIONS_PER_OPERATION * register.items.len() as u64);
+    let meter = meter.new_capped_meter(CONFIGURATIONS_PER_OPERATION * register.items.len() as u64);
     let FrontierResult::Valid(found) = search(&register, &meter) else {
         return None;
     };
@@ -186,31 +197,31 @@ fn reorder_segment(
     Some(found)
 }
 
-/// Indeterminate writes that no read observed and that are not in the order. Each may be inserted
-/// once, anywhere after its invocation.
-struct UnreadWrites<'a> {
+/// Indeterminate writes whose value no read returned, and that are not in the linearization yet.
+/// Each may be inserted once, at any point after its invocation.
+struct UnreadIndeterminateWrites<'a> {
     times: OperationTimes<'a>,
     /// Operation indices, in invocation order.
     writes: Vec<u32>,
 }
 
-impl<'a> UnreadWrites<'a> {
-    fn new(facts: &RegisterHistory<'a>, unread: &[RegisterOpRef]) -> UnreadWrites<'a> {
+impl<'a> UnreadIndeterminateWrites<'a> {
+    fn new(facts: &RegisterHistory<'a>, unread: &[RegisterOpRef]) -> UnreadIndeterminateWrites<'a> {
         let times = *facts.times();
         let is_write =
-            |index: &&RegisterOpRef| matches!(facts.effect_at(**index), RegisterEffect::Wrote(_));
-        let writes = unread.iter().filter(is_write).filter_map(|index| index.operation());
+            |index: &&RegisterOpRef| matches!(facts.effect_of(**index), RegisterEffect::Wrote(_));
+        let writes = unread.iter().filter(is_write).filter_map(|index| index.operation_index());
         let mut writes: Vec<u32> = writes.map(|index| index as u32).collect();
         writes.light_sort_by_key(|&index| (times.invoked_ns(RegisterOpRef::new(index)), index));
-        UnreadWrites { times, writes }
+        UnreadIndeterminateWrites { times, writes }
     }
 
-    /// Returns the last `UNREAD_MAX` writes invoked at or before `time_ns`.
-    fn latest_invoked_by(&self, time_ns: i64) -> Vec<u32> {
+    /// Returns the most recent writes invoked at or before `time_ns`, at most `UNREAD_WRITES_MAX`.
+    fn latest_writes_invoked_by(&self, time_ns: i64) -> Vec<u32> {
         let end = self
             .writes
             .partition_point(|&index| self.times.invoked_ns(RegisterOpRef::new(index)) <= time_ns);
-        self.writes[end.saturating_sub(UNREAD_MAX)..end].to_vec()
+        self.writes[end.saturating_sub(UNREAD_WRITES_MAX)..end].to_vec()
     }
 
     fn remove_used(&mut self, order: &[u32]) {

@@ -9,27 +9,29 @@ use std::borrow::Cow;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::general::{model_op, verify_violation};
-use super::model_variants::{adds_return_numbers, has_lists};
+use super::general::{to_model_op, verify_violation};
+use super::model_variants::{do_additions_return_values, has_lists};
 use super::object_proof::ObjectProof;
 use super::verify as registers;
 use crate::history::History;
 use crate::history::interval::interval;
 use crate::history::operation::{KeyId, Operation};
 use crate::model::{
-    CasRegisterModel, CounterModel, KvInPlace, ListAppendModel, Model, ModelCall, ModelChoice,
-    ModelValue, MutexModel, OperationScope, QueueModel, RegisterModel, ReturningCounter, SetModel,
+    CasRegisterModel, CounterModel, FetchAddCounterModel, InPlaceKvModel, ListAppendModel, Model,
+    ModelCall, ModelChoice, ModelValue, MutexModel, OperationScope, QueueModel, RegisterModel,
+    SetModel,
 };
 use crate::verdict::Verdict;
 
 /// The conclusion that a verified proof file supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProofConclusion {
-    /// Every relevant operation appears in a valid linearization of its object.
+    /// The history is linearizable: the proofs give a valid linearization of every object.
     Valid,
     /// This many objects are proved not linearizable.
     Invalid(usize),
-    /// The proofs do not cover the whole history. The text describes the first gap.
+    /// The proofs are inconclusive, because they do not cover the whole history. The string
+    /// describes the first part that is not covered.
     Open(String),
 }
 
@@ -37,9 +39,10 @@ pub enum ProofConclusion {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct ProofError {
-    /// Index of the faulty proof, from 0, or `None` if the fault is in the proofs as a whole.
+    /// Zero-based index of the proof that failed verification. `None` if no single proof is to
+    /// blame, as when an operation is missing.
     pub proof: Option<usize>,
-    /// Description of the fault, in lower case, without a full stop.
+    /// The error message, in lower case, without a full stop.
     pub why: String,
 }
 
@@ -62,11 +65,13 @@ pub fn replay(
         ModelChoice::Kv if has_lists(history) => {
             ProofFileVerifier::new(history, &ListAppendModel, choice).verify_all(proofs)
         }
-        ModelChoice::Kv => ProofFileVerifier::new(history, &KvInPlace, choice).verify_all(proofs),
-        ModelChoice::Counter if adds_return_numbers(history) => {
+        ModelChoice::Kv => {
+            ProofFileVerifier::new(history, &InPlaceKvModel, choice).verify_all(proofs)
+        }
+        ModelChoice::Counter if do_additions_return_values(history) => {
             // Adds return either the new value or the old one, consistently throughout.
             let replay = |after| {
-                ProofFileVerifier::new(history, &ReturningCounter::new(history, after), choice)
+                ProofFileVerifier::new(history, &FetchAddCounterModel::new(history, after), choice)
                     .verify_all(proofs)
             };
             replay(true).or_else(|_| replay(false))
@@ -92,7 +97,8 @@ pub fn replay(
     }
 }
 
-/// An object (by key name) or one member of it. At most one order may cover it.
+/// The data that an operation accesses: a key and, optionally, one member of it, such as a set
+/// element. A proof file may contain at most one linearization for each.
 #[derive(PartialEq, Eq, Hash)]
 struct TouchedObject<'a>(Option<Cow<'a, str>>, Option<ModelValue>);
 
@@ -100,7 +106,7 @@ struct ProofFileVerifier<'a, M: Model> {
     history: &'a History,
     model: &'a M,
     choice: ModelChoice,
-    /// For each operation index, whether some order contains it.
+    /// For each operation of the history, whether it appeared in a linearization verified so far.
     used: Vec<bool>,
     /// Index of the proof whose order covers each object.
     owners: FxHashMap<TouchedObject<'a>, usize>,
@@ -129,9 +135,9 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
                                 .into(),
                         )
                     })?;
-                    self.verify_order(number, order).map_err(error)?;
+                    self.verify_linearization(number, order).map_err(error)?;
                 }
-                Verdict::Invalid => match self.verify_refutation(proof).map_err(error)? {
+                Verdict::Invalid => match self.verify_counterexample(proof).map_err(error)? {
                     None => invalid += 1,
                     Some(reason) => gap = gap.or(Some(reason)),
                 },
@@ -147,7 +153,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
                 other => return Err(error(format!("`{other}` is not a verdict"))),
             }
         }
-        let uncovered = self.check_coverage()?;
+        let uncovered = self.check_no_operation_is_omitted()?;
         Ok(match (invalid, gap.or(uncovered)) {
             (0, None) => ProofConclusion::Valid,
             (0, Some(gap)) => ProofConclusion::Open(gap),
@@ -157,7 +163,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
 
     /// Replays one order, checking that each operation appears once, respects real time and is
     /// allowed by the model.
-    fn verify_order(&mut self, number: usize, order: &[usize]) -> Result<(), String> {
+    fn verify_linearization(&mut self, proof_index: usize, order: &[usize]) -> Result<(), String> {
         let mut state = self.model.initial();
         let mut latest_ns = i64::MIN;
         for &index in order {
@@ -166,7 +172,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
                 return reject("does not exist");
             };
             let call = ModelCall::from_operation(self.history, operation);
-            let Ok(Some(op)) = model_op(self.model, &call) else {
+            let Ok(Some(op)) = to_model_op(self.model, &call) else {
                 return reject(
                     "neither changes nor observes the object, or is not supported by the model",
                 );
@@ -174,8 +180,8 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
             if std::mem::replace(&mut self.used[index], true) {
                 return reject("is listed twice in the proof");
             }
-            for touched in touched_objects(self.model, &call) {
-                if *self.owners.entry(touched).or_insert(number) != number {
+            for touched in objects_accessed_by(self.model, &call) {
+                if *self.owners.entry(touched).or_insert(proof_index) != proof_index {
                     return reject(
                         "belongs to an object that a different order in the proof already covers",
                     );
@@ -193,8 +199,9 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
         Ok(())
     }
 
-    /// Checks the evidence of an invalid verdict. Returns a reason if it cannot be replayed.
-    fn verify_refutation(&self, proof: &ObjectProof) -> Result<Option<String>, String> {
+    /// Verifies a proof that an object is not linearizable. Returns `Ok(Some(reason))` if the
+    /// counterexample is too large to verify by brute force.
+    fn verify_counterexample(&self, proof: &ObjectProof) -> Result<Option<String>, String> {
         let indices = match proof {
             ObjectProof::Register(proof) => {
                 proof.certificate.as_ref().map(|certificate| certificate.operations())
@@ -209,7 +216,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
         // no key.
         let unsupported = |operation: &&Operation| {
             let call = ModelCall::from_operation(self.history, operation);
-            model_op(self.model, &call).is_err()
+            to_model_op(self.model, &call).is_err()
                 && (operation.key.is_none()
                     || operation.key == key
                     || self.choice == ModelChoice::Kv)
@@ -255,7 +262,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
         self.choice == ModelChoice::Kv
             && self.history.operations.iter().any(|operation| {
                 let call = ModelCall::from_operation(self.history, operation);
-                let is_relevant = || matches!(model_op(self.model, &call), Ok(Some(_)));
+                let is_relevant = || matches!(to_model_op(self.model, &call), Ok(Some(_)));
                 let has_key =
                     |names: &[String]| names.iter().any(|other| Some(other.as_str()) == name);
                 matches!(self.model.touches(&call), OperationScope::Keys(names) if has_key(&names))
@@ -263,9 +270,12 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
             })
     }
 
-    /// Looks for required operations that appear in no order. Fails if their object has an order,
-    /// and otherwise describes the first one.
-    fn check_coverage(&self) -> Result<Option<String>, ProofError> {
+    /// Checks that the linearizations omit no operation that took effect.
+    ///
+    /// An omission is an error if the operation's object has a linearization. If the object has
+    /// none, the proof is merely incomplete, and `Ok(Some(message))` describes the first such
+    /// operation.
+    fn check_no_operation_is_omitted(&self) -> Result<Option<String>, ProofError> {
         for touched in self.owners.keys() {
             let TouchedObject(key, part) = touched;
             let whole = TouchedObject(key.clone(), None);
@@ -292,7 +302,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
             self.history.operations.iter().enumerate().filter(|(index, _)| !self.used[*index])
         {
             let call = ModelCall::from_operation(self.history, operation);
-            let required = match model_op(self.model, &call) {
+            let required = match to_model_op(self.model, &call) {
                 Ok(None) => continue,
                 Ok(Some(_)) => interval(self.history, operation).1 != i64::MAX,
                 Err(_) => true,
@@ -301,7 +311,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
                 continue;
             }
             let line = operation.invoke_line();
-            if touched_objects(self.model, &call).iter().any(has_order) {
+            if objects_accessed_by(self.model, &call).iter().any(has_order) {
                 let why = format!(
                     "operation {index}, on line {line}, took effect but is missing from the \
                      proof's order for its object"
@@ -318,7 +328,7 @@ impl<'a, M: Model> ProofFileVerifier<'a, M> {
     }
 }
 
-fn touched_objects<'a, M: Model>(model: &M, call: &ModelCall<'a>) -> Vec<TouchedObject<'a>> {
+fn objects_accessed_by<'a, M: Model>(model: &M, call: &ModelCall<'a>) -> Vec<TouchedObject<'a>> {
     let key = || call.key.map(Cow::Borrowed);
     match model.touches(call) {
         OperationScope::Key | OperationScope::Any => vec![TouchedObject(key(), None)],
@@ -329,14 +339,15 @@ fn touched_objects<'a, M: Model>(model: &M, call: &ModelCall<'a>) -> Vec<Touched
     }
 }
 
-/// Returns the indices of all operations that share an object with the operations at `indices`.
-pub(super) fn related_operations<'a, M: Model>(
+/// Finds the objects that the operations at `indices` access, and returns the indices of all
+/// operations on those objects.
+pub(super) fn operations_on_same_objects<'a, M: Model>(
     history: &'a History,
     model: &M,
     indices: &[usize],
 ) -> Vec<u32> {
     let objects = |operation: &'a Operation| {
-        touched_objects(model, &ModelCall::from_operation(history, operation))
+        objects_accessed_by(model, &ModelCall::from_operation(history, operation))
     };
     let named = indices.iter().filter_map(|&index| history.operations.get(index));
     let own: FxHashSet<TouchedObject<'_>> = named.flat_map(objects).collect();

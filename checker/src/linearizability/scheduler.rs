@@ -9,23 +9,29 @@
 use super::{Budget, Options, SearchCutoff};
 use crate::parallel;
 
-/// Number of shares into which memory is divided, and so the most objects checked at once.
+/// Maximum number of objects checked at once. Each gets this fraction of the memory budget.
 const MEMORY_SHARES: usize = 8;
 
-/// Divisors of the work budget in successive rounds. By default they allow a fifth of a second, a
-/// few seconds, and the full budget.
+/// Divisor of the search budget in each round of checking: 1/256 of the budget first, then 1/16,
+/// then all of it. With the default budget, the first round allows a fifth of a second and the
+/// second a few seconds.
 const ROUND_DIVISORS: [u64; 3] = [256, 16, 1];
 
-/// Divisor for an extra, single-threaded first round on small histories. It decides most objects
-/// faster than threads could start.
+/// Divisor of the search budget for an extra first round that only small histories get. That round
+/// runs on one thread, because most of their objects take less time to check than a thread takes to
+/// start.
 const QUICK_ROUND_DIVISOR: u64 = 8_192;
 
-/// Total weight below which the quick first round is run.
+/// A history counts as small if the estimated costs of its objects add up to less than this. It
+/// then gets an extra, single-threaded first round of checking.
 const QUICK_ROUND_WEIGHT_MAX: u64 = 2_000;
 
-/// Runs `check` on each item and returns the results in item order. `weight` estimates an item's
-/// cost, and `cutoff` returns the limit that left a result undecided, if any.
-pub(super) fn check_in_rounds<T: Sync, R: Send>(
+/// Runs `check` on each item, retrying undecided items with larger budgets. Returns the results in
+/// item order.
+///
+/// `weight` estimates the cost of checking an item. `cutoff` returns the budget limit that a check
+/// hit, if any.
+pub(super) fn check_with_growing_budgets<T: Sync, R: Send>(
     items: &[T],
     options: &Options<'_>,
     weight: impl Fn(&T) -> u64,
@@ -92,7 +98,7 @@ mod tests {
             held.fetch_sub(need.min(options.budget.bytes), Ordering::SeqCst);
             (need <= options.budget.bytes).then_some(need)
         };
-        check_in_rounds(
+        check_with_growing_budgets(
             &items,
             &options,
             |&need| need,
@@ -127,8 +133,13 @@ mod tests {
         let cutoff = |result: &Option<u64>, budget: &Budget| {
             result.is_none().then_some(SearchCutoff::Configurations(budget.configurations))
         };
-        let results =
-            check_in_rounds(&[9_999, 1, 100, 2_000, 2], &options, |&need| need, check, cutoff);
+        let results = check_with_growing_budgets(
+            &[9_999, 1, 100, 2_000, 2],
+            &options,
+            |&need| need,
+            check,
+            cutoff,
+        );
         assert_eq!(results, [None, Some(1), Some(100), Some(2_000), Some(2)]);
         let calls = calls.into_inner().unwrap();
         let turns: Vec<(u64, u64)> = vec![

@@ -23,7 +23,7 @@ impl RegisterOpRef {
 
     /// Returns the index into [`History::operations`], or `None` for the initial write.
     #[inline]
-    pub fn operation(self) -> Option<usize> {
+    pub fn operation_index(self) -> Option<usize> {
         (self != RegisterOpRef::INITIAL).then_some(self.0 as usize)
     }
 }
@@ -67,14 +67,14 @@ impl<'a> OperationTimes<'a> {
 
     #[inline]
     pub(super) fn invoked_ns(&self, op_ref: RegisterOpRef) -> i64 {
-        op_ref.operation().map_or(Self::BEFORE_START, |op_ref| {
+        op_ref.operation_index().map_or(Self::BEFORE_START, |op_ref| {
             clamp_finite(self.history.operations[op_ref].invoked_ns)
         })
     }
 
     #[inline]
     pub(super) fn returned_ns(&self, op_ref: RegisterOpRef) -> i64 {
-        let Some(op_ref) = op_ref.operation() else { return Self::BEFORE_START };
+        let Some(op_ref) = op_ref.operation_index() else { return Self::BEFORE_START };
         match self.history.operations[op_ref].returned_ns() {
             Some(returned_ns) => {
                 clamp_finite(clamp_finite(returned_ns).saturating_add(self.clock_error_ns) as u64)
@@ -84,7 +84,7 @@ impl<'a> OperationTimes<'a> {
     }
 
     /// Returns the operation's return time, or its invocation time if it never returned.
-    pub(super) fn last_event_ns(&self, op_ref: RegisterOpRef) -> i64 {
+    pub(super) fn returned_or_invoked_ns(&self, op_ref: RegisterOpRef) -> i64 {
         match self.returned_ns(op_ref) {
             Self::NEVER => self.invoked_ns(op_ref),
             returned_ns => returned_ns,
@@ -92,8 +92,8 @@ impl<'a> OperationTimes<'a> {
     }
 }
 
-/// Clamps a time to lie strictly between the two infinities. The history reader rejects times that
-/// would be clamped.
+/// Converts a time to `i64`, staying below `i64::MAX`, which means "never". The history reader
+/// rejects times large enough to be clamped.
 #[inline]
 fn clamp_finite(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(i64::MAX).min(i64::MAX - 1)

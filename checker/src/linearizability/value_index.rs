@@ -9,44 +9,46 @@ use rustc_hash::FxHashMap;
 
 use crate::history::values::ValueId;
 
-/// Array entry for a value without a cluster. Cluster indices are always smaller.
+/// Marks an unused slot in the array. Real indices are always smaller.
 const NONE: u32 = u32::MAX;
 
-/// Maximum array slots per operation of the key. A map costs 18 to 37 bytes per value, so four
-/// slots cost no more.
+/// Limits the lookup array to this many slots per operation on the key. Four 4-byte slots never
+/// cost more than a hash map entry, which takes 18 to 37 bytes.
 const SLOTS_PER_OPERATION: usize = 4;
 
-/// A map from register values to cluster indices.
+/// A map from each register value to the number of its cluster. A cluster consists of the write of
+/// a value and the reads that returned it.
 pub(super) struct ValueIndex {
-    /// The cluster of each integer from 0 up to the largest one inserted.
+    /// Lookup array for small integer values: `dense[v]` is the cluster number of value `v`.
     dense: Vec<u32>,
     /// Maximum length of `dense`.
     dense_len_max: usize,
-    /// Clusters of all other values. Never iterated, because its order is arbitrary.
+    /// Hash map for the values that do not fit in `dense`. Never iterated, because its order is
+    /// arbitrary.
     sparse: FxHashMap<ValueId, u32>,
 }
 
 impl ValueIndex {
-    /// Creates an empty index for a key with `count` operations.
-    pub(super) fn for_operations(count: usize) -> ValueIndex {
+    /// Creates an empty index for a key with `n_operations` operations.
+    pub(super) fn new(n_operations: usize) -> ValueIndex {
         ValueIndex {
             dense: Vec::new(),
-            dense_len_max: count.saturating_mul(SLOTS_PER_OPERATION),
+            dense_len_max: n_operations.saturating_mul(SLOTS_PER_OPERATION),
             sparse: FxHashMap::default(),
         }
     }
 
-    /// Returns the cluster of `value`, if it has one.
+    /// Returns the index stored for `value`, if any.
     pub(super) fn get(&self, value: ValueId) -> Option<u32> {
-        match self.dense_slot(value) {
+        match self.array_index(value) {
             Some(slot) => self.dense.get(slot).copied().filter(|cluster| *cluster != NONE),
             None => self.sparse.get(&value).copied(),
         }
     }
 
-    /// Returns the cluster of `value`, first assigning `new` if it has none.
+    /// Returns the index stored for `value`, inserting `new` first if there is none.
     pub(super) fn get_or_insert(&mut self, value: ValueId, new: u32) -> u32 {
-        let Some(slot) = self.dense_slot(value) else {
+        let Some(slot) = self.array_index(value) else {
             return *self.sparse.entry(value).or_insert(new);
         };
         if slot >= self.dense.len() {
@@ -59,7 +61,7 @@ impl ValueIndex {
         *cluster
     }
 
-    fn dense_slot(&self, value: ValueId) -> Option<usize> {
+    fn array_index(&self, value: ValueId) -> Option<usize> {
         let slot = usize::try_from(value.integer()?).ok()?;
         (slot < self.dense_len_max).then_some(slot)
     }
@@ -71,7 +73,7 @@ mod tests {
 
     #[test]
     fn answers_as_a_map_whatever_the_values() {
-        let mut index = ValueIndex::for_operations(5);
+        let mut index = ValueIndex::new(5);
         let integers = [0, 7, 3, 19, 20, 21, -1, i64::MAX / 2, -4_611_686_018_427_387_904];
         let values: Vec<ValueId> =
             integers.into_iter().filter_map(ValueId::from_integer).chain([ValueId::NULL]).collect();

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 pub use self::replay::OrderVerifier;
-use super::certificate::{Certificate, OverlapSide};
+use super::certificate::{Certificate, ConflictingValueOps};
 use super::effect::RegisterEffect;
 use super::time::RegisterOpRef;
 use crate::history::History;
@@ -62,7 +62,7 @@ pub fn verify_certificate(
     match *certificate {
         Certificate::Window(ref window) => check.verify_window(window),
         Certificate::PhantomRead { read } => {
-            let (_, ChainOrigin::Unwritten(value)) = check.trace_writers(read)? else {
+            let (_, ChainOrigin::Unwritten(value)) = check.trace_write_chain(read)? else {
                 return Err(RegisterProofError(
                     "the certificate claims that the value read was never written, but it was \
                      written",
@@ -75,7 +75,7 @@ pub fn verify_certificate(
             )
         }
         Certificate::RefusedWriteRead { read, write } => {
-            let (_, ChainOrigin::Unwritten(value)) = check.trace_writers(read)? else {
+            let (_, ChainOrigin::Unwritten(value)) = check.trace_write_chain(read)? else {
                 return Err(RegisterProofError(
                     "the certificate claims that every write of the value read failed, but one \
                      did not fail",
@@ -91,7 +91,7 @@ pub fn verify_certificate(
                 "the certificate's read did not return the value of the certificate's write",
             )?;
             require(
-                check.only_writer(check.written_value(write)?)? == write,
+                check.unique_writer_of(check.written_value(write)?)? == write,
                 "the value read was also written by another operation",
             )?;
             require(
@@ -101,7 +101,7 @@ pub fn verify_certificate(
         }
         Certificate::AgainstChain { first, then } => {
             require(
-                check.chain_leads_to(first, then)?,
+                check.must_precede_by_data_dependency(first, then)?,
                 "no chain of compare-and-sets leads from the certificate's first operation to its \
                  second",
             )?;
@@ -112,7 +112,8 @@ pub fn verify_certificate(
             )
         }
         Certificate::ReplacedTwice { one, other } => {
-            let ((one, _), (other, _)) = (check.trace_writers(one)?, check.trace_writers(other)?);
+            let ((one, _), (other, _)) =
+                (check.trace_write_chain(one)?, check.trace_write_chain(other)?);
             let mut replaced: BTreeMap<ValueId, BTreeSet<RegisterOpRef>> = BTreeMap::new();
             for step in one.iter().chain(&other) {
                 let Some(found) = step.replaced else { continue };
@@ -129,7 +130,7 @@ pub fn verify_certificate(
             )
         }
         Certificate::Circle { operation } => {
-            let (_, end) = check.trace_writers(operation)?;
+            let (_, end) = check.trace_write_chain(operation)?;
             require(
                 end == ChainOrigin::Cycle,
                 "the certificate's chain of compare-and-sets starts with a write, so it is not \
@@ -143,7 +144,7 @@ pub fn verify_certificate(
                      is not one",
                 ));
             };
-            let writer = check.only_writer(expected)?;
+            let writer = check.unique_writer_of(expected)?;
             let there = returned_first == writer
                 || check.effect(returned_first)? == RegisterEffect::Observed(expected);
             require(
@@ -155,7 +156,7 @@ pub fn verify_certificate(
                 "the certificate's last operation did not observe the expected value",
             )?;
             require(
-                check.took_effect(began_last, shown_by)?,
+                check.is_known_to_have_taken_effect(began_last, shown_by)?,
                 "the certificate does not show that its last operation took effect",
             )?;
             require(
@@ -169,7 +170,8 @@ pub fn verify_certificate(
         }
         Certificate::Overlap { one, other } => {
             require(
-                check.verify_side(&one)? != check.verify_side(&other)?,
+                check.verify_ops_use_same_value(&one)?
+                    != check.verify_ops_use_same_value(&other)?,
                 "the certificate must compare two different values, but it refers to the same \
                  value twice",
             )?;
@@ -202,21 +204,21 @@ struct CertificateVerifier<'a> {
     failed_writers: FxHashMap<ValueId, Vec<RegisterOpRef>>,
 }
 
-/// One link of a chain traced backwards: the only writer of a value and, for a compare-and-set, the
-/// value it replaced.
-struct WriterLink {
+/// One write in a chain of compare-and-sets. `replaced` is the value that it overwrote, or `None`
+/// for an unconditional write.
+struct WriteChainLink {
     write: RegisterOpRef,
     replaced: Option<ValueId>,
 }
 
-/// The point where tracing a chain of writers backwards stops.
+/// How a chain of compare-and-sets ends when it is followed backwards from value to writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ChainOrigin {
-    /// A plain write, or the initial write of null.
+    /// The chain ends at an unconditional write, or at the register's initial null.
     Write,
-    /// A value that was never written.
+    /// The chain ends at this value, which was observed but never written.
     Unwritten(ValueId),
-    /// A value that the trace has already visited.
+    /// The chain loops back to a value that it already contains.
     Cycle,
 }
 
@@ -252,7 +254,7 @@ impl<'a> CertificateVerifier<'a> {
     }
 
     fn operation(&self, op_ref: RegisterOpRef) -> Result<Option<&Operation>, RegisterProofError> {
-        let Some(op_ref) = op_ref.operation() else { return Ok(None) };
+        let Some(op_ref) = op_ref.operation_index() else { return Ok(None) };
         let operation = self.history.operations.get(op_ref).ok_or(RegisterProofError(
             "the certificate refers to an operation that does not exist",
         ))?;
@@ -282,7 +284,7 @@ impl<'a> CertificateVerifier<'a> {
         ))
     }
 
-    fn only_writer(&self, value: ValueId) -> Result<RegisterOpRef, RegisterProofError> {
+    fn unique_writer_of(&self, value: ValueId) -> Result<RegisterOpRef, RegisterProofError> {
         match self.writers.get(&value).map(Vec::as_slice) {
             Some(&[writer]) => Ok(writer),
             _ => Err(RegisterProofError(
@@ -291,12 +293,15 @@ impl<'a> CertificateVerifier<'a> {
         }
     }
 
-    /// Follows observed values back from `from` through their unique writers. If `from` took
-    /// effect, so did every writer returned.
-    fn trace_writers(
+    /// Follows the value that `from` observed back to its origin. The chain starts with the unique
+    /// writer of that value. If that is a compare-and-set, it continues with the writer of the
+    /// replaced value, and so on.
+    ///
+    /// If `from` took effect, so did every write in the chain.
+    fn trace_write_chain(
         &self,
         from: RegisterOpRef,
-    ) -> Result<(Vec<WriterLink>, ChainOrigin), RegisterProofError> {
+    ) -> Result<(Vec<WriteChainLink>, ChainOrigin), RegisterProofError> {
         let mut steps = Vec::new();
         let mut seen = FxHashSet::default();
         let mut found = match self.effect(from)? {
@@ -304,11 +309,11 @@ impl<'a> CertificateVerifier<'a> {
             RegisterEffect::Replaced(expected, _)
                 if self.operation(from)?.is_some_and(|cas| cas.outcome == Outcome::Ok) =>
             {
-                steps.push(WriterLink { write: from, replaced: Some(expected) });
+                steps.push(WriteChainLink { write: from, replaced: Some(expected) });
                 expected
             }
             RegisterEffect::Wrote(_) => {
-                steps.push(WriterLink { write: from, replaced: None });
+                steps.push(WriteChainLink { write: from, replaced: None });
                 return Ok((steps, ChainOrigin::Write));
             }
             _ => {
@@ -324,64 +329,65 @@ impl<'a> CertificateVerifier<'a> {
             if !self.writers.contains_key(&found) {
                 return Ok((steps, ChainOrigin::Unwritten(found)));
             }
-            let write = self.only_writer(found)?;
+            let write = self.unique_writer_of(found)?;
             let RegisterEffect::Replaced(expected, _) = self.effect(write)? else {
-                steps.push(WriterLink { write, replaced: None });
+                steps.push(WriteChainLink { write, replaced: None });
                 return Ok((steps, ChainOrigin::Write));
             };
-            steps.push(WriterLink { write, replaced: Some(expected) });
+            steps.push(WriteChainLink { write, replaced: Some(expected) });
             found = expected;
         }
     }
 
-    /// Returns whether a chain of at least one link leads from the value that `first` wrote or
-    /// observed to `then`.
-    fn chain_leads_to(
+    /// Returns whether a data dependency forces `first` to precede `second`. For example, `second`
+    /// read the value that `first` wrote, or a value that compare-and-sets derived from it.
+    fn must_precede_by_data_dependency(
         &self,
         first: RegisterOpRef,
-        then: RegisterOpRef,
+        second: RegisterOpRef,
     ) -> Result<bool, RegisterProofError> {
-        let (steps, _) = self.trace_writers(then)?;
+        let (steps, _) = self.trace_write_chain(second)?;
         let replaced = steps.iter().any(|step| {
             step.replaced.is_some()
                 && step.replaced == self.effect(first).ok().and_then(RegisterEffect::observed)
         });
-        let wrote = steps.iter().any(|step| step.write == first && first != then);
+        let wrote = steps.iter().any(|step| step.write == first && first != second);
         Ok(wrote || (replaced && matches!(self.effect(first)?, RegisterEffect::Observed(_))))
     }
 
-    fn took_effect(
+    fn is_known_to_have_taken_effect(
         &self,
         op_ref: RegisterOpRef,
-        shown_by: RegisterOpRef,
+        observer: RegisterOpRef,
     ) -> Result<bool, RegisterProofError> {
         let known =
             self.operation(op_ref)?.is_none_or(|operation| operation.outcome != Outcome::Unknown);
-        Ok(known || self.trace_writers(shown_by)?.0.iter().any(|step| step.write == op_ref))
+        Ok(known || self.trace_write_chain(observer)?.0.iter().any(|step| step.write == op_ref))
     }
 
-    /// Checks that the operations of `side` belong to one chain. Returns the chain's first write
-    /// and its value.
-    fn verify_side(
+    /// Verifies the operations on one of the two conflicting values of an overlap certificate. Each
+    /// must write or read the value of `side.write`, or a value that compare-and-sets derived from
+    /// it. Returns that write and its value.
+    fn verify_ops_use_same_value(
         &self,
-        side: &OverlapSide,
+        side: &ConflictingValueOps,
     ) -> Result<(RegisterOpRef, ValueId), RegisterProofError> {
         let value = self.written_value(side.write)?;
         for op_ref in [side.returned_first, side.began_last] {
             if op_ref == side.write {
                 continue;
             }
-            let from = if self.took_effect(op_ref, op_ref).unwrap_or(false) {
+            let from = if self.is_known_to_have_taken_effect(op_ref, op_ref).unwrap_or(false) {
                 op_ref
             } else {
                 side.shown_by
             };
             require(
-                self.took_effect(op_ref, from)?,
+                self.is_known_to_have_taken_effect(op_ref, from)?,
                 "the certificate relies on an operation without showing that the operation took \
                  effect",
             )?;
-            let (steps, end) = self.trace_writers(from)?;
+            let (steps, end) = self.trace_write_chain(from)?;
             let begins = end == ChainOrigin::Write
                 && steps.last().is_some_and(|step| step.write == side.write);
             require(

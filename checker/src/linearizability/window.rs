@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::budget::BudgetMeter;
 use super::effect::RegisterEffect;
-use super::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use super::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use super::time::{OperationTimes, RegisterOpRef};
 use crate::history::History;
 use crate::history::values::ValueId;
@@ -29,109 +29,121 @@ use crate::sorting::LightSort as _;
 /// A time window of register operations that has no linearization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterWindow {
-    /// The operation that fixes the register's value at the start, or [`RegisterOpRef::INITIAL`]
-    /// for the initial null.
+    /// The operation at which the window starts. The value that it wrote or read is the register's
+    /// starting value. [`RegisterOpRef::INITIAL`] if the window starts from the initial null.
     pub anchor: RegisterOpRef,
-    /// The operation whose return ends the window and makes the violation certain.
+    /// The operation that cannot be linearized. The window ends when it returns.
     pub unplaceable: RegisterOpRef,
-    /// The window's operations, sorted, without the anchor.
+    /// The operations in the window, sorted. Excludes the operation that sets the starting value
+    /// (`anchor`).
     pub operations: Vec<RegisterOpRef>,
 }
 
-/// Search budget of one shrinking attempt, in configurations.
-const CONFIGURATIONS_PER_ATTEMPT: u64 = 100_000;
+/// Maximum number of search states visited to test whether a smaller window still fails.
+const SEARCH_STATES_PER_ATTEMPT: u64 = 100_000;
 
-/// Number of operations that can be scanned in the time of one configuration.
-const OPERATIONS_PER_CONFIGURATION: u64 = 8;
+/// The budget is measured in search states. Scanning this many operations costs as much as one
+/// state.
+const OPERATIONS_PER_SEARCH_STATE: u64 = 8;
 
-/// Limit on the attempts to drop reads, and on those to drop values.
+/// Maximum number of removals tried in each of the two shrinking passes. The first pass removes
+/// reads; the second removes all operations on a value.
 const ATTEMPTS_MAX: usize = 200;
 
-/// Returns the smallest window found among the operations at `indices`, which are not linearizable
-/// up to the return of `unplaceable`.
-pub(super) fn shrink_to_window(
+/// Shrinks a non-linearizable register history to a short time window that is still not
+/// linearizable. `op_indices` selects the register's operations in `history`. `failing_op` is the
+/// one that the search could not linearize.
+pub(super) fn shrink_to_failing_window(
     history: &History,
-    indices: &[u32],
-    unplaceable: RegisterOpRef,
+    op_indices: &[u32],
+    failing_op: RegisterOpRef,
     meter: &BudgetMeter<'_>,
 ) -> RegisterWindow {
-    let shrinker = RegisterShrinker { history, indices, unplaceable, meter: meter.for_shrinking() };
-    let window = shrinker.window_with_latest_anchor();
-    shrinker.drop_values(shrinker.drop_reads(window))
+    let shrinker = RegisterShrinker {
+        history,
+        indices: op_indices,
+        unplaceable: failing_op,
+        meter: meter.new_meter_for_shrinking(),
+    };
+    let window = shrinker.find_short_failing_window();
+    shrinker.drop_operations_by_value(shrinker.drop_reads(window))
 }
 
-/// Looks for a non-linearizable window that starts and ends within `margin` operations of `middle`.
-pub(super) fn find_window_around(
+/// Looks for a short, non-linearizable stretch of the history around `centre_op`. The stretch
+/// extends at most `margin_ops` operations in each direction.
+pub(super) fn find_failing_window_near(
     history: &History,
-    indices: &[u32],
-    middle: RegisterOpRef,
-    margin: usize,
+    op_indices: &[u32],
+    centre_op: RegisterOpRef,
+    margin_ops: usize,
     meter: &BudgetMeter<'_>,
 ) -> Option<RegisterWindow> {
     let times = OperationTimes::new(history);
-    let (invoked_ns, returned_ns) = (times.invoked_ns(middle), times.returned_ns(middle));
+    let (invoked_ns, returned_ns) = (times.invoked_ns(centre_op), times.returned_ns(centre_op));
     let mut before = Vec::new();
     let mut after = Vec::new();
-    for op_ref in indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref)) {
+    for op_ref in op_indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref)) {
         let at_ns = times.returned_ns(op_ref);
-        if at_ns < invoked_ns && anchor_value(history, op_ref).is_some() {
+        if at_ns < invoked_ns && register_value_after(history, op_ref).is_some() {
             before.push((at_ns, op_ref));
         } else if at_ns >= returned_ns && at_ns != OperationTimes::NEVER {
             after.push((at_ns, op_ref));
         }
     }
     before.sort_unstable();
-    let last = margin.min(after.len()).checked_sub(1)?;
+    let last = margin_ops.min(after.len()).checked_sub(1)?;
     let end = after.select_nth_unstable(last).1.1;
     let shrinker = RegisterShrinker {
         history,
-        indices,
+        indices: op_indices,
         unplaceable: end,
         // This is a search, not shrinking, so only the per-attempt limit applies.
-        meter: meter.with_limit(u64::MAX),
+        meter: meter.new_capped_meter(u64::MAX),
     };
     // Changes that overlap the anchor become optional, so an earlier anchor may miss a violation
     // that a nearer one shows.
     let distances = std::iter::successors(Some(1_usize), |distance| distance.checked_mul(2));
-    let anchors = distances.take_while(|distance| *distance <= margin.min(before.len()));
+    let anchors = distances.take_while(|distance| *distance <= margin_ops.min(before.len()));
     let anchors = anchors.map(|distance| before[before.len() - distance].1);
-    let beginning = (margin > before.len()).then_some(RegisterOpRef::INITIAL);
+    let beginning = (margin_ops > before.len()).then_some(RegisterOpRef::INITIAL);
     let found = anchors.chain(beginning).find_map(|anchor| {
-        let operations = shrinker.operations_between(anchor, end);
-        let unplaceable = shrinker.find_unplaceable(anchor, end, &operations)?;
+        let operations = shrinker.operations_in_window(anchor, end);
+        let unplaceable = shrinker.find_non_linearizable_op(anchor, end, &operations)?;
         Some(shrinker.build_window(anchor, unplaceable, operations))
     });
-    let shrinker = RegisterShrinker { meter: shrinker.meter.for_shrinking(), ..shrinker };
-    found.map(|window| shrinker.drop_values(shrinker.drop_reads(window)))
+    let shrinker = RegisterShrinker { meter: shrinker.meter.new_meter_for_shrinking(), ..shrinker };
+    found.map(|window| shrinker.drop_operations_by_value(shrinker.drop_reads(window)))
 }
 
-/// Returns the register's value just after `anchor` took effect, if the operation determines it.
-pub(super) fn anchor_value(history: &History, anchor: RegisterOpRef) -> Option<ValueId> {
-    let effect = RegisterEffect::from_op_ref(history, anchor);
+/// Returns the register's value just after the operation took effect, if the operation determines
+/// it.
+pub(super) fn register_value_after(history: &History, op_ref: RegisterOpRef) -> Option<ValueId> {
+    let effect = RegisterEffect::from_op_ref(history, op_ref);
     effect.written().or(effect.observed())
 }
 
-/// Returns the operation as cut to the window from `anchor` to `unplaceable`, or `None` if the
-/// window drops it.
-pub(super) fn item_in_window(
+/// Restricts an operation to the time window from `first_op` to `last_op`. A write that straddles
+/// the start or end of the window is treated as indeterminate. Returns `None` for a read that does
+/// so, and for an operation that is outside the window or has no effect.
+pub(super) fn clip_operation_to_window(
     history: &History,
     op_ref: RegisterOpRef,
-    anchor: RegisterOpRef,
-    unplaceable: RegisterOpRef,
-) -> Option<RegisterItem> {
+    first_op: RegisterOpRef,
+    last_op: RegisterOpRef,
+) -> Option<SweepOperation> {
     let times = OperationTimes::new(history);
-    let mut item = RegisterItem::from_history(history, op_ref.operation()? as u32);
+    let mut item = SweepOperation::from_history(history, op_ref.operation_index()? as u32);
     let is_change = item.effect.written().is_some();
-    let end_ns = times.returned_ns(unplaceable);
-    if op_ref == anchor
+    let end_ns = times.returned_ns(last_op);
+    if op_ref == first_op
         || item.invoked_ns > end_ns
-        || item.returned_ns < times.invoked_ns(anchor)
+        || item.returned_ns < times.invoked_ns(first_op)
         || item.effect == RegisterEffect::NoEffect
     {
         return None;
     }
     let overlaps_anchor =
-        anchor != RegisterOpRef::INITIAL && item.invoked_ns <= times.returned_ns(anchor);
+        first_op != RegisterOpRef::INITIAL && item.invoked_ns <= times.returned_ns(first_op);
     if overlaps_anchor || item.returned_ns > end_ns {
         item.returned_ns = OperationTimes::NEVER;
     }
@@ -139,7 +151,7 @@ pub(super) fn item_in_window(
 }
 
 /// Returns the values that an operation writes or observes.
-pub(super) fn involved_values(effect: RegisterEffect) -> impl Iterator<Item = ValueId> {
+pub(super) fn written_or_observed_values(effect: RegisterEffect) -> impl Iterator<Item = ValueId> {
     effect.written().into_iter().chain(effect.observed())
 }
 
@@ -151,36 +163,43 @@ struct RegisterShrinker<'a> {
 }
 
 impl RegisterShrinker<'_> {
-    /// Returns the first operation that cannot be linearized, or `None` if `operations` are
-    /// linearizable or the budget runs out.
-    fn find_unplaceable(
+    /// Checks `operations` within the time window from `first_op` to `last_op`, and returns the
+    /// first that cannot be linearized. Returns `None` if all can, or if the budget runs out.
+    fn find_non_linearizable_op(
         &self,
-        anchor: RegisterOpRef,
-        unplaceable: RegisterOpRef,
+        first_op: RegisterOpRef,
+        last_op: RegisterOpRef,
         operations: &[RegisterOpRef],
     ) -> Option<RegisterOpRef> {
-        self.meter.charge(operations.len() as u64 / OPERATIONS_PER_CONFIGURATION);
+        self.meter
+            .charge_without_limit_check(operations.len() as u64 / OPERATIONS_PER_SEARCH_STATE);
         if self.meter.remaining() == 0 {
             return None;
         }
-        let initial = anchor_value(self.history, anchor)?;
-        let items = operations
-            .iter()
-            .filter_map(|&op_ref| item_in_window(self.history, op_ref, anchor, unplaceable));
+        let initial = register_value_after(self.history, first_op)?;
+        let items = operations.iter().filter_map(|&op_ref| {
+            clip_operation_to_window(self.history, op_ref, first_op, last_op)
+        });
         let register = RegisterProblem::new(items, initial);
-        match self.meter.run_limited(CONFIGURATIONS_PER_ATTEMPT, |meter| search(&register, meter)) {
-            FrontierResult::Invalid(item) => register.items[item].index.map(RegisterOpRef::new),
+        match self
+            .meter
+            .run_with_sub_budget(SEARCH_STATES_PER_ATTEMPT, |meter| search(&register, meter))
+        {
+            FrontierResult::Invalid(item) => {
+                register.items[item].history_index.map(RegisterOpRef::new)
+            }
             _ => None,
         }
     }
 
-    /// Returns the window with the latest anchor that works, trying those 1, 2, 4, … operations
-    /// before the end.
-    fn window_with_latest_anchor(&self) -> RegisterWindow {
+    /// Finds a short non-linearizable window that ends at the failing operation. It moves the start
+    /// back by 1, 2, 4, … operations until the window shows the violation.
+    fn find_short_failing_window(&self) -> RegisterWindow {
         let times = OperationTimes::new(self.history);
         let end_ns = times.returned_ns(self.unplaceable);
         let known = |op_ref: &RegisterOpRef| {
-            times.returned_ns(*op_ref) < end_ns && anchor_value(self.history, *op_ref).is_some()
+            times.returned_ns(*op_ref) < end_ns
+                && register_value_after(self.history, *op_ref).is_some()
         };
         let mut anchors: Vec<RegisterOpRef> =
             self.indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref)).filter(known).collect();
@@ -188,38 +207,41 @@ impl RegisterShrinker<'_> {
         let distances = std::iter::successors(Some(1_usize), |distance| distance.checked_mul(2));
         for distance in distances.take_while(|distance| *distance <= anchors.len()) {
             let anchor = anchors[anchors.len() - distance];
-            let operations = self.operations_between(anchor, self.unplaceable);
-            if let Some(unplaceable) = self.find_unplaceable(anchor, self.unplaceable, &operations)
+            let operations = self.operations_in_window(anchor, self.unplaceable);
+            if let Some(unplaceable) =
+                self.find_non_linearizable_op(anchor, self.unplaceable, &operations)
             {
                 return self.build_window(anchor, unplaceable, operations);
             }
         }
-        let operations = self.operations_between(RegisterOpRef::INITIAL, self.unplaceable);
+        let operations = self.operations_in_window(RegisterOpRef::INITIAL, self.unplaceable);
         self.build_window(RegisterOpRef::INITIAL, self.unplaceable, operations)
     }
 
-    fn operations_between(
+    fn operations_in_window(
         &self,
-        anchor: RegisterOpRef,
-        unplaceable: RegisterOpRef,
+        first_op: RegisterOpRef,
+        last_op: RegisterOpRef,
     ) -> Vec<RegisterOpRef> {
         let indices = self.indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref));
         indices
-            .filter(|&op_ref| item_in_window(self.history, op_ref, anchor, unplaceable).is_some())
+            .filter(|&op_ref| {
+                clip_operation_to_window(self.history, op_ref, first_op, last_op).is_some()
+            })
             .collect()
     }
 
-    /// Builds the window from `anchor` to `unplaceable`, keeping those of `operations` that lie in
-    /// it.
+    /// Builds the time window from `first_op` to `last_op`, discarding the `operations` outside it.
     fn build_window(
         &self,
-        anchor: RegisterOpRef,
-        unplaceable: RegisterOpRef,
+        first_op: RegisterOpRef,
+        last_op: RegisterOpRef,
         mut operations: Vec<RegisterOpRef>,
     ) -> RegisterWindow {
-        operations
-            .retain(|&op_ref| item_in_window(self.history, op_ref, anchor, unplaceable).is_some());
-        RegisterWindow { anchor, unplaceable, operations }
+        operations.retain(|&op_ref| {
+            clip_operation_to_window(self.history, op_ref, first_op, last_op).is_some()
+        });
+        RegisterWindow { anchor: first_op, unplaceable: last_op, operations }
     }
 
     /// Drops as many reads and failed compare-and-sets as possible, in chunks of halving size.
@@ -247,8 +269,9 @@ impl RegisterShrinker<'_> {
         window
     }
 
-    /// Tries to drop each group of values with all its operations.
-    fn drop_values(&self, mut window: RegisterWindow) -> RegisterWindow {
+    /// Shrinks the window by removing all operations on a value, and on the values that
+    /// compare-and-sets link to it, as long as the rest is still not linearizable.
+    fn drop_operations_by_value(&self, mut window: RegisterWindow) -> RegisterWindow {
         let is_failed_cas = |op_ref: &RegisterOpRef| {
             matches!(
                 RegisterEffect::from_op_ref(self.history, *op_ref),
@@ -258,9 +281,9 @@ impl RegisterShrinker<'_> {
         if window.operations.iter().any(is_failed_cas) {
             return window;
         }
-        for value in self.value_groups(&window).into_iter().take(ATTEMPTS_MAX) {
+        for value in self.group_values_linked_by_cas(&window).into_iter().take(ATTEMPTS_MAX) {
             let belongs = |op_ref: &&RegisterOpRef| {
-                involved_values(RegisterEffect::from_op_ref(self.history, **op_ref))
+                written_or_observed_values(RegisterEffect::from_op_ref(self.history, **op_ref))
                     .any(|other_value| value.contains(&other_value))
             };
             let dropped = window.operations.iter().filter(belongs).copied().collect();
@@ -269,9 +292,9 @@ impl RegisterShrinker<'_> {
         window
     }
 
-    /// Groups the window's values by the compare-and-sets that link them, omitting the initial
-    /// value's group.
-    fn value_groups(&self, window: &RegisterWindow) -> Vec<BTreeSet<ValueId>> {
+    /// Groups the window's values that compare-and-sets connect: `cas(1, 2)` puts 1 and 2 in one
+    /// group. The group that contains the register's starting value is left out.
+    fn group_values_linked_by_cas(&self, window: &RegisterWindow) -> Vec<BTreeSet<ValueId>> {
         let mut groups: Vec<BTreeSet<ValueId>> = Vec::new();
         let effects: BTreeMap<RegisterOpRef, RegisterEffect> = self
             .indices
@@ -284,10 +307,12 @@ impl RegisterShrinker<'_> {
             })
             .collect();
         for (&op_ref, &effect) in &effects {
-            if item_in_window(self.history, op_ref, window.anchor, window.unplaceable).is_none() {
+            if clip_operation_to_window(self.history, op_ref, window.anchor, window.unplaceable)
+                .is_none()
+            {
                 continue;
             }
-            let mut group: BTreeSet<ValueId> = involved_values(effect).collect();
+            let mut group: BTreeSet<ValueId> = written_or_observed_values(effect).collect();
             groups.retain_mut(|known| {
                 let bound = !known.is_disjoint(&group);
                 if bound {
@@ -297,7 +322,7 @@ impl RegisterShrinker<'_> {
             });
             groups.push(group);
         }
-        let initial = anchor_value(self.history, window.anchor);
+        let initial = register_value_after(self.history, window.anchor);
         groups.retain(|group| initial.is_none_or(|initial| !group.contains(&initial)));
         groups
     }
@@ -312,7 +337,7 @@ impl RegisterShrinker<'_> {
         }
         let operations: Vec<RegisterOpRef> =
             window.operations.iter().copied().filter(|op_ref| !dropped.contains(op_ref)).collect();
-        match self.find_unplaceable(window.anchor, window.unplaceable, &operations) {
+        match self.find_non_linearizable_op(window.anchor, window.unplaceable, &operations) {
             // The smaller window may be refuted earlier, and then ends there.
             Some(unplaceable) => self.build_window(window.anchor, unplaceable, operations),
             None => window,

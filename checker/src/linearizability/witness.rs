@@ -17,7 +17,7 @@ mod texts;
 use std::collections::BTreeMap;
 
 pub use self::highlight::FailingOperation;
-pub(crate) use self::model::is_transactional;
+pub(crate) use self::model::has_multi_key_transactions;
 use super::certificate::Certificate;
 use super::{KeyResult, RegisterOpRef, window};
 use crate::escape::printable;
@@ -30,31 +30,37 @@ use crate::sorting::LightSort as _;
 pub struct LinearizabilityWitness {
     /// The unescaped key, or `None` for keyless operations.
     pub key: Option<String>,
-    /// The noun and name by which reports call the object, unless it is a single-key register.
-    subject: Option<(&'static str, Option<String>)>,
-    /// Verb phrase that replaces "is not linearizable" after the object's name, such as
-    /// `lost an element`.
+    /// The object's type and name for reports, such as `("queue", Some("q"))`. `None` for a
+    /// single-key register.
+    object_label: Option<(&'static str, Option<String>)>,
+    /// What the object did wrong, as a phrase that follows its name, such as `lost an element`.
+    /// `None` means `is not linearizable`.
     violation: Option<&'static str>,
-    /// The operation for a diagram to highlight. `None` for a single-key register, where the
-    /// operations determine it.
+    /// The operation that diagrams highlight as the violation. `None` for a single-key register,
+    /// for which diagrams work it out from `operations`.
     pub heart: Option<FailingOperation>,
-    /// The certificate's operations and the compare-and-sets that produced their values, in
-    /// invocation order.
+    /// The operations that prove the violation, in invocation order. Includes the compare-and-sets
+    /// that wrote the values involved.
     pub operations: Vec<WitnessRow>,
     /// One-sentence description of the violation: lower case, no full stop, untrusted text escaped.
     pub sentence: String,
-    /// Supporting facts that the sentence relies on, one per line.
+    /// Supporting facts, such as `5 was never dequeued`. Reports print one per line.
     pub because: Vec<String>,
-    /// Decimal places of all displayed times: 3, 6 or 9, enough to distinguish the compared times.
-    digits: usize,
+    /// Number of decimal places with which times are printed: 3, 6 or 9. It is high enough that the
+    /// times that the explanation compares look different.
+    time_decimals: usize,
     clock_error_ns: u64,
-    /// Counter functions whose results are counter values, even where they equal the argument.
-    numbered: Vec<&'static str>,
-    /// Pairs of a value's JSON text and its replacement in the notation of a non-JSON file.
-    spellings: Vec<(String, String)>,
-    /// The invocation lines of the `assign` operations that seek to the beginning of a log.
-    seeks: Vec<u64>,
-    /// For an external model, the full description of each operation, keyed by invocation line.
+    /// Names of the counter updates, such as `add`, whose result is the counter's value. The result
+    /// of other updates merely repeats their argument.
+    value_returning_functions: Vec<&'static str>,
+    /// For an EDN history, each value as JSON text and as EDN text, so that messages use the file's
+    /// notation.
+    edn_notations: Vec<(String, String)>,
+    /// History lines on which a Kafka consumer rewound to the start of the log. In Jepsen, these
+    /// are `assign` operations with `seek-to-beginning?`.
+    seek_to_beginning_lines: Vec<u64>,
+    /// If the user supplied the model, the text that describes each operation. The key is the line
+    /// number of the operation's invocation.
     descriptions: BTreeMap<u64, String>,
 }
 
@@ -64,29 +70,31 @@ pub struct WitnessRow {
     /// Number of the logical process that ran the operation.
     pub process: u64,
     /// The process name and the invocation and return times, formatted for display.
-    pub shown: OperationLabels,
+    pub shown: WitnessRowText,
     /// The node that received the request.
     pub node: Option<String>,
     /// The key that the operation acts on, if any.
     pub key: Option<String>,
     /// The function name, such as `read`, `write` or `enqueue`.
     pub f: String,
-    /// The invocation's argument as JSON text. `None` for registers, where `f` and `value` imply
+    /// The operation's argument, as JSON text. `None` for register operations, where `value` holds
     /// it.
     pub asked: Option<String>,
-    /// As JSON text: for a register, the value written or read, or the compare-and-set pair; for
-    /// other models, the result.
+    /// The operation's value as JSON text. For a register, this is the value written or read, or
+    /// the compare-and-set pair. For other models, it is the result.
     pub value: String,
     /// The actual value that a failed `cas` reported, as JSON text.
     pub seen: Option<String>,
     /// The error kind of a failed operation, if known.
     pub error_kind: Option<String>,
-    /// If this operation anchors a window but is not a write, the register's starting value as JSON
-    /// text. The standalone history writes that value instead.
+    /// Set if this operation is not a write but reveals the register's value at the start of the
+    /// witness. Holds that value as JSON text. The exported `witness.jsonl` replaces the operation
+    /// with a write of the value.
     pub stands_for_write: Option<String>,
-    /// Whether the operation is included only to link one value to the next.
+    /// Whether the operation is included only for context, because another operation in the witness
+    /// observed the value that it wrote.
     pub link: bool,
-    /// Number of operations merged into this one, or 0 for a real operation.
+    /// If this row merges several additions to a counter, their number; otherwise 0.
     pub folded: usize,
     /// Invocation time on the history's clock.
     pub invoked_ns: u64,
@@ -102,7 +110,7 @@ pub struct WitnessRow {
 
 /// An operation's process and times, formatted for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct OperationLabels {
+pub struct WitnessRowText {
     /// The process's number or name.
     pub process: String,
     /// The formatted invocation time.
@@ -112,17 +120,22 @@ pub struct OperationLabels {
 }
 
 /// Fills in each operation's display labels, using the file's process names and clock.
-fn fill_labels(history: &History, operations: &mut [WitnessRow], digits: usize) {
+fn format_processes_and_times(
+    history: &History,
+    operations: &mut [WitnessRow],
+    time_decimals: usize,
+) {
     for operation in operations {
-        let returned = operation.returned_ns.map(|time_ns| history.format_time(time_ns, digits));
-        operation.shown = OperationLabels {
+        let returned =
+            operation.returned_ns.map(|time_ns| history.format_time(time_ns, time_decimals));
+        operation.shown = WitnessRowText {
             // A merged operation belongs to no single process.
             process: if operation.folded == 0 {
                 history.process_name(operation.process).into_owned()
             } else {
                 "-".to_owned()
             },
-            invoked: history.format_time(operation.invoked_ns, digits),
+            invoked: history.format_time(operation.invoked_ns, time_decimals),
             returned: returned.unwrap_or_else(|| "unknown".to_owned()),
         };
     }
@@ -138,18 +151,18 @@ impl LinearizabilityWitness {
         result: &KeyResult,
     ) -> Option<LinearizabilityWitness> {
         let certificate = result.certificate.clone()?;
-        let digits = sentence::time_digits(history, &certificate);
+        let digits = sentence::decimal_places_for_times(history, &certificate);
         let explainer = sentence::CertificateExplainer { history, digits };
         let cited = certificate.operations();
         let all = match certificate {
             // A window is already self-contained.
             Certificate::Window(_) => cited.clone(),
-            _ => chain::add_linking_writers(history, result.key, &cited),
+            _ => chain::with_transitive_writers(history, result.key, &cited),
         };
         let anchor = match &certificate {
             Certificate::Window(window) => window
                 .anchor
-                .operation()
+                .operation_index()
                 .filter(|&index| history.operations[index].f != OpFunction::Write),
             _ => None,
         };
@@ -158,49 +171,54 @@ impl LinearizabilityWitness {
             .map(|index| WitnessRow {
                 link: cited.binary_search(&index).is_err(),
                 stands_for_write: (anchor == Some(index))
-                    .then(|| window::anchor_value(history, RegisterOpRef::new(index as u32)))
+                    .then(|| {
+                        window::register_value_after(history, RegisterOpRef::new(index as u32))
+                    })
                     .flatten()
                     .map(|value| history.display_value(value).into_owned()),
                 ..WitnessRow::from_operation(history, &history.operations[index])
             })
             .collect();
         operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
-        fill_labels(history, &mut operations, digits);
+        format_processes_and_times(history, &mut operations, digits);
         Some(LinearizabilityWitness {
             key: result.key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),
-            subject: None,
+            object_label: None,
             violation: None,
             heart: None,
             operations,
             sentence: explainer.sentence(&certificate),
             because: explainer.supporting_facts(&certificate),
-            digits,
+            time_decimals: digits,
             clock_error_ns: history.clock_error_ns(),
-            spellings: Vec::new(),
-            numbered: Vec::new(),
-            seeks: Vec::new(),
+            edn_notations: Vec::new(),
+            value_returning_functions: Vec::new(),
+            seek_to_beginning_lines: Vec::new(),
             descriptions: BTreeMap::new(),
         })
     }
 
-    /// Returns whether an add returned a counter value that happens to equal its argument.
-    fn looks_like_echo(&self, operation: &WitnessRow) -> bool {
-        self.numbered.contains(&operation.f.as_str())
+    /// Returns whether a counter update returned a total that happens to equal its argument, as
+    /// `add(5)` does on a counter at 0. A reader could mistake that result for an echo of the
+    /// argument.
+    fn result_looks_like_echo(&self, operation: &WitnessRow) -> bool {
+        self.value_returning_functions.contains(&operation.f.as_str())
             && operation.outcome == Outcome::Ok
             && operation.folded == 0
             && operation.asked.as_ref() == Some(&operation.value)
     }
 
-    /// Returns whether the witness is known to be minimal, which holds for at most two operations
-    /// under a built-in model. Proving a larger witness minimal would mean trying every subhistory.
+    /// Returns whether the witness is known to be minimal. That is so only if it has at most two
+    /// operations and the model is built in. For a larger witness, every subset would have to be
+    /// checked.
     pub fn is_smallest(&self) -> bool {
         self.operations.len() <= 2 && self.descriptions.is_empty()
     }
 
-    /// Returns the noun for the object and its unescaped name, such as `key` and `k3`, or `queue`
-    /// and `None`.
-    pub fn subject(&self) -> (&'static str, Option<&str>) {
-        match (&self.subject, &self.key) {
+    /// Returns the type and unescaped name of the object that has the violation, such as
+    /// `("key", Some("k3"))` or `("queue", None)`.
+    pub fn object_type_and_name(&self) -> (&'static str, Option<&str>) {
+        match (&self.object_label, &self.key) {
             (Some((noun, name)), _) => (noun, name.as_deref()),
             (None, Some(key)) => ("key", Some(key)),
             (None, None) => ("register", None),
@@ -209,14 +227,14 @@ impl LinearizabilityWitness {
 
     /// Returns the phrase that follows the object's name, such as `is not linearizable` or
     /// `lost an element`.
-    pub fn verb(&self) -> &'static str {
+    pub fn violation_phrase(&self) -> &'static str {
         self.violation.unwrap_or("is not linearizable")
     }
 
     /// Returns the object's name for a report, such as "key `k3`", "queue `q`" or, without a key,
     /// "the register".
     pub fn key_name(&self) -> String {
-        match self.subject() {
+        match self.object_type_and_name() {
             (noun, Some(name)) => format!("{noun} `{}`", printable(name, SHOWN_CHARS_MAX)),
             (noun, None) => format!("the {noun}"),
         }
@@ -229,7 +247,7 @@ impl WitnessRow {
         let seen = operation.observed().filter(|_| failed && operation.f == OpFunction::Cas);
         WitnessRow {
             process: operation.process,
-            shown: OperationLabels::default(),
+            shown: WitnessRowText::default(),
             node: history.node(operation).map(str::to_owned),
             key: history.key(operation).map(str::to_owned),
             f: history.function(operation).to_owned(),
@@ -261,6 +279,6 @@ fn value_json(history: &History, operation: &Operation) -> String {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    FailingOperation as Heart, LinearizabilityWitness as Witness, OperationLabels as Shown,
-    WitnessRow as WitnessOperation,
+    FailingOperation as Heart, LinearizabilityWitness as Witness, WitnessRow as WitnessOperation,
+    WitnessRowText as Shown,
 };

@@ -40,9 +40,9 @@ mod chains;
 
 use rustc_hash::FxHashMap;
 
-use self::by_value::{ClusterBuilder, RepeatedValue};
+use self::by_value::{AmbiguousWriterError, ClusterBuilder};
 use self::chains::CasChains;
-use super::certificate::{BestCertificate, Certificate, OverlapSide};
+use super::certificate::{Certificate, ConflictingValueOps, SmallestCertificate};
 use super::effect::{RegisterEffect, RegisterHistory};
 use super::nearly_sorted;
 use super::time::{OperationTimes, RegisterOpRef};
@@ -51,16 +51,17 @@ use super::time::{OperationTimes, RegisterOpRef};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ValueCluster {
     pub(super) write: RegisterOpRef,
-    /// The operation that returned first, at `first_ns`.
-    pub(super) first: RegisterOpRef,
+    /// The operation on this value that returned first. `first_ns` is its return time.
+    pub(super) first_to_return: RegisterOpRef,
     pub(super) first_ns: i64,
-    /// The operation that was invoked last, at `last_ns`.
-    pub(super) last: RegisterOpRef,
+    /// The operation on this value that was invoked last. `last_ns` is its invocation time.
+    pub(super) last_invoked: RegisterOpRef,
     pub(super) last_ns: i64,
     /// Whether any read observed the value.
     is_read: bool,
-    /// Whether the value has another writer, in which case its reads are set aside.
-    repeated: bool,
+    /// Whether the value was written more than once. Its reads are then ignored, because their
+    /// writer is unknown.
+    has_several_writers: bool,
 }
 
 impl ValueCluster {
@@ -68,119 +69,134 @@ impl ValueCluster {
         let first_ns = times.returned_ns(write);
         ValueCluster {
             write,
-            first: write,
+            first_to_return: write,
             first_ns,
-            last: write,
+            last_invoked: write,
             last_ns: times.invoked_ns(write),
             is_read: false,
-            repeated: false,
+            has_several_writers: false,
         }
     }
 
     fn add_read(&mut self, times: &OperationTimes<'_>, read: RegisterOpRef) {
         self.is_read = true;
         if times.returned_ns(read) < self.first_ns {
-            (self.first, self.first_ns) = (read, times.returned_ns(read));
+            (self.first_to_return, self.first_ns) = (read, times.returned_ns(read));
         }
         if times.invoked_ns(read) > self.last_ns {
-            (self.last, self.last_ns) = (read, times.invoked_ns(read));
+            (self.last_invoked, self.last_ns) = (read, times.invoked_ns(read));
         }
     }
 
-    /// Returns whether the write certainly took effect, because it or one of its reads returned.
+    /// Returns whether the write certainly took effect: it was acknowledged, or a read returned its
+    /// value.
     fn took_effect(&self) -> bool {
         self.first_ns != OperationTimes::NEVER
     }
 }
 
-/// The value clusters of one key, sorted for the zones sweep.
+/// The operations on one key, prepared for the zones linearizability check. They are grouped into
+/// clusters, each a write and the reads of its value.
 pub(super) struct Zones {
-    /// The clusters that took effect, by earliest return. A chain is one cluster, identified by its
-    /// first write.
+    /// One cluster (a write and its reads) per write that took effect, sorted by earliest return
+    /// time. A chain of compare-and-sets is part of the cluster of the write that it starts from.
     pub(super) clusters: Vec<ValueCluster>,
     pub(super) chains: CasChains,
-    /// Maps each indeterminate compare-and-set that took effect to an operation proving it. Never
-    /// iterated.
-    evidence: FxHashMap<RegisterOpRef, RegisterOpRef>,
-    /// Failed compare-and-sets that report no value and are not already refuted.
-    pub(super) failed: Vec<RegisterOpRef>,
-    /// Unread indeterminate writes, which need not have taken effect.
-    pub(super) unread: Vec<RegisterOpRef>,
-    /// Whether reads were set aside, so that finding no conflict proves nothing.
-    pub(super) undecided: bool,
-    /// The smallest conflict found while building the clusters, before ordering them.
-    best: BestCertificate,
+    /// For a compare-and-set with an unknown outcome, the operation that proves it took effect,
+    /// such as a read of its new value. Used only for lookups, so hash order does not matter.
+    cas_evidence: FxHashMap<RegisterOpRef, RegisterOpRef>,
+    /// Failed compare-and-sets that still need checking. Each shows only that the register did not
+    /// hold the expected value at some moment.
+    pub(super) failed_cas: Vec<RegisterOpRef>,
+    /// Indeterminate writes whose value was never read, so they may never have taken effect.
+    pub(super) unread_writes: Vec<RegisterOpRef>,
+    /// Whether some reads were skipped because their value was written more than once. If so, the
+    /// check can still find a violation, but cannot prove the key linearizable.
+    pub(super) is_incomplete: bool,
+    /// The smallest proof of a violation that was found while grouping the operations by value.
+    best_violation: SmallestCertificate,
 }
 
 /// Maximum characters of a function name quoted in an unknown verdict's reason.
 const NAME_CHARS_MAX: usize = 60;
 
-/// Maximum number of conflicting pairs to minimise. A badly broken key has one per operation; the
-/// best of these is small enough, and the check stays linear.
+/// Maximum number of conflicts to compare when looking for the smallest counterexample. A badly
+/// broken key can have one conflict per operation; the limit keeps the check linear.
 const PAIRS_MAX: usize = 4_096;
 
 impl Zones {
-    /// Builds the clusters of the operations at `indices`, which must all have the same key.
+    /// Groups the operations at `indices` into clusters, each a write and the reads of its value.
+    /// All operations must have the same key.
     ///
     /// # Errors
     /// Returns the reason if an operation is not a register operation.
     pub(super) fn new(
-        facts: &RegisterHistory<'_>,
+        history: &RegisterHistory<'_>,
         indices: &[u32],
         threads: usize,
     ) -> Result<Zones, String> {
-        let times = *facts.times();
-        let mut by_value = ClusterBuilder::from_writes(facts, indices)?;
-        let mut best = BestCertificate::default();
+        let times = *history.times();
+        let mut by_value = ClusterBuilder::from_writes(history, indices)?;
+        let mut best = SmallestCertificate::default();
         for &read in indices {
-            if let RegisterEffect::Observed(value) = facts.effect(read) {
+            if let RegisterEffect::Observed(value) = history.effect(read) {
                 by_value.add_read(&times, RegisterOpRef::new(read), value, &mut best);
             }
         }
-        let mut undecided = by_value.is_undecided();
+        let mut undecided = by_value.has_ambiguous_duplicate_writes();
         let mut chains = CasChains::default();
         if by_value.has_cas() && !undecided {
-            match by_value.link_chains(&times, &mut best) {
+            match by_value.build_cas_chains(&times, &mut best) {
                 Ok(linked) => chains = linked,
-                Err(RepeatedValue) => undecided = true,
+                Err(AmbiguousWriterError) => undecided = true,
             }
         }
         if by_value.has_cas() && undecided {
-            return Ok(Zones::all_set_aside());
+            return Ok(Zones::inconclusive());
         }
-        let mut failed = by_value.refute_failed_cas(&times, threads, &mut best);
+        let mut failed = by_value.check_failed_cas(&times, threads, &mut best);
         failed.sort_unstable();
-        let evidence = by_value.indeterminate_cas_evidence();
+        let evidence = by_value.evidence_that_cas_took_effect();
         let (mut clusters, unread) = by_value.into_clusters();
         // Break ties by operation index, so that the output is deterministic.
         nearly_sorted::sort_by_key(&mut clusters, |cluster| {
             (cluster.first_ns, cluster.last_ns, cluster.write)
         });
-        Ok(Zones { clusters, chains, evidence, failed, unread, undecided, best })
+        Ok(Zones {
+            clusters,
+            chains,
+            cas_evidence: evidence,
+            failed_cas: failed,
+            unread_writes: unread,
+            is_incomplete: undecided,
+            best_violation: best,
+        })
     }
 
-    /// Returns empty zones that leave the whole key to the frontier search.
-    fn all_set_aside() -> Zones {
+    /// Returns empty zones that neither prove nor refute linearizability. The caller then falls
+    /// back to the slower general search.
+    fn inconclusive() -> Zones {
         Zones {
             clusters: Vec::new(),
             chains: CasChains::default(),
-            evidence: FxHashMap::default(),
-            failed: Vec::new(),
-            unread: Vec::new(),
-            undecided: true,
-            best: BestCertificate::default(),
+            cas_evidence: FxHashMap::default(),
+            failed_cas: Vec::new(),
+            unread_writes: Vec::new(),
+            is_incomplete: true,
+            best_violation: SmallestCertificate::default(),
         }
     }
 
-    /// Returns the certificate with the fewest operations, and the earliest among those, or `None`
-    /// without a conflict. `indices` must be those that built the zones.
+    /// Returns a proof that the key is not linearizable, or `None` if none is found. Prefers the
+    /// proof with the fewest operations, then the earliest. `indices` must be the same as in
+    /// [`Zones::new`].
     pub(super) fn find_conflict(
         &self,
-        facts: &RegisterHistory<'_>,
+        history: &RegisterHistory<'_>,
         indices: &[u32],
     ) -> Option<Certificate> {
-        let times = *facts.times();
-        let mut best = self.best.clone();
+        let times = *history.times();
+        let mut best = self.best_violation.clone();
         let mut clusters = self.clusters.iter();
         // The initial value always forms a cluster, unless everything was set aside.
         let mut kept = clusters.next()?;
@@ -191,53 +207,55 @@ impl Zones {
                 && pairs < PAIRS_MAX
             {
                 pairs += 1;
-                best.offer_overlap(&times, kept, cluster);
+                best.consider_value_conflict(&times, kept, cluster);
             }
             if cluster.last_ns > kept.last_ns {
                 kept = cluster;
             }
         }
-        let certificate = earliest_occurrence(facts, indices, best.into_certificate()?);
+        let certificate = cite_earliest_reads(history, indices, best.into_certificate()?);
         let Certificate::Overlap { mut one, mut other } = certificate else {
             return Some(certificate);
         };
         for side in [&mut one, &mut other] {
-            side.shown_by = *self.evidence.get(&side.began_last).unwrap_or(&side.began_last);
+            side.shown_by = *self.cas_evidence.get(&side.began_last).unwrap_or(&side.began_last);
         }
         Some(Certificate::Overlap { one, other })
     }
 }
 
-/// Moves an overlap certificate to its first occurrence. A cluster's last read shows that its value
-/// was held too long, but so does any read of it that began after the other value was observed.
-fn earliest_occurrence(
-    facts: &RegisterHistory<'_>,
+/// Makes an overlap certificate cite the earliest reads that still prove the violation.
+///
+/// The certificate shows that the register held two values at once, and initially cites the last
+/// read of each. Any read that began after the other value was observed proves the same.
+fn cite_earliest_reads(
+    history: &RegisterHistory<'_>,
     indices: &[u32],
     certificate: Certificate,
 ) -> Certificate {
-    let times = facts.times();
+    let times = history.times();
     let Certificate::Overlap { one, other } = certificate else {
         return certificate;
     };
-    let began_last = |side: OverlapSide, opposite: OverlapSide| {
+    let began_last = |side: ConflictingValueOps, opposite: ConflictingValueOps| {
         // Keep a read that is also `returned_first`, because replacing it would add an operation.
         if side.began_last == side.write || side.began_last == side.returned_first {
             return side.began_last;
         }
-        let seen = facts.effect_at(side.began_last);
+        let seen = history.effect_of(side.began_last);
         // Only a read can be replaced by another read, not a compare-and-set.
         if !matches!(seen, RegisterEffect::Observed(_)) {
             return side.began_last;
         }
         let is_stale_read = |read: &RegisterOpRef| {
-            facts.effect_at(*read) == seen
+            history.effect_of(*read) == seen
                 && times.invoked_ns(*read) > times.returned_ns(opposite.returned_first)
         };
         let reads = indices.iter().map(|&index| RegisterOpRef::new(index)).filter(is_stale_read);
         reads.min_by_key(|&read| (times.returned_ns(read), read)).unwrap_or(side.began_last)
     };
     Certificate::Overlap {
-        one: OverlapSide { began_last: began_last(one, other), ..one },
-        other: OverlapSide { began_last: began_last(other, one), ..other },
+        one: ConflictingValueOps { began_last: began_last(one, other), ..one },
+        other: ConflictingValueOps { began_last: began_last(other, one), ..other },
     }
 }

@@ -10,8 +10,10 @@ use crate::history::History;
 use crate::history::mark::MODEL;
 use crate::history::operation::OpFunction;
 
-/// A built-in model. The variants from [`UnorderedQueue`](ModelChoice::UnorderedQueue) on, except
-/// `PlainCounter`, need no linearizability search; [`invariants`](crate::invariants) checks them.
+/// One of the built-in models that a history can be checked against.
+///
+/// `Register` through `Mutex`, and `PlainCounter`, use a linearizability search. Most others are
+/// checked as [`invariants`](crate::invariants).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[non_exhaustive]
 pub enum ModelChoice {
@@ -36,9 +38,9 @@ pub enum ModelChoice {
     TotalQueue,
     /// An id generator that never issues the same id twice.
     UniqueIds,
-    /// A set that must be complete at the final read; other reads may be stale.
+    /// A set whose final read must contain every acknowledged element. Earlier reads may be stale.
     TolerantSet,
-    /// Single-key writes that all reads must observe in the same order.
+    /// Jepsen's long-fork test: readers must not disagree on the order of writes to different keys.
     LongFork,
     /// Accounts with a constant total and no negative balances.
     Bank,
@@ -60,20 +62,21 @@ pub enum ModelChoice {
     ReentrantFencedLock,
     /// A semaphore with this many permits; `None` if the capacity is unspecified.
     Semaphore(Option<NonZeroU8>),
-    /// A [`CounterModel`] that ignores the values that additions return.
+    /// A linearizable counter that checks only reads. Unlike `Counter`, it ignores the value that
+    /// an `add` returns.
     PlainCounter,
-    /// A counter that must be correct at each final read; other reads may be stale.
+    /// A counter whose final reads must be correct, while earlier reads may be stale.
     TolerantCounter,
     /// A set in which elements may appear late, but must not be lost once read.
     SetFull,
-    /// Accounts that transfers of signed amounts must not overdraw.
+    /// Accounts with deposits and withdrawals. No account may be overdrawn.
     Ledger,
     /// A table in which upserts of the same record must not create duplicates.
     Upsert,
 }
 
 impl ModelChoice {
-    /// Every built-in model, with the semaphore's capacity unspecified.
+    /// Every built-in model. The semaphore is listed once, as `Semaphore(None)`.
     pub const ALL: [ModelChoice; 27] = [
         ModelChoice::Register,
         ModelChoice::CasRegister,
@@ -128,7 +131,7 @@ impl ModelChoice {
             ModelChoice::ReentrantLock => "reentrant-lock",
             ModelChoice::FencedLock => "fenced-lock",
             ModelChoice::ReentrantFencedLock => "reentrant-fenced-lock",
-            ModelChoice::Semaphore(permits) => semaphores::semaphore_name(permits),
+            ModelChoice::Semaphore(permits) => semaphores::semaphore_model_name(permits),
             ModelChoice::PlainCounter => "plain-counter",
             ModelChoice::TolerantCounter => "tolerant-counter",
             ModelChoice::SetFull => "set-full",
@@ -164,7 +167,7 @@ impl ModelChoice {
     }
 
     /// Returns the noun that messages use for one object, such as `register` or `lock`.
-    pub fn noun(self) -> &'static str {
+    pub fn object_noun(self) -> &'static str {
         match self {
             ModelChoice::Register | ModelChoice::CasRegister => "register",
             ModelChoice::Kv | ModelChoice::LongFork => "store",
@@ -191,8 +194,9 @@ impl ModelChoice {
         }
     }
 
-    /// Returns the help text that lists the model's operations and its guarantee.
-    pub fn functions(self) -> &'static str {
+    /// Returns help text that lists the model's operations, such as `read, write, cas`, and for
+    /// some models the guarantee.
+    pub fn describe_operations(self) -> &'static str {
         match self {
             ModelChoice::Register => "read, write",
             ModelChoice::CasRegister => "read, write, cas",

@@ -18,7 +18,7 @@ pub enum CounterOp {
 
 impl Model for CounterModel {
     type Op = CounterOp;
-    /// Wide enough that the sum of a history's additions cannot overflow.
+    /// The counter's value. It is an `i128` so that adding up a whole history cannot overflow.
     type State = i128;
 
     fn name(&self) -> &'static str {

@@ -27,15 +27,15 @@ pub trait ExternalModel {
     fn next_states(&mut self, state: &str, operations: &[String]) -> Option<Vec<Vec<String>>>;
 }
 
-/// Returns Squall's interpretation of an operation as pairs of name and JSON text. The names start
-/// with an underscore, so that they do not collide with the file's own fields.
+/// Returns the fields that Squall derives for every operation, such as `_input` and `_output`, as
+/// (name, JSON text) pairs. The underscore keeps them apart from the history file's own fields.
 pub(crate) fn standard_fields(
     history: &History,
     operation: &Operation,
 ) -> [(&'static str, String); 9] {
     let text = |text: Option<&str>| serde_json::Value::from(text).to_string();
     let or_null = |json: Option<String>| json.unwrap_or_else(|| "null".to_owned());
-    let time = |time_ns| history.moments.recorded_ns(time_ns).to_string();
+    let time = |time_ns| history.moments.to_file_time_ns(time_ns).to_string();
     let outcome = match operation.outcome {
         Outcome::Ok => "ok",
         Outcome::Fail => "fail",
@@ -65,9 +65,11 @@ pub(crate) fn standard_fields(
 /// The fields of a JSON object, as pairs of name and JSON text.
 pub(crate) type JsonFields<'a> = Vec<(&'a str, Cow<'a, str>)>;
 
-/// Returns the extra fields of an operation with their final values and, separately, the
-/// invocation's values that the completion overwrote.
-pub(crate) fn file_fields<'a>(
+/// Returns the operation's fields that Squall does not interpret, as two lists.
+///
+/// The first has each field's final value. The second has the invocation's value of each field that
+/// the completion changed.
+pub(crate) fn final_and_overwritten_extra_fields<'a>(
     history: &'a History,
     operation: &Operation,
 ) -> (JsonFields<'a>, JsonFields<'a>) {
@@ -85,7 +87,7 @@ pub(crate) fn file_fields<'a>(
 
 /// Serialises an operation for an [`ExternalModel`], as one JSON object on one line.
 pub(crate) fn operation_json(history: &History, operation: &Operation) -> String {
-    let (mut fields, replaced) = file_fields(history, operation);
+    let (mut fields, replaced) = final_and_overwritten_extra_fields(history, operation);
     let mut own: JsonFields<'_> = standard_fields(history, operation)
         .into_iter()
         .map(|(name, json)| (name, json.into()))
@@ -94,12 +96,12 @@ pub(crate) fn operation_json(history: &History, operation: &Operation) -> String
     // so add them back.
     let f = history.function(operation);
     if !fields.iter().any(|(_, json)| json.trim_matches('"').trim_start_matches(':') == f) {
-        let mut native = native_fields(history, operation, &own);
+        let mut native = to_jepsen_fields(history, operation, &own);
         native.retain(|field| fields.iter().all(|other| other.0 != field.0));
         fields.extend(native);
     }
-    own.push(("_invocation", object_json(&with_nested_objects(replaced)).into()));
-    let mut fields = with_nested_objects(fields);
+    own.push(("_invocation", object_json(&unflatten_dotted_fields(replaced)).into()));
+    let mut fields = unflatten_dotted_fields(fields);
     fields.retain(|field| own.iter().all(|member| member.0 != field.0));
     fields.extend(own);
     // A value may span lines in the file. In JSON, a raw line break is always just white space.
@@ -107,14 +109,14 @@ pub(crate) fn operation_json(history: &History, operation: &Operation) -> String
 }
 
 /// Returns the fields that the operation would have in a Jepsen or Squall history.
-fn native_fields<'a>(
+fn to_jepsen_fields<'a>(
     history: &History,
     operation: &Operation,
-    standard: &JsonFields<'a>,
+    standard_fields: &JsonFields<'a>,
 ) -> JsonFields<'a> {
     let value = if operation.outcome == Outcome::Ok { "_output" } else { "_input" };
     let member =
-        |(name, member)| Some((name, standard.iter().find(|it| it.0 == member)?.1.clone()));
+        |(name, member)| Some((name, standard_fields.iter().find(|it| it.0 == member)?.1.clone()));
     let kind = match operation.outcome {
         Outcome::Ok => r#""ok""#,
         Outcome::Fail => r#""fail""#,
@@ -131,7 +133,7 @@ fn native_fields<'a>(
 
 /// Rebuilds the nested objects that importers flatten into names like `input.key`. The dotted names
 /// are kept too, since the file may really have had them.
-fn with_nested_objects(mut fields: JsonFields<'_>) -> JsonFields<'_> {
+fn unflatten_dotted_fields(mut fields: JsonFields<'_>) -> JsonFields<'_> {
     let mut objects: BTreeMap<&str, JsonFields<'_>> = BTreeMap::new();
     for (name, json) in &fields {
         if let Some((outer, inner)) = name.split_once('.') {
@@ -140,7 +142,7 @@ fn with_nested_objects(mut fields: JsonFields<'_>) -> JsonFields<'_> {
     }
     objects.retain(|outer, _| fields.iter().all(|field| field.0 != *outer));
     fields.extend(
-        objects.into_iter().map(|(outer, inner)| (outer, nested_object_json(inner, 1).into())),
+        objects.into_iter().map(|(outer, inner)| (outer, dotted_fields_to_json(inner, 1).into())),
     );
     fields
 }
@@ -149,7 +151,7 @@ fn with_nested_objects(mut fields: JsonFields<'_>) -> JsonFields<'_> {
 const NESTING_MAX: usize = 16;
 
 /// Serialises fields with dotted names as a nested JSON object.
-fn nested_object_json(fields: JsonFields<'_>, depth: usize) -> String {
+fn dotted_fields_to_json(fields: JsonFields<'_>, depth: usize) -> String {
     let (mut plain, mut objects) = (JsonFields::new(), BTreeMap::<&str, JsonFields<'_>>::new());
     for (name, json) in fields {
         match name.split_once('.').filter(|_| depth < NESTING_MAX) {
@@ -160,7 +162,7 @@ fn nested_object_json(fields: JsonFields<'_>, depth: usize) -> String {
     plain.extend(
         objects
             .into_iter()
-            .map(|(name, inner)| (name, nested_object_json(inner, depth + 1).into())),
+            .map(|(name, inner)| (name, dotted_fields_to_json(inner, depth + 1).into())),
     );
     object_json(&plain)
 }

@@ -4,7 +4,7 @@ mod in_place;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::in_place::KvInPlace;
+pub(crate) use self::in_place::InPlaceKvModel;
 
 use super::register::RegisterOp;
 use super::{Model, ModelCall, ModelValue, OperationScope, UnsupportedOperation};
@@ -43,11 +43,12 @@ impl Model for KvModel {
             // As in Porcupine's key-value model, a key that was never written holds the empty
             // string.
             let text = call.argument.text().ok_or(UnsupportedOperation)?;
-            return Ok(Some(KvOp(vec![micro_op_on_key(call, RegisterOp::Append(text.into()))])));
+            return Ok(Some(KvOp(vec![to_kv_micro_op(call, RegisterOp::Append(text.into()))])));
         }
         if call.f != "txn" {
-            return Ok(RegisterOp::from_call(call.f, call)?
-                .map(|op| KvOp(vec![micro_op_on_key(call, op)])));
+            return Ok(
+                RegisterOp::from_call(call.f, call)?.map(|op| KvOp(vec![to_kv_micro_op(call, op)]))
+            );
         }
         let seen = call.seen.as_ref().map(parse_micro_ops).transpose()?;
         let mut micros = Vec::new();
@@ -70,7 +71,7 @@ impl Model for KvModel {
     }
 
     fn failed(&self, call: &ModelCall<'_>) -> Option<KvOp> {
-        RegisterOp::from_failed_call(call).map(|op| KvOp(vec![micro_op_on_key(call, op)]))
+        RegisterOp::from_failed_cas(call).map(|op| KvOp(vec![to_kv_micro_op(call, op)]))
     }
 
     fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
@@ -120,7 +121,7 @@ impl Model for KvModel {
     }
 
     fn observes(&self, op: &KvOp) -> bool {
-        op.0.iter().all(|micro| micro.op.observes())
+        op.0.iter().all(|micro| micro.op.is_read_only())
     }
 
     fn state_bytes(&self, state: &BTreeMap<String, ModelValue>) -> usize {
@@ -156,18 +157,18 @@ fn allocation_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
 
-fn micro_op_on_key(call: &ModelCall<'_>, op: RegisterOp) -> KvMicroOp {
+fn to_kv_micro_op(call: &ModelCall<'_>, op: RegisterOp) -> KvMicroOp {
     let key = call.key.unwrap_or_default().to_owned();
     KvMicroOp { key, op }
 }
 
-struct RawKvMicroOp {
+struct KvReadOrWrite {
     is_read: bool,
     key: String,
     value: ModelValue,
 }
 
-fn parse_micro_ops(list: &ModelValue) -> Result<Vec<RawKvMicroOp>, UnsupportedOperation> {
+fn parse_micro_ops(list: &ModelValue) -> Result<Vec<KvReadOrWrite>, UnsupportedOperation> {
     let parse_item = |item: &ModelValue| {
         let [f, key, value] = <[ModelValue; 3]>::try_from(item.items()?).ok()?;
         // EDN keywords keep their colon.
@@ -177,7 +178,7 @@ fn parse_micro_ops(list: &ModelValue) -> Result<Vec<RawKvMicroOp>, UnsupportedOp
             "w" | "write" => false,
             _ => return None,
         };
-        Some(RawKvMicroOp { is_read, key: key.name(), value })
+        Some(KvReadOrWrite { is_read, key: key.name(), value })
     };
     list.items()
         .ok_or(UnsupportedOperation)?

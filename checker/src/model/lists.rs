@@ -26,7 +26,7 @@ type SharedValueList = Arc<Vec<ModelValue>>;
 /// Returns whether `call` is a transaction that appends to a list.
 pub(crate) fn is_list_append_txn(call: &ModelCall<'_>) -> bool {
     call.f == "txn"
-        && parse_micro_ops(&call.argument)
+        && parse_txn_micro_ops(&call.argument)
             .is_ok_and(|parts| parts.iter().any(|part| part.0 == ListMicroOpKind::Append))
 }
 
@@ -39,8 +39,8 @@ impl Model for ListAppendModel {
     }
 
     fn read(&self, call: &ModelCall<'_>) -> Result<Option<ListAppendTxn>, UnsupportedOperation> {
-        let requested = parse_call_micro_ops(call, &call.argument)?;
-        let seen = call.seen.as_ref().map(|seen| parse_call_micro_ops(call, seen)).transpose()?;
+        let requested = parse_txn_or_single_op(call, &call.argument)?;
+        let seen = call.seen.as_ref().map(|seen| parse_txn_or_single_op(call, seen)).transpose()?;
         if seen.as_ref().is_some_and(|seen| seen.len() != requested.len()) {
             return Err(UnsupportedOperation);
         }
@@ -69,7 +69,7 @@ impl Model for ListAppendModel {
     }
 
     fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
-        match (parse_call_micro_ops(call, &call.argument), call.key) {
+        match (parse_txn_or_single_op(call, &call.argument), call.key) {
             (Ok(parts), _) => OperationScope::Keys(parts.into_iter().map(|part| part.1).collect()),
             (Err(UnsupportedOperation), Some(key)) => OperationScope::Keys(vec![key.to_owned()]),
             (Err(UnsupportedOperation), None) => OperationScope::Any,
@@ -118,20 +118,21 @@ enum ListMicroOpKind {
     Append,
 }
 
-/// Parses `value` as the micro-operations of `call`. A single-key operation has exactly one.
-fn parse_call_micro_ops(
+/// Parses `value` into (kind, key, value) triples: one per step of a `txn`, or a single one for a
+/// stand-alone `read` or `append`.
+fn parse_txn_or_single_op(
     call: &ModelCall<'_>,
     value: &ModelValue,
 ) -> Result<Vec<(ListMicroOpKind, String, ModelValue)>, UnsupportedOperation> {
     match (call.f, call.key) {
-        ("txn", _) => parse_micro_ops(value),
+        ("txn", _) => parse_txn_micro_ops(value),
         ("read", Some(key)) => Ok(vec![(ListMicroOpKind::Read, key.to_owned(), value.clone())]),
         ("append", Some(key)) => Ok(vec![(ListMicroOpKind::Append, key.to_owned(), value.clone())]),
         _ => Err(UnsupportedOperation),
     }
 }
 
-fn parse_micro_ops(
+fn parse_txn_micro_ops(
     list: &ModelValue,
 ) -> Result<Vec<(ListMicroOpKind, String, ModelValue)>, UnsupportedOperation> {
     let part = |item: &ModelValue| {

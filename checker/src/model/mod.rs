@@ -31,15 +31,19 @@ mod value;
 pub use self::choice::ModelChoice;
 pub use self::counter::{CounterModel, CounterOp};
 pub use self::external::ExternalModel;
-pub(crate) use self::external::{file_fields, operation_json, standard_fields};
-pub(crate) use self::kv::KvInPlace;
+pub(crate) use self::external::{
+    final_and_overwritten_extra_fields, operation_json, standard_fields,
+};
+pub(crate) use self::kv::InPlaceKvModel;
 pub use self::kv::{KvMicroOp, KvModel, KvOp};
 pub(crate) use self::lists::{ListAppendModel, is_list_append_txn};
 pub use self::mutex::{MutexModel, MutexOp};
 pub(crate) use self::object_store::ObjectStoreModel;
 pub use self::queue::{QueueModel, QueueOp};
 pub use self::register::{CasRegisterModel, RegisterModel, RegisterOp};
-pub(crate) use self::returning_counter::{EchoFilter, ReturningCounter, has_non_echo_result};
+pub(crate) use self::returning_counter::{
+    AdditionResultClassifier, FetchAddCounterModel, result_differs_from_argument,
+};
 pub use self::set::{SetModel, SetOp};
 pub use self::value::ModelValue;
 
@@ -59,8 +63,8 @@ pub struct ModelCall<'a> {
     pub argument: ModelValue,
     /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
-    /// The completion's result. `None` if the operation is indeterminate, or failed without
-    /// reporting a value.
+    /// The value that the operation returned. `None` if its outcome is unknown, or if it failed
+    /// without reporting a value.
     pub seen: Option<ModelValue>,
     /// The error kind, such as `mismatch`.
     pub error: Option<&'a str>,
@@ -96,11 +100,12 @@ impl<'a> ModelCall<'a> {
 pub enum OperationScope {
     /// The object that the operation's key names.
     Key,
-    /// One independent part of that object, such as an element of a set.
+    /// The operation touches only one independent element of its key's object, such as one member
+    /// of a set.
     Member(ModelValue),
     /// All the objects with these keys, atomically.
     Keys(Vec<String>),
-    /// Possibly any object.
+    /// The operation may touch any object, for example because its keys cannot be determined.
     Any,
 }
 
@@ -115,8 +120,9 @@ pub trait Model {
     /// Returns the model's name as used on the command line.
     fn name(&self) -> &'static str;
 
-    /// Converts a successful or indeterminate call (`call.seen` is then `None`) to a model
-    /// operation. Returns `None` if the call neither changes nor observes the object.
+    /// Converts a successful or indeterminate call into an operation of this model. For an
+    /// indeterminate call, `call.seen` is `None`. Returns `None` if the call neither changes nor
+    /// observes the object.
     ///
     /// # Errors
     /// [`UnsupportedOperation`] if the model has no such operation.
@@ -140,34 +146,37 @@ pub trait Model {
         }
     }
 
-    /// Returns the observation that a definite failure implies, by default `None`. For example, a
-    /// compare-and-set that fails with a mismatch acts as a read.
+    /// Converts a call that definitely failed into the operation that its failure implies. For
+    /// example, a compare-and-set that fails with a mismatch acts as a read. The default is `None`,
+    /// which ignores the call.
     fn failed(&self, call: &ModelCall<'_>) -> Option<Self::Op> {
         let _ = call;
         None
     }
 
-    /// Returns the objects that `call` acts on, by default the one its key names.
+    /// Returns which objects `call` acts on. The default is the single object that its key names.
     fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
         let _ = call;
         OperationScope::Key
     }
 
-    /// Returns whether `op` never changes the state. Removing such an operation keeps a history
-    /// linearizable, so a witness may drop it.
+    /// Returns whether `op` is read-only. Removing a read-only operation keeps a history
+    /// linearizable, so it may be dropped when a witness is minimised.
     fn observes(&self, op: &Self::Op) -> bool {
         let _ = op;
         false
     }
 
-    /// Returns the values that `op` involves. Implement this only if dropping all operations on a
-    /// value keeps a history linearizable.
+    /// Returns the values that `op` involves, such as queue elements, so that a witness can be
+    /// minimised value by value. Implement this only if a linearizable history stays linearizable
+    /// when all operations on one value are removed.
     fn values(&self, op: &Self::Op) -> Vec<ModelValue> {
         let _ = op;
         Vec::new()
     }
 
-    /// Restricts `op` to the values for which `kept` is true, or returns `None` if nothing remains.
+    /// Returns `op` with only the values that satisfy `kept`, or `None` if none is left. Used to
+    /// shrink a witness value by value, such as by dropping a queue element.
     fn project(&self, op: &Self::Op, kept: &dyn Fn(&ModelValue) -> bool) -> Option<Self::Op> {
         let _ = kept;
         Some(op.clone())

@@ -17,16 +17,17 @@ use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
-/// The model of a store with ETags and expiry, built for one history and its [`KeyMetadata`]s.
+/// The model of a key-value store with ETags and expiry, built for one history.
 ///
-/// A [`ModelCall`] carries no details, so the model checks a [copy](ObjectStoreModel::indexed_history)
-/// of the history in which each operation's argument is its index.
+/// A [`ModelCall`] has no room for an operation's [`KeyMetadata`]. The model therefore checks a
+/// [copy](ObjectStoreModel::replace_arguments_with_indices) of the history in which each argument
+/// is the operation's index, and looks up the metadata by that index.
 pub(crate) struct ObjectStoreModel {
     operations: Vec<Result<Option<ObjectStoreOp>, UnsupportedOperation>>,
-    /// The value that represents a missing key. It differs from null if the initial value, which
-    /// null stands for, is something else.
-    absent: ModelValue,
-    /// The values that were read or written with an ETag, by key and ETag.
+    /// The value that a read of a missing key returns, normally null. If the history declares an
+    /// initial value, null stands for that value, so a missing key gets a separate marker.
+    missing_key_value: ModelValue,
+    /// Maps (key, ETag) to the values that the history shows the key to have had under that ETag.
     values_by_tag: FxHashMap<(Arc<str>, Arc<str>), Vec<ModelValue>>,
     has_expiry: bool,
 }
@@ -34,20 +35,23 @@ pub(crate) struct ObjectStoreModel {
 /// An operation on an [`ObjectStoreModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ObjectStoreOp {
-    steps: Vec<ConditionalKeyOp>,
-    /// Whether the store rejected the operation because its precondition failed.
-    is_refused: bool,
+    steps: Vec<SingleKeyStep>,
+    /// Whether the store rejected the operation because a condition, such as an expected ETag, was
+    /// not met.
+    has_failed_precondition: bool,
     /// For a delete, the number of its keys that existed.
     n_removed: Option<i64>,
-    /// The operation's interval. It is zero if no key expires, so that equal operations are
+    /// Time at which the operation was invoked, or 0 if the history has no expiring keys. Times do
+    /// not matter then, and without them the search can treat identical operations as
     /// interchangeable.
     invoked_ns: u64,
     returned_ns: u64,
 }
 
-/// An operation's preconditions on one key, and what it writes there.
+/// The preconditions and the write of an operation for a single key. A multi-key operation has one
+/// step per key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-struct ConditionalKeyOp {
+struct SingleKeyStep {
     key: Arc<str>,
     requires_value: Option<ModelValue>,
     requires_presence: bool,
@@ -61,7 +65,8 @@ struct ConditionalKeyOp {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ObjectStoreState {
     objects: BTreeMap<Arc<str>, StoredObject>,
-    /// Latest expiry time so far. Operations linearized later must not complete before it.
+    /// The time that the store's clock has at least reached. When a key expires, this advances to
+    /// its expiry time. An operation that completed earlier can then no longer be linearized.
     now_ns: u64,
 }
 
@@ -75,15 +80,15 @@ struct StoredObject {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum EtagState {
     Known(Arc<str>),
-    /// No operation has named the ETag yet. It cannot be that of a different value that was
-    /// overwritten, nor one that the store rejected.
+    /// No operation has revealed the value's ETag yet. `excluded` holds the ETags that are ruled
+    /// out: the previous value's, and any that failed a conditional request.
     Unknown {
         excluded: BTreeSet<Arc<str>>,
     },
 }
 
 impl StoredObject {
-    fn untagged(value: ModelValue) -> StoredObject {
+    fn with_unknown_etag(value: ModelValue) -> StoredObject {
         StoredObject {
             value,
             tag: EtagState::Unknown { excluded: BTreeSet::new() },
@@ -93,24 +98,25 @@ impl StoredObject {
 }
 
 impl ObjectStoreModel {
-    /// Builds the model for the operations that `is_included` accepts, and ignores the others.
+    /// Builds the model for `history`. Operations for which `should_check` returns `false` are
+    /// ignored.
     pub(crate) fn new(
         history: &History,
-        is_included: impl Fn(&Operation) -> bool,
+        should_check: impl Fn(&Operation) -> bool,
     ) -> ObjectStoreModel {
         let annotations = history.annotations();
-        let has_expiry = annotations.is_some_and(|annotations| annotations.has_expiry());
+        let has_expiry = annotations.is_some_and(|annotations| annotations.has_any_ttl());
         let none = KeyMetadata::default();
         let read = |operation: &Operation| {
             let detail = annotations.and_then(|it| it.metadata(operation)).unwrap_or(&none);
-            match is_included(operation) {
+            match should_check(operation) {
                 true => ObjectStoreOp::new(history, operation, detail, has_expiry),
                 false => Ok(None),
             }
         };
         let operations: Vec<_> = history.operations.iter().map(read).collect();
         let mut values_by_tag: FxHashMap<_, Vec<ModelValue>> = FxHashMap::default();
-        for op in operations.iter().flatten().flatten().filter(|op| !op.is_refused) {
+        for op in operations.iter().flatten().flatten().filter(|op| !op.has_failed_precondition) {
             for step in &op.steps {
                 let read = step.requires_tag.as_ref().zip(step.requires_value.as_ref());
                 for (tag, value) in
@@ -126,11 +132,12 @@ impl ObjectStoreModel {
         let has_other_initial = history.initial.as_deref().is_some_and(|it| it != "\"\"");
         let absent =
             if has_other_initial { ModelValue::from_json(REAL_NULL) } else { ModelValue::Null };
-        ObjectStoreModel { operations, absent, values_by_tag, has_expiry }
+        ObjectStoreModel { operations, missing_key_value: absent, values_by_tag, has_expiry }
     }
 
-    /// Returns a copy of `history` in which each operation's argument is its index.
-    pub(crate) fn indexed_history(history: &History) -> History {
+    /// Returns a copy of `history` in which the argument of operation number `i` is replaced by
+    /// `i`. The model uses that number to look up the operation's ETags and expiry.
+    pub(crate) fn replace_arguments_with_indices(history: &History) -> History {
         let mut indexed = history.clone();
         for (operation, index) in indexed.operations.iter_mut().zip(0..) {
             operation.argument = ValueId::from_integer(index).unwrap_or(ValueId::NULL);
@@ -138,7 +145,7 @@ impl ObjectStoreModel {
         indexed
     }
 
-    fn lookup_operation(
+    fn op_for_call(
         &self,
         call: &ModelCall<'_>,
     ) -> Result<Option<&ObjectStoreOp>, UnsupportedOperation> {
@@ -148,12 +155,12 @@ impl ObjectStoreModel {
         operation.as_ref().map(Option::as_ref).map_err(|foreign| *foreign)
     }
 
-    /// Returns whether `object` meets the preconditions of `step`, or `None` if that depends on an
-    /// unknown ETag.
-    fn meets_preconditions(&self, step: &ConditionalKeyOp, object: &StoredObject) -> Option<bool> {
+    /// Returns whether `object` has the value, existence and ETag that `step` requires. Returns
+    /// `None` if the answer depends on the object's ETag, and that is not known yet.
+    fn meets_preconditions(&self, step: &SingleKeyStep, object: &StoredObject) -> Option<bool> {
         let needs_key = step.requires_presence || step.requires_tag.is_some();
         if step.requires_value.as_ref().is_some_and(|value| *value != object.value)
-            || (needs_key && object.value == self.absent)
+            || (needs_key && object.value == self.missing_key_value)
         {
             return Some(false);
         }
@@ -168,8 +175,10 @@ impl ObjectStoreModel {
         }
     }
 
-    /// Expires `object`, or returns `None` if it cannot have expired before `op` completed.
-    fn try_expire(
+    /// Lets `object` expire before `op` takes effect: deletes it and advances `now_ns` to its
+    /// expiry time. Returns `None` if the object never expires, or expires only after `op`
+    /// completed.
+    fn try_expire_object(
         &self,
         object: &mut StoredObject,
         op: &ObjectStoreOp,
@@ -177,33 +186,37 @@ impl ObjectStoreModel {
     ) -> Option<()> {
         let expires_ns = object.expires_ns.filter(|expires_ns| *expires_ns <= op.returned_ns)?;
         *now_ns = expires_ns.max(*now_ns);
-        *object = StoredObject::untagged(self.absent.clone());
+        *object = StoredObject::with_unknown_etag(self.missing_key_value.clone());
         Some(())
     }
 
-    /// Expires keys, earliest first, until exactly `count` of those that `op` deletes still exist.
-    fn expire_to_match_count(
+    /// Expires keys of the multi-key delete `op` until only `n_deleted` exist, the number that the
+    /// store reported deleting. Keys with the earliest expiry go first. Returns `None` if that
+    /// count cannot be reached.
+    fn expire_keys_before_delete(
         &self,
         state: &mut ObjectStoreState,
         op: &ObjectStoreOp,
-        count: i64,
+        n_deleted: i64,
     ) -> Option<()> {
         let is_deleted = |key: &Arc<str>| op.steps.iter().any(|step| step.key == *key);
         for step in &op.steps {
             state
                 .objects
                 .entry(step.key.clone())
-                .or_insert_with(|| StoredObject::untagged(ModelValue::Null));
+                .or_insert_with(|| StoredObject::with_unknown_etag(ModelValue::Null));
         }
-        let objects =
-            state.objects.iter_mut().filter(|(key, it)| is_deleted(key) && it.value != self.absent);
+        let objects = state
+            .objects
+            .iter_mut()
+            .filter(|(key, it)| is_deleted(key) && it.value != self.missing_key_value);
         let mut present: Vec<&mut StoredObject> = objects.map(|(_, object)| object).collect();
         present.sort_by_key(|object| object.expires_ns.unwrap_or(u64::MAX));
-        let n_expired = present.len().checked_sub(usize::try_from(count).ok()?)?;
+        let n_expired = present.len().checked_sub(usize::try_from(n_deleted).ok()?)?;
         present
             .into_iter()
             .take(n_expired)
-            .try_for_each(|it| self.try_expire(it, op, &mut state.now_ns))
+            .try_for_each(|it| self.try_expire_object(it, op, &mut state.now_ns))
     }
 }
 
@@ -211,12 +224,12 @@ impl ObjectStoreOp {
     fn new(
         history: &History,
         operation: &Operation,
-        detail: &KeyMetadata,
-        has_expiry: bool,
+        metadata: &KeyMetadata,
+        history_has_expiry: bool,
     ) -> Result<Option<ObjectStoreOp>, UnsupportedOperation> {
         let mut call = ModelCall::from_operation(history, operation);
         let is_conditional =
-            call.f == "cas" || detail.requires_presence || detail.requires_tag.is_some();
+            call.f == "cas" || metadata.requires_presence || metadata.requires_tag.is_some();
         let is_refused = call.outcome == Outcome::Fail && call.seen.is_none();
         let op = match call.outcome {
             Outcome::Fail if !is_refused => KvModel.failed(&call),
@@ -229,10 +242,10 @@ impl ObjectStoreOp {
         let Some(KvOp(micros)) = op else { return Ok(None) };
         // A failure that reports the current value is a plain read.
         let none = KeyMetadata::default();
-        let detail = if call.seen.take().is_some() && call.outcome == Outcome::Fail {
+        let metadata = if call.seen.take().is_some() && call.outcome == Outcome::Fail {
             &none
         } else {
-            detail
+            metadata
         };
         let (invoked_ns, error_ns) = (operation.invoked_ns, history.clock_error_ns());
         let mut steps = Vec::with_capacity(micros.len());
@@ -244,26 +257,27 @@ impl ObjectStoreOp {
                 RegisterOp::NotRead(_) | RegisterOp::Append(_) => return Err(UnsupportedOperation),
             };
             let (required, new_tag) = match writes {
-                Some(_) => (&detail.requires_tag, detail.tag.clone()),
-                None => (&detail.tag, None),
+                Some(_) => (&metadata.requires_tag, metadata.tag.clone()),
+                None => (&metadata.tag, None),
             };
-            steps.push(ConditionalKeyOp {
+            steps.push(SingleKeyStep {
                 key: micro.key.into(),
                 requires_value,
-                requires_presence: detail.requires_presence,
+                requires_presence: metadata.requires_presence,
                 requires_tag: required.clone(),
                 writes: writes.filter(|_| !is_refused),
                 new_tag,
-                expires_ns: detail.ttl_ns.map(|it| it.saturating_add(invoked_ns)),
+                expires_ns: metadata.ttl_ns.map(|it| it.saturating_add(invoked_ns)),
             });
         }
         let returned_ns =
             operation.returned_ns().map_or(u64::MAX, |it| it.saturating_add(error_ns));
-        let (invoked_ns, returned_ns) = if has_expiry { (invoked_ns, returned_ns) } else { (0, 0) };
+        let (invoked_ns, returned_ns) =
+            if history_has_expiry { (invoked_ns, returned_ns) } else { (0, 0) };
         Ok(Some(ObjectStoreOp {
             steps,
-            is_refused,
-            n_removed: detail.n_removed,
+            has_failed_precondition: is_refused,
+            n_removed: metadata.n_removed,
             invoked_ns,
             returned_ns,
         }))
@@ -279,15 +293,15 @@ impl Model for ObjectStoreModel {
     }
 
     fn read(&self, call: &ModelCall<'_>) -> Result<Option<ObjectStoreOp>, UnsupportedOperation> {
-        self.lookup_operation(call).map(Option::<&ObjectStoreOp>::cloned)
+        self.op_for_call(call).map(Option::<&ObjectStoreOp>::cloned)
     }
 
     fn failed(&self, call: &ModelCall<'_>) -> Option<ObjectStoreOp> {
-        self.lookup_operation(call).ok()?.cloned()
+        self.op_for_call(call).ok()?.cloned()
     }
 
     fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
-        match self.lookup_operation(call) {
+        match self.op_for_call(call) {
             Ok(Some(op)) if call.f == "txn" => {
                 OperationScope::Keys(op.steps.iter().map(|step| step.key.to_string()).collect())
             }
@@ -305,25 +319,30 @@ impl Model for ObjectStoreModel {
         }
         let mut state = state.clone();
         if let Some(count) = op.n_removed {
-            self.expire_to_match_count(&mut state, op, count)?;
+            self.expire_keys_before_delete(&mut state, op, count)?;
         }
         for step in &op.steps {
-            let mut object =
-                state.objects.remove(&step.key).unwrap_or(StoredObject::untagged(ModelValue::Null));
-            if self.meets_preconditions(step, &object) == Some(op.is_refused) {
-                self.try_expire(&mut object, op, &mut state.now_ns)?;
-                (self.meets_preconditions(step, &object) != Some(op.is_refused)).then_some(())?;
+            let mut object = state
+                .objects
+                .remove(&step.key)
+                .unwrap_or(StoredObject::with_unknown_etag(ModelValue::Null));
+            if self.meets_preconditions(step, &object) == Some(op.has_failed_precondition) {
+                self.try_expire_object(&mut object, op, &mut state.now_ns)?;
+                (self.meets_preconditions(step, &object) != Some(op.has_failed_precondition))
+                    .then_some(())?;
             }
             if let (None, Some(tag)) =
                 (self.meets_preconditions(step, &object), step.requires_tag.clone())
             {
                 match &mut object.tag {
-                    EtagState::Unknown { excluded } if op.is_refused => drop(excluded.insert(tag)),
+                    EtagState::Unknown { excluded } if op.has_failed_precondition => {
+                        excluded.insert(tag);
+                    }
                     open => *open = EtagState::Known(tag),
                 }
             }
             if let Some(value) = &step.writes {
-                let is_other = *value != object.value && *value != self.absent;
+                let is_other = *value != object.value && *value != self.missing_key_value;
                 let excluded = match object.tag {
                     EtagState::Known(tag) if is_other => BTreeSet::from([tag]),
                     _ => BTreeSet::new(),
@@ -332,7 +351,7 @@ impl Model for ObjectStoreModel {
                     step.new_tag.clone().map_or(EtagState::Unknown { excluded }, EtagState::Known);
                 object = StoredObject { value: value.clone(), tag, expires_ns: step.expires_ns };
             }
-            if object != StoredObject::untagged(ModelValue::Null) {
+            if object != StoredObject::with_unknown_etag(ModelValue::Null) {
                 state.objects.insert(step.key.clone(), object);
             }
         }
@@ -345,8 +364,8 @@ impl Model for ObjectStoreModel {
 
     fn observes(&self, op: &ObjectStoreOp) -> bool {
         op.steps.iter().all(|step| {
-            let may_need_expiry =
-                op.is_refused || step.requires_value.as_ref() == Some(&self.absent);
+            let may_need_expiry = op.has_failed_precondition
+                || step.requires_value.as_ref() == Some(&self.missing_key_value);
             step.writes.is_none()
                 && step.requires_tag.is_none()
                 && !(self.has_expiry && may_need_expiry)

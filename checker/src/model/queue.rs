@@ -90,8 +90,10 @@ impl Model for QueueModel {
         }
     }
 
-    /// Keeps dequeues with unknown results: they are optional, so they can be skipped if their
-    /// value is dropped.
+    /// Returns `op` if `kept` accepts all its values, and `None` otherwise.
+    ///
+    /// A dequeue with an unknown result has no values, so it always stays. That is safe: if its
+    /// value was removed from the history, the search can treat it as never having happened.
     fn project(&self, op: &QueueOp, kept: &dyn Fn(&ModelValue) -> bool) -> Option<QueueOp> {
         self.values(op).iter().all(kept).then(|| op.clone())
     }

@@ -17,7 +17,8 @@ pub struct CasRegisterModel;
 pub enum RegisterOp {
     /// A read that returned this value.
     Read(ModelValue),
-    /// A failed compare-and-set that shows only that the register did not hold this value.
+    /// A compare-and-set that failed because the register did not hold this expected value. The
+    /// actual value is unknown.
     NotRead(ModelValue),
     /// A write of this value.
     Write(ModelValue),
@@ -29,7 +30,8 @@ pub enum RegisterOp {
 }
 
 impl RegisterOp {
-    /// Parses a `read`, `write` or `cas`. Returns `None` for a read whose result is unknown.
+    /// Converts a `read`, `write` or `cas` call, as named by `f`, to a register operation. Returns
+    /// `None` for a read whose result is unknown.
     pub(super) fn from_call(
         f: &str,
         call: &ModelCall<'_>,
@@ -45,10 +47,13 @@ impl RegisterOp {
         })
     }
 
-    /// Parses a failed `cas` that reports the current value or a mismatch. Any other error, such as
-    /// a refused connection, means that nothing was compared. A failure without an error counts as
-    /// a mismatch, as in Porcupine's etcd model.
-    pub(super) fn from_failed_call(call: &ModelCall<'_>) -> Option<RegisterOp> {
+    /// Returns what a failed `cas` reveals about the register: its value if the store reported
+    /// that, or else that it differed from the expected value.
+    ///
+    /// Returns `None` for an error other than a mismatch, such as a refused connection, since
+    /// nothing was compared. A failure without an error counts as a mismatch, as in Porcupine's
+    /// etcd model.
+    pub(super) fn from_failed_cas(call: &ModelCall<'_>) -> Option<RegisterOp> {
         if call.f != "cas" {
             return None;
         }
@@ -76,7 +81,7 @@ impl RegisterOp {
         }
     }
 
-    pub(super) fn observes(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         matches!(self, RegisterOp::Read(_) | RegisterOp::NotRead(_))
     }
 }
@@ -111,7 +116,7 @@ macro_rules! register {
             }
 
             fn observes(&self, op: &RegisterOp) -> bool {
-                op.observes()
+                op.is_read_only()
             }
 
             fn values(&self, op: &RegisterOp) -> Vec<ModelValue> {
@@ -149,7 +154,7 @@ register!(
     CasRegisterModel,
     "cas-register",
     |call: &ModelCall<'_>| RegisterOp::from_call(call.f, call),
-    |call: &ModelCall<'_>| RegisterOp::from_failed_call(call),
+    |call: &ModelCall<'_>| RegisterOp::from_failed_cas(call),
     // No value may be dropped, since a failed or chained compare-and-set could depend on it.
     |_: &RegisterOp| Vec::new()
 );

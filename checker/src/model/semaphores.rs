@@ -14,7 +14,7 @@ static ALIASES: LazyLock<Vec<&str>> = LazyLock::new(|| {
     ["acquired-permits"].into_iter().chain(NAMES.iter().map(String::as_str)).collect()
 });
 
-pub(super) fn semaphore_name(permits: Option<NonZeroU8>) -> &'static str {
+pub(super) fn semaphore_model_name(permits: Option<NonZeroU8>) -> &'static str {
     permits.map_or("semaphore", |permits| &NAMES[usize::from(permits.get()) - 1])
 }
 

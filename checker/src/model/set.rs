@@ -20,7 +20,7 @@ pub enum SetOp {
     Contains(ModelValue, bool),
     /// A read that returned exactly these elements.
     Read(BTreeSet<ModelValue>),
-    /// A read that returned this value twice, which is never legal.
+    /// A read whose result contained this element twice, which is illegal for a set.
     Twice(ModelValue),
 }
 
@@ -61,8 +61,8 @@ impl Model for SetModel {
         })
     }
 
-    /// Elements are independent of each other, except that a read of the whole set observes them
-    /// together.
+    /// An `add`, `remove` or `contains` touches only its own element, so elements can be checked
+    /// separately. A read touches the whole set.
     fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
         match call.f {
             "add" | "remove" | "contains" => OperationScope::Member(call.argument.clone()),

@@ -24,16 +24,16 @@ impl ModelValue {
     pub fn from_id(history: &History, value: ValueId) -> ModelValue {
         match value.integer() {
             Some(integer) => ModelValue::Integer(integer),
-            None => ModelValue::from_canonical(&history.value(value)),
+            None => ModelValue::from_canonical_json(&history.value(value)),
         }
     }
 
     /// Creates a value from canonical JSON text, as returned by [`History::value`].
     pub fn from_json(json: &str) -> ModelValue {
-        ModelValue::from_canonical(json)
+        ModelValue::from_canonical_json(json)
     }
 
-    fn from_canonical(json: &str) -> ModelValue {
+    fn from_canonical_json(json: &str) -> ModelValue {
         if json == "null" {
             return ModelValue::Null;
         }
@@ -74,7 +74,7 @@ impl ModelValue {
         let ModelValue::Json(json) = self else { return None };
         // The items of a canonical list are canonical.
         let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-        Some(items.into_iter().map(|item| ModelValue::from_canonical(item.get())).collect())
+        Some(items.into_iter().map(|item| ModelValue::from_canonical_json(item.get())).collect())
     }
 
     /// Returns the items of a list, or of a set as the EDN importer encodes it (`{"set":[1,2]}`).
@@ -88,7 +88,7 @@ impl ModelValue {
         let ModelValue::Json(json) = self else { return None };
         self.items().or_else(|| {
             let EdnSetWrapper { set } = serde_json::from_str(json).ok()?;
-            Some(set.into_iter().map(|item| ModelValue::from_canonical(item.get())).collect())
+            Some(set.into_iter().map(|item| ModelValue::from_canonical_json(item.get())).collect())
         })
     }
 
@@ -125,16 +125,16 @@ mod tests {
 
     #[test]
     fn splits_lists_and_sets_into_items() {
-        let list = ModelValue::from_canonical(r#"[1,null,"a",[2,3]]"#);
+        let list = ModelValue::from_canonical_json(r#"[1,null,"a",[2,3]]"#);
         let items = list.items().unwrap();
         assert_eq!(items[..2], [ModelValue::Integer(1), ModelValue::Null]);
         assert_eq!(items[2].name(), "a");
         assert_eq!(items[3].pair(), Some((ModelValue::Integer(2), ModelValue::Integer(3))));
         assert_eq!(ModelValue::Integer(1).items(), None);
-        assert_eq!(ModelValue::from_canonical("true").boolean(), Some(true));
+        assert_eq!(ModelValue::from_canonical_json("true").boolean(), Some(true));
         assert_eq!(list.members(), list.items());
-        let set = ModelValue::from_canonical(r#"{"set":[1,"a"]}"#);
+        let set = ModelValue::from_canonical_json(r#"{"set":[1,"a"]}"#);
         assert_eq!((set.items(), set.members().map(|items| items.len())), (None, Some(2)));
-        assert_eq!(ModelValue::from_canonical(r#"{"set":[1],"b":2}"#).members(), None);
+        assert_eq!(ModelValue::from_canonical_json(r#"{"set":[1],"b":2}"#).members(), None);
     }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::{
-    AbandonedKey, INITIAL_NS, OnlineCompletion, OnlineRequest, OnlineStateSize, OnlineValue,
-    PendingRegisterOp, operation_ref,
+    INITIAL_NS, OnlineCompletion, OnlineRequest, OnlineStateSize, OnlineValue, PendingRegisterOp,
+    UncheckableKey, operation_ref,
 };
-use crate::linearizability::{Certificate, OverlapSide, RegisterOpRef};
+use crate::linearizability::{Certificate, ConflictingValueOps, RegisterOpRef};
 
 /// The online checker's state for one register.
 #[derive(Debug)]
@@ -18,17 +18,22 @@ pub(super) struct OnlineKeyState {
     name: Option<Arc<str>>,
     /// The state of each value. Never iterated, because its order is arbitrary.
     values: FxHashMap<OnlineValue, WrittenValueState>,
-    /// The clusters whose write certainly took effect, and that are not retired.
-    live: Vec<LiveCluster>,
-    /// Number of `values` that are retired or whose write failed.
-    n_retired: usize,
+    /// The values that were certainly written and may still legally be read, each with its write
+    /// and reads.
+    live: Vec<ReadableValue>,
+    /// Number of entries in `values` that no read may return: overwritten values and those of
+    /// failed writes.
+    n_unreadable: usize,
     /// Invocation time and index of each pending operation.
     in_flight: BTreeSet<(i64, u32)>,
-    /// The watermark of the last retirement.
-    retired_before_ns: i64,
-    /// Whether the key is queued for [`OnlineKeyState::retire`].
+    /// Values that were overwritten before this time have been compacted. The checker gives up on
+    /// the key if an earlier invocation arrives late, because it has discarded the state needed to
+    /// check it.
+    compacted_before_ns: i64,
+    /// Whether the key is queued for [`OnlineKeyState::compact_overwritten_values`].
     pub(super) is_queued: bool,
-    /// Whether checking has stopped, because a violation was reported or the key was abandoned.
+    /// Whether this key is no longer checked, because it had a violation or the online checker
+    /// cannot handle its operations.
     is_stopped: bool,
 }
 
@@ -42,19 +47,21 @@ enum WrittenValueState {
         /// For a compare-and-set, the value that it replaces if it takes effect.
         expected: Option<OnlineValue>,
     },
-    /// Index of the value's cluster in `live`.
+    /// The value was written and may still be read. Holds its index in `OnlineKeyState::live`.
     Live(usize),
     /// The write definitely failed.
     Failed { write: RegisterOpRef },
-    /// Reading the value is now a violation, because cluster `by` follows it and precedes all
-    /// future operations.
-    Retired { write: RegisterOpRef, returned_first: RegisterOpRef, by: OverlapSide },
+    /// The value was certainly overwritten and its state has been compacted, so reading it is a
+    /// violation. `by` identifies the operations on the newer value, as evidence for such a
+    /// violation.
+    Retired { write: RegisterOpRef, returned_first: RegisterOpRef, by: ConflictingValueOps },
 }
 
-/// The write and the reads of one value, as in `linearizability::zones`. `first` is the earliest to
-/// complete, and `last` the latest to be invoked.
+/// A written value that reads may still return, with a summary of the operations that wrote or read
+/// it. Gibbons and Korach call this a cluster. `first` is the operation that completed first, and
+/// `last` the one that was invoked last.
 #[derive(Debug, Clone, Copy)]
-struct LiveCluster {
+struct ReadableValue {
     value: OnlineValue,
     write: RegisterOpRef,
     write_ns: i64,
@@ -66,24 +73,24 @@ struct LiveCluster {
     replaced_by: Option<RegisterOpRef>,
 }
 
-impl LiveCluster {
-    /// Creates the cluster of a write that certainly took effect, as the completion of `first`
-    /// shows.
+impl ReadableValue {
+    /// Starts tracking a value that was certainly written. `first_completed` is the operation whose
+    /// completion showed this: the write itself, or a read of the value.
     fn new(
         value: OnlineValue,
         write: RegisterOpRef,
-        write_ns: i64,
-        first: RegisterOpRef,
-        first_ns: i64,
-    ) -> LiveCluster {
-        LiveCluster {
+        write_invoked_ns: i64,
+        first_completed: RegisterOpRef,
+        first_completed_ns: i64,
+    ) -> ReadableValue {
+        ReadableValue {
             value,
             write,
-            write_ns,
-            first,
-            first_ns,
+            write_ns: write_invoked_ns,
+            first: first_completed,
+            first_ns: first_completed_ns,
             last: write,
-            last_ns: write_ns,
+            last_ns: write_invoked_ns,
             replaced_by: None,
         }
     }
@@ -100,12 +107,12 @@ impl LiveCluster {
         }
     }
 
-    fn conflicts_with(&self, other: &LiveCluster) -> bool {
+    fn conflicts_with(&self, other: &ReadableValue) -> bool {
         self.first_ns < other.last_ns && other.first_ns < self.last_ns
     }
 
-    fn certificate_side(&self) -> OverlapSide {
-        OverlapSide {
+    fn violation_evidence(&self) -> ConflictingValueOps {
+        ConflictingValueOps {
             write: self.write,
             returned_first: self.first,
             began_last: self.last,
@@ -119,16 +126,16 @@ impl OnlineKeyState {
         OnlineKeyState {
             name,
             values: FxHashMap::from_iter([(OnlineValue::Null, WrittenValueState::Live(0))]),
-            live: vec![LiveCluster::new(
+            live: vec![ReadableValue::new(
                 OnlineValue::Null,
                 RegisterOpRef::INITIAL,
                 INITIAL_NS,
                 RegisterOpRef::INITIAL,
                 INITIAL_NS,
             )],
-            n_retired: 0,
+            n_unreadable: 0,
             in_flight: BTreeSet::new(),
-            retired_before_ns: INITIAL_NS,
+            compacted_before_ns: INITIAL_NS,
             is_queued: false,
             is_stopped: false,
         }
@@ -141,19 +148,23 @@ impl OnlineKeyState {
     pub(super) fn size(&self) -> OnlineStateSize {
         OnlineStateSize {
             live: self.live.len(),
-            unread: self.values.len() - self.live.len() - self.n_retired,
-            retired: self.n_retired,
+            unread: self.values.len() - self.live.len() - self.n_unreadable,
+            retired: self.n_unreadable,
         }
     }
 
-    /// Records an invocation. Returns the reason if it forces the checker to abandon the key.
-    pub(super) fn invoke(&mut self, operation: &PendingRegisterOp) -> Option<AbandonedKey> {
+    /// Records an invocation on this key. Returns `Some` if the key can no longer be checked
+    /// online, for example because a value is written twice.
+    pub(super) fn record_invocation(
+        &mut self,
+        operation: &PendingRegisterOp,
+    ) -> Option<UncheckableKey> {
         if self.is_stopped {
             return None;
         }
-        if operation.invoked_ns < self.retired_before_ns {
-            let late_ns = self.retired_before_ns - operation.invoked_ns;
-            return Some(self.abandon(format!(
+        if operation.invoked_ns < self.compacted_before_ns {
+            let late_ns = self.compacted_before_ns - operation.invoked_ns;
+            return Some(self.mark_uncheckable(format!(
                 "an invocation was recorded {late_ns} ns too late: the online checker had already \
                  discarded its state for that part of the history"
             )));
@@ -176,22 +187,22 @@ impl OnlineKeyState {
                 }
             }
             OnlineRequest::Cas { .. } => {
-                return Some(
-                    self.abandon("a compare-and-set uses a value that is not an integer".into()),
-                );
+                return Some(self.mark_uncheckable(
+                    "a compare-and-set uses a value that is not an integer".into(),
+                ));
             }
             OnlineRequest::Write(OnlineValue::Null) => {
-                return Some(self.abandon(
+                return Some(self.mark_uncheckable(
                     "a write of null cannot be distinguished from the initial value".into(),
                 ));
             }
             OnlineRequest::Write(OnlineValue::Foreign) => {
-                return Some(self.abandon("a written value is not an integer".into()));
+                return Some(self.mark_uncheckable("a written value is not an integer".into()));
             }
             OnlineRequest::Other => {
-                return Some(
-                    self.abandon("an operation is not a read, a write or a compare-and-set".into()),
-                );
+                return Some(self.mark_uncheckable(
+                    "an operation is not a read, a write or a compare-and-set".into(),
+                ));
             }
         }
         self.in_flight.insert((operation.invoked_ns, operation.index));
@@ -202,22 +213,22 @@ impl OnlineKeyState {
         &mut self,
         operation: &PendingRegisterOp,
         value: OnlineValue,
-        integer: i64,
-        expected: Option<OnlineValue>,
-    ) -> Result<(), AbandonedKey> {
+        value_as_integer: i64,
+        cas_expected: Option<OnlineValue>,
+    ) -> Result<(), UncheckableKey> {
         if !matches!(self.values.get(&value), None | Some(WrittenValueState::Failed { .. })) {
-            return Err(self.abandon(format!(
-                "the value {integer} is written twice, so the online checker cannot tell which \
+            return Err(self.mark_uncheckable(format!(
+                "the value {value_as_integer} is written twice, so the online checker cannot tell which \
                  write a read observed"
             )));
         }
         let write = WrittenValueState::Unread {
             write: operation_ref(operation.index),
             invoked_ns: operation.invoked_ns,
-            expected,
+            expected: cas_expected,
         };
         let before = self.values.insert(value, write);
-        self.n_retired -= usize::from(before.is_some());
+        self.n_unreadable -= usize::from(before.is_some());
         Ok(())
     }
 
@@ -242,12 +253,12 @@ impl OnlineKeyState {
             (
                 OnlineRequest::Write(value) | OnlineRequest::Cas { new: value, .. },
                 OnlineCompletion::Failed,
-            ) => self.complete_failed_write(operation, value),
+            ) => self.record_write_failure(operation, value),
             (OnlineRequest::Cas { expected, new }, OnlineCompletion::Ok(_)) => {
                 self.complete_cas(operation, expected, new, returned_ns)
             }
             (OnlineRequest::Cas { new, .. }, OnlineCompletion::Differed(seen)) => {
-                let refused = self.complete_failed_write(operation, new);
+                let refused = self.record_write_failure(operation, new);
                 refused.or_else(|| self.complete_read(operation, seen, returned_ns))
             }
             _ => None,
@@ -271,20 +282,21 @@ impl OnlineKeyState {
                 return Some(Certificate::RefusedWriteRead { read, write });
             }
             Some(&WrittenValueState::Retired { write, returned_first, by }) => {
-                let stale = OverlapSide { write, returned_first, began_last: read, shown_by: read };
+                let stale =
+                    ConflictingValueOps { write, returned_first, began_last: read, shown_by: read };
                 return Some(Certificate::Overlap { one: stale, other: by });
             }
             Some(&WrittenValueState::Unread { write, invoked_ns, expected }) => {
-                let index = self.add_live_cluster(LiveCluster::new(
+                let index = self.add_readable_value(ReadableValue::new(
                     value,
                     write,
                     invoked_ns,
                     read,
                     returned_ns,
                 ));
-                if let Some(violation) = expected
-                    .and_then(|expected| self.record_observed_cas(write, invoked_ns, expected))
-                {
+                if let Some(violation) = expected.and_then(|expected| {
+                    self.record_cas_proven_by_read(write, invoked_ns, expected)
+                }) {
                     return Some(violation);
                 }
                 index
@@ -312,7 +324,7 @@ impl OnlineKeyState {
             Some(&WrittenValueState::Live(index)) => index,
             // The value cannot be retired, because its pending write holds back the watermark, and
             // no other operation writes it.
-            _ => self.add_live_cluster(LiveCluster::new(
+            _ => self.add_readable_value(ReadableValue::new(
                 value,
                 write,
                 operation.invoked_ns,
@@ -324,7 +336,8 @@ impl OnlineKeyState {
         self.find_conflict(index)
     }
 
-    /// Completes a successful compare-and-set as a read of `expected` and a write of `new`.
+    /// Records a successful compare-and-set by treating it as a read of `expected` followed by a
+    /// write of `new`. Returns proof of a violation, if there is one.
     fn complete_cas(
         &mut self,
         operation: &PendingRegisterOp,
@@ -333,15 +346,18 @@ impl OnlineKeyState {
         returned_ns: i64,
     ) -> Option<Certificate> {
         let found = self.complete_read(operation, expected, returned_ns);
-        let found =
-            found.or_else(|| self.record_replacement(operation_ref(operation.index), expected));
+        let found = found.or_else(|| {
+            self.record_value_replaced_by_cas(operation_ref(operation.index), expected)
+        });
         found.or_else(|| self.complete_write(operation, new, returned_ns))
     }
 
-    /// Handles a pending or indeterminate compare-and-set whose new value was read. A retired
-    /// `expected` proves nothing, since the compare-and-set may have taken effect before the
-    /// retirement.
-    fn record_observed_cas(
+    /// Records that an unacknowledged compare-and-set took effect, because a read returned its new
+    /// value. Returns proof of a violation, if there is one.
+    ///
+    /// If `expected` has already been overwritten, that is not a violation: the compare-and-set may
+    /// have taken effect earlier.
+    fn record_cas_proven_by_read(
         &mut self,
         cas: RegisterOpRef,
         invoked_ns: i64,
@@ -351,12 +367,13 @@ impl OnlineKeyState {
             return None;
         };
         self.live[index].record_invocation(cas, invoked_ns);
-        self.find_conflict(index).or_else(|| self.record_replacement(cas, expected))
+        self.find_conflict(index).or_else(|| self.record_value_replaced_by_cas(cas, expected))
     }
 
-    /// Records that `cas` replaced `expected`. Values are unique, so a second replacement is a
-    /// violation.
-    fn record_replacement(
+    /// Records that the compare-and-set `cas` replaced the value `expected`. Returns a violation if
+    /// another compare-and-set replaced it too: each value is written only once, so it can be
+    /// replaced only once.
+    fn record_value_replaced_by_cas(
         &mut self,
         cas: RegisterOpRef,
         expected: OnlineValue,
@@ -368,7 +385,7 @@ impl OnlineKeyState {
         Some(Certificate::ReplacedTwice { one: other, other: cas })
     }
 
-    fn complete_failed_write(
+    fn record_write_failure(
         &mut self,
         operation: &PendingRegisterOp,
         value: OnlineValue,
@@ -380,44 +397,53 @@ impl OnlineKeyState {
             return Some(Certificate::RefusedWriteRead { read, write });
         }
         self.values.insert(value, WrittenValueState::Failed { write });
-        self.n_retired += 1;
+        self.n_unreadable += 1;
         None
     }
 
-    fn add_live_cluster(&mut self, cluster: LiveCluster) -> usize {
+    fn add_readable_value(&mut self, readable: ReadableValue) -> usize {
         let index = self.live.len();
-        self.values.insert(cluster.value, WrittenValueState::Live(index));
-        self.live.push(cluster);
+        self.values.insert(readable.value, WrittenValueState::Live(index));
+        self.live.push(readable);
         index
     }
 
-    /// Finds a live cluster that conflicts with the one at `index`. The parent module explains why
-    /// retired clusters need no check.
+    /// Returns proof of a violation if the value at `index` and another readable value must each
+    /// have been written before the other. The parent module explains why overwritten values need
+    /// no check.
     fn find_conflict(&self, index: usize) -> Option<Certificate> {
         let changed = &self.live[index];
         let mut others = self.live.iter().enumerate().filter(|(other, _)| *other != index);
         let (_, other) = others.find(|(_, other)| other.conflicts_with(changed))?;
         Some(Certificate::Overlap {
-            one: other.certificate_side(),
-            other: changed.certificate_side(),
+            one: other.violation_evidence(),
+            other: changed.violation_evidence(),
         })
     }
 
-    /// Retires as many clusters as possible, given that no invocation before `settled_ns` can still
-    /// arrive. Returns whether a later call may retire more without another invocation.
-    pub(super) fn retire(&mut self, settled_ns: i64) -> bool {
-        let watermark_ns =
-            self.in_flight.first().map_or(settled_ns, |(oldest_ns, _)| settled_ns.min(*oldest_ns));
-        self.retire_before(watermark_ns);
+    /// Frees most of the state of overwritten values, which no read may return any more. Every
+    /// invocation before `all_arrived_before_ns` must already have been recorded.
+    ///
+    /// Returns true if the key should be compacted again later, even if it gets no new operations.
+    pub(super) fn compact_overwritten_values(&mut self, all_arrived_before_ns: i64) -> bool {
+        let watermark_ns = self
+            .in_flight
+            .first()
+            .map_or(all_arrived_before_ns, |(oldest_ns, _)| all_arrived_before_ns.min(*oldest_ns));
+        self.compact_values_overwritten_before(watermark_ns);
         !self.in_flight.is_empty()
             || self.live.iter().any(|cluster| cluster.first_ns >= watermark_ns)
     }
 
-    /// Retires every cluster that must precede one that completed before the watermark. Among those
-    /// it suffices to compare with the latest-invoked cluster, and to compare that cluster with the
-    /// second latest.
-    fn retire_before(&mut self, watermark_ns: i64) {
-        let (mut largest, mut second): (Option<LiveCluster>, Option<LiveCluster>) = (None, None);
+    /// Frees most of the state of each value that was certainly overwritten before `watermark_ns`.
+    ///
+    /// A value is overwritten if one of its operations completed before an operation on another
+    /// value was invoked. That other value must have a completion before `watermark_ns`. The best
+    /// candidate is the value with the latest invocation, so only it is tried. It is itself tested
+    /// against the runner-up.
+    fn compact_values_overwritten_before(&mut self, watermark_ns: i64) {
+        let (mut largest, mut second): (Option<ReadableValue>, Option<ReadableValue>) =
+            (None, None);
         for cluster in self.live.iter().filter(|cluster| cluster.first_ns < watermark_ns) {
             if largest.is_none_or(|largest| cluster.last_ns > largest.last_ns) {
                 second = largest.replace(*cluster);
@@ -433,25 +459,25 @@ impl OnlineKeyState {
             };
             match by.filter(|by| cluster.first_ns < by.last_ns) {
                 None => {
-                    self.add_live_cluster(cluster);
+                    self.add_readable_value(cluster);
                 }
                 Some(by) => {
                     let entry = WrittenValueState::Retired {
                         write: cluster.write,
                         returned_first: cluster.first,
-                        by: by.certificate_side(),
+                        by: by.violation_evidence(),
                     };
                     self.values.insert(cluster.value, entry);
-                    self.n_retired += 1;
-                    self.retired_before_ns = self.retired_before_ns.max(watermark_ns);
+                    self.n_unreadable += 1;
+                    self.compacted_before_ns = self.compacted_before_ns.max(watermark_ns);
                 }
             }
         }
     }
 
-    fn abandon(&mut self, reason: String) -> AbandonedKey {
+    fn mark_uncheckable(&mut self, reason: String) -> UncheckableKey {
         self.stop_checking();
-        AbandonedKey { key: self.name.clone(), reason }
+        UncheckableKey { key: self.name.clone(), reason }
     }
 
     fn stop_checking(&mut self) {

@@ -56,8 +56,8 @@ pub enum OnlineValue {
     Null,
     /// An integer, which is what Squall's clients write.
     Integer(i64),
-    /// Any other value. Reading it is a phantom read; writing it leaves the key to the offline
-    /// check.
+    /// A value that is neither null nor an integer. Reading one is a violation, as no checked write
+    /// wrote it. Writing one makes the online checker give up on the key.
     Foreign,
 }
 
@@ -75,7 +75,8 @@ pub enum OnlineRequest {
         /// The value to write.
         new: OnlineValue,
     },
-    /// Any other operation, which leaves its key to the offline check.
+    /// An unsupported operation. The online checker stops checking its key, which is then checked
+    /// only after the run.
     Other,
 }
 
@@ -86,7 +87,7 @@ pub enum OnlineCompletion {
     Ok(OnlineValue),
     /// `fail`: the operation had no effect and never will.
     Failed,
-    /// `fail` of a compare-and-set that found this value instead of the expected one.
+    /// A compare-and-set failed because the register held this value instead of the expected one.
     Differed(OnlineValue),
     /// `info`: the operation may have taken effect, or may do so later.
     Unknown,
@@ -97,20 +98,21 @@ pub enum OnlineCompletion {
 pub struct OnlineViolation {
     /// The affected key; `None` for operations without a key.
     pub key: Option<Arc<str>>,
-    /// The proof, in terms of the indices given at invocation. If compare-and-sets are involved, it
-    /// names only the conflicting operations; the offline check explains how their values are
-    /// chained.
+    /// Proof of the violation, which identifies operations by the indices passed to `invoke`. It
+    /// names only the conflicting operations; the offline check also explains any compare-and-sets
+    /// that link their values.
     pub certificate: Certificate,
     /// Time of the completion that made the violation certain, in nanoseconds.
     pub completed_ns: u64,
 }
 
-/// A key that the online checker leaves to the offline check, with the reason.
+/// A key that the online checker cannot check, and the reason. The key is still checked after the
+/// run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AbandonedKey {
+pub struct UncheckableKey {
     /// The affected key; `None` for operations without a key.
     pub key: Option<Arc<str>>,
-    /// Why the key was abandoned: lower case, without a full stop.
+    /// Why the key cannot be checked online: lower case, without a full stop.
     pub reason: String,
 }
 
@@ -121,12 +123,13 @@ pub struct OnlineStateSize {
     pub live: usize,
     /// Values whose write has not completed, and that have not been read.
     pub unread: usize,
-    /// Values that are retired or whose write failed. Each takes one small entry.
+    /// Number of values that can no longer legally be read, because they were overwritten or their
+    /// write failed. Each takes one small entry.
     pub retired: usize,
 }
 
-/// An incremental linearizability checker for registers. It takes events in the order of the
-/// recorder's queue.
+/// A linearizability checker for registers that runs while the test is in progress. It receives
+/// invocations and completions one at a time, in the order in which they are recorded.
 #[derive(Debug, Default)]
 pub struct OnlineRegisterChecker {
     slack_ns: i64,
@@ -136,10 +139,11 @@ pub struct OnlineRegisterChecker {
     key_indices: FxHashMap<Option<Arc<str>>, usize>,
     /// The pending operation of each process. Never iterated.
     in_flight: FxHashMap<u64, PendingRegisterOp>,
-    abandoned: Vec<AbandonedKey>,
-    /// The keys that may have values to retire, without duplicates. Each completion processes one,
-    /// so that idle keys shrink too, and no completion costs more than one key's live values.
-    retire_queue: VecDeque<usize>,
+    abandoned: Vec<UncheckableKey>,
+    /// Indices of the keys waiting to have their overwritten values compacted; each appears at most
+    /// once. Every completion compacts the next key in the queue. This reaches idle keys too, and
+    /// keeps the work per completion small.
+    compaction_queue: VecDeque<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -176,16 +180,18 @@ impl OnlineRegisterChecker {
         let in_flight = PendingRegisterOp { key: key_index, request, index, invoked_ns };
         let key = &mut self.keys[key_index];
         if !std::mem::replace(&mut key.is_queued, true) {
-            self.retire_queue.push_back(key_index);
+            self.compaction_queue.push_back(key_index);
         }
-        let abandoned = key.invoke(&in_flight);
+        let abandoned = key.record_invocation(&in_flight);
         self.abandoned.extend(abandoned);
         self.in_flight.insert(process, in_flight);
     }
 
-    /// Records the completion of the process's pending operation, and returns the violation if this
-    /// completion proves one. Ignores completions without an invocation, and keys that already have
-    /// a violation.
+    /// Records that the pending operation of `process` has completed. Returns a violation if the
+    /// key's history is no longer linearizable.
+    ///
+    /// Does nothing if the process has no pending operation, or a violation was already reported
+    /// for the key.
     pub fn complete(
         &mut self,
         process: u64,
@@ -199,21 +205,22 @@ impl OnlineRegisterChecker {
         let violation = key.complete(&operation, completion, returned_ns).map(|certificate| {
             OnlineViolation { key: key.name().cloned(), certificate, completed_ns: time_ns }
         });
-        self.retire_next_key();
+        self.compact_next_queued_key();
         violation
     }
 
-    fn retire_next_key(&mut self) {
-        let Some(key_index) = self.retire_queue.pop_front() else { return };
+    fn compact_next_queued_key(&mut self) {
+        let Some(key_index) = self.compaction_queue.pop_front() else { return };
         let key = &mut self.keys[key_index];
-        key.is_queued = key.retire(self.newest_ns.saturating_sub(self.slack_ns));
+        key.is_queued =
+            key.compact_overwritten_values(self.newest_ns.saturating_sub(self.slack_ns));
         if key.is_queued {
-            self.retire_queue.push_back(key_index);
+            self.compaction_queue.push_back(key_index);
         }
     }
 
     /// Returns the keys abandoned since the last call, oldest first.
-    pub fn take_abandoned_keys(&mut self) -> Vec<AbandonedKey> {
+    pub fn take_abandoned_keys(&mut self) -> Vec<UncheckableKey> {
         std::mem::take(&mut self.abandoned)
     }
 
@@ -244,7 +251,7 @@ fn operation_ref(index: u32) -> RegisterOpRef {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    AbandonedKey as LeftKey, OnlineCompletion as Ended, OnlineRegisterChecker as Online,
-    OnlineRequest as Asked, OnlineStateSize as Size, OnlineValue as Value,
-    OnlineViolation as Violation,
+    OnlineCompletion as Ended, OnlineRegisterChecker as Online, OnlineRequest as Asked,
+    OnlineStateSize as Size, OnlineValue as Value, OnlineViolation as Violation,
+    UncheckableKey as LeftKey,
 };

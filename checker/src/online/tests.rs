@@ -5,8 +5,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    AbandonedKey, OnlineCompletion, OnlineRegisterChecker, OnlineRequest, OnlineValue,
-    OnlineViolation,
+    OnlineCompletion, OnlineRegisterChecker, OnlineRequest, OnlineValue, OnlineViolation,
+    UncheckableKey,
 };
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
@@ -382,7 +382,7 @@ fn an_invocation_past_the_slack_defers_only_its_own_key() {
     online.invoke(7, 70, Some("a".into()), OnlineRequest::Read, 150);
     let left = online.take_abandoned_keys();
     assert!(
-        matches!(&left[..], [AbandonedKey { key: Some(key), reason }] if &**key == "a" && reason.contains("too late")),
+        matches!(&left[..], [UncheckableKey { key: Some(key), reason }] if &**key == "a" && reason.contains("too late")),
         "{left:?}"
     );
     assert_eq!(online.complete(7, OnlineCompletion::Ok(OnlineValue::Integer(99)), 700), None);
@@ -410,7 +410,7 @@ fn a_key_with_a_value_written_twice_is_left_to_the_check_of_the_whole_history() 
     online.invoke(0, 5, Some("a".into()), OnlineRequest::Write(OnlineValue::Integer(1)), 3);
     let left = online.take_abandoned_keys();
     assert!(
-        matches!(&left[..], [AbandonedKey { key: Some(key), reason }] if &**key == "a" && reason.contains("written twice")),
+        matches!(&left[..], [UncheckableKey { key: Some(key), reason }] if &**key == "a" && reason.contains("written twice")),
         "{left:?}"
     );
     assert_eq!(online.complete(0, OnlineCompletion::Ok(OnlineValue::Null), 4), None);

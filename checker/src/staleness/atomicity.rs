@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use super::delta_gamma::{delta_gamma, values_by_known_time};
-use super::registers::{KeyRegisters, TIME_MIN, WrittenValue};
-use super::two_atomicity::{WriteTimes, find_unorderable_writes};
+use super::delta_gamma::{confirmed_writes_in_order, delta_gamma};
+use super::registers::{RegistersByKey, TIME_MIN, WrittenValue};
+use super::two_atomicity::{WriteTimes, find_2_atomicity_violation};
 use crate::linearizability::RegisterOpRef;
 
 /// The k-atomicity of a history: whether reads return the latest value, one of the last two, or
@@ -19,18 +19,19 @@ pub enum KAtomicity {
     One,
     /// Each read returns one of the last two values.
     Two,
-    /// In every order of the writes, some read returns an older value. These operations on one
-    /// register prove it, and none of the writes is redundant.
+    /// However the writes are ordered, some read returns a value older than the last two. Holds
+    /// operations on one register that prove this, with no unnecessary write.
     AtLeastThree(Vec<RegisterOpRef>),
     /// No k is large enough: this read returned a value that had not been written yet.
     Never(RegisterOpRef),
 }
 
-/// Work limit for minimising a witness, in blocks examined.
-const BLOCKS_MAX: usize = 20_000_000;
+/// Work limit for minimising a counterexample: the total number of written values examined over all
+/// attempts.
+const EXAMINED_VALUES_MAX: usize = 20_000_000;
 
 /// Determines the k-atomicity of all registers together, up to k = 3.
-pub fn atomicity(registers: &KeyRegisters<'_>) -> KAtomicity {
+pub fn atomicity(registers: &RegistersByKey<'_>) -> KAtomicity {
     if let Some(read) = registers.keys.iter().find_map(|register| register.impossible.first()) {
         return KAtomicity::Never(*read);
     }
@@ -39,20 +40,21 @@ pub fn atomicity(registers: &KeyRegisters<'_>) -> KAtomicity {
         return KAtomicity::One;
     }
     for register in &registers.keys {
-        let values = values_by_known_time(register);
-        let blocks: Vec<WriteTimes> = values.iter().map(WriteTimes::from_value).collect();
-        if let Some(subset) = find_unorderable_writes(&blocks) {
+        let values = confirmed_writes_in_order(register);
+        let blocks: Vec<WriteTimes> = values.iter().map(WriteTimes::from_written_value).collect();
+        if let Some(subset) = find_2_atomicity_violation(&blocks) {
             return KAtomicity::AtLeastThree(minimal_witness(&values, subset));
         }
     }
     KAtomicity::Two
 }
 
-/// Shrinks `subset`, which is not 2-atomic, and returns the operations of a minimal counterexample.
+/// Returns the operations of a minimal counterexample to 2-atomicity. `subset` holds indices into
+/// `values` that already form a counterexample, though a larger one.
 fn minimal_witness(values: &[WrittenValue], mut subset: Vec<usize>) -> Vec<RegisterOpRef> {
     let violates_2_atomicity = |subset: &[WrittenValue]| {
-        let blocks: Vec<WriteTimes> = subset.iter().map(WriteTimes::from_value).collect();
-        find_unorderable_writes(&blocks).is_some()
+        let blocks: Vec<WriteTimes> = subset.iter().map(WriteTimes::from_written_value).collect();
+        find_2_atomicity_violation(&blocks).is_some()
     };
     // The search failed at the end of the subset, so its latest values are usually enough.
     subset.sort_unstable();
@@ -62,7 +64,7 @@ fn minimal_witness(values: &[WrittenValue], mut subset: Vec<usize>) -> Vec<Regis
         count *= 2;
     }
     let latest = &all[all.len().saturating_sub(count)..];
-    let mut minimal = minimise_values(latest.to_vec(), violates_2_atomicity);
+    let mut minimal = shrink_counterexample(latest.to_vec(), violates_2_atomicity);
     let mut operations = BTreeSet::new();
     for at in 0..minimal.len() {
         let original = minimal[at];
@@ -103,7 +105,7 @@ fn minimal_witness(values: &[WrittenValue], mut subset: Vec<usize>) -> Vec<Regis
 
 /// Removes unnecessary values, in large chunks first as in delta debugging, until none can be
 /// removed or the work limit is reached.
-fn minimise_values(
+fn shrink_counterexample(
     mut subset: Vec<WrittenValue>,
     violates_2_atomicity: impl Fn(&[WrittenValue]) -> bool,
 ) -> Vec<WrittenValue> {
@@ -113,7 +115,7 @@ fn minimise_values(
         let mut from = 0;
         while from < subset.len() {
             n_examined += subset.len();
-            if n_examined > BLOCKS_MAX {
+            if n_examined > EXAMINED_VALUES_MAX {
                 return subset;
             }
             let to = subset.len().min(from + chunk_len);

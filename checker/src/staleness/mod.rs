@@ -16,7 +16,8 @@
 //! store therefore has zeros everywhere and k = 1.
 //!
 //! **Values must be unique**, because a read identifies its write by value. Keys with a repeated
-//! value, and objects that are not registers, are skipped and counted ([`KeyRegisters::left_out`]).
+//! value, and objects that are not registers, are skipped and counted
+//! ([`RegistersByKey::left_out`]).
 //!
 //! A compare-and-set counts as a simultaneous read and write.
 //!
@@ -51,14 +52,15 @@ mod two_atomicity;
 
 pub use self::atomicity::{KAtomicity, atomicity};
 pub use self::delta_gamma::{DeltaGamma, delta_gamma};
-pub use self::reads::{StaleReads, VisibilityBucket, stale_reads};
-pub use self::registers::KeyRegisters;
+pub use self::reads::{StaleReadStats, StalenessHistogramBucket, stale_reads};
+pub use self::registers::RegistersByKey;
 pub use self::sessions::{SessionViolations, client_of, session_violations};
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    DeltaGamma as Gaps, KAtomicity as Atomicity, KeyRegisters as Registers,
-    SessionViolations as SessionBreaches, VisibilityBucket as Visibility, delta_gamma as gaps,
+    DeltaGamma as Gaps, KAtomicity as Atomicity, RegistersByKey as Registers,
+    SessionViolations as SessionBreaches, StaleReadStats as StaleReads,
+    StalenessHistogramBucket as Visibility, delta_gamma as gaps,
     session_violations as session_breaches,
 };

@@ -4,29 +4,34 @@
 //! itself acknowledged before the read was invoked. Missing the last acknowledged write is not
 //! enough: with concurrent writers, the observed value may be the newer one.
 
-use super::registers::{KeyRegister, KeyRegisters, MatchedRead, TIME_MAX, TIME_MIN, WrittenValue};
+use super::registers::{
+    KeyRegister, ReadOfKnownWrite, RegistersByKey, TIME_MAX, TIME_MIN, WrittenValue,
+};
 use crate::sorting::LightSort as _;
 
 /// Counts of the stale reads in a history and of the writes that they missed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct StaleReads {
+pub struct StaleReadStats {
     /// Number of successful reads.
     pub all: u64,
     /// Number of reads that missed at least one newer write.
     pub stale: u64,
     /// Element k − 1 is the number of reads that missed at least k newer writes (*k-staleness*).
     pub missed: Vec<u64>,
-    /// Histogram of reads by the time since the newest write was acknowledged, shortest first. A
-    /// read is left out if that write was concurrent with another, which may be newer.
-    pub visibility: Vec<VisibilityBucket>,
+    /// Histogram that shows how soon writes become visible. Reads are grouped by how long after the
+    /// latest write's acknowledgement they began, shortest delay first.
+    ///
+    /// If that write overlapped another, it is unclear which is newer, so the read is not counted.
+    pub visibility: Vec<StalenessHistogramBucket>,
 }
 
 /// A histogram bucket of reads that began a similar time after a write was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct VisibilityBucket {
-    /// Lower bound of the time from the acknowledgement to the read's invocation.
+pub struct StalenessHistogramBucket {
+    /// The bucket's lower bound on the delay between a write's acknowledgement and the read's
+    /// invocation.
     pub from_ns: u64,
     /// Number of reads in the bucket.
     pub reads: u64,
@@ -34,7 +39,7 @@ pub struct VisibilityBucket {
     pub stale: u64,
 }
 
-/// Lower bounds of the buckets of [`StaleReads::visibility`].
+/// Lower bounds of the buckets of [`StaleReadStats::visibility`].
 const BUCKET_BOUNDS_NS: [u64; 14] = [
     0,
     100_000,
@@ -56,14 +61,14 @@ const BUCKET_BOUNDS_NS: [u64; 14] = [
 const MISSED_MAX: usize = 100;
 
 /// Counts the stale reads of all registers.
-pub fn stale_reads(registers: &KeyRegisters<'_>) -> StaleReads {
+pub fn stale_reads(registers: &RegistersByKey<'_>) -> StaleReadStats {
     let mut exactly = vec![0; MISSED_MAX + 1];
     let mut all = 0;
     let mut visibility =
-        BUCKET_BOUNDS_NS.map(|from_ns| VisibilityBucket { from_ns, reads: 0, stale: 0 });
+        BUCKET_BOUNDS_NS.map(|from_ns| StalenessHistogramBucket { from_ns, reads: 0, stale: 0 });
     for register in &registers.keys {
-        let mut reads: Vec<&MatchedRead> =
-            register.reads.iter().filter(|read| read.is_plain).collect();
+        let mut reads: Vec<&ReadOfKnownWrite> =
+            register.reads.iter().filter(|read| read.is_standalone_read).collect();
         reads.light_sort_by_key(|read| read.invoked_ns);
         all += reads.len() as u64;
         let acknowledged = acknowledged_writes(register);
@@ -74,7 +79,7 @@ pub fn stale_reads(registers: &KeyRegisters<'_>) -> StaleReads {
     }
     // From "exactly k" to "at least k".
     let at_least = |k: usize| exactly[k..].iter().sum::<u64>();
-    StaleReads {
+    StaleReadStats {
         all,
         stale: at_least(1),
         missed: (1..=MISSED_MAX).map(at_least).take_while(|reads| *reads > 0).collect(),
@@ -82,14 +87,15 @@ pub fn stale_reads(registers: &KeyRegisters<'_>) -> StaleReads {
     }
 }
 
-/// Returns the stale reads among `reads`, which are sorted by invocation, and fills `visibility`.
+/// Returns the reads that missed an acknowledged write. `reads` must be sorted by invocation time.
+/// Also counts the reads in `visibility`, the histogram of reads by time since the last write.
 fn find_stale_reads(
     register: &KeyRegister,
-    reads: &[&MatchedRead],
+    reads: &[&ReadOfKnownWrite],
     acknowledged: &[WrittenValue],
-    visibility: &mut [VisibilityBucket],
-) -> Vec<MatchedRead> {
-    let solo_writes = non_concurrent_writes(register);
+    visibility: &mut [StalenessHistogramBucket],
+) -> Vec<ReadOfKnownWrite> {
+    let solo_writes = start_times_of_non_overlapping_writes(register);
     let mut stale = Vec::new();
     let mut newest: Option<&WrittenValue> = None;
     let mut ended = acknowledged.iter().peekable();
@@ -112,7 +118,7 @@ fn find_stale_reads(
 }
 
 /// Returns the sorted invocation times of the writes that overlap no other write.
-fn non_concurrent_writes(register: &KeyRegister) -> Vec<i64> {
+fn start_times_of_non_overlapping_writes(register: &KeyRegister) -> Vec<i64> {
     let writes = register.values.iter().skip(1).filter(|value| value.took_effect());
     // An indeterminate write has no completion time, so use the time when its value was first read.
     let end = |value: &WrittenValue| match value.acknowledged_ns {
@@ -147,7 +153,7 @@ fn acknowledged_writes(register: &KeyRegister) -> Vec<WrittenValue> {
 fn count_missed_writes(
     register: &KeyRegister,
     acknowledged: &[WrittenValue],
-    stale: &[MatchedRead],
+    stale: &[ReadOfKnownWrite],
 ) -> Vec<usize> {
     if stale.is_empty() {
         return Vec::new();
@@ -156,7 +162,7 @@ fn count_missed_writes(
     begins.sort_unstable();
     let mut tree = vec![0_usize; begins.len() + 1];
     let mut ended = 0;
-    let count = |read: &MatchedRead| {
+    let count = |read: &ReadOfKnownWrite| {
         while acknowledged.get(ended).is_some_and(|it| it.acknowledged_ns < read.invoked_ns) {
             let mut at = begins.partition_point(|it| *it < acknowledged[ended].begun_ns) + 1;
             while at < tree.len() {

@@ -14,7 +14,7 @@ pub(super) const TIME_MAX: i64 = i64::MAX;
 
 /// The per-key registers of a history, for keys whose written values are unique.
 #[derive(Debug)]
-pub struct KeyRegisters<'a> {
+pub struct RegistersByKey<'a> {
     pub(super) history: &'a History,
     pub(super) keys: Vec<KeyRegister>,
     left_out: u64,
@@ -26,8 +26,9 @@ pub(super) struct KeyRegister {
     /// The written values, preceded by the initial value.
     pub(super) values: Vec<WrittenValue>,
     /// Successful reads of written values, in history order.
-    pub(super) reads: Vec<MatchedRead>,
-    /// Reads of a value that was never written, or whose write was invoked after the read returned.
+    pub(super) reads: Vec<ReadOfKnownWrite>,
+    /// Reads that no write can explain: the value was never written, or its write began only after
+    /// the read had returned.
     pub(super) impossible: Vec<RegisterOpRef>,
 }
 
@@ -38,7 +39,8 @@ pub(super) struct WrittenValue {
     pub(super) begun_ns: i64,
     /// Completion time of the write, or `TIME_MAX` if it was not acknowledged.
     pub(super) acknowledged_ns: i64,
-    /// Earliest completion of the write or of a read of this value.
+    /// Time at which the write was first confirmed: when it was acknowledged or when a read
+    /// returned its value, whichever was earlier.
     pub(super) known_ns: i64,
     pub(super) known_by: RegisterOpRef,
     /// Latest invocation of a read of this value.
@@ -48,14 +50,14 @@ pub(super) struct WrittenValue {
 
 /// A read that observed a written value or the initial value.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct MatchedRead {
+pub(super) struct ReadOfKnownWrite {
     pub(super) operation: u32,
     /// Index of the observed value in [`KeyRegister::values`].
     pub(super) value: u32,
     pub(super) invoked_ns: i64,
     pub(super) returned_ns: i64,
     /// True for a read operation, false for the read part of a compare-and-set.
-    pub(super) is_plain: bool,
+    pub(super) is_standalone_read: bool,
 }
 
 impl WrittenValue {
@@ -76,7 +78,7 @@ impl WrittenValue {
         self.known_ns != TIME_MAX
     }
 
-    fn record_read(&mut self, read: &MatchedRead) {
+    fn record_read(&mut self, read: &ReadOfKnownWrite) {
         let index = RegisterOpRef::from(Some(read.operation));
         if read.returned_ns < self.known_ns {
             (self.known_ns, self.known_by) = (read.returned_ns, index);
@@ -87,15 +89,15 @@ impl WrittenValue {
     }
 }
 
-impl<'a> KeyRegisters<'a> {
+impl<'a> RegistersByKey<'a> {
     /// Groups the operations of `history` by key and matches each read with its write.
-    pub fn new(history: &'a History) -> KeyRegisters<'a> {
+    pub fn new(history: &'a History) -> RegistersByKey<'a> {
         let mut indices = vec![Vec::new(); history.keys.len() + 1];
         for (index, operation) in (0..).zip(&history.operations) {
             indices[operation.key.map_or(0, |key| key.index() + 1)].push(index);
         }
         indices.retain(|indices: &Vec<u32>| !indices.is_empty());
-        let mut registers = KeyRegisters { history, keys: Vec::new(), left_out: 0 };
+        let mut registers = RegistersByKey { history, keys: Vec::new(), left_out: 0 };
         for indices in &indices {
             match KeyRegisterBuilder::new(history).build(indices) {
                 Some(register) => registers.keys.push(register),
@@ -107,7 +109,7 @@ impl<'a> KeyRegisters<'a> {
 
     /// Returns the number of operations on keys that cannot be analysed, because a value was
     /// written twice or the object is not a register.
-    pub fn left_out(&self) -> u64 {
+    pub fn n_unanalysed_operations(&self) -> u64 {
         self.left_out
     }
 
@@ -131,7 +133,7 @@ impl<'a> KeyRegisterBuilder<'a> {
         let initial = WrittenValue::new(RegisterOpRef::INITIAL, TIME_MIN, TIME_MIN);
         KeyRegisterBuilder {
             history,
-            clock_error_ns: clamp_time(history.clock_error_ns()),
+            clock_error_ns: to_signed_time(history.clock_error_ns()),
             register: KeyRegister { values: vec![initial], ..KeyRegister::default() },
             by_value: FxHashMap::from_iter([(ValueId::NULL, 0)]),
         }
@@ -141,7 +143,7 @@ impl<'a> KeyRegisterBuilder<'a> {
     /// twice or an operation is not a register operation.
     fn build(mut self, indices: &[u32]) -> Option<KeyRegister> {
         for &index in indices {
-            let meaning = self.register_operation(index);
+            let meaning = self.operation_effect(index);
             if meaning == RegisterEffect::Unsupported {
                 return None;
             }
@@ -164,7 +166,7 @@ impl<'a> KeyRegisterBuilder<'a> {
         certain.iter().for_each(|&index| self.add_read(index));
         for index in unknown {
             let written =
-                self.register_operation(index).written().and_then(|it| self.by_value.get(&it));
+                self.operation_effect(index).written().and_then(|it| self.by_value.get(&it));
             if written.is_some_and(|&at| self.register.values[at as usize].took_effect()) {
                 self.add_read(index);
             }
@@ -172,20 +174,20 @@ impl<'a> KeyRegisterBuilder<'a> {
         Some(self.register)
     }
 
-    fn register_operation(&self, index: u32) -> RegisterEffect {
+    fn operation_effect(&self, index: u32) -> RegisterEffect {
         RegisterEffect::from_operation(self.history, &self.history.operations[index as usize])
     }
 
     fn interval_ns(&self, index: u32) -> (i64, i64) {
         let operation = &self.history.operations[index as usize];
         let returned_ns = operation.returned_ns().map_or(TIME_MAX, |returned_ns| {
-            clamp_time(returned_ns).saturating_add(self.clock_error_ns).min(TIME_MAX - 1)
+            to_signed_time(returned_ns).saturating_add(self.clock_error_ns).min(TIME_MAX - 1)
         });
-        (clamp_time(operation.invoked_ns), returned_ns)
+        (to_signed_time(operation.invoked_ns), returned_ns)
     }
 
     fn add_read(&mut self, index: u32) {
-        let Some(seen) = self.register_operation(index).observed() else { return };
+        let Some(seen) = self.operation_effect(index).observed() else { return };
         let (invoked_ns, returned_ns) = self.interval_ns(index);
         let at = self.by_value.get(&seen).copied();
         let Some(value) =
@@ -194,13 +196,19 @@ impl<'a> KeyRegisterBuilder<'a> {
             return self.register.impossible.push(RegisterOpRef::from(Some(index)));
         };
         let is_plain = self.history.operations[index as usize].f == OpFunction::Read;
-        let read = MatchedRead { operation: index, value, invoked_ns, returned_ns, is_plain };
+        let read = ReadOfKnownWrite {
+            operation: index,
+            value,
+            invoked_ns,
+            returned_ns,
+            is_standalone_read: is_plain,
+        };
         self.register.values[value as usize].record_read(&read);
         self.register.reads.push(read);
     }
 }
 
 /// Converts a time to `i64`, clamped below the sentinel `TIME_MAX`.
-fn clamp_time(time_ns: u64) -> i64 {
+fn to_signed_time(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(TIME_MAX).min(TIME_MAX - 1)
 }

@@ -19,7 +19,7 @@ use std::cell::OnceCell;
 use rustc_hash::FxHashMap;
 use serde_json::Value as Json;
 
-use super::registers::{KeyRegister, KeyRegisters, MatchedRead, TIME_MAX, WrittenValue};
+use super::registers::{KeyRegister, ReadOfKnownWrite, RegistersByKey, TIME_MAX, WrittenValue};
 use crate::history::History;
 use crate::history::operation::OpFunction;
 use crate::sorting::LightSort as _;
@@ -34,13 +34,16 @@ pub struct SessionViolations {
     pub monotonic_reads: u64,
     /// Reads that saw the writes of one client in the wrong order.
     pub monotonic_writes: u64,
-    /// Reads of a value after the client had seen a write that causally follows that value.
+    /// Number of reads that violated writes-follow-reads. For example, one client reads x and then
+    /// writes y; another client reads y, and afterwards the older x.
     pub writes_follow_reads: u64,
 }
 
-/// Returns a function that maps a process id to its client. In Squall's histories the header's
-/// `n_clients` is the number of clients, and a client's next process id is process + `n_clients`. In other
-/// histories each process is a client.
+/// Returns a function that maps a process ID to the client that it belongs to.
+///
+/// As in Jepsen, a Squall client continues as process `id + n` after an indeterminate operation,
+/// where `n` is the number of clients (the header's `seats` field). In other histories, each
+/// process is its own client.
 pub fn client_of(history: &History) -> impl Fn(u64) -> u64 {
     let header = history.header.as_ref();
     let n_clients = header.and_then(|header| header.extra.get("seats")).and_then(Json::as_u64);
@@ -50,22 +53,25 @@ pub fn client_of(history: &History) -> impl Fn(u64) -> u64 {
 
 /// Counts the violations in all registers. `client_of` maps a process id to its client.
 pub fn session_violations(
-    registers: &KeyRegisters<'_>,
+    registers: &RegistersByKey<'_>,
     client_of: impl Fn(u64) -> u64,
 ) -> SessionViolations {
     let mut violations = SessionViolations::default();
     let client = |index: usize| client_of(registers.history.operations[index].process);
     for register in &registers.keys {
-        let writers: Vec<Option<u64>> =
-            register.values.iter().map(|value| value.write.operation().map(&client)).collect();
+        let writers: Vec<Option<u64>> = register
+            .values
+            .iter()
+            .map(|value| value.write.operation_index().map(&client))
+            .collect();
         let mut steps = session_events(registers.history, register, &client, &writers);
         steps.light_sort_by_key(|step| (step.client, step.time_ns, step.is_completion));
         // Computed lazily: only a session that violates monotonic reads needs the first reads.
         let readers = OnceCell::new();
         for session in steps.chunk_by(|one, other| one.client == other.client) {
-            let session = RegisterSession { register, writers: &writers, steps: session };
+            let session = ClientSessionOnKey { register, writers: &writers, steps: session };
             session.count_violations(&mut violations, || {
-                readers.get_or_init(|| first_reads(register, &client))
+                readers.get_or_init(|| first_reads_by_value(register, &client))
             });
         }
     }
@@ -73,10 +79,11 @@ pub fn session_violations(
 }
 
 /// A read invocation, read completion or write acknowledgement in a client's session.
-struct SessionEvent {
+struct ClientSessionEvent {
     client: u64,
     time_ns: i64,
-    /// True for a completion, after which the client knows `value`; false for a read's invocation.
+    /// True if a read or write of `value` completes here, so that the client has now seen the
+    /// value. False if a read is being invoked.
     is_completion: bool,
     is_write: bool,
     value: u32,
@@ -87,16 +94,16 @@ fn session_events(
     register: &KeyRegister,
     client: &impl Fn(usize) -> u64,
     writers: &[Option<u64>],
-) -> Vec<SessionEvent> {
+) -> Vec<ClientSessionEvent> {
     let mut steps = Vec::new();
     for (value, written) in (0..).zip(&register.values) {
-        let is_write = written.write.operation().is_some_and(|index| {
+        let is_write = written.write.operation_index().is_some_and(|index| {
             matches!(history.operations[index].f, OpFunction::Write | OpFunction::Cas)
         });
         let Some(client) = writers[value as usize].filter(|_| is_write) else { continue };
         if written.acknowledged_ns != TIME_MAX {
             let time_ns = written.acknowledged_ns;
-            steps.push(SessionEvent {
+            steps.push(ClientSessionEvent {
                 client,
                 time_ns,
                 is_completion: true,
@@ -105,10 +112,10 @@ fn session_events(
             });
         }
     }
-    for read in register.reads.iter().filter(|read| read.is_plain) {
-        let MatchedRead { operation: index, value, invoked_ns, returned_ns, .. } = *read;
+    for read in register.reads.iter().filter(|read| read.is_standalone_read) {
+        let ReadOfKnownWrite { operation: index, value, invoked_ns, returned_ns, .. } = *read;
         let client = client(index as usize);
-        let step = |time_ns, is_learned| SessionEvent {
+        let step = |time_ns, is_learned| ClientSessionEvent {
             client,
             time_ns,
             is_completion: is_learned,
@@ -120,16 +127,19 @@ fn session_events(
     steps
 }
 
-/// For each value, the completion time of each client's first read of it.
-type FirstReads = FxHashMap<u32, Vec<(u64, i64)>>;
+/// Maps each value to a list of (client, time at which that client first read the value).
+type FirstReadsByValue = FxHashMap<u32, Vec<(u64, i64)>>;
 
-fn first_reads(register: &KeyRegister, client: &impl Fn(usize) -> u64) -> FirstReads {
+fn first_reads_by_value(
+    register: &KeyRegister,
+    client: &impl Fn(usize) -> u64,
+) -> FirstReadsByValue {
     let mut first: FxHashMap<(u32, u64), i64> = FxHashMap::default();
     for read in &register.reads {
         let at = first.entry((read.value, client(read.operation as usize))).or_insert(TIME_MAX);
         *at = read.returned_ns.min(*at);
     }
-    let mut by_value = FirstReads::default();
+    let mut by_value = FirstReadsByValue::default();
     for ((value, client), returned_ns) in first {
         by_value.entry(value).or_default().push((client, returned_ns));
     }
@@ -137,17 +147,17 @@ fn first_reads(register: &KeyRegister, client: &impl Fn(usize) -> u64) -> FirstR
 }
 
 /// One client's events on one register, in time order.
-struct RegisterSession<'a> {
+struct ClientSessionOnKey<'a> {
     register: &'a KeyRegister,
     writers: &'a [Option<u64>],
-    steps: &'a [SessionEvent],
+    steps: &'a [ClientSessionEvent],
 }
 
-impl RegisterSession<'_> {
+impl ClientSessionOnKey<'_> {
     fn count_violations<'r>(
         &self,
         violations: &mut SessionViolations,
-        readers: impl Fn() -> &'r FirstReads,
+        first_reads: impl Fn() -> &'r FirstReadsByValue,
     ) {
         let (mut written, mut seen) = (None, None);
         let mut went_back = false;
@@ -165,14 +175,14 @@ impl RegisterSession<'_> {
         }
         // The other two guarantees can only be violated in a session that violates monotonic reads.
         if went_back {
-            self.count_write_order_violations(violations, readers());
+            self.count_write_order_violations(violations, first_reads());
         }
     }
 
     fn count_write_order_violations(
         &self,
         violations: &mut SessionViolations,
-        readers: &FirstReads,
+        first_reads: &FirstReadsByValue,
     ) {
         // For each writer, the invocation time of its newest write that this client has read.
         let mut seen: FxHashMap<u64, i64> = FxHashMap::default();
@@ -192,9 +202,9 @@ impl RegisterSession<'_> {
             let wrote_after_read = |(reader, read_ns): &(u64, i64)| {
                 newest(*reader).is_some_and(|begun_ns| *read_ns < begun_ns)
             };
-            let has_seen_successor = readers
+            let has_seen_successor = first_reads
                 .get(&step.value)
-                .is_some_and(|readers| readers.iter().any(wrote_after_read));
+                .is_some_and(|first_reads| first_reads.iter().any(wrote_after_read));
             violations.writes_follow_reads += u64::from(has_seen_successor);
         }
     }

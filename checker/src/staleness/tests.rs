@@ -122,15 +122,18 @@ fn k_is_the_smallest_of_all_orders() {
         let count = rng.random_range(2..8);
         let steps = random_steps(&mut rng, count, 4);
         let history = history_from_steps(&steps);
-        let found = atomicity(&KeyRegisters::new(&history));
+        let found = atomicity(&RegistersByKey::new(&history));
         let k = (1..=count + 1).find(|k| is_k_atomic(&steps, *k, TimeRelaxation::default()));
         match (&found, k) {
             (KAtomicity::One, Some(1)) => seen[0] += 1,
             (KAtomicity::Two, Some(2)) => seen[1] += 1,
             (KAtomicity::AtLeastThree(places), Some(3..)) => {
                 seen[2] += 1;
-                let part: Vec<StalenessOracleOp> =
-                    places.iter().filter_map(|it| it.operation()).map(|it| steps[it]).collect();
+                let part: Vec<StalenessOracleOp> = places
+                    .iter()
+                    .filter_map(|it| it.operation_index())
+                    .map(|it| steps[it])
+                    .collect();
                 assert!(!is_k_atomic(&part, 2, TimeRelaxation::default()), "{part:?} of {steps:?}");
             }
             (KAtomicity::Never(_), None) => seen[3] += 1,
@@ -148,7 +151,7 @@ fn delta_and_gamma_are_the_least_relaxation_that_gives_linearizability() {
         let count = rng.random_range(2..7);
         let steps = random_steps(&mut rng, count, 3);
         let made = history_from_steps(&steps);
-        let registers = KeyRegisters::new(&made);
+        let registers = RegistersByKey::new(&made);
         if registers.impossible_reads() > 0 {
             continue;
         }
@@ -186,7 +189,7 @@ fn stale_reads_are_those_of_the_definition() {
         let count = rng.random_range(2..30);
         let steps = random_steps(&mut rng, count, 4);
         let made = history_from_steps(&steps);
-        let found = stale_reads(&KeyRegisters::new(&made));
+        let found = stale_reads(&RegistersByKey::new(&made));
         let ended =
             |value| if value == 0 { TIME_MIN } else { find_write(&steps, value).unwrap().end };
         let is_possible = |read: &&StalenessOracleOp| {
@@ -223,8 +226,9 @@ fn stale_reads_are_those_of_the_definition() {
         };
         let curve: Vec<&StalenessOracleOp> =
             steps.iter().filter(is_possible).filter(is_after_lone_write).collect();
-        let of_curve =
-            |count: fn(&VisibilityBucket) -> u64| found.visibility.iter().map(count).sum::<u64>();
+        let of_curve = |count: fn(&StalenessHistogramBucket) -> u64| {
+            found.visibility.iter().map(count).sum::<u64>()
+        };
         assert_eq!(of_curve(|range| range.reads), curve.len() as u64, "{steps:#?}");
         let missed = curve.iter().filter(|read| missed(read) > 0).count() as u64;
         assert_eq!(of_curve(|range| range.stale), missed);
@@ -241,7 +245,7 @@ fn session_violations_match_their_definitions() {
         let count = rng.random_range(4..24);
         let steps = random_steps(&mut rng, count, 3);
         let made = history_from_steps(&steps);
-        let found = session_violations(&KeyRegisters::new(&made), client_of(&made));
+        let found = session_violations(&RegistersByKey::new(&made), client_of(&made));
         let writer = |value| find_write(&steps, value).map(|write| write.client);
         let is_older = |a, b| {
             find_write(&steps, b).is_some_and(|b| earliest_confirmation(&steps, a) < b.begin)
@@ -307,19 +311,19 @@ fn a_client_keeps_its_session_after_an_unknown_outcome() {
 {"time":5,"type":"invoke","process":2,"f":"read","key":"x","value":null}
 {"time":6,"type":"ok","process":2,"f":"read","key":"x","value":null}"#;
     let history = History::read(lines.as_bytes()).unwrap();
-    let violations = session_violations(&KeyRegisters::new(&history), client_of(&history));
+    let violations = session_violations(&RegistersByKey::new(&history), client_of(&history));
     assert_eq!(violations.read_your_writes, 1);
-    let by_process = session_violations(&KeyRegisters::new(&history), |process| process);
+    let by_process = session_violations(&RegistersByKey::new(&history), |process| process);
     assert_eq!(by_process.read_your_writes, 0);
 }
 
 #[test]
 fn unsupported_keys_are_skipped_and_their_operations_counted() {
     let twice = history_from_notation("0 write 1 1 2\n0 write 1 3 4\n0 read - 5 6");
-    let registers = KeyRegisters::new(&twice);
-    assert_eq!((registers.left_out(), stale_reads(&registers).all), (3, 0));
+    let registers = RegistersByKey::new(&twice);
+    assert_eq!((registers.n_unanalysed_operations(), stale_reads(&registers).all), (3, 0));
     let queue = history_from_notation("0 enqueue 1 1 2");
-    assert_eq!(KeyRegisters::new(&queue).left_out(), 1);
+    assert_eq!(RegistersByKey::new(&queue).n_unanalysed_operations(), 1);
 }
 
 #[test]
@@ -331,6 +335,6 @@ fn a_compare_and_set_reads_and_writes() {
 {"time":7,"type":"invoke","process":1,"f":"cas","key":"x","value":[1,3]}
 {"time":8,"type":"ok","process":1,"f":"cas","key":"x","value":[1,3]}"#;
     let history = History::read(lines.as_bytes()).unwrap();
-    let registers = KeyRegisters::new(&history);
+    let registers = RegistersByKey::new(&history);
     assert_eq!(atomicity(&registers), KAtomicity::Two, "it found 1 after 2 was acknowledged");
 }

@@ -22,7 +22,8 @@
 use super::registers::{TIME_MIN, WrittenValue};
 use crate::sorting::LightSort as _;
 
-/// The times of a write and its reads that constrain the search.
+/// The timestamps that determine where a write can appear in a 2-atomic order. They record when the
+/// write began, when it was first acknowledged or read, and when the last read of its value began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WriteTimes {
     pub(super) begun_ns: i64,
@@ -31,7 +32,7 @@ pub(super) struct WriteTimes {
 }
 
 impl WriteTimes {
-    pub(super) fn from_value(value: &WrittenValue) -> WriteTimes {
+    pub(super) fn from_written_value(value: &WrittenValue) -> WriteTimes {
         let WrittenValue { begun_ns, known_ns, last_read_ns, .. } = *value;
         WriteTimes { begun_ns, known_ns, last_read_ns }
     }
@@ -39,44 +40,47 @@ impl WriteTimes {
 
 /// Returns the indices of a subset of writes that has no 2-atomic order, or `None` if all writes
 /// can be ordered.
-pub(super) fn find_unorderable_writes(writes: &[WriteTimes]) -> Option<Vec<usize>> {
-    let mut rest = UnorderedWrites::new(writes);
+pub(super) fn find_2_atomicity_violation(writes: &[WriteTimes]) -> Option<Vec<usize>> {
+    let mut rest = UnplacedWrites::new(writes);
     while !rest.known.is_empty() {
-        if !rest.remove_suffix() {
+        if !rest.try_extend_order_backwards() {
             return Some(rest.known.iter().collect());
         }
     }
     None
 }
 
-/// The result of following a chain of forced writes.
+/// The result of trying to place a write last in the order. That choice may force another write to
+/// come just before it, which may force a third, and so on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ChainOutcome {
-    /// The remaining writes form an independent subproblem.
-    Independent,
-    /// No valid order ends with this chain.
+enum PlacementOutcome {
+    /// The write and its forced predecessors fit at the end of the order, and put no constraint on
+    /// the remaining writes.
+    Placed,
+    /// The write cannot come last in any 2-atomic order.
     Conflict,
-    /// The chain is longer than the depth limit.
+    /// The write forces more predecessors than the current search depth allows.
     DepthExceeded,
 }
 
 /// The writes that the search has not placed in the order yet.
-struct UnorderedWrites<'a> {
+struct UnplacedWrites<'a> {
     writes: &'a [WriteTimes],
-    /// This list and the next two hold the same writes, each sorted by one time, latest first.
+    /// The writes, sorted by invocation time, latest first. The next two lists hold the same
+    /// writes, sorted by `known_ns` and by `last_read_ns`.
     begun: DancingLinks,
     known: DancingLinks,
     last_read: DancingLinks,
 }
 
-impl<'a> UnorderedWrites<'a> {
-    fn new(writes: &'a [WriteTimes]) -> UnorderedWrites<'a> {
+impl<'a> UnplacedWrites<'a> {
+    fn new(writes: &'a [WriteTimes]) -> UnplacedWrites<'a> {
         let latest_first = |time: fn(&WriteTimes) -> i64| {
             let mut order: Vec<usize> = (0..writes.len()).collect();
             order.light_sort_by_key(|&index| std::cmp::Reverse(time(&writes[index])));
             DancingLinks::from_order(&order)
         };
-        UnorderedWrites {
+        UnplacedWrites {
             writes,
             begun: latest_first(|block| block.begun_ns),
             known: latest_first(|block| block.known_ns),
@@ -84,18 +88,19 @@ impl<'a> UnorderedWrites<'a> {
         }
     }
 
-    /// Removes a valid suffix of the order that leaves an independent subproblem. Returns false if
-    /// there is no such suffix.
-    fn remove_suffix(&mut self) -> bool {
+    /// Places one or more writes at the end of the 2-atomic order, which is built from back to
+    /// front. They must put no constraint on the remaining writes. Returns false if no write can
+    /// come last.
+    fn try_extend_order_backwards(&mut self) -> bool {
         let latest_begin_ns =
             self.begun.iter().next().map_or(TIME_MIN, |it| self.writes[it].begun_ns);
         let can_be_last = |index: &usize| self.writes[*index].known_ns >= latest_begin_ns;
         let mut depth_max = 1;
         // Fast path: the first choice nearly always succeeds at depth 1.
         let first = self.known.iter().next().filter(can_be_last);
-        if first
-            .is_some_and(|first| self.follow_chain(first, depth_max) == ChainOutcome::Independent)
-        {
+        if first.is_some_and(|first| {
+            self.try_place_at_end(first, depth_max) == PlacementOutcome::Placed
+        }) {
             return true;
         }
         let mut choices: Vec<usize> = self.known.iter().take_while(can_be_last).collect();
@@ -103,10 +108,10 @@ impl<'a> UnorderedWrites<'a> {
             depth_max *= 2;
             let mut left = Vec::new();
             for choice in choices {
-                match self.follow_chain(choice, depth_max) {
-                    ChainOutcome::Independent => return true,
-                    ChainOutcome::Conflict => {}
-                    ChainOutcome::DepthExceeded => left.push(choice),
+                match self.try_place_at_end(choice, depth_max) {
+                    PlacementOutcome::Placed => return true,
+                    PlacementOutcome::Conflict => {}
+                    PlacementOutcome::DepthExceeded => left.push(choice),
                 }
             }
             choices = left;
@@ -114,45 +119,45 @@ impl<'a> UnorderedWrites<'a> {
         false
     }
 
-    /// Removes the chain of forced writes that starts at `last`, and restores it unless the outcome
-    /// is `Independent`.
-    fn follow_chain(&mut self, last: usize, depth_max: usize) -> ChainOutcome {
+    /// Tries to place a write at the end of the order. If that forces another write to come just
+    /// before it, places that one too, and so on. Undoes everything unless the outcome is `Placed`.
+    fn try_place_at_end(&mut self, write_index: usize, depth_max: usize) -> PlacementOutcome {
         let mut taken = Vec::new();
-        let mut next = last;
+        let mut next = write_index;
         let outcome = loop {
             if taken.len() == depth_max {
-                break ChainOutcome::DepthExceeded;
+                break PlacementOutcome::DepthExceeded;
             }
             let known_ns = self.writes[next].known_ns;
-            self.remove(next);
+            self.remove_write(next);
             taken.push(next);
             if self.begun.iter().next().is_some_and(|it| self.writes[it].begun_ns > known_ns) {
-                break ChainOutcome::Conflict;
+                break PlacementOutcome::Conflict;
             }
             let mut read_later =
                 self.last_read.iter().take_while(|&it| self.writes[it].last_read_ns > known_ns);
             match (read_later.next(), read_later.next()) {
-                (None, _) => return ChainOutcome::Independent,
+                (None, _) => return PlacementOutcome::Placed,
                 (Some(forced), None) => next = forced,
-                (Some(_), Some(_)) => break ChainOutcome::Conflict,
+                (Some(_), Some(_)) => break PlacementOutcome::Conflict,
             }
         };
         while let Some(index) = taken.pop() {
-            self.restore(index);
+            self.restore_write(index);
         }
         outcome
     }
 
-    fn remove(&mut self, index: usize) {
-        self.lists().into_iter().for_each(|list| list.remove(index));
+    fn remove_write(&mut self, index: usize) {
+        self.sorted_lists_mut().into_iter().for_each(|list| list.remove(index));
     }
 
     /// Undoes the last removal.
-    fn restore(&mut self, index: usize) {
-        self.lists().into_iter().for_each(|list| list.restore(index));
+    fn restore_write(&mut self, index: usize) {
+        self.sorted_lists_mut().into_iter().for_each(|list| list.restore(index));
     }
 
-    fn lists(&mut self) -> [&mut DancingLinks; 3] {
+    fn sorted_lists_mut(&mut self) -> [&mut DancingLinks; 3] {
         [&mut self.begun, &mut self.known, &mut self.last_read]
     }
 }

@@ -17,27 +17,31 @@ use rustc_hash::FxHashMap;
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
 use super::event::{
-    InternedName, QuorumEventKind, QuorumFunction, QuorumOutcome, QuorumTraceSettings, TraceVersion,
+    InternedName, QuorumEventKind, QuorumFunction, QuorumOperationOutcome, QuorumTraceSettings,
+    TraceVersion,
 };
 use super::violations::QuorumViolations;
 use crate::sorting::LightSort as _;
 
-/// A time, the highest version acknowledged up to that time, and the acknowledging event.
-type HighestAcknowledged<'a> = (u64, &'a TraceVersion, QuorumEventRef<'a>);
+/// The highest version of a key acknowledged so far, as (time, version, event that acknowledged
+/// it).
+type VersionHighWaterMark<'a> = (u64, &'a TraceVersion, QuorumEventRef<'a>);
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
-    if !clocks_agree(context) {
+    if !are_timestamps_causal(context) {
         return violations;
     }
-    let acknowledged = acknowledged_versions(context);
+    let acknowledged = high_water_marks_by_key(context);
     for event_ref in context.events() {
         let QuorumEventKind::Assign { key, version, begun_ns: Some(begun_ns), .. } =
             &event_ref.event.kind
         else {
             continue;
         };
-        let Some(known) = acknowledged.get(key).filter(|_| rule_applies(event_ref.settings()))
+        let Some(known) = acknowledged
+            .get(key)
+            .filter(|_| guarantees_increasing_versions(event_ref.node_settings()))
         else {
             continue;
         };
@@ -59,19 +63,25 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
     violations
 }
 
-/// Returns whether new versions exceed those on a majority that intersects every write quorum.
-fn rule_applies(settings: &QuorumTraceSettings) -> bool {
+/// Returns whether, under these settings, every put gets a higher version than the puts
+/// acknowledged before it. That holds if a put first asks a majority for their versions, and W is
+/// large enough to overlap every majority.
+fn guarantees_increasing_versions(settings: &QuorumTraceSettings) -> bool {
     settings.counts_on && settings.w.saturating_add(settings.n / 2 + 1) > settings.n
 }
 
-/// Returns each key's successful puts in time order, with the running maximum of their versions.
-fn acknowledged_versions<'a>(
+/// Returns, for each key, how its highest acknowledged version grew over time. There is one entry
+/// per successful put, in time order.
+fn high_water_marks_by_key<'a>(
     context: &QuorumTraceContext<'a>,
-) -> BTreeMap<&'a InternedName, Vec<HighestAcknowledged<'a>>> {
-    let mut puts: BTreeMap<&InternedName, Vec<HighestAcknowledged<'a>>> = BTreeMap::new();
-    for event_ref in context.events().filter(|event_ref| rule_applies(event_ref.settings())) {
+) -> BTreeMap<&'a InternedName, Vec<VersionHighWaterMark<'a>>> {
+    let mut puts: BTreeMap<&InternedName, Vec<VersionHighWaterMark<'a>>> = BTreeMap::new();
+    for event_ref in context
+        .events()
+        .filter(|event_ref| guarantees_increasing_versions(event_ref.node_settings()))
+    {
         if let QuorumEventKind::Done(done) = &event_ref.event.kind
-            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOutcome::Ok)
+            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOperationOutcome::Ok)
             && let Some(version) = &done.version
         {
             puts.entry(&done.key).or_default().push((event_ref.event.mono_ns, version, event_ref));
@@ -89,8 +99,9 @@ fn acknowledged_versions<'a>(
     puts
 }
 
-/// Returns false if, by the clocks, a replica held a version before it was created.
-fn clocks_agree(context: &QuorumTraceContext<'_>) -> bool {
+/// Returns whether timestamps from different nodes can be compared. They cannot if a replica
+/// appears to store a version before the coordinator created it.
+fn are_timestamps_causal(context: &QuorumTraceContext<'_>) -> bool {
     // Never iterated, so the hash order cannot affect the result.
     let mut made_ns: FxHashMap<(&InternedName, &TraceVersion), u64> = FxHashMap::default();
     for event_ref in context.events() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
 use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
     QuorumTraceEvent, QuorumTraceSettings, TraceVersion,
 };
 use super::violations::QuorumViolations;
@@ -17,55 +17,61 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
     let mut violations = QuorumViolations::default();
     for event_ref in context.events() {
         if let QuorumEventKind::Done(done) = &event_ref.event.kind
-            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOutcome::Ok)
+            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOperationOutcome::Ok)
         {
-            check_put(context, event_ref, done, &mut violations);
+            check_put_is_durable(context, event_ref, done, &mut violations);
         }
     }
-    check_replica_count(context, &mut violations);
+    check_at_most_n_replicas(context, &mut violations);
     violations
 }
 
-fn check_put<'a>(
+fn check_put_is_durable<'a>(
     context: &'a QuorumTraceContext<'a>,
-    event_ref: QuorumEventRef<'a>,
+    response: QuorumEventRef<'a>,
     done: &'a QuorumCompletion,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let w = event_ref.settings().w;
+    let w = response.node_settings().w;
     let Some(version) = &done.version else {
-        violations.add(event_ref, move || {
+        violations.add(response, move || {
             let message = format!("a put of key `{}` was acknowledged without a version", done.key);
-            (message, vec![context.format_evidence(event_ref)])
+            (message, vec![context.format_evidence(response)])
         });
         return;
     };
-    let n_durable = durable_acks(context, event_ref, done, version).len() as u64;
+    let n_durable = replicas_with_durable_ack(context, response, done, version).len() as u64;
     if n_durable < w {
-        violations.add(event_ref, move || {
+        violations.add(response, move || {
             let message = format!(
                 "a put of key `{}` succeeded with W={w}, but version {version} was durable on \
                  only {n_durable} of the replicas that acknowledged it",
                 done.key
             );
-            (message, describe_non_durable_acks(context, event_ref, done, version))
+            (message, describe_non_durable_acks(context, response, done, version))
         });
     }
 }
 
-/// Returns the acknowledging members that durably held `version`, or a newer one, at `response`.
-pub(super) fn durable_acks<'a>(
+/// Returns the replicas whose acknowledgement of a put was truthful. Such a replica had `version`,
+/// or a newer one, on disk by the time the coordinator sent its `response`.
+pub(super) fn replicas_with_durable_ack<'a>(
     context: &QuorumTraceContext<'_>,
     response: QuorumEventRef<'a>,
-    done: &'a QuorumCompletion,
+    completion: &'a QuorumCompletion,
     version: &TraceVersion,
 ) -> BTreeSet<&'a InternedName> {
-    let QuorumTraceSettings { members, .. } = response.settings();
+    let QuorumTraceSettings { members, .. } = response.node_settings();
     let is_backed = |node: &InternedName| {
         members.contains(node)
-            && context.holdings.held_at_least(node, &done.key, version, response.event.lamport)
+            && context.holdings.may_have_held_version_or_newer(
+                node,
+                &completion.key,
+                version,
+                response.event.lamport,
+            )
     };
-    done.acks.iter().filter(|node| is_backed(node)).collect()
+    completion.acks.iter().filter(|node| is_backed(node)).collect()
 }
 
 /// Returns evidence lines for the response and for each acknowledgement that was not durable.
@@ -75,12 +81,18 @@ pub(super) fn describe_non_durable_acks(
     done: &QuorumCompletion,
     version: &TraceVersion,
 ) -> Vec<String> {
-    let backed = durable_acks(context, response, done, version);
+    let backed = replicas_with_durable_ack(context, response, done, version);
     let without = done.acks.iter().filter(|node| !backed.contains(node)).collect::<BTreeSet<_>>();
     let mut lines = vec![context.format_evidence(response)];
     for node in without {
         let trace = context.traces().find(|trace| trace.node == *node);
-        let is_late = |event: &&QuorumTraceEvent| matches!(&event.kind, QuorumEventKind::Put { key, version: held, .. } if *key == done.key && held >= version);
+        let is_late = |event: &&QuorumTraceEvent| {
+            matches!(
+                &event.kind,
+                QuorumEventKind::Put { key, version: held, .. }
+                    if *key == done.key && held >= version
+            )
+        };
         let late = trace.and_then(|trace| {
             trace.events.iter().find(is_late).map(|event| QuorumEventRef { trace, event })
         });
@@ -95,7 +107,7 @@ pub(super) fn describe_non_durable_acks(
 }
 
 /// Checks that at most N nodes hold each key. Membership is fixed, so replicas never move.
-fn check_replica_count<'a>(
+fn check_at_most_n_replicas<'a>(
     context: &'a QuorumTraceContext<'a>,
     violations: &mut QuorumViolations<'a>,
 ) {

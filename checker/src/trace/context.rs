@@ -2,13 +2,14 @@
 
 use super::NodeTraces;
 use super::event::{
-    QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome, QuorumTraceEvent,
+    QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome, QuorumTraceEvent,
     QuorumTraceSettings,
 };
 use super::holdings::DurableVersions;
 use super::read::NodeTrace;
 
-/// The input of a quorum rule: all node traces and the versions that each replica held.
+/// The data that the rules for the quorum store check: all node traces, and the versions that each
+/// replica held.
 pub(super) struct QuorumTraceContext<'a> {
     traces: &'a NodeTraces,
     pub(super) holdings: DurableVersions<'a>,
@@ -25,7 +26,7 @@ pub(super) struct QuorumEventRef<'a> {
 
 impl<'a> QuorumEventRef<'a> {
     /// Returns the startup settings of the incarnation that emitted the event.
-    pub(super) fn settings(self) -> &'a QuorumTraceSettings {
+    pub(super) fn node_settings(self) -> &'a QuorumTraceSettings {
         &self.trace.incarnation_of(self.event).settings
     }
 }
@@ -34,11 +35,11 @@ impl<'a> QuorumTraceContext<'a> {
     pub(super) fn new(
         traces: &'a NodeTraces,
         origin_ns: u64,
-        settled: bool,
+        nodes_have_exited: bool,
     ) -> QuorumTraceContext<'a> {
         QuorumTraceContext {
             traces,
-            holdings: DurableVersions::from_traces(traces, settled),
+            holdings: DurableVersions::from_traces(traces, nodes_have_exited),
             origin_ns,
         }
     }
@@ -107,9 +108,9 @@ fn describe_completion(done: &QuorumCompletion) -> String {
         QuorumFunction::Get => "get",
     };
     let outcome = match done.outcome {
-        QuorumOutcome::Ok => "ok",
-        QuorumOutcome::Failed => "failed",
-        QuorumOutcome::Unknown => "unknown",
+        QuorumOperationOutcome::Ok => "ok",
+        QuorumOperationOutcome::Failed => "failed",
+        QuorumOperationOutcome::Unknown => "unknown",
     };
     let version = done
         .version

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::TraceConditions;
+use super::TraceCheckRunInfo;
 use super::context::{QuorumEventRef, QuorumTraceContext};
 use super::event::{InternedName, QuorumEventKind, TraceVersion};
 use super::violations::QuorumViolations;
@@ -24,10 +24,10 @@ const NS_PER_MS: u64 = 1_000_000;
 
 pub(super) fn check<'a>(
     context: &'a QuorumTraceContext<'a>,
-    conditions: &TraceConditions,
+    conditions: &TraceCheckRunInfo,
 ) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
-    let Some(due_ns) = write_cutoff_ns(context, conditions) else {
+    let Some(due_ns) = convergence_cutoff_ns(context, conditions) else {
         return violations;
     };
     for (key, holders) in final_versions(context) {
@@ -63,21 +63,21 @@ pub(super) fn check<'a>(
 
 /// The newest version of a key on one replica, and the event that first stored it.
 #[derive(Clone, Copy)]
-struct FinalVersion<'a> {
+struct ReplicaFinalVersion<'a> {
     newest: &'a TraceVersion,
     first_put: QuorumEventRef<'a>,
 }
 
 fn final_versions<'a>(
     context: &'a QuorumTraceContext<'a>,
-) -> BTreeMap<&'a InternedName, BTreeMap<&'a InternedName, FinalVersion<'a>>> {
-    let mut holders: BTreeMap<&InternedName, BTreeMap<&InternedName, FinalVersion<'a>>> =
+) -> BTreeMap<&'a InternedName, BTreeMap<&'a InternedName, ReplicaFinalVersion<'a>>> {
+    let mut holders: BTreeMap<&InternedName, BTreeMap<&InternedName, ReplicaFinalVersion<'a>>> =
         BTreeMap::new();
     for event_ref in context.events() {
         let QuorumEventKind::Put { key, version, .. } = &event_ref.event.kind else {
             continue;
         };
-        let first = FinalVersion { newest: version, first_put: event_ref };
+        let first = ReplicaFinalVersion { newest: version, first_put: event_ref };
         let held = holders.entry(key).or_default().entry(&event_ref.trace.node).or_insert(first);
         if held.newest < version {
             *held = first;
@@ -86,11 +86,16 @@ fn final_versions<'a>(
     holders
 }
 
-/// Returns the latest time at which a write still has enough time to converge. Returns `None` if a
-/// node has no anti-entropy, was down or has an incomplete trace, or if the fault-free period is
-/// too short.
-fn write_cutoff_ns(context: &QuorumTraceContext<'_>, conditions: &TraceConditions) -> Option<u64> {
-    let period = conditions.calm.as_ref().filter(|_| conditions.settled)?;
+/// Returns the time before which a write must have happened for its replicas to be required to
+/// converge. Later writes had too little time before the run ended.
+///
+/// Returns `None` if convergence cannot be required at all: the fault-free period is too short, or
+/// some node has no anti-entropy, was down or has an incomplete trace.
+fn convergence_cutoff_ns(
+    context: &QuorumTraceContext<'_>,
+    run_info: &TraceCheckRunInfo,
+) -> Option<u64> {
+    let period = run_info.calm.as_ref().filter(|_| run_info.settled)?;
     let mut longest_ms = 0;
     for trace in context.traces() {
         let interval_ms = trace.incarnations.last()?.settings.anti_entropy_ms?;
@@ -100,8 +105,8 @@ fn write_cutoff_ns(context: &QuorumTraceContext<'_>, conditions: &TraceCondition
             return None;
         }
     }
-    let until_ns = conditions.origin_ns.saturating_add(period.until_ns);
-    let from_ns = conditions.origin_ns.saturating_add(period.from_ns);
+    let until_ns = run_info.origin_ns.saturating_add(period.until_ns);
+    let from_ns = run_info.origin_ns.saturating_add(period.from_ns);
     let need_ns = longest_ms.saturating_mul(ROUNDS * NS_PER_MS).saturating_add(GRACE_NS);
     let due_ns = until_ns.checked_sub(need_ns)?;
     (due_ns >= from_ns).then_some(due_ns)

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, QuorumFunction, QuorumOutcome, TraceVersion};
+use super::event::{
+    InternedName, QuorumEventKind, QuorumFunction, QuorumOperationOutcome, TraceVersion,
+};
 use super::violations::QuorumViolations;
 
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
-    let failed = failed_versions(context);
+    let failed = versions_of_failed_puts(context);
     if failed.is_empty() {
         return violations;
     }
@@ -36,7 +38,7 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
 }
 
 /// Maps the version of each failed put to its response event. Callers must not rely on the order.
-fn failed_versions<'a>(
+fn versions_of_failed_puts<'a>(
     context: &QuorumTraceContext<'a>,
 ) -> FxHashMap<(&'a InternedName, &'a TraceVersion), QuorumEventRef<'a>> {
     let mut failed = FxHashMap::default();
@@ -51,7 +53,7 @@ fn failed_versions<'a>(
                 QuorumEventKind::Done(done) if done.f == QuorumFunction::Put => {
                     let assigned = assigned.remove(&done.op);
                     let reported = done.version.as_ref().map(|version| (&done.key, version));
-                    if done.outcome == QuorumOutcome::Failed {
+                    if done.outcome == QuorumOperationOutcome::Failed {
                         failed.extend(
                             assigned
                                 .into_iter()

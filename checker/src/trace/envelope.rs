@@ -14,44 +14,49 @@ use crate::escape::printable;
 /// Longest node name that an error quotes, in characters.
 const NAME_CHARS_MAX: usize = 100;
 
-/// Checks that the events of one trace are in sequence.
+/// Checks that a node's trace has no missing or reordered events, using their sequence numbers.
 #[derive(Debug, Default)]
-pub(super) struct SequenceValidator {
+pub(super) struct SequenceNumberValidator {
     /// The incarnation and the sequence number of the previous event.
     previous: Option<(u64, u64)>,
 }
 
-impl SequenceValidator {
-    /// Accepts the next event, and returns whether it begins a new incarnation. `is_start` reports
-    /// whether the event is a start event, and is called only where one is required.
+impl SequenceNumberValidator {
+    /// Checks that the next event's sequence number follows the previous one. Returns true if the
+    /// event is the first after a node start.
+    ///
+    /// Such an event must be a start event. `is_start` is called to verify this, and not otherwise.
     #[inline]
-    pub(super) fn advance(
+    pub(super) fn check_next_event(
         &mut self,
-        (found, seq): (u64, u64),
+        (event_incarnation, seq): (u64, u64),
         is_start: impl FnOnce() -> Result<bool, TraceErrorKind>,
     ) -> Result<bool, TraceErrorKind> {
         match self.previous {
-            Some((incarnation, before)) if found == incarnation => {
+            Some((incarnation, before)) if event_incarnation == incarnation => {
                 if before.checked_add(1) != Some(seq) {
                     return Err(TraceErrorKind::Gap { found: seq, before });
                 }
             }
-            Some((before, _)) if found < before => {
-                return Err(TraceErrorKind::OldIncarnation { found, before });
+            Some((before, _)) if event_incarnation < before => {
+                return Err(TraceErrorKind::OldIncarnation { found: event_incarnation, before });
             }
             _ if seq == 0 && is_start()? => {}
-            _ => return Err(TraceErrorKind::NoStart { incarnation: found }),
+            _ => return Err(TraceErrorKind::NoStart { incarnation: event_incarnation }),
         }
-        self.previous = Some((found, seq));
+        self.previous = Some((event_incarnation, seq));
         Ok(seq == 0)
     }
 }
 
 /// Checks that an event's `node` field names the node that owns the trace.
 #[inline]
-pub(super) fn check_node(found: &str, owner: &str) -> Result<(), TraceErrorKind> {
-    if found != owner {
-        return Err(TraceErrorKind::OtherNode { found: printable(found, NAME_CHARS_MAX) });
+pub(super) fn check_event_node_name(
+    event_node: &str,
+    trace_node: &str,
+) -> Result<(), TraceErrorKind> {
+    if event_node != trace_node {
+        return Err(TraceErrorKind::OtherNode { found: printable(event_node, NAME_CHARS_MAX) });
     }
     Ok(())
 }

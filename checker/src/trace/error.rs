@@ -54,12 +54,12 @@ pub enum TraceErrorKind {
         /// The incarnation number on the line.
         incarnation: u64,
     },
-    /// The incarnation number does not exceed the previous one.
+    /// A restarted node's incarnation number is not higher than the one before the restart.
     #[error("incarnations are out of sequence: {found} follows {before}")]
     OldIncarnation {
         /// The incarnation number on the line.
         found: u64,
-        /// The previous incarnation number.
+        /// The incarnation number that came earlier in the trace.
         before: u64,
     },
     /// Sequence numbers are not consecutive, so events are missing or duplicated.

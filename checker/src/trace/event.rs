@@ -11,22 +11,23 @@ pub type InternedName = Arc<str>;
 /// (bytewise), incarnation, sequence.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TraceVersion {
-    /// Logical counter, above every counter that the coordinator had seen.
+    /// The version's logical timestamp. The coordinator chooses one higher than any that it has
+    /// seen.
     pub counter: u64,
     /// The coordinator that created the version.
     pub node: InternedName,
     /// The coordinator's incarnation.
     pub incarnation: u64,
-    /// Sequence number of the version within that incarnation.
+    /// Sequence number of the version within the coordinator's incarnation.
     pub sequence: u64,
 }
 
-/// A write's version vector, including the write itself: a count per node and incarnation. Empty if
-/// versions are totally ordered.
+/// The version vector of a write: a count for each (node, incarnation) pair, which includes the
+/// write itself. Empty if the store does not use version vectors.
 pub type TraceVersionVector = BTreeMap<(InternedName, u64), u64>;
 
 /// Returns whether version vector `a` equals or dominates `b`.
-pub(super) fn covers(a: &TraceVersionVector, b: &TraceVersionVector) -> bool {
+pub(super) fn dominates_or_equals(a: &TraceVersionVector, b: &TraceVersionVector) -> bool {
     b.iter().all(|(actor, count)| a.get(actor).is_some_and(|seen| seen >= count))
 }
 
@@ -43,7 +44,7 @@ pub(super) struct QuorumIncarnation {
     pub(super) settings: QuorumTraceSettings,
 }
 
-/// The start-up settings of a quorum node that the rules depend on.
+/// The settings of a quorum node that the trace checker needs, as logged when the node starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumTraceSettings {
     /// Replicas per key.
@@ -57,49 +58,56 @@ pub struct QuorumTraceSettings {
     /// The longest interval between anti-entropy exchanges of a pair of replicas; `None` if the
     /// store only uses read repair.
     pub anti_entropy_ms: Option<u64>,
-    /// Whether a tombstone is reaped only when no older version can still arrive, and later
-    /// versions always exceed it.
+    /// Whether removing tombstones cannot bring back old values or lose new ones. That requires two
+    /// things: a tombstone is kept until no older version can arrive, and later writes still get a
+    /// higher version than it had.
     pub reaps_safely: bool,
-    /// Whether a new version exceeds all versions on a majority of the replicas, regardless of
-    /// clocks and deletions.
+    /// Whether a new write is guaranteed a higher version than any that a majority of the replicas
+    /// already store. The guarantee must hold even with skewed clocks or after a deletion.
     pub counts_on: bool,
     /// The names of all cluster members.
     pub members: BTreeSet<InternedName>,
 }
 
 impl QuorumTraceSettings {
-    /// Computes the field [`QuorumTraceSettings::reaps_safely`] from the names of the versioning
-    /// and reaping modes. Skewed clocks and per-coordinator counters can make later versions
-    /// smaller.
-    pub fn reaps_safely(versions: &str, reaping: &str) -> bool {
-        reaping == "safe" && uses_majority_read(versions)
+    /// Returns whether the node removes ("reaps") tombstones safely in these modes. Besides the
+    /// `safe` reaping mode, a write must choose its version by reading from a majority. With wall
+    /// clocks or per-coordinator counters, a later write could get a lower version.
+    pub fn reaps_safely(versioning_mode: &str, reaping_mode: &str) -> bool {
+        reaping_mode == "safe" && writes_read_majority_first(versioning_mode)
     }
 
-    /// Computes the field [`QuorumTraceSettings::counts_on`] from the versioning and reaping modes.
-    pub fn has_monotonic_versions(versions: &str, reaping: &str) -> bool {
-        uses_majority_read(versions) && matches!(reaping, "safe" | "never")
+    /// Returns whether, in these modes, a new write is guaranteed a higher version than any that a
+    /// majority of the replicas already store. See [`QuorumTraceSettings::counts_on`].
+    pub fn has_monotonic_versions(versioning_mode: &str, reaping_mode: &str) -> bool {
+        writes_read_majority_first(versioning_mode) && matches!(reaping_mode, "safe" | "never")
     }
 
-    /// Returns how many replies must carry the newest version for a get to skip its write-back: N -
-    /// min(R, majority) + 1. Every later get (R replies) and put (which reads versions from a
-    /// majority) then reaches a holder. N - R + 1 would cover only gets.
-    pub(super) fn holders_to_skip_write_back(&self) -> u64 {
+    /// Returns the number of replicas that must reply with the newest version before a get may skip
+    /// writing that version back.
+    ///
+    /// The result is `N - min(R, majority) + 1`, so that every later get (R replies) and every
+    /// later put (which reads versions from a majority) reaches one of those replicas. `N - R + 1`
+    /// would cover only gets.
+    pub(super) fn min_replies_to_skip_write_back(&self) -> u64 {
         let majority = self.n / 2 + 1;
         self.n.saturating_sub(self.r.min(majority)).saturating_add(1)
     }
 }
 
-/// Returns whether this versioning mode derives new versions from a majority read.
-fn uses_majority_read(versions: &str) -> bool {
-    matches!(versions, "quorum" | "vector")
+/// Returns whether, in this mode, a write first reads the versions from a majority of the replicas
+/// and then chooses a higher one.
+fn writes_read_majority_first(versioning_mode: &str) -> bool {
+    matches!(versioning_mode, "quorum" | "vector")
 }
 
-/// A quorum trace event that is passed in memory instead of as a JSON line.
+/// A trace event that a simulated quorum node passes to the checker in memory, without a trace
+/// file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum QuorumTraceInput {
+pub enum InMemoryQuorumEvent {
     /// The start of an incarnation.
     Start(QuorumTraceSettings),
-    /// Any other event that the rules use.
+    /// Any event that follows the node's start.
     Then(QuorumEventKind),
 }
 
@@ -124,13 +132,14 @@ pub enum QuorumEventKind {
     Start,
     /// The coordinator assigned a version to a write.
     Assign {
-        /// Operation number within the incarnation.
+        /// The coordinator's sequence number for the client operation. Numbering starts anew after
+        /// a restart.
         op: u64,
         /// The key being written.
         key: InternedName,
         /// The assigned version.
         version: TraceVersion,
-        /// A short id of the written value.
+        /// A short identifier that stands for the written value in the trace.
         value: InternedName,
         /// The write's version vector, including the write itself.
         vector: TraceVersionVector,
@@ -150,18 +159,19 @@ pub enum QuorumEventKind {
         /// The version vector of the write.
         vector: TraceVersionVector,
     },
-    /// The replica reaped a tombstone and holds no version of the key.
+    /// The replica garbage-collected a tombstone, so it no longer stores any version of the key.
     Reap {
         /// The deleted key.
         key: InternedName,
         /// The tombstone's version.
         version: TraceVersion,
-        /// Whether the reaping was recovered from the log at start-up.
+        /// Whether the node replayed this tombstone removal from its log at start-up.
         replayed: bool,
     },
     /// The coordinator collected the replies that determine a get's result.
     Get {
-        /// Operation number within the incarnation.
+        /// The coordinator's sequence number for the client operation. Numbering starts anew after
+        /// a restart.
         op: u64,
         /// The key being read.
         key: InternedName,
@@ -170,9 +180,11 @@ pub enum QuorumEventKind {
     },
     /// The coordinator decided whether a get needs a write-back.
     WriteBack {
-        /// Operation number within the incarnation.
+        /// The coordinator's sequence number for the client operation. Numbering starts anew after
+        /// a restart.
         op: u64,
-        /// False if enough replies already carried the newest version.
+        /// Whether the get must write the newest version back to the replicas. It need not if
+        /// enough of them replied with that version.
         needed: bool,
     },
     /// The coordinator responded to the client.
@@ -191,17 +203,18 @@ pub struct ReplicaReadReply {
 /// The completion of a client operation at its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumCompletion {
-    /// Operation number within the incarnation.
+    /// The coordinator's sequence number for the client operation. Numbering starts anew after a
+    /// restart.
     pub op: u64,
     /// Whether the operation is a put or a get.
     pub f: QuorumFunction,
     /// The key that was written or read.
     pub key: InternedName,
     /// The outcome reported to the client.
-    pub outcome: QuorumOutcome,
+    pub outcome: QuorumOperationOutcome,
     /// The version written or returned.
     pub version: Option<TraceVersion>,
-    /// Replicas that the coordinator knows to hold that version, or a newer one, durably.
+    /// Replicas that the coordinator knows to have durably stored `version` or a newer one.
     pub acks: Vec<InternedName>,
 }
 
@@ -228,7 +241,7 @@ impl QuorumFunction {
 
 /// The outcome that a coordinator reported to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QuorumOutcome {
+pub enum QuorumOperationOutcome {
     /// The operation took effect.
     Ok,
     /// The operation definitely did not take effect.
@@ -237,13 +250,13 @@ pub enum QuorumOutcome {
     Unknown,
 }
 
-impl QuorumOutcome {
+impl QuorumOperationOutcome {
     /// Parses the `outcome` field of a trace line; `None` for a name from a newer format.
-    pub fn from_name(name: &str) -> Option<QuorumOutcome> {
+    pub fn from_name(name: &str) -> Option<QuorumOperationOutcome> {
         match name {
-            "ok" => Some(QuorumOutcome::Ok),
-            "failed" => Some(QuorumOutcome::Failed),
-            "unknown" => Some(QuorumOutcome::Unknown),
+            "ok" => Some(QuorumOperationOutcome::Ok),
+            "failed" => Some(QuorumOperationOutcome::Failed),
+            "unknown" => Some(QuorumOperationOutcome::Unknown),
             _ => None,
         }
     }
@@ -252,8 +265,8 @@ impl QuorumOutcome {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    InternedName as Name, QuorumCompletion as Done, QuorumEventKind as What,
-    QuorumFunction as Function, QuorumOutcome as Outcome, QuorumTraceInput as Heard,
+    InMemoryQuorumEvent as Heard, InternedName as Name, QuorumCompletion as Done,
+    QuorumEventKind as What, QuorumFunction as Function, QuorumOperationOutcome as Outcome,
     QuorumTraceSettings as Settings, ReplicaReadReply as Reply, TraceVersion as Version,
     TraceVersionVector as Vector,
 };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
 use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
 };
 use super::violations::QuorumViolations;
 use crate::sorting::LightSort as _;
@@ -28,8 +28,13 @@ pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations
                 }
                 QuorumEventKind::Done(done) if done.f == QuorumFunction::Get => {
                     let get = pending.remove(&done.op);
-                    if let (Some(get), QuorumOutcome::Ok) = (get, done.outcome) {
-                        check_get(context, get, puts.get(&done.key), &mut violations);
+                    if let (Some(get), QuorumOperationOutcome::Ok) = (get, done.outcome) {
+                        check_get_overlaps_last_put(
+                            context,
+                            get,
+                            puts.get(&done.key),
+                            &mut violations,
+                        );
                     }
                 }
                 _ => {}
@@ -47,7 +52,7 @@ fn acknowledged_puts<'a>(
         BTreeMap::new();
     for event_ref in context.events() {
         if let QuorumEventKind::Done(done) = &event_ref.event.kind
-            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOutcome::Ok)
+            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOperationOutcome::Ok)
         {
             puts.entry(&done.key).or_default().push((event_ref, done));
         }
@@ -58,14 +63,14 @@ fn acknowledged_puts<'a>(
     puts
 }
 
-fn check_get<'a>(
+fn check_get_overlaps_last_put<'a>(
     context: &'a QuorumTraceContext<'a>,
     get: QuorumEventRef<'a>,
     puts: Option<&Vec<(QuorumEventRef<'a>, &'a QuorumCompletion)>>,
     violations: &mut QuorumViolations<'a>,
 ) {
     let QuorumEventKind::Get { key, replies, .. } = &get.event.kind else { return };
-    let settings = get.settings();
+    let settings = get.node_settings();
     if settings.r.saturating_add(settings.w) <= settings.n {
         return;
     }

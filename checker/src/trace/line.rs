@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::envelope::host_time_ns;
 use super::error::TraceErrorKind;
 use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
     QuorumTraceSettings, ReplicaReadReply, TraceVersion, TraceVersionVector,
 };
 use crate::escape::printable;
@@ -32,7 +32,7 @@ pub(super) struct QuorumLineHeader<'a> {
 }
 
 #[derive(Deserialize)]
-struct StartLine {
+struct StartEventJson {
     n: u64,
     r: u64,
     w: u64,
@@ -49,12 +49,12 @@ struct StartLine {
 }
 
 #[derive(Deserialize)]
-struct AssignLine<'a> {
+struct AssignEventJson<'a> {
     #[serde(borrow)]
     op: Cow<'a, str>,
     #[serde(borrow)]
     key: Cow<'a, str>,
-    version: VersionJson,
+    version: TraceVersionJson,
     #[serde(borrow)]
     value_id: Cow<'a, str>,
     #[serde(default)]
@@ -64,10 +64,10 @@ struct AssignLine<'a> {
 }
 
 #[derive(Deserialize)]
-struct PutLine<'a> {
+struct PutEventJson<'a> {
     #[serde(borrow)]
     key: Cow<'a, str>,
-    version: VersionJson,
+    version: TraceVersionJson,
     #[serde(borrow)]
     value_id: Cow<'a, str>,
     durable: bool,
@@ -78,38 +78,38 @@ struct PutLine<'a> {
 }
 
 #[derive(Deserialize)]
-struct ReapLine<'a> {
+struct ReapEventJson<'a> {
     #[serde(borrow)]
     key: Cow<'a, str>,
-    version: VersionJson,
+    version: TraceVersionJson,
     #[serde(default)]
     replayed: bool,
 }
 
 #[derive(Deserialize)]
-struct GetLine<'a> {
+struct GetEventJson<'a> {
     #[serde(borrow)]
     op: Cow<'a, str>,
     #[serde(borrow)]
     key: Cow<'a, str>,
-    replies: Vec<ReplyJson>,
+    replies: Vec<ReplicaReplyJson>,
 }
 
 #[derive(Deserialize)]
-struct ReplyJson {
+struct ReplicaReplyJson {
     node: String,
-    version: Option<VersionJson>,
+    version: Option<TraceVersionJson>,
 }
 
 #[derive(Deserialize)]
-struct WriteBackLine<'a> {
+struct WriteBackEventJson<'a> {
     #[serde(borrow)]
     op: Cow<'a, str>,
     needed: bool,
 }
 
 #[derive(Deserialize)]
-struct DoneLine<'a> {
+struct DoneEventJson<'a> {
     #[serde(borrow)]
     op: Cow<'a, str>,
     #[serde(borrow)]
@@ -118,13 +118,13 @@ struct DoneLine<'a> {
     key: Cow<'a, str>,
     #[serde(borrow)]
     outcome: Cow<'a, str>,
-    version: Option<VersionJson>,
+    version: Option<TraceVersionJson>,
     acks: Vec<String>,
 }
 
 /// A version as it appears in a trace: `[counter, node, incarnation, sequence]`.
 #[derive(Deserialize)]
-struct VersionJson(u64, String, u64, u64);
+struct TraceVersionJson(u64, String, u64, u64);
 
 /// String interner for quorum traces. Never iterated or printed, so hash order does not matter.
 #[derive(Default)]
@@ -141,7 +141,7 @@ impl QuorumNameInterner {
         self.0.intern_shared(text)
     }
 
-    fn intern_version(&mut self, text: &VersionJson) -> TraceVersion {
+    fn intern_version(&mut self, text: &TraceVersionJson) -> TraceVersion {
         TraceVersion {
             counter: text.0,
             node: self.intern(&text.1),
@@ -176,7 +176,7 @@ pub(super) fn parse_start(
     line: &[u8],
     names: &mut QuorumNameInterner,
 ) -> Result<(QuorumTraceSettings, i64), TraceErrorKind> {
-    let start: StartLine = parse(line)?;
+    let start: StartEventJson = parse(line)?;
     let settings = QuorumTraceSettings {
         n: start.n,
         r: start.r,
@@ -190,8 +190,10 @@ pub(super) fn parse_start(
     Ok((settings, start.mono_offset_ns))
 }
 
-/// Parses a line's payload. Returns `None` for a non-durable put and for a kind, function or
-/// outcome from a newer format. `mono_offset_ns` is the current incarnation's clock offset.
+/// Parses the event on a trace line. Returns `None` for lines that the checker ignores: puts that
+/// are not durable, and events from a newer format that it does not know.
+///
+/// `mono_offset_ns` is the offset of the node's monotonic clock from the host's.
 pub(super) fn parse_event(
     line: &[u8],
     header: &QuorumLineHeader<'_>,
@@ -200,7 +202,7 @@ pub(super) fn parse_event(
 ) -> Result<Option<QuorumEventKind>, TraceErrorKind> {
     let kind = match header.kind.as_ref() {
         "assign" => {
-            let assign: AssignLine<'_> = parse(line)?;
+            let assign: AssignEventJson<'_> = parse(line)?;
             QuorumEventKind::Assign {
                 op: parse_operation_number(&assign.op, header)?,
                 key: names.intern(&assign.key),
@@ -211,7 +213,7 @@ pub(super) fn parse_event(
             }
         }
         "put" => {
-            let put: PutLine<'_> = parse(line)?;
+            let put: PutEventJson<'_> = parse(line)?;
             if !put.durable {
                 return Ok(None);
             }
@@ -224,7 +226,7 @@ pub(super) fn parse_event(
             }
         }
         "reap" => {
-            let reap: ReapLine<'_> = parse(line)?;
+            let reap: ReapEventJson<'_> = parse(line)?;
             QuorumEventKind::Reap {
                 key: names.intern(&reap.key),
                 version: names.intern_version(&reap.version),
@@ -232,8 +234,8 @@ pub(super) fn parse_event(
             }
         }
         "get" => {
-            let get: GetLine<'_> = parse(line)?;
-            let reply = |reply: ReplyJson| ReplicaReadReply {
+            let get: GetEventJson<'_> = parse(line)?;
+            let reply = |reply: ReplicaReplyJson| ReplicaReadReply {
                 node: names.intern(&reply.node),
                 version: reply.version.map(|version| names.intern_version(&version)),
             };
@@ -244,17 +246,18 @@ pub(super) fn parse_event(
             }
         }
         "write_back" => {
-            let write_back: WriteBackLine<'_> = parse(line)?;
+            let write_back: WriteBackEventJson<'_> = parse(line)?;
             QuorumEventKind::WriteBack {
                 op: parse_operation_number(&write_back.op, header)?,
                 needed: write_back.needed,
             }
         }
         "done" => {
-            let done: DoneLine<'_> = parse(line)?;
-            let (Some(f), Some(outcome)) =
-                (QuorumFunction::from_name(&done.f), QuorumOutcome::from_name(&done.outcome))
-            else {
+            let done: DoneEventJson<'_> = parse(line)?;
+            let (Some(f), Some(outcome)) = (
+                QuorumFunction::from_name(&done.f),
+                QuorumOperationOutcome::from_name(&done.outcome),
+            ) else {
                 return Ok(None);
             };
             QuorumEventKind::Done(QuorumCompletion {

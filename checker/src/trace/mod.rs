@@ -48,9 +48,9 @@ use std::io::{self, BufRead, Read};
 
 use self::context::QuorumTraceContext;
 pub use self::error::{TraceError, TraceErrorKind};
-use self::event::{InternedName, QuorumTraceInput};
+use self::event::{InMemoryQuorumEvent, InternedName};
 use self::line::QuorumNameInterner;
-use self::neighbourhood::Neighbourhood;
+use self::neighbourhood::SpaceTimeDiagram;
 use self::raft::RaftRules;
 use self::raft::event::RaftEventHeader;
 use self::read::NodeTrace;
@@ -69,36 +69,38 @@ pub struct NodeTraces {
 pub struct TraceViolation {
     /// The rule's identifier, such as `trace K3`.
     pub rule: &'static str,
-    /// Whether the rule is a safety or a liveness property.
-    pub promise: PropertyKind,
+    /// The kind of property that was violated: safety or liveness.
+    pub promise: SafetyOrLiveness,
     /// Description of the first violation: one sentence, lower case, without a full stop.
     pub message: String,
     /// The events that prove the violation, each with node, line number and description. For a Raft
     /// rule, the first element states the rule.
     pub evidence: Vec<String>,
-    /// The surrounding events, for a space-time diagram. `None` for quorum rules and T15.
-    pub neighbourhood: Option<Neighbourhood>,
+    /// The events around the violation, for drawing a space-time diagram. Only violations of Raft's
+    /// safety rules have one.
+    pub neighbourhood: Option<SpaceTimeDiagram>,
 }
 
 /// Whether a trace rule is a safety or a liveness property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PropertyKind {
+pub enum SafetyOrLiveness {
     /// A property that must hold under all circumstances.
     Safety,
-    /// A progress property, which counts only if the harness itself never stalled.
+    /// A property that requires progress. A violation counts only if the test harness never
+    /// stalled, because a stall could explain the lack of progress.
     Liveness,
 }
 
 /// Facts about a run that the trace rules need but the traces do not contain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TraceConditions {
+pub struct TraceCheckRunInfo {
     /// The monotonic clock reading at time 0 of the history.
     pub origin_ns: u64,
     /// Whether all nodes had exited when the traces were read. If not, one file may lag behind
     /// another, so a missing event is never a violation.
     pub settled: bool,
-    /// The period after the last heal, or `None` if there is no verified heal. Liveness rules are
-    /// skipped without it.
+    /// The fault-free period at the end of the run, during which liveness rules are checked. `None`
+    /// if no heal was verified; those rules are then skipped.
     pub calm: Option<FaultFreePeriod>,
 }
 
@@ -107,7 +109,7 @@ pub struct TraceConditions {
 pub struct FaultFreePeriod {
     /// Time at which the last heal was verified.
     pub from_ns: u64,
-    /// Time until which the nodes ran.
+    /// End of the period: the time at which the nodes were stopped.
     pub until_ns: u64,
     /// The nodes that were up for the whole period.
     pub live: BTreeSet<String>,
@@ -128,11 +130,11 @@ impl NodeTraces {
     pub fn read<R: BufRead>(
         sources: impl IntoIterator<Item = (String, io::Result<R>)>,
     ) -> NodeTraces {
-        let peeked: BTreeMap<String, io::Result<PeekedTrace<R>>> =
+        let peeked: BTreeMap<String, io::Result<FirstLineAndRest<R>>> =
             sources.into_iter().map(|(node, source)| (node, peek_first_line(source))).collect();
         let mut traces = NodeTraces::default();
-        if peeked.values().flatten().any(|(first, _)| is_raft_start(first.get_ref())) {
-            traces.raft = Some(read_raft(peeked));
+        if peeked.values().flatten().any(|(first, _)| is_raft_start_event(first.get_ref())) {
+            traces.raft = Some(check_raft_traces(peeked));
             return traces;
         }
         for (node, source) in peeked {
@@ -151,15 +153,16 @@ impl NodeTraces {
         self.nodes.insert(name, trace);
     }
 
-    /// Adds a quorum node's trace from in-memory events, one per line that the node would have
-    /// written. Use `None` for a line that no rule needs.
+    /// Adds the trace of a quorum store node from events in memory, instead of from a file. Each
+    /// item stands for one line of the file. Its payload may be `None` if no rule looks at that
+    /// line.
     ///
     /// # Panics
     /// If an event precedes the first start event.
     pub fn add_events(
         &mut self,
         node: &str,
-        events: impl IntoIterator<Item = (RaftEventHeader, Option<QuorumTraceInput>)>,
+        events: impl IntoIterator<Item = (RaftEventHeader, Option<InMemoryQuorumEvent>)>,
     ) {
         let name = self.names.intern(node);
         self.nodes.insert(name.clone(), NodeTrace::from_events(name, events));
@@ -181,8 +184,9 @@ impl NodeTraces {
         quorum.chain(self.raft.iter().flat_map(RaftRules::errors))
     }
 
-    /// Wraps Raft rules that were fed directly, after checking all their buffered events.
-    pub fn from_raft(mut rules: RaftRules) -> NodeTraces {
+    /// Wraps a Raft rule checker that has already been fed all events, and lets it finish checking
+    /// them.
+    pub fn from_raft_rules(mut rules: RaftRules) -> NodeTraces {
         rules.finish();
         NodeTraces { raft: Some(rules), ..NodeTraces::default() }
     }
@@ -193,7 +197,7 @@ impl NodeTraces {
     }
 
     /// Checks every rule and returns the first violation of each violated rule.
-    pub fn check(&self, conditions: &TraceConditions) -> Vec<TraceViolation> {
+    pub fn check(&self, conditions: &TraceCheckRunInfo) -> Vec<TraceViolation> {
         let context = QuorumTraceContext::new(self, conditions.origin_ns, conditions.settled);
         let rules = [
             ("trace K1", acknowledged::check(&context)),
@@ -215,9 +219,9 @@ impl NodeTraces {
 }
 
 /// The first line of a trace, and a reader for the remaining lines.
-type PeekedTrace<R> = (io::Cursor<Vec<u8>>, R);
+type FirstLineAndRest<R> = (io::Cursor<Vec<u8>>, R);
 
-fn peek_first_line<R: BufRead>(source: io::Result<R>) -> io::Result<PeekedTrace<R>> {
+fn peek_first_line<R: BufRead>(source: io::Result<R>) -> io::Result<FirstLineAndRest<R>> {
     let mut source = source?;
     let mut first = Vec::new();
     source.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut first)?;
@@ -225,16 +229,19 @@ fn peek_first_line<R: BufRead>(source: io::Result<R>) -> io::Result<PeekedTrace<
 }
 
 /// Returns whether `line` is a `raft_start` event.
-fn is_raft_start(line: &[u8]) -> bool {
+fn is_raft_start_event(line: &[u8]) -> bool {
     let marker = br#""raft_start""#;
     line.windows(marker.len()).any(|window| window == marker)
 }
 
-/// Feeds all trace files to the Raft rules, one chunk per file in turn.
-fn read_raft<R: BufRead>(peeked: BTreeMap<String, io::Result<PeekedTrace<R>>>) -> RaftRules {
-    let mut rules = RaftRules::new(peeked.keys().map(String::as_str));
+/// Runs the Raft rule checker over the trace files of all nodes. Reads the files round-robin, a
+/// chunk at a time, to bound memory use.
+fn check_raft_traces<R: BufRead>(
+    traces: BTreeMap<String, io::Result<FirstLineAndRest<R>>>,
+) -> RaftRules {
+    let mut rules = RaftRules::new(traces.keys().map(String::as_str));
     let mut open = BTreeMap::new();
-    for (node, source) in peeked {
+    for (node, source) in traces {
         match source {
             Ok((first, rest)) => {
                 open.insert(node, first.chain(rest));
@@ -274,14 +281,16 @@ fn evidence_line(node: &str, line: u64, mono_ns: u64, origin_ns: u64, text: &str
     format!("{node}, line {line}, at {}: {text}", format_history_time(mono_ns, origin_ns))
 }
 
-/// Returns the last line of evidence for a rule that was violated more than once.
-fn repeat_count_line(n_all: u64) -> Option<String> {
-    (n_all > 1).then(|| format!("this is the first of {n_all} violations of this rule"))
+/// Returns the line "this is the first of N violations of this rule", or `None` if there was only
+/// one.
+fn format_violation_count(n_violations: u64) -> Option<String> {
+    (n_violations > 1)
+        .then(|| format!("this is the first of {n_violations} violations of this rule"))
 }
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    FaultFreePeriod as Calm, PropertyKind as Promise, TraceConditions as Conditions,
+    FaultFreePeriod as Calm, SafetyOrLiveness as Promise, TraceCheckRunInfo as Conditions,
     TraceViolation as Violation,
 };

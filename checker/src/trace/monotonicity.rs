@@ -61,28 +61,28 @@ fn check_node<'a>(
             for key in std::mem::take(&mut unrecovered) {
                 // Forget the lost version, so that later puts are not compared with it.
                 if let Some(held) = newest.remove(key) {
-                    report_lost_key(context, event_ref, key, held, violations);
+                    report_key_lost_in_restart(context, event_ref, key, held, violations);
                 }
             }
         }
         if let Some((key, version, _)) = put {
             unrecovered.remove(key.as_ref());
             stored.push(key);
-            check_put(context, event_ref, (key, version), &mut newest, violations);
+            check_put_does_not_regress(context, event_ref, (key, version), &mut newest, violations);
         }
     }
 }
 
-fn report_lost_key<'a>(
+fn report_key_lost_in_restart<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
     key: &'a str,
-    held: (&'a TraceVersion, &'a QuorumTraceEvent),
+    last_stored: (&'a TraceVersion, &'a QuorumTraceEvent),
     violations: &mut QuorumViolations<'a>,
 ) {
     let QuorumEventRef { trace, event } = event_ref;
     violations.add(event_ref, move || {
-        let (version, held) = held;
+        let (version, last_stored) = last_stored;
         let message = format!(
             "{} lost key `{key}` in a restart; it held version {version} before the restart",
             trace.node
@@ -95,19 +95,19 @@ fn report_lost_key<'a>(
         let start = start.map(|start| {
             format!("{}; the node's log had no record of this key", context.format_evidence(start))
         });
-        let held = context.format_evidence(QuorumEventRef { trace, event: held });
-        (message, [held].into_iter().chain(start).collect())
+        let last_stored = context.format_evidence(QuorumEventRef { trace, event: last_stored });
+        (message, [last_stored].into_iter().chain(start).collect())
     });
 }
 
-fn check_put<'a>(
+fn check_put_does_not_regress<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
     (key, version): (&'a str, &'a TraceVersion),
-    newest: &mut BTreeMap<&'a str, (&'a TraceVersion, &'a QuorumTraceEvent)>,
+    latest_by_key: &mut BTreeMap<&'a str, (&'a TraceVersion, &'a QuorumTraceEvent)>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    if let Some((before, held)) = newest.insert(key, (version, event_ref.event))
+    if let Some((before, held)) = latest_by_key.insert(key, (version, event_ref.event))
         && version < before
     {
         violations.add(event_ref, move || {

@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 
 /// The events and messages around a violation, for a space-time diagram.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Neighbourhood {
+pub struct SpaceTimeDiagram {
     /// One lane per node, sorted by name, including nodes without events.
-    pub lanes: Vec<NodeLane>,
+    pub lanes: Vec<DiagramLane>,
     /// The events, in causal order.
-    pub events: Vec<NeighbourEvent>,
+    pub events: Vec<DiagramEvent>,
     /// The messages whose send or receive event is in `events`.
-    pub messages: Vec<NeighbourMessage>,
+    pub messages: Vec<DiagramMessage>,
 }
 
 /// One node's lane in a space-time diagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeLane {
+pub struct DiagramLane {
     /// The node's name.
     pub node: String,
     /// The node's member name at the time, if different. A wiped node rejoins under a new name.
@@ -27,10 +27,10 @@ pub struct NodeLane {
     pub member: Option<String>,
 }
 
-/// One event on a lane.
+/// A trace event, drawn on its node's line in a space-time diagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NeighbourEvent {
-    /// Index into [`Neighbourhood::lanes`].
+pub struct DiagramEvent {
+    /// Index into [`SpaceTimeDiagram::lanes`].
     pub lane: usize,
     /// The 1-based line number in the node's trace.
     pub line: u64,
@@ -47,24 +47,24 @@ pub struct NeighbourEvent {
     pub label: String,
     /// A one-line description of the event.
     pub text: String,
-    /// Whether the event is part of the violation's evidence.
+    /// Whether this is one of the events that demonstrate the violation, rather than just context.
     pub breaks: bool,
 }
 
 /// A message between two nodes, drawn as an arrow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NeighbourMessage {
+pub struct DiagramMessage {
     /// The sender's lane; `None` if the sender is not a node of this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<usize>,
     /// The receiver's lane; `None` if the receiver is not a node of this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<usize>,
-    /// Index of the `send` event in [`Neighbourhood::events`]; `None` if it is not included.
+    /// Index of the `send` event in [`SpaceTimeDiagram::events`]; `None` if it is not included.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent: Option<usize>,
-    /// Index of the `receive` event in [`Neighbourhood::events`]; `None` if it is not included or
-    /// the message was lost.
+    /// Index of the `receive` event in [`SpaceTimeDiagram::events`]; `None` if it is not included
+    /// or the message was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received: Option<usize>,
     /// The message type, such as `vote request` or `append reply`.
@@ -75,4 +75,7 @@ pub struct NeighbourMessage {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::NodeLane as Lane;
+pub use self::{
+    DiagramEvent as NeighbourEvent, DiagramLane as Lane, DiagramMessage as NeighbourMessage,
+    SpaceTimeDiagram as Neighbourhood,
+};

@@ -3,15 +3,15 @@
 //!
 //! Following Attiya, Bar-Noy and Dolev (1995), a read makes its result durable on a write quorum
 //! before returning, or a later read could return an older value. The write-back may be skipped if
-//! enough replies already carry the version (`holders_to_skip_write_back`), and is not required of
-//! a node that has it disabled.
+//! enough replies already carry the version (`min_replies_to_skip_write_back`), and is not required
+//! of a node that has it disabled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::acknowledged::{describe_non_durable_acks, durable_acks};
+use super::acknowledged::{describe_non_durable_acks, replicas_with_durable_ack};
 use super::context::{QuorumEventRef, QuorumTraceContext};
 use super::event::{
-    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
     ReplicaReadReply, TraceVersion,
 };
 use super::read::NodeTrace;
@@ -19,12 +19,13 @@ use super::violations::QuorumViolations;
 
 /// The traced state of a get that has not completed yet.
 #[derive(Clone, Copy)]
-struct PendingGet<'a> {
+struct InFlightQuorumGet<'a> {
     event_ref: QuorumEventRef<'a>,
     replies: &'a [ReplicaReadReply],
     write_back: Option<bool>,
 }
 
+/// Checks that every get returned the newest version among its replicas' replies.
 pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
     let mut violations = QuorumViolations::default();
     for trace in context.traces() {
@@ -38,7 +39,7 @@ fn check_node<'a>(
     trace: &'a NodeTrace,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let mut pending: BTreeMap<u64, PendingGet<'_>> = BTreeMap::new();
+    let mut pending: BTreeMap<u64, InFlightQuorumGet<'_>> = BTreeMap::new();
     for event in &trace.events {
         let event_ref = QuorumEventRef { trace, event };
         match &event.kind {
@@ -46,7 +47,7 @@ fn check_node<'a>(
             QuorumEventKind::Start => pending.clear(),
             QuorumEventKind::Get { op, key, replies } => {
                 check_replies(context, event_ref, key, replies, violations);
-                pending.insert(*op, PendingGet { event_ref, replies, write_back: None });
+                pending.insert(*op, InFlightQuorumGet { event_ref, replies, write_back: None });
             }
             QuorumEventKind::WriteBack { op, needed } => {
                 if let Some(get) = pending.get_mut(op) {
@@ -55,7 +56,7 @@ fn check_node<'a>(
             }
             QuorumEventKind::Done(done) if done.f == QuorumFunction::Get => {
                 let get = pending.remove(&done.op);
-                if done.outcome == QuorumOutcome::Ok {
+                if done.outcome == QuorumOperationOutcome::Ok {
                     check_get_response(context, event_ref, done, get, violations);
                 }
             }
@@ -74,14 +75,20 @@ fn check_replies<'a>(
 ) {
     for ReplicaReadReply { node, version } in replies {
         if let Some(version) = version
-            && !context.holdings.held_exactly(node, key, version, event_ref.event.lamport)
+            && !context.holdings.may_have_held_version(node, key, version, event_ref.event.lamport)
         {
             violations.add(event_ref, move || {
-                let message = format!("{node} returned version {version} of key `{key}` before that version was \
-                     durable on the node");
+                let message = format!(
+                    "{node} returned version {version} of key `{key}` before that version was \
+                     durable on the node"
+                );
                 let put = |other: &QuorumEventRef<'_>| {
                     let candidate = (&other.trace.node, &other.event.kind);
-                    matches!(candidate, (at, QuorumEventKind::Put { key: put, version: held, .. }) if at == node && put == key && held == version)
+                    matches!(
+                        candidate,
+                        (at, QuorumEventKind::Put { key: put, version: held, .. })
+                            if at == node && put == key && held == version
+                    )
                 };
                 let held = context.events().find(put).map_or_else(
                     || format!("the trace of {node} never shows this version becoming durable"),
@@ -97,10 +104,10 @@ fn check_get_response<'a>(
     context: &'a QuorumTraceContext<'a>,
     response: QuorumEventRef<'a>,
     done: &'a QuorumCompletion,
-    get: Option<PendingGet<'a>>,
+    get: Option<InFlightQuorumGet<'a>>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let (r, key) = (response.settings().r, &done.key);
+    let (r, key) = (response.node_settings().r, &done.key);
     let evidence = move || {
         get.map(|get| get.event_ref)
             .into_iter()
@@ -141,18 +148,19 @@ fn check_write_back<'a>(
     context: &'a QuorumTraceContext<'a>,
     response: QuorumEventRef<'a>,
     done: &'a QuorumCompletion,
-    (get, newest): (PendingGet<'a>, &'a TraceVersion),
+    (get, newest): (InFlightQuorumGet<'a>, &'a TraceVersion),
     violations: &mut QuorumViolations<'a>,
 ) {
-    let settings = response.settings();
+    let settings = response.node_settings();
     let n_holders = count_distinct_nodes(
         get.replies.iter().filter(|reply| reply.version.as_ref() == Some(newest)),
     );
-    let needs_write_back = settings.write_back && n_holders < settings.holders_to_skip_write_back();
+    let needs_write_back =
+        settings.write_back && n_holders < settings.min_replies_to_skip_write_back();
     if !needs_write_back && get.write_back != Some(true) {
         return;
     }
-    let n_durable = durable_acks(context, response, done, newest).len() as u64;
+    let n_durable = replicas_with_durable_ack(context, response, done, newest).len() as u64;
     if n_durable < settings.w {
         violations.add(response, move || {
             let message = format!(

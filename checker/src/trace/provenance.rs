@@ -56,7 +56,9 @@ fn report_unassigned_version<'a>(
             event_ref.trace.node, version.node
         );
         let same = context.events().find(|other| {
-            matches!(&other.event.kind, QuorumEventKind::Assign { version: made, .. } if made == version)
+            matches!(
+                &other.event.kind, QuorumEventKind::Assign { version: made, .. } if made == version
+            )
         });
         let same = same.map(|same| context.format_evidence(same));
         (message, same.into_iter().chain([context.format_evidence(event_ref)]).collect())

@@ -2,10 +2,10 @@
 
 use std::io::{self, BufRead, Read};
 
-use super::envelope::{SequenceValidator, check_node, host_time_ns};
+use super::envelope::{SequenceNumberValidator, check_event_node_name, host_time_ns};
 use super::error::{TraceError, TraceErrorKind};
 use super::event::{
-    InternedName, QuorumEventKind, QuorumIncarnation, QuorumTraceEvent, QuorumTraceInput,
+    InMemoryQuorumEvent, InternedName, QuorumEventKind, QuorumIncarnation, QuorumTraceEvent,
 };
 use super::line::{self, QuorumNameInterner};
 use super::raft::event::RaftEventHeader;
@@ -24,8 +24,9 @@ pub(super) struct NodeTrace {
 /// The parser state for one node's trace file.
 struct NodeTraceReader {
     trace: NodeTrace,
-    sequence: SequenceValidator,
-    /// Offset of the monotonic clock in the current incarnation.
+    sequence: SequenceNumberValidator,
+    /// How far the node's monotonic clock is ahead of the host's, in the node's current
+    /// incarnation.
     mono_offset_ns: i64,
 }
 
@@ -38,7 +39,7 @@ impl NodeTrace {
     /// payload is `None` for a line that no rule uses.
     pub(super) fn from_events(
         node: InternedName,
-        events: impl IntoIterator<Item = (RaftEventHeader, Option<QuorumTraceInput>)>,
+        events: impl IntoIterator<Item = (RaftEventHeader, Option<InMemoryQuorumEvent>)>,
     ) -> NodeTrace {
         let events = events.into_iter();
         let mut trace = NodeTrace::empty(node);
@@ -53,17 +54,21 @@ impl NodeTrace {
 
     /// Appends an event. A start event also begins a new incarnation.
     #[inline]
-    fn push(&mut self, line: u64, told: RaftEventHeader, heard: QuorumTraceInput) {
-        let what = match heard {
-            QuorumTraceInput::Start(settings) => {
+    fn push(&mut self, line: u64, header: RaftEventHeader, input: InMemoryQuorumEvent) {
+        let what = match input {
+            InMemoryQuorumEvent::Start(settings) => {
                 self.incarnations
-                    .push(QuorumIncarnation { incarnation: told.incarnation, settings });
+                    .push(QuorumIncarnation { incarnation: header.incarnation, settings });
                 QuorumEventKind::Start
             }
-            QuorumTraceInput::Then(what) => what,
+            InMemoryQuorumEvent::Then(what) => what,
         };
-        let life = self.incarnations.len().checked_sub(1).expect("a life begins with its start");
-        let RaftEventHeader { mono_ns, lamport, .. } = told;
+        let life = self
+            .incarnations
+            .len()
+            .checked_sub(1)
+            .expect("a start event precedes all other events");
+        let RaftEventHeader { mono_ns, lamport, .. } = header;
         self.events.push(QuorumTraceEvent {
             line,
             incarnation_index: life,
@@ -79,7 +84,7 @@ impl NodeTrace {
         source: io::Result<impl BufRead>,
         names: &mut QuorumNameInterner,
     ) -> NodeTrace {
-        let sequence = SequenceValidator::default();
+        let sequence = SequenceNumberValidator::default();
         let mut reader =
             NodeTraceReader { trace: NodeTrace::empty(node), sequence, mono_offset_ns: 0 };
         let mut line_number = 1;
@@ -129,15 +134,18 @@ impl NodeTraceReader {
         names: &mut QuorumNameInterner,
     ) -> Result<(), TraceErrorKind> {
         let envelope = line::parse_header(line)?;
-        check_node(&envelope.node, &self.trace.node)?;
+        check_event_node_name(&envelope.node, &self.trace.node)?;
         let line::QuorumLineHeader { incarnation, seq, lamport, .. } = envelope;
-        let heard = if self.sequence.advance((incarnation, seq), || Ok(envelope.kind == "start"))? {
+        let heard = if self
+            .sequence
+            .check_next_event((incarnation, seq), || Ok(envelope.kind == "start"))?
+        {
             let (settings, mono_offset_ns) = line::parse_start(line, names)?;
             self.mono_offset_ns = mono_offset_ns;
-            Some(QuorumTraceInput::Start(settings))
+            Some(InMemoryQuorumEvent::Start(settings))
         } else {
             line::parse_event(line, &envelope, self.mono_offset_ns, names)?
-                .map(QuorumTraceInput::Then)
+                .map(InMemoryQuorumEvent::Then)
         };
         if let Some(heard) = heard {
             let mono_ns = host_time_ns(envelope.mono_ns, self.mono_offset_ns);

@@ -10,7 +10,9 @@
 use std::collections::BTreeMap;
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, covers};
+use super::event::{
+    QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, dominates_or_equals,
+};
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 
@@ -27,7 +29,7 @@ impl ReapedTombstone<'_> {
         if vector.is_empty() {
             version < self.version
         } else {
-            self.vector.is_some_and(|seen| seen != vector && covers(seen, vector))
+            self.vector.is_some_and(|seen| seen != vector && dominates_or_equals(seen, vector))
         }
     }
 }
@@ -42,7 +44,9 @@ pub(super) fn check_node<'a>(
     for event in &trace.events {
         let event_ref = QuorumEventRef { trace, event };
         match &event.kind {
-            QuorumEventKind::Reap { key, version, .. } if event_ref.settings().reaps_safely => {
+            QuorumEventKind::Reap { key, version, .. }
+                if event_ref.node_settings().reaps_safely =>
+            {
                 let last = last_put.get(key.as_ref()).filter(|(last, _)| *last == version);
                 let vector = last.map(|(_, vector)| *vector);
                 if reaped.get(key.as_ref()).is_none_or(|before| before.version < version) {

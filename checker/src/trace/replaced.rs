@@ -9,21 +9,23 @@
 use std::collections::BTreeMap;
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, covers};
+use super::event::{
+    QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, dominates_or_equals,
+};
 use super::read::NodeTrace;
 use super::violations::QuorumViolations;
 
 /// The concurrent values that a replica holds for one key.
-type Siblings<'a> = Vec<(&'a TraceVersion, &'a TraceVersionVector, &'a QuorumTraceEvent)>;
+type TracedSiblings<'a> = Vec<(&'a TraceVersion, &'a TraceVersionVector, &'a QuorumTraceEvent)>;
 
 pub(super) fn check_node<'a>(
     context: &'a QuorumTraceContext<'a>,
     trace: &'a NodeTrace,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let mut held: BTreeMap<&str, Siblings<'a>> = BTreeMap::new();
+    let mut held: BTreeMap<&str, TracedSiblings<'a>> = BTreeMap::new();
     // Values held by earlier incarnations, kept until the current one finishes log replay.
-    let mut former: BTreeMap<&str, Siblings<'a>> = BTreeMap::new();
+    let mut former: BTreeMap<&str, TracedSiblings<'a>> = BTreeMap::new();
     for event in &trace.events {
         let event_ref = QuorumEventRef { trace, event };
         let is_replay = matches!(
@@ -33,7 +35,13 @@ pub(super) fn check_node<'a>(
                 | QuorumEventKind::Reap { replayed: true, .. }
         );
         if !is_replay && !former.is_empty() {
-            check_recovered(context, event_ref, &held, std::mem::take(&mut former), violations);
+            check_no_value_lost_in_restart(
+                context,
+                event_ref,
+                &held,
+                std::mem::take(&mut former),
+                violations,
+            );
         }
         match &event.kind {
             // An incarnation that was killed during log replay has not lost the unreplayed values.
@@ -44,22 +52,24 @@ pub(super) fn check_node<'a>(
             }
             QuorumEventKind::Put { key, version, vector, .. } if !vector.is_empty() => {
                 let siblings = held.entry(key).or_default();
-                check_put(context, event_ref, (version, vector), siblings, violations);
+                check_stored_version(context, event_ref, (version, vector), siblings, violations);
             }
             _ => {}
         }
     }
 }
 
-fn check_put<'a>(
+fn check_stored_version<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
     (version, vector): (&'a TraceVersion, &'a TraceVersionVector),
-    siblings: &mut Siblings<'a>,
+    siblings: &mut TracedSiblings<'a>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let replaced_by =
-        siblings.iter().find(|(_, other, _)| covers(other, vector) && *other != vector).copied();
+    let replaced_by = siblings
+        .iter()
+        .find(|(_, other, _)| dominates_or_equals(other, vector) && *other != vector)
+        .copied();
     if let Some((newer, _, event)) = replaced_by {
         violations.add(event_ref, move || {
             let message = format!(
@@ -72,22 +82,22 @@ fn check_put<'a>(
         });
         return;
     }
-    siblings.retain(|(_, other, _)| !covers(vector, other));
+    siblings.retain(|(_, other, _)| !dominates_or_equals(vector, other));
     siblings.push((version, vector, event_ref.event));
 }
 
-fn check_recovered<'a>(
+fn check_no_value_lost_in_restart<'a>(
     context: &'a QuorumTraceContext<'a>,
     event_ref: QuorumEventRef<'a>,
-    recovered: &BTreeMap<&str, Siblings<'a>>,
-    former: BTreeMap<&'a str, Siblings<'a>>,
+    recovered: &BTreeMap<&str, TracedSiblings<'a>>,
+    before_restart: BTreeMap<&'a str, TracedSiblings<'a>>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    for (key, siblings) in former {
+    for (key, siblings) in before_restart {
         let recovered = recovered.get(key).map_or(&[][..], Vec::as_slice);
-        let lost = siblings
-            .into_iter()
-            .find(|(_, vector, _)| !recovered.iter().any(|(_, other, _)| covers(other, vector)));
+        let lost = siblings.into_iter().find(|(_, vector, _)| {
+            !recovered.iter().any(|(_, other, _)| dominates_or_equals(other, vector))
+        });
         if let Some((version, _, event)) = lost {
             violations.add(event_ref, move || {
                 let node = &event_ref.trace.node;

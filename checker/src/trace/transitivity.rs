@@ -7,20 +7,23 @@
 use rustc_hash::FxHashMap;
 
 use super::context::{QuorumEventRef, QuorumTraceContext};
-use super::event::{InternedName, QuorumEventKind, TraceVersionVector, covers};
+use super::event::{InternedName, QuorumEventKind, TraceVersionVector, dominates_or_equals};
 use super::violations::QuorumViolations;
 
 /// Identifies a write by its key and by the node, incarnation and sequence number of its version.
-type VectorWriteId<'a> = (&'a InternedName, &'a InternedName, u64, u64);
+type QuorumWriteId<'a> = (&'a InternedName, &'a InternedName, u64, u64);
 
 pub(super) fn check<'a>(
     context: &'a QuorumTraceContext<'a>,
     violations: &mut QuorumViolations<'a>,
 ) {
-    let assignments =
-        || context.events().filter_map(|event_ref| Some((event_ref, assigned_vector(event_ref)?)));
+    let assignments = || {
+        context
+            .events()
+            .filter_map(|event_ref| Some((event_ref, write_id_and_version_vector(event_ref)?)))
+    };
     // Never iterated, so the hash order cannot affect the result.
-    let known: FxHashMap<VectorWriteId<'a>, (QuorumEventRef<'a>, &'a TraceVersionVector)> =
+    let known: FxHashMap<QuorumWriteId<'a>, (QuorumEventRef<'a>, &'a TraceVersionVector)> =
         assignments().map(|(event_ref, (write, vector))| (write, (event_ref, vector))).collect();
     for (event_ref, (write, vector)) in assignments() {
         let (key, node, incarnation, _) = write;
@@ -31,7 +34,7 @@ pub(super) fn check<'a>(
             .filter_map(|((node, incarnation), count)| {
                 known.get(&(key, node, *incarnation, *count))
             })
-            .find(|(_, seen)| !covers(vector, seen));
+            .find(|(_, seen)| !dominates_or_equals(vector, seen));
         if let Some((seen, _)) = forgotten.copied() {
             violations.add(event_ref, move || {
                 let message = format!(
@@ -44,9 +47,11 @@ pub(super) fn check<'a>(
     }
 }
 
-fn assigned_vector(
+/// If the event assigns a non-empty version vector to a write, returns the write's ID and that
+/// vector.
+fn write_id_and_version_vector(
     event_ref: QuorumEventRef<'_>,
-) -> Option<(VectorWriteId<'_>, &TraceVersionVector)> {
+) -> Option<(QuorumWriteId<'_>, &TraceVersionVector)> {
     match &event_ref.event.kind {
         QuorumEventKind::Assign { key, version, vector, .. } if !vector.is_empty() => {
             Some(((key, &version.node, version.incarnation, version.sequence), vector))

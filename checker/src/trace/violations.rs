@@ -1,10 +1,11 @@
 //! Collects violations of trace rules. Of similar ones, the earliest is kept and all are counted.
 
 use super::context::QuorumEventRef;
-use super::{CONVERGENCE, PropertyKind, TraceViolation, repeat_count_line};
+use super::{CONVERGENCE, SafetyOrLiveness, TraceViolation, format_violation_count};
 
-/// Maximum number of violations kept per rule, each with different assumptions.
-const KEPT_MAX: usize = 8;
+/// Maximum number of violation groups kept per rule. Violations form one group if they rest on the
+/// same assumptions, such as that a node's trace is complete.
+const GROUPS_PER_RULE_MAX: usize = 8;
 
 /// The violations of one rule under the same assumptions.
 #[derive(Debug, Clone)]
@@ -16,7 +17,8 @@ pub(super) struct ViolationGroup<R, A, T> {
     pub(super) n_total: u64,
 }
 
-/// Collector for violations, with the groups in the order in which they were found.
+/// Collects violations, grouped by their rule `R` and their assumptions `A`. Each group keeps the
+/// details `T` of its earliest violation. Groups are in order of discovery.
 #[derive(Debug, Clone)]
 pub(super) struct ViolationCollector<R, A, T> {
     pub(super) groups: Vec<ViolationGroup<R, A, T>>,
@@ -29,16 +31,25 @@ impl<R, A, T> Default for ViolationCollector<R, A, T> {
 }
 
 impl<R: PartialEq, A: PartialEq, T> ViolationCollector<R, A, T> {
-    /// Counts a violation. `make` runs only if it is earlier than all others of its group.
-    pub(super) fn record(&mut self, rule: R, assumptions: A, at_ns: u64, make: impl FnOnce() -> T) {
+    /// Counts a violation of `rule`. Calls `describe` for its details only if it is the earliest so
+    /// far with this rule and these assumptions.
+    pub(super) fn record(
+        &mut self,
+        rule: R,
+        assumptions: A,
+        at_ns: u64,
+        describe: impl FnOnce() -> T,
+    ) {
         let mut of_rule = self.groups.iter_mut().filter(|group| group.rule == rule);
         if let Some(group) = of_rule.find(|group| group.assumptions == assumptions) {
             group.n_total += 1;
             if at_ns < group.at_ns {
-                (group.earliest, group.at_ns) = (make(), at_ns);
+                (group.earliest, group.at_ns) = (describe(), at_ns);
             }
-        } else if self.groups.iter().filter(|group| group.rule == rule).count() < KEPT_MAX {
-            let earliest = make();
+        } else if self.groups.iter().filter(|group| group.rule == rule).count()
+            < GROUPS_PER_RULE_MAX
+        {
+            let earliest = describe();
             self.groups.push(ViolationGroup { rule, assumptions, earliest, at_ns, n_total: 1 });
         }
     }
@@ -66,13 +77,13 @@ impl<'a> QuorumViolations<'a> {
     pub(super) fn into_violation(mut self, rule: &'static str) -> Option<TraceViolation> {
         let group = self.groups.pop()?;
         let (message, mut evidence) = (group.earliest)();
-        evidence.extend(repeat_count_line(group.n_total));
+        evidence.extend(format_violation_count(group.n_total));
         Some(TraceViolation {
             rule,
             promise: if rule == CONVERGENCE {
-                PropertyKind::Liveness
+                SafetyOrLiveness::Liveness
             } else {
-                PropertyKind::Safety
+                SafetyOrLiveness::Safety
             },
             message,
             evidence,

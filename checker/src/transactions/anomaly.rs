@@ -6,8 +6,10 @@ use super::level::Isolation;
 /// An anomaly that needs no cycle search. Transactions are identified by their index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DirectAnomaly {
-    /// A read observed a value that no transaction wrote. It is not an initial value either,
-    /// because `other` observed something else; `other` is `reader` if no second one is needed.
+    /// Transaction `reader` observed a value that no transaction wrote.
+    ///
+    /// Such a value could be the key's initial value, but transaction `other` rules that out by
+    /// observing a different one. If no second read is needed as evidence, `other` equals `reader`.
     GarbageRead { reader: u32, other: u32, key: TxnKey, value: TxnValue },
     /// A list contained an element more often than it was appended.
     DuplicateElement { reader: u32, key: TxnKey, value: TxnValue },
@@ -35,7 +37,7 @@ const EXAMPLES_MAX: usize = 3;
 
 impl DirectAnomaly {
     /// Returns the weakest isolation that forbids this anomaly.
-    pub(super) fn weakest_violated(&self) -> Isolation {
+    pub(super) fn weakest_violated_level(&self) -> Isolation {
         match self {
             DirectAnomaly::GarbageRead { .. }
             | DirectAnomaly::DuplicateElement { .. }
@@ -79,7 +81,8 @@ impl DirectAnomaly {
     }
 }
 
-/// The direct anomalies of a history: a count and a few examples per kind.
+/// The anomalies of a history that are found without a cycle search, such as aborted reads. For
+/// each kind it stores a count and a few examples.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DirectAnomalies {
     examples: [Vec<DirectAnomaly>; N_KINDS],
@@ -107,12 +110,12 @@ impl DirectAnomalies {
     }
 
     /// Returns the weakest isolation that any recorded anomaly violates.
-    pub(super) fn weakest_violated(&self) -> Option<Isolation> {
-        self.examples.iter().flatten().map(DirectAnomaly::weakest_violated).min()
+    pub(super) fn weakest_violated_level(&self) -> Option<Isolation> {
+        self.examples.iter().flatten().map(DirectAnomaly::weakest_violated_level).min()
     }
 
-    /// Returns the first example and the count of each kind whose weakest violated isolation is
-    /// `isolation`.
+    /// Returns an `(example, count)` pair for each kind of anomaly whose weakest violated level is
+    /// exactly `isolation`.
     pub(super) fn examples_violating(
         &self,
         isolation: Isolation,
@@ -121,6 +124,6 @@ impl DirectAnomalies {
             .iter()
             .zip(self.counts)
             .filter_map(|(examples, count)| Some((*examples.first()?, count)))
-            .filter(move |(anomaly, _)| anomaly.weakest_violated() == isolation)
+            .filter(move |(anomaly, _)| anomaly.weakest_violated_level() == isolation)
     }
 }

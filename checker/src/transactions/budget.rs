@@ -24,7 +24,7 @@ impl<'a> StepBudget<'a> {
     }
 
     /// Returns a separate budget of at most `steps`. The caller must charge its use to this budget.
-    pub(super) fn sub_budget(&self, steps: u64) -> StepBudget<'a> {
+    pub(super) fn new_capped_at(&self, steps: u64) -> StepBudget<'a> {
         StepBudget::new(steps.min(self.remaining), self.stop)
     }
 

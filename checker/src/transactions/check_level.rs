@@ -1,12 +1,12 @@
 //! Checks one isolation level: first for direct anomalies, then for missed writes and dependency
 //! cycles, and finally by searching the unknown version orders.
 
-use super::edges::GraphLayout;
+use super::edges::DependencyGraphBuilder;
 use super::facts::TxnFacts;
 use super::level::{Isolation, IsolationLevel, OrderConstraint};
 use super::retried;
 use super::search::{OrderSearchResult, search_version_orders};
-use super::visibility::{MissedVisibleWrite, check_visibility};
+use super::visibility::{MissedVisibleWrite, find_visibility_violations};
 
 /// The result of checking one isolation level.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub(super) enum LevelResult {
     Unknown,
 }
 
-/// The kind of evidence that a level is violated.
+/// The reason why a history violates an isolation level.
 #[derive(Debug, Clone)]
 pub(super) enum ViolationCause {
     /// An anomaly that needs no cycle search.
@@ -27,12 +27,16 @@ pub(super) enum ViolationCause {
     MissedWrite(MissedVisibleWrite),
     /// The dependency graph has a cycle.
     Cycle,
-    /// No order explains these transactions, although their certain dependencies are acyclic.
+    /// No valid order of these transactions exists. Only a search shows this, because the
+    /// dependencies known in advance contain no cycle.
     NoOrder(Vec<u32>),
 }
 
-/// Checks `level`, whose isolation must be in `Isolation::DISTINCT`. A step of `budget` is one edge
-/// visit.
+/// Checks whether the history satisfies `level`. Each dependency edge visited takes one unit from
+/// `budget`.
+///
+/// `level.isolation` must be one of `Isolation::DISTINCT`, the levels that the checker can tell
+/// apart.
 pub(super) fn check_level(
     facts: &TxnFacts<'_>,
     level: IsolationLevel,
@@ -47,19 +51,20 @@ pub(super) fn check_level(
     result
 }
 
-/// Checks `level`, assuming that no read observed a failed append that was later retried.
+/// Checks `level` without considering retried appends. If an append failed and the client appended
+/// the same element again, reads are assumed to have observed the retry.
 fn check_ignoring_retries(
     facts: &TxnFacts<'_>,
     level: IsolationLevel,
     budget: &mut u64,
 ) -> LevelResult {
-    if facts.anomalies.weakest_violated().is_some_and(|refuted| refuted <= level.isolation) {
+    if facts.anomalies.weakest_violated_level().is_some_and(|refuted| refuted <= level.isolation) {
         return LevelResult::Violated(ViolationCause::Anomaly);
     }
     let uses_visibility =
         (Isolation::MonotonicReadCommitted..=Isolation::Causal).contains(&level.isolation);
     let inferred = if uses_visibility {
-        let Some(visible) = check_visibility(facts, level, budget) else {
+        let Some(visible) = find_visibility_violations(facts, level, budget) else {
             return LevelResult::Unknown;
         };
         if let Some(missed) = visible.missed.first() {
@@ -69,19 +74,19 @@ fn check_ignoring_retries(
     } else {
         Vec::new()
     };
-    let layout = GraphLayout::new(facts, level);
+    let layout = DependencyGraphBuilder::new(facts, level);
     let graph = layout.build_graph(&inferred);
     let Some(order) = graph.topological_order() else {
         return LevelResult::Violated(ViolationCause::Cycle);
     };
-    if level.isolation < Isolation::Prefix || !layout.has_unordered_keys() {
+    if level.isolation < Isolation::Prefix || !layout.has_unknown_version_order() {
         return LevelResult::Holds(order);
     }
-    if facts.is_stopped() {
+    if facts.is_check_cancelled() {
         return LevelResult::Unknown;
     }
     if level.order != OrderConstraint::RealTime {
-        let layout = layout.with_real_time_hints();
+        let layout = layout.with_real_time_edges_outside_cycles();
         if let OrderSearchResult::Order(order) =
             search_version_orders(&layout, &layout.build_graph(&[]), budget)
         {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::edges::GraphLayout;
+use super::edges::DependencyGraphBuilder;
 use super::graph::{DependencyGraph, DependencyKind};
 
 /// Maximum number of edges to visit while looking for a shorter cycle.
@@ -19,7 +19,7 @@ pub(super) struct TxnDependency {
 /// Returns a cycle with few transactions and the number of strongly connected components that
 /// contain a cycle, or `None` if the graph is acyclic.
 pub(super) fn find_short_cycle(
-    layout: &GraphLayout<'_, '_>,
+    layout: &DependencyGraphBuilder<'_, '_>,
     graph: &DependencyGraph,
 ) -> Option<(Vec<TxnDependency>, usize)> {
     let components = graph.cyclic_components();
@@ -42,7 +42,7 @@ pub(super) fn find_short_cycle(
 
 /// Returns the shortest path between two transactions; empty if there is none.
 pub(super) fn shortest_path(
-    layout: &GraphLayout<'_, '_>,
+    layout: &DependencyGraphBuilder<'_, '_>,
     graph: &DependencyGraph,
     from: u32,
     to: u32,
@@ -54,16 +54,16 @@ pub(super) fn shortest_path(
 }
 
 struct PathSearch<'s, 'f, 'a> {
-    layout: &'s GraphLayout<'f, 'a>,
+    layout: &'s DependencyGraphBuilder<'f, 'a>,
     graph: &'s DependencyGraph,
-    /// For each vertex: the last search that reached it, its distance, its predecessor and the
-    /// edge.
+    /// Search state of each vertex: the number of the last search that reached it, its distance
+    /// from the start, its predecessor, and the kind of edge from that predecessor.
     reached: Vec<(u32, u32, u32, DependencyKind)>,
     search_id: u32,
 }
 
 impl<'s, 'f, 'a> PathSearch<'s, 'f, 'a> {
-    fn new(layout: &'s GraphLayout<'f, 'a>, graph: &'s DependencyGraph) -> Self {
+    fn new(layout: &'s DependencyGraphBuilder<'f, 'a>, graph: &'s DependencyGraph) -> Self {
         PathSearch {
             layout,
             graph,
@@ -72,8 +72,9 @@ impl<'s, 'f, 'a> PathSearch<'s, 'f, 'a> {
         }
     }
 
-    /// Returns the shortest path or cycle from `from` to `to` with fewer than `length_limit`
-    /// transactions. Edges into auxiliary vertices or within one transaction have length zero.
+    /// Returns the shortest path from `from` to `to`, which is a cycle if they are equal. The
+    /// length counts only the transactions entered, not other vertices, and must be below
+    /// `length_limit`. Adds the number of edges visited to `steps`.
     fn find_path(
         &mut self,
         from: u32,

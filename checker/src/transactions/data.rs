@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::ambiguous::extended::ExtendedOps;
+use super::ambiguous::extended::MicroOpTable;
 use super::interned::TxnStringInterner;
 use super::precedence::assign_sessions;
 pub use crate::history::operation::Outcome;
@@ -31,7 +31,7 @@ impl TxnValue {
 
     /// Returns the value for an integer below 2³¹, or `None` for a larger one, which must be
     /// interned.
-    pub fn small(number: u64) -> Option<TxnValue> {
+    pub fn from_small_integer(number: u64) -> Option<TxnValue> {
         u32::try_from(number)
             .ok()
             .filter(|number| *number < TxnValue::FIRST_STRING_ID)
@@ -46,14 +46,15 @@ pub(super) enum MicroOp {
     Write(TxnValue),
     /// A read that observed a prefix of this length of the key's longest list.
     ReadPrefix(u32),
-    /// A read that observed a list that is not such a prefix, as an index into `divergent_lists`.
+    /// A list read whose result is not a prefix of the longest list read from that key. The number
+    /// is an index into `divergent_lists`.
     ReadDivergent(u32),
     ReadValue(TxnValue),
     /// A read of null, which also represents the empty list.
     ReadNull,
 }
 
-/// A [`MicroOp`] and its key, packed into eight bytes.
+/// A read, write or append together with its key, packed into eight bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PackedMicroOp {
     kind_and_key: u32,
@@ -128,8 +129,9 @@ pub struct TxnHistory {
     pub(super) longest_lists: Vec<Vec<TxnValue>>,
     /// Observed lists that are not a prefix of their key's longest list.
     pub(super) divergent_lists: Vec<Box<[TxnValue]>>,
-    /// For each divergent list that is a prefix apart from aborted elements, the first such
-    /// element.
+    /// Maps an index into `divergent_lists` to that list's first element from an aborted
+    /// transaction. A list has an entry only if its other elements agree with the key's longest
+    /// list.
     pub(super) first_aborted: FxHashMap<u32, TxnValue>,
     keys: TxnStringInterner,
     string_values: TxnStringInterner,
@@ -139,13 +141,15 @@ pub struct TxnHistory {
     pub(super) starts_empty: bool,
     /// The [session](super::precedence::assign_sessions) of each transaction.
     pub(super) sessions: Vec<u32>,
-    /// The initial value of registers as written in the file, unless it is null.
+    /// The value that every register starts with, spelled as in the history file. `None` means
+    /// null.
     initial: Option<Box<str>>,
-    /// The id that represents null, if null occurs as a value.
+    /// The id under which `null` is interned; `None` if the history never uses it as a value.
     null: Option<TxnValue>,
-    /// The complete operations, if the history has more than reads, writes and appends. The fields
-    /// above omit those other operations.
-    pub(super) extended_ops: Option<Arc<ExtendedOps>>,
+    /// A complete copy of the micro-operations, kept only if the history has kinds that the other
+    /// fields cannot represent, such as increments. Those fields hold only reads, writes and
+    /// appends.
+    pub(super) extended_ops: Option<Arc<MicroOpTable>>,
 }
 
 /// Why a history cannot be checked as transactions. Messages are lower case, without a full stop.
@@ -190,15 +194,15 @@ impl TxnHistory {
         self.extended_ops.as_ref().is_some_and(|ops| ops.has_increments())
     }
 
-    /// Resolves increments whose response could be either the delta or the counter's value. If
-    /// `results` is true, such responses are counter values; otherwise all increment responses are
-    /// ignored.
-    pub fn with_increment_results(mut self, results: bool) -> TxnHistory {
+    /// Decides what the results of increments mean, when they could be either the amount added or
+    /// the counter's value. They are taken as the counter's value if `as_counter_values` is set,
+    /// and are otherwise ignored.
+    pub fn interpret_increment_results(mut self, as_counter_values: bool) -> TxnHistory {
         let Some(ops) = &self.extended_ops else { return self };
-        let ops = if results {
-            ops.resolve_increment_results(true)
+        let ops = if as_counter_values {
+            ops.interpret_increment_responses(true)
         } else {
-            Some(ops.without_increment_results())
+            Some(ops.ignoring_increment_responses())
         };
         self.extended_ops = ops.map(Arc::new).or(self.extended_ops);
         self
@@ -206,8 +210,8 @@ impl TxnHistory {
 
     /// Returns a copy in which increments are taken to return the old value, like fetch-and-add.
     /// Returns `None` if no increment returned a value.
-    pub(super) fn with_fetch_and_add(&self) -> Option<TxnHistory> {
-        let ops = self.extended_ops.as_ref()?.with_fetch_and_add()?;
+    pub(super) fn assuming_fetch_and_add(&self) -> Option<TxnHistory> {
+        let ops = self.extended_ops.as_ref()?.assuming_fetch_and_add()?;
         Some(TxnHistory { extended_ops: Some(ops.into()), ..self.clone() })
     }
 
@@ -242,16 +246,18 @@ impl TxnHistory {
         }
     }
 
-    /// Returns all interned values with their text.
+    /// Returns every value that is stored as a string, together with that string. Small integers
+    /// are not included.
     pub(super) fn text_values(&self) -> impl Iterator<Item = (TxnValue, &str)> {
         (0..self.string_values.len()).map(|index| {
             (TxnValue(TxnValue::FIRST_STRING_ID | index), self.string_values.resolve(index))
         })
     }
 
-    /// Returns the id of the integer `number`, if the history may contain it.
-    pub(super) fn find_value(&self, number: &str) -> Option<TxnValue> {
-        let small = number.parse().ok().and_then(TxnValue::small);
+    /// Returns the [`TxnValue`] for the decimal integer `number`. Returns `None` if the integer is
+    /// too large to be stored inline and does not occur in the history.
+    pub(super) fn find_integer_value(&self, number: &str) -> Option<TxnValue> {
+        let small = number.parse().ok().and_then(TxnValue::from_small_integer);
         small.or_else(|| {
             self.string_values.find(number).map(|index| TxnValue(TxnValue::FIRST_STRING_ID | index))
         })
@@ -264,12 +270,16 @@ impl TxnHistory {
 
     /// Returns whether any transaction writes null to a register.
     pub(super) fn writes_null(&self) -> bool {
-        let is_null_write = |packed: &PackedMicroOp| matches!(packed.op(), MicroOp::Write(value) if self.is_null(value));
+        let is_null_write = |packed: &PackedMicroOp| {
+            matches!(
+                packed.op(), MicroOp::Write(value) if self.is_null(value)
+            )
+        };
         self.null.is_some() && self.micro_ops.iter().any(is_null_write)
     }
 
     /// Returns the initial value of registers as text for messages.
-    pub(super) fn initial_text(&self) -> &str {
+    pub(super) fn describe_initial_value(&self) -> &str {
         self.initial.as_deref().unwrap_or("nothing")
     }
 
@@ -292,7 +302,8 @@ pub struct TxnHistoryBuilder {
     history: TxnHistory,
     /// Index of the first micro-operation of the transaction being built.
     first_op: usize,
-    /// Maps a process to its client, where several processes share one client.
+    /// Maps each process number to one canonical number for its client. Only clients that used
+    /// several process numbers have entries.
     clients: FxHashMap<u64, u64>,
 }
 
@@ -305,7 +316,7 @@ impl TxnHistoryBuilder {
     }
 
     /// Creates an empty builder with the clock error and initial state of `history`.
-    pub(super) fn with_settings_of(history: &TxnHistory) -> TxnHistoryBuilder {
+    pub(super) fn with_same_settings_as(history: &TxnHistory) -> TxnHistoryBuilder {
         let (begins_empty, initial) = (history.starts_empty, history.initial.clone());
         let empty = TxnHistory { starts_empty: begins_empty, initial, ..TxnHistory::default() };
         TxnHistoryBuilder {
@@ -314,9 +325,10 @@ impl TxnHistoryBuilder {
         }
     }
 
-    /// Creates an empty builder with the settings and the key and value ids of `history`.
-    pub(super) fn with_names_of(history: &TxnHistory) -> TxnHistoryBuilder {
-        let mut builder = TxnHistoryBuilder::with_settings_of(history);
+    /// Creates an empty builder that has the same settings as `history`, and the same ids for keys
+    /// and values.
+    pub(super) fn with_same_keys_and_values_as(history: &TxnHistory) -> TxnHistoryBuilder {
+        let mut builder = TxnHistoryBuilder::with_same_settings_as(history);
         let (keys, texts) = (history.keys.clone(), history.string_values.clone());
         builder.history = TxnHistory { keys, string_values: texts, ..builder.history };
         builder.history.longest_lists = vec![Vec::new(); history.n_keys()];
@@ -336,8 +348,9 @@ impl TxnHistoryBuilder {
         self.history.micro_ops.len()
     }
 
-    /// Attaches the complete operations of a history that has more than reads, writes and appends.
-    pub(super) fn set_extended_ops(&mut self, ops: ExtendedOps) {
+    /// Stores the full transactions, for a history with operations other than reads, writes and
+    /// appends, such as increments.
+    pub(super) fn set_complete_micro_ops(&mut self, ops: MicroOpTable) {
         self.history.extended_ops = Some(Arc::new(ops));
     }
 
@@ -346,9 +359,9 @@ impl TxnHistoryBuilder {
         self.history.initial = Some(initial.into());
     }
 
-    /// Records that `process` belongs to the same client as process `first`.
-    pub(super) fn set_client(&mut self, process: u64, first: u64) {
-        self.clients.insert(process, first);
+    /// Records that `process` and `canonical_process` are process numbers of the same client.
+    pub(super) fn link_process_to_client(&mut self, process: u64, canonical_process: u64) {
+        self.clients.insert(process, canonical_process);
     }
 
     /// Declares that all registers and lists start empty. Otherwise, a value that no transaction
@@ -358,7 +371,7 @@ impl TxnHistoryBuilder {
     }
 
     /// Returns whether any of `keys` is written as a register.
-    pub(super) fn writes_any_of(&self, keys: &FxHashSet<TxnKey>) -> bool {
+    pub(super) fn overwrites_any_of(&self, keys: &FxHashSet<TxnKey>) -> bool {
         let is_match = |packed: &PackedMicroOp| {
             matches!(packed.op(), MicroOp::Write(_)) && keys.contains(&packed.key())
         };
@@ -384,7 +397,8 @@ impl TxnHistoryBuilder {
         let is_plain = text.len() < 11
             && text.bytes().all(|byte| byte.is_ascii_digit())
             && (text.len() == 1 || !text.starts_with('0'));
-        let small = is_plain.then(|| text.parse().ok().and_then(TxnValue::small)).flatten();
+        let small =
+            is_plain.then(|| text.parse().ok().and_then(TxnValue::from_small_integer)).flatten();
         let value = small.unwrap_or_else(|| {
             TxnValue(TxnValue::FIRST_STRING_ID | self.history.string_values.intern(text))
         });
@@ -394,19 +408,22 @@ impl TxnHistoryBuilder {
         value
     }
 
-    /// Returns a new value with this text that is distinct from all others, even those of equal
-    /// text.
-    pub(super) fn fresh_value(&mut self, text: &str) -> TxnValue {
-        TxnValue(TxnValue::FIRST_STRING_ID | self.history.string_values.push_distinct(text))
+    /// Adds a value under a new id. Unlike interning, this never reuses the id of an existing value
+    /// with the same text.
+    pub(super) fn add_distinct_value(&mut self, text: &str) -> TxnValue {
+        TxnValue(
+            TxnValue::FIRST_STRING_ID | self.history.string_values.push_without_deduplication(text),
+        )
     }
 
-    /// Copies a value from another history. Call this once per value: each call may return a new
-    /// id, since distinct values can have the same text.
-    pub(super) fn import_value(&mut self, history: &TxnHistory, value: TxnValue) -> TxnValue {
+    /// Copies `value` from `history` into this builder and returns its id here. Copy each value
+    /// only once: values with the same text are kept distinct, so a second copy may get a different
+    /// id.
+    pub(super) fn copy_value_from(&mut self, history: &TxnHistory, value: TxnValue) -> TxnValue {
         if value.0 < TxnValue::FIRST_STRING_ID {
             value
         } else {
-            self.fresh_value(&history.value_text(value))
+            self.add_distinct_value(&history.value_text(value))
         }
     }
 
@@ -476,7 +493,7 @@ impl TxnHistoryBuilder {
         history.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0]));
         history.sessions = assign_sessions(&history.transactions, &self.clients);
         history.check_key_types()?;
-        history.exclude_aborted_elements();
+        history.recompute_lists_without_aborted_appends();
         Ok(self.history)
     }
 }

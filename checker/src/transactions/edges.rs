@@ -17,26 +17,32 @@ use super::graph::{DependencyGraph, DependencyKind};
 use super::level::{Isolation, IsolationLevel, OrderConstraint};
 use super::precedence::NONE;
 
-/// If a key has more unordered versions than this, rw edges reach them through auxiliary fan-out
-/// vertices instead of one edge per version.
+/// Maximum number of rw edges from one read to writers whose order is unknown. With more writers,
+/// the read links to them through shared intermediate vertices, which keeps the graph small.
 const DIRECT_EDGES_MAX: usize = 8;
 
-/// The vertex numbering of a level's dependency graph: transactions first, then auxiliary vertices.
-pub(super) struct GraphLayout<'f, 'a> {
+/// Builds the dependency graph for one isolation level and numbers its vertices. Transactions come
+/// first, followed by auxiliary vertices, which only serve to reduce the number of edges.
+pub(super) struct DependencyGraphBuilder<'f, 'a> {
     pub(super) facts: &'f TxnFacts<'a>,
     pub(super) level: IsolationLevel,
     /// Whether each transaction has separate snapshot and commit vertices.
     pub(super) is_split: bool,
-    /// The first fan-out vertex of each key; only used for keys with many unordered versions.
-    fan_starts: Vec<u32>,
+    /// For each key, the number of its first auxiliary vertex. A key has such vertices only if many
+    /// of its writes are in an unknown order; its readers then share them instead of each having an
+    /// rw edge to every writer.
+    first_aux_vertices: Vec<u32>,
     first_barrier: u32,
     n_vertices: u32,
-    /// Marks the transactions that get no real-time edges; empty if all get them.
+    /// For each transaction, whether to omit its real-time edges. Empty if none are omitted.
     ignores_real_time: Vec<bool>,
 }
 
-impl<'f, 'a> GraphLayout<'f, 'a> {
-    pub(super) fn new(facts: &'f TxnFacts<'a>, level: IsolationLevel) -> GraphLayout<'f, 'a> {
+impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
+    pub(super) fn new(
+        facts: &'f TxnFacts<'a>,
+        level: IsolationLevel,
+    ) -> DependencyGraphBuilder<'f, 'a> {
         let isolation = level.isolation;
         let is_split = matches!(isolation, Isolation::Prefix | Isolation::SnapshotIsolation);
         let mut n_vertices = facts.len() as u32 * if is_split { 2 } else { 1 };
@@ -54,23 +60,25 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
         if level.order == OrderConstraint::RealTime {
             n_vertices += facts.times.n_barriers;
         }
-        GraphLayout {
+        DependencyGraphBuilder {
             facts,
             level,
             is_split,
-            fan_starts,
+            first_aux_vertices: fan_starts,
             first_barrier,
             n_vertices,
             ignores_real_time: Vec::new(),
         }
     }
 
-    /// Returns the layout with real-time edges added, except for transactions that those edges
-    /// would put on a cycle. An order for this graph also satisfies the original level and is found
-    /// much faster, because most stores nearly always respect real time.
-    pub(super) fn with_real_time_hints(&self) -> GraphLayout<'f, 'a> {
+    /// Returns a copy that also adds real-time edges, except for transactions that they would put
+    /// on a cycle.
+    ///
+    /// Most stores nearly always respect real time, so these edges speed up the search for a valid
+    /// order. They only add constraints, so any order found is also valid without them.
+    pub(super) fn with_real_time_edges_outside_cycles(&self) -> DependencyGraphBuilder<'f, 'a> {
         let level = IsolationLevel { order: OrderConstraint::RealTime, ..self.level };
-        let mut layout = GraphLayout::new(self.facts, level);
+        let mut layout = DependencyGraphBuilder::new(self.facts, level);
         let mut ignores_real_time = vec![false; self.facts.len()];
         for vertex in layout.build_graph(&[]).cyclic_components().into_iter().flatten() {
             if let Some(transaction) = layout.transaction_of(vertex) {
@@ -97,10 +105,11 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
         (transaction < self.facts.len() as u32).then_some(transaction)
     }
 
-    /// Returns the keys whose version order is unknown and matters to the level. No read observed
-    /// the unordered versions of a list, so their order matters only for the write conflict rule of
-    /// snapshot isolation.
-    pub(super) fn unordered_keys(&self) -> impl Iterator<Item = TxnKey> {
+    /// Returns the keys for which the order of writes is not fully known and must be searched for.
+    ///
+    /// List keys are included only under snapshot isolation. No read observed the appends in
+    /// question, so their order matters only for write conflicts.
+    pub(super) fn keys_with_unknown_version_order(&self) -> impl Iterator<Item = TxnKey> {
         let is_snapshot = self.level.isolation == Isolation::SnapshotIsolation;
         let keys = (0..self.facts.keys.len() as u32).map(TxnKey);
         keys.filter(move |&key| {
@@ -109,8 +118,8 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
         })
     }
 
-    pub(super) fn has_unordered_keys(&self) -> bool {
-        self.unordered_keys().next().is_some()
+    pub(super) fn has_unknown_version_order(&self) -> bool {
+        self.keys_with_unknown_version_order().next().is_some()
     }
 
     pub(super) fn build_graph(&self, inferred: &[InferredWwEdge]) -> DependencyGraph {
@@ -122,7 +131,8 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
         })
     }
 
-    /// Builds the visibility graph, which has only wr, session and real-time edges.
+    /// Builds the graph of which transactions are visible to which. It has wr, session and
+    /// real-time edges, but no ww or rw edges.
     pub(super) fn visibility_graph(&self) -> DependencyGraph {
         DependencyGraph::from_edges(self.n_vertices as usize, |add_edge| {
             self.add_session_and_time_edges(add_edge);
@@ -133,7 +143,7 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
     fn add_wr_edges(&self, add_edge: &mut dyn FnMut(u32, u32, DependencyKind)) {
         for reader in 0..self.facts.len() as u32 {
             for read in self.facts.reads_of(reader) {
-                if let Some(writer) = self.facts.writer(read.version) {
+                if let Some(writer) = self.facts.writer_of(read.version) {
                     add_edge(
                         self.commit_vertex(writer),
                         self.snapshot_vertex(reader),
@@ -178,7 +188,7 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
         if self.level.order == OrderConstraint::Free {
             return;
         }
-        for (transaction, &previous) in (0_u32..).zip(&times.previous) {
+        for (transaction, &previous) in (0_u32..).zip(&times.session_predecessor) {
             if previous != NONE {
                 add_edge(
                     self.commit_vertex(previous),
@@ -187,7 +197,7 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
                 );
             }
         }
-        for &(previous, transaction) in &times.also_previous {
+        for &(previous, transaction) in &times.extra_session_edges {
             add_edge(
                 self.commit_vertex(previous),
                 self.snapshot_vertex(transaction),
@@ -246,12 +256,13 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
             };
             add_edge(self.commit_vertex(writer(first)), second, DependencyKind::WriteWrite);
         };
-        let (ordered, unordered) = (facts.ordered_versions(key), facts.unordered_versions(key));
+        let (ordered, unordered) =
+            (facts.versions_with_known_order(key), facts.unordered_versions(key));
         ordered.windows(2).for_each(|pair| overwrite(pair[0], pair[1]));
         if let Some(&last) = ordered.last() {
             unordered.iter().for_each(|&version| overwrite(last, version));
         }
-        if let Some(fan) = self.fan_start(key) {
+        if let Some(fan) = self.first_auxiliary_vertex(key) {
             let n = unordered.len() as u32;
             for (index, &version) in (0_u32..).zip(unordered) {
                 add_edge(
@@ -272,17 +283,21 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
         }
     }
 
-    /// Returns the first fan-out vertex of `key`, if it has any. They form two chains: one reaches
-    /// all later unordered versions, the other all earlier ones.
-    fn fan_start(&self, key: TxnKey) -> Option<u32> {
-        let fan = self.fan_starts.get(key.0 as usize)?;
+    /// Returns the first auxiliary vertex of `key`, if it has any. These vertices let a reader
+    /// reach many writers of unknown order with at most two rw edges.
+    ///
+    /// They form two chains. Vertex `i` of the forward chain leads to the writers from `i` upwards,
+    /// and vertex `i` of the backward chain to those from `i` downwards.
+    fn first_auxiliary_vertex(&self, key: TxnKey) -> Option<u32> {
+        let fan = self.first_aux_vertices.get(key.0 as usize)?;
         (self.facts.unordered_versions(key).len() > DIRECT_EDGES_MAX).then_some(*fan)
     }
 
-    /// Returns each vertex of the forward fan-out chains with the first writer that it reaches.
-    pub(super) fn forward_fan_vertices(&self) -> impl Iterator<Item = (u32, u32)> {
-        (0..self.fan_starts.len() as u32).map(TxnKey).flat_map(move |key| {
-            let fan = self.fan_start(key).into_iter();
+    /// Returns each vertex of the forward chains (see `first_auxiliary_vertex`), paired with the
+    /// writing transaction that it points to.
+    pub(super) fn auxiliary_vertices_with_writers(&self) -> impl Iterator<Item = (u32, u32)> {
+        (0..self.first_aux_vertices.len() as u32).map(TxnKey).flat_map(move |key| {
+            let fan = self.first_auxiliary_vertex(key).into_iter();
             fan.flat_map(move |fan| (fan..).zip(self.facts.unordered_versions(key))).map(
                 |(vertex, &version)| (vertex, self.facts.versions[version as usize].transaction),
             )
@@ -290,12 +305,12 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
     }
 
     /// Adds rw edges from `reader` to the writers of the versions that may directly follow
-    /// `version`.
+    /// `version_read`.
     fn add_rw_edges(
         &self,
         reader: u32,
         key: TxnKey,
-        version: u32,
+        version_read: u32,
         add_edge: &mut dyn FnMut(u32, u32, DependencyKind),
     ) {
         let facts = self.facts;
@@ -308,11 +323,11 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
                 );
             }
         };
-        let writer = |version: u32| facts.versions[version as usize].transaction;
-        let next = match facts.versions.get(version as usize) {
+        let writer = |version_read: u32| facts.versions[version_read as usize].transaction;
+        let next = match facts.versions.get(version_read as usize) {
             None => 0,
             Some(seen) if seen.rank == UNORDERED => {
-                let successor = facts.successors[version as usize];
+                let successor = facts.successors[version_read as usize];
                 if successor != INITIAL {
                     add_edge_to(writer(successor));
                 }
@@ -320,13 +335,13 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
             }
             Some(seen) => seen.rank as usize + 1,
         };
-        if let Some(&next) = facts.ordered_versions(key).get(next) {
+        if let Some(&next) = facts.versions_with_known_order(key).get(next) {
             add_edge_to(writer(next));
             return;
         }
         let unordered = facts.unordered_versions(key);
-        let Some(fan) = self.fan_start(key) else {
-            unordered.iter().for_each(|&version| add_edge_to(writer(version)));
+        let Some(fan) = self.first_auxiliary_vertex(key) else {
+            unordered.iter().for_each(|&version_read| add_edge_to(writer(version_read)));
             return;
         };
         let begin = self.snapshot_vertex(reader);
@@ -346,8 +361,8 @@ impl<'f, 'a> GraphLayout<'f, 'a> {
     }
 }
 
-/// An inferred ww dependency: `first` wrote `key` before `second`, because `first` is visible to
-/// `reader`, which read the key from `second`.
+/// A write-write dependency deduced from a read. `reader` could see the write of `key` by `first`,
+/// yet it read the write by `second`, so `first` must have written earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct InferredWwEdge {
     pub(super) first: u32,

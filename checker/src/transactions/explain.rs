@@ -34,9 +34,10 @@ pub struct IsolationViolation {
     /// The edges of the dependency cycle, as two indexes into `transactions` and an explanation.
     /// Empty if the anomaly is not a cycle.
     pub arrows: Vec<(usize, usize, String)>,
-    /// Number of other occurrences of the same anomaly in the history.
+    /// How many more times this kind of anomaly occurs in the history.
     pub others: usize,
-    /// The transactions as a standalone history in JSON lines, without the effects of others.
+    /// The violation as a small history of its own, in JSON lines. It has only these transactions;
+    /// the effects of all others are removed.
     pub history: String,
 }
 
@@ -58,7 +59,7 @@ impl IsolationViolation {
         level: IsolationLevel,
         witness: &IsolationWitness,
     ) -> Option<IsolationViolation> {
-        let IsolationWitness { txns, subhistory, n_others: others } = witness;
+        let IsolationWitness { txns, subhistory, n_other_occurrences: others } = witness;
         let facts = TxnFacts::from_history(subhistory).ok()?;
         let evidence = find_evidence(subhistory, level)?;
         // A duplicate element is shown at both of its positions.
@@ -185,7 +186,7 @@ fn format_read_result(
     match op {
         MicroOp::ReadValue(value) => value_text(history, value),
         MicroOp::ReadNull if history.longest_lists[key.0 as usize].is_empty() => {
-            history.initial_text().to_owned()
+            history.describe_initial_value().to_owned()
         }
         _ => format_list(history, history.observed_list(key, op).unwrap_or_default(), highlighted),
     }
@@ -206,19 +207,20 @@ fn format_micro_op(
     }
 }
 
-/// Formats the explanation of a witness. Dependencies come from the sub-history, but values are
-/// quoted from the full history, so that the user can find them in the file.
+/// Explains a witness, the few transactions that demonstrate a violation. Dependencies are computed
+/// from those transactions alone. Values are quoted from the full history, so that the user can
+/// find them in the file.
 pub(super) struct WitnessExplainer<'t> {
     full_history: &'t TxnHistory,
     txns: &'t [u32],
     pub(super) facts: &'t TxnFacts<'t>,
-    /// A duplicate element that must not be elided from lists.
+    /// The duplicated list element to keep visible when a long list is abbreviated.
     highlighted: Option<String>,
 }
 
 impl WitnessExplainer<'_> {
-    /// Formats the operations of `txn`, an index into the full history, on `keys`. A short
-    /// transaction is shown completely.
+    /// Formats the operations that a transaction performed on `keys`, or all its operations if it
+    /// has few. `txn` is an index into the full history.
     fn format_transaction(&self, txn: u32, keys: &[TxnKey]) -> String {
         let steps = self.full_history.ops_of(txn);
         let is_short = steps.len() <= SHOWN_OPS_MAX / 2;
@@ -241,17 +243,19 @@ impl WitnessExplainer<'_> {
         if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
     }
 
-    /// Formats the value that `reader` got when it read `version` of `key`.
+    /// Formats the value that transaction `reader` got when it read `version` of `key`.
     pub(super) fn format_observed_version(
         &self,
         reader: u32,
-        DependencyCause { key, version }: DependencyCause,
+        DependencyKeyVersion { key, version }: DependencyKeyVersion,
     ) -> String {
         let subhistory = self.facts.history;
         let wrote = |transaction: u32, value: TxnValue| {
             subhistory.ops_of(transaction).iter().any(|packed| {
                 packed.key() == key
-                    && matches!(packed.op(), MicroOp::Write(it) | MicroOp::Append(it) if it == value)
+                    && matches!(
+                        packed.op(), MicroOp::Write(it) | MicroOp::Append(it) if it == value
+                    )
             })
         };
         // The last element that the reader did not append itself identifies the version.
@@ -264,7 +268,7 @@ impl WitnessExplainer<'_> {
                     list.find(|value| !wrote(reader, **value)).copied()
                 }
             };
-            match (self.facts.writer(version), value) {
+            match (self.facts.writer_of(version), value) {
                 (Some(writer), Some(value)) => wrote(writer, value),
                 // No transaction wrote the initial value.
                 (None, Some(value)) => {
@@ -335,13 +339,13 @@ pub(super) fn reads_of_key(history: &TxnHistory, txn: u32, name: &str) -> Vec<(T
     steps.filter(|(_, step)| !matches!(step, MicroOp::Append(_) | MicroOp::Write(_))).collect()
 }
 
-/// Returns the keys that `evidence` refers to.
+/// Returns the keys involved in the anomaly or dependency cycle that `evidence` describes.
 fn evidence_keys(facts: &TxnFacts<'_>, evidence: &WitnessEvidence) -> Vec<TxnKey> {
     match evidence {
         WitnessEvidence::Anomaly(anomaly) => vec![anomaly.key()],
         WitnessEvidence::Cycle(arrows) => arrows
             .iter()
-            .filter_map(|dependency| Some(dependency_cause(facts, *dependency)?.key))
+            .filter_map(|dependency| Some(key_version_of_dependency(facts, *dependency)?.key))
             .collect(),
         WitnessEvidence::NoOrder => Vec::new(),
     }
@@ -396,22 +400,23 @@ fn classify_cycle(cycle: &[TxnDependency]) -> &'static str {
 
 /// The key and version through which one transaction depends on another.
 #[derive(Clone, Copy)]
-pub(super) struct DependencyCause {
+pub(super) struct DependencyKeyVersion {
     pub(super) key: TxnKey,
     /// The version that was read or, for a ww edge, overwritten.
     pub(super) version: u32,
 }
 
-/// Returns the key and version behind a data dependency; `None` for session and real-time edges.
-fn dependency_cause(
+/// Returns the key and version that give rise to a ww, wr or rw edge. Returns `None` for session
+/// and real-time edges.
+fn key_version_of_dependency(
     facts: &TxnFacts<'_>,
     TxnDependency { from, to, kind }: TxnDependency,
-) -> Option<DependencyCause> {
+) -> Option<DependencyKeyVersion> {
     match kind {
         DependencyKind::WriteRead => {
-            let is_from_source = |version: u32| facts.writer(version) == Some(from);
+            let is_from_source = |version: u32| facts.writer_of(version) == Some(from);
             let read = facts.reads_of(to).iter().find(|read| is_from_source(read.version))?;
-            Some(DependencyCause { key: read.key, version: read.version })
+            Some(DependencyKeyVersion { key: read.key, version: read.version })
         }
         DependencyKind::ReadWrite => {
             let is_missed = |key: TxnKey, version: u32| {
@@ -420,20 +425,20 @@ fn dependency_cause(
                     return false;
                 };
                 let rank = |version: u32| facts.versions[version as usize].rank;
-                facts.writer(version).is_none()
+                facts.writer_of(version).is_none()
                     || rank(newer) == UNORDERED
                     || (rank(version) != UNORDERED && rank(newer) > rank(version))
             };
             let read =
                 facts.reads_of(from).iter().find(|read| is_missed(read.key, read.version))?;
-            Some(DependencyCause { key: read.key, version: read.version })
+            Some(DependencyKeyVersion { key: read.key, version: read.version })
         }
         DependencyKind::WriteWrite | DependencyKind::InferredWriteWrite => {
             let versions = facts.versions_of(from);
             let key = versions
                 .map(|version| facts.versions[version as usize].key)
                 .find(|&key| facts.version_of(to, key).is_some())?;
-            Some(DependencyCause { key, version: facts.version_of(from, key)? })
+            Some(DependencyKeyVersion { key, version: facts.version_of(from, key)? })
         }
         DependencyKind::SnapshotToCommit | DependencyKind::Session | DependencyKind::RealTime => {
             None
@@ -446,7 +451,7 @@ impl WitnessExplainer<'_> {
         let facts = self.facts;
         let history = facts.history;
         let (from, to) = (format!("T{}", dependency.from + 1), format!("T{}", dependency.to + 1));
-        let found = dependency_cause(facts, dependency);
+        let found = key_version_of_dependency(facts, dependency);
         match (dependency.kind, found) {
             (DependencyKind::Session, _) => {
                 format!("the same client ran {from} before {to} (session order)")
@@ -469,14 +474,14 @@ impl WitnessExplainer<'_> {
                     self.format_observed_version(dependency.from, found)
                 )
             }
-            (DependencyKind::WriteWrite, Some(DependencyCause { key, .. })) => {
+            (DependencyKind::WriteWrite, Some(DependencyKeyVersion { key, .. })) => {
                 let key = key_text(history, key);
                 format!(
                     "both wrote {key}, and reads show that {from}'s write came first (ww \
                      dependency)"
                 )
             }
-            (DependencyKind::InferredWriteWrite, Some(DependencyCause { key, .. })) => {
+            (DependencyKind::InferredWriteWrite, Some(DependencyKeyVersion { key, .. })) => {
                 let key = key_text(history, key);
                 format!(
                     "both wrote {key}, and a transaction that had already observed {from} read \
@@ -488,17 +493,19 @@ impl WitnessExplainer<'_> {
     }
 }
 
-/// Returns a violation of each of `levels` that holds for every candidate initial state.
-/// `per_initial_state` has each candidate's violations, of the same or weaker levels.
-pub(super) fn merge_violations(
-    per_initial_state: &[Vec<IsolationViolation>],
+/// Returns one violation for each of `levels` that stands whatever the initial state was.
+///
+/// The history was checked once per possible initial state, and every check failed.
+/// `violations_per_state` holds the violations of each check, which may be of weaker levels.
+pub(super) fn merge_violations_across_initial_states(
+    violations_per_state: &[Vec<IsolationViolation>],
     levels: &[IsolationLevel],
 ) -> Vec<IsolationViolation> {
     let of_level = |&level: &IsolationLevel| {
         let of_start = |violations: &Vec<IsolationViolation>| {
             violations.iter().find(|violation| level.implies(violation.level)).cloned()
         };
-        let mut found = per_initial_state.iter().filter_map(of_start);
+        let mut found = violations_per_state.iter().filter_map(of_start);
         let first = IsolationViolation { level, ..found.next()? };
         let mut transactions = first.transactions.clone();
         transactions.extend(found.flat_map(|violation| violation.transactions));

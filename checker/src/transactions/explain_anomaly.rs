@@ -2,7 +2,7 @@
 
 use super::anomaly::DirectAnomaly;
 use super::data::{MicroOp, TxnKey, TxnValue};
-use super::explain::{DependencyCause, WitnessExplainer, key_text, reads_of_key, value_text};
+use super::explain::{DependencyKeyVersion, WitnessExplainer, key_text, reads_of_key, value_text};
 
 pub(super) fn anomaly_name(anomaly: &DirectAnomaly) -> &'static str {
     match anomaly {
@@ -37,7 +37,7 @@ impl WitnessExplainer<'_> {
                 format!(
                     "{read}, but no transaction wrote {} to that key{}",
                     value(seen),
-                    self.explain_not_initial(anomaly, other)
+                    self.explain_why_not_initial_value(anomaly, other)
                 )
             }
             DirectAnomaly::DuplicateElement { reader, key: number, value: seen } => {
@@ -84,8 +84,8 @@ impl WitnessExplainer<'_> {
                 )
             }
             DirectAnomaly::LostUpdate { version, one, other, key: number } => {
-                let seen =
-                    self.format_observed_version(one, DependencyCause { key: number, version });
+                let seen = self
+                    .format_observed_version(one, DependencyKeyVersion { key: number, version });
                 format!(
                     "{} and {} both read {key} = {seen} and then both wrote {key}; neither saw \
                      the other's write, so one update is lost",
@@ -98,8 +98,9 @@ impl WitnessExplainer<'_> {
 }
 
 impl WitnessExplainer<'_> {
-    /// Explains why a value that no transaction wrote cannot be an initial value.
-    fn explain_not_initial(&self, anomaly: &DirectAnomaly, other: u32) -> String {
+    /// Explains why a value that was read, but never written, cannot simply be the key's initial
+    /// value: `other_txn` read something that contradicts this.
+    fn explain_why_not_initial_value(&self, anomaly: &DirectAnomaly, other_txn: u32) -> String {
         let DirectAnomaly::GarbageRead { reader, key, value, .. } = *anomaly else {
             return String::new();
         };
@@ -112,18 +113,23 @@ impl WitnessExplainer<'_> {
             step => subhistory.observed_list(key, *step).is_none_or(|list| !list.contains(&value)),
         };
         let found =
-            reads_of_key(subhistory, other, subhistory.key_name(key)).iter().position(differs);
-        match found.and_then(|index| self.format_read_results(other, key).into_iter().nth(index)) {
+            reads_of_key(subhistory, other_txn, subhistory.key_name(key)).iter().position(differs);
+        match found
+            .and_then(|index| self.format_read_results(other_txn, key).into_iter().nth(index))
+        {
             Some(seen) => {
-                let also = if other == reader { " also" } else { "" };
-                let who = format!("T{}{also}", other + 1);
+                let also = if other_txn == reader { " also" } else { "" };
+                let who = format!("T{}{also}", other_txn + 1);
                 format!(
                     "; it cannot be an initial value, because {who} read {} = {seen}",
                     key_text(subhistory, key)
                 )
             }
             None => {
-                format!("; it cannot be an initial value, because T{} appended first", other + 1)
+                format!(
+                    "; it cannot be an initial value, because T{} appended first",
+                    other_txn + 1
+                )
             }
         }
     }

@@ -10,7 +10,7 @@ use rustc_hash::FxHashMap;
 
 use super::anomaly::{DirectAnomalies, DirectAnomaly};
 use super::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
-use super::elements::{ElementOrigin, ListElements};
+use super::elements::{ListElementWriter, ListElements};
 use super::precedence::TxnPrecedence;
 use super::writers::{WriterIndex, WriterLookup};
 
@@ -20,7 +20,7 @@ pub(super) const INITIAL: u32 = u32::MAX;
 /// The rank of a version whose position in the version order is unknown.
 pub(super) const UNORDERED: u32 = u32::MAX;
 
-/// The state that one transaction left in one key.
+/// One version of a key: the value that a transaction left in it after its last write to that key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KeyVersion {
     pub(super) transaction: u32,
@@ -36,34 +36,38 @@ pub(super) struct ExternalRead {
     pub(super) version: u32,
 }
 
-/// The range of one key's versions in `TxnFacts::order`. Versions of known rank come first.
+/// The version order of one key, as a range of `TxnFacts::order`. The first `n_ordered` versions
+/// have a known position; the order of the rest is unknown.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionOrder {
     pub(super) begin: u32,
     pub(super) end: u32,
     pub(super) n_ordered: u32,
-    /// Whether the order was inferred from each writer reading the preceding version. That is sound
-    /// only for levels that forbid reading from later transactions.
+    /// Whether the order was inferred from read-modify-write transactions: a transaction that read
+    /// `v1` and wrote `v2` puts `v1` before `v2`. This is unsound for isolation levels that allow
+    /// reading from a later transaction.
     pub(super) is_inferred: bool,
     pub(super) is_list: bool,
 }
 
 /// A read of a value that no transaction wrote, which may be the key's initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct UnwrittenRead {
+pub(super) struct ReadOfUnwrittenValue {
     pub(super) reader: u32,
     pub(super) key: TxnKey,
     pub(super) value: TxnValue,
 }
 
-/// The error for a value that was read and that two transactions wrote to the same key.
+/// Error: two transactions wrote the same value to a key, so a read of it could have observed
+/// either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct DuplicateWrite {
     pub(super) key: TxnKey,
     pub(super) value: TxnValue,
 }
 
-/// The versions, reads and orders that a history establishes regardless of the isolation level.
+/// Facts inferred from a history that hold at every isolation level: which transactions committed,
+/// which version each read observed, and each key's version order.
 pub(super) struct TxnFacts<'a> {
     pub(super) history: &'a TxnHistory,
     /// Whether each transaction committed: it succeeded, or its outcome is unknown and one of its
@@ -75,36 +79,39 @@ pub(super) struct TxnFacts<'a> {
     pub(super) first_read: Vec<u32>,
     pub(super) keys: Vec<VersionOrder>,
     pub(super) order: Vec<u32>,
-    /// For each version, the version written by a transaction that read it; otherwise [`INITIAL`].
+    /// For each version, the next version of its key, if a transaction read the one and then wrote
+    /// the other. Otherwise [`INITIAL`].
     pub(super) successors: Vec<u32>,
     pub(super) times: TxnPrecedence,
     pub(super) anomalies: DirectAnomalies,
-    pub(super) initial_value_read: Option<UnwrittenRead>,
-    /// For each list, a reader that observed fewer elements than its presumed initial contents.
-    pub(super) initial_list_refuters: FxHashMap<TxnKey, u32>,
-    /// Polled periodically for cancellation. Levels undecided at that point stay unknown.
+    pub(super) initial_value_read: Option<ReadOfUnwrittenValue>,
+    /// Maps a list key to a transaction whose read lacks some of the list's presumed initial
+    /// elements. Such a read contradicts the presumption that the list started with them.
+    pub(super) reads_missing_initial_elements: FxHashMap<TxnKey, u32>,
+    /// Callback that returns `true` to cancel the check. Isolation levels that are not yet decided
+    /// are then reported as unknown.
     pub(super) stop: Option<&'a (dyn Fn() -> bool + Sync)>,
 }
 
-/// A read together with its transaction's earlier writes to the same key.
+/// A read of `key` by `transaction`, and what that transaction had already written to the key.
 #[derive(Clone, Copy)]
-struct ReadContext {
+struct ReadWithOwnWrites {
     transaction: u32,
     key: TxnKey,
-    own: OwnWrites,
+    own: TxnWritesToKey,
 }
 
-/// The writes that the current transaction has made to one key so far.
+/// The number of writes that one transaction has made to one key so far, and the latest value.
 #[derive(Clone, Copy)]
-struct OwnWrites {
+struct TxnWritesToKey {
     transaction: u32,
     n_writes: u32,
     newest: TxnValue,
 }
 
-impl Default for OwnWrites {
-    fn default() -> OwnWrites {
-        OwnWrites { transaction: u32::MAX, n_writes: 0, newest: TxnValue(0) }
+impl Default for TxnWritesToKey {
+    fn default() -> TxnWritesToKey {
+        TxnWritesToKey { transaction: u32::MAX, n_writes: 0, newest: TxnValue(0) }
     }
 }
 
@@ -116,7 +123,7 @@ impl<'a> TxnFacts<'a> {
     pub(super) fn from_history(history: &'a TxnHistory) -> Result<TxnFacts<'a>, DuplicateWrite> {
         let writers = WriterIndex::new(history);
         let elements = ListElements::new(history, &writers)?;
-        let committed = infer_committed(history, &writers, &elements)?;
+        let committed = infer_which_txns_committed(history, &writers, &elements)?;
         let mut facts = TxnFacts {
             history,
             versions: Vec::new(),
@@ -130,14 +137,14 @@ impl<'a> TxnFacts<'a> {
             committed,
             anomalies: DirectAnomalies::default(),
             initial_value_read: None,
-            initial_list_refuters: FxHashMap::default(),
+            reads_missing_initial_elements: FxHashMap::default(),
             stop: None,
         };
-        facts.find_versions();
-        facts.find_reads(&writers, &elements);
-        facts.order_lists(&elements);
+        facts.collect_committed_versions();
+        facts.match_reads_to_versions(&writers, &elements);
+        facts.infer_list_version_orders(&elements);
         facts.group_versions_by_key();
-        facts.order_registers();
+        facts.infer_register_version_orders();
         Ok(facts)
     }
 
@@ -146,7 +153,7 @@ impl<'a> TxnFacts<'a> {
     }
 
     /// Returns whether the caller has cancelled the check.
-    pub(super) fn is_stopped(&self) -> bool {
+    pub(super) fn is_check_cancelled(&self) -> bool {
         self.stop.is_some_and(|stop| stop())
     }
 
@@ -170,23 +177,24 @@ impl<'a> TxnFacts<'a> {
     }
 
     /// Returns the versions of `key` whose order is known, oldest first.
-    pub(super) fn ordered_versions(&self, key: TxnKey) -> &[u32] {
+    pub(super) fn versions_with_known_order(&self, key: TxnKey) -> &[u32] {
         let order = self.keys[key.0 as usize];
         &self.order[order.begin as usize..(order.begin + order.n_ordered) as usize]
     }
 
-    /// Returns the versions of `key` that follow the ordered ones in an unknown order.
+    /// Returns the versions of `key` whose relative order is unknown. They come after all versions
+    /// whose order is known.
     pub(super) fn unordered_versions(&self, key: TxnKey) -> &[u32] {
         let order = self.keys[key.0 as usize];
         &self.order[(order.begin + order.n_ordered) as usize..order.end as usize]
     }
 
     /// Returns the transaction that wrote `version`, or `None` for [`INITIAL`].
-    pub(super) fn writer(&self, version: u32) -> Option<u32> {
+    pub(super) fn writer_of(&self, version: u32) -> Option<u32> {
         self.versions.get(version as usize).map(|version| version.transaction)
     }
 
-    fn find_versions(&mut self) {
+    fn collect_committed_versions(&mut self) {
         for transaction in 0..self.history.len() as u32 {
             let begin = self.versions.len();
             self.first_version.push(begin as u32);
@@ -212,9 +220,9 @@ impl<'a> TxnFacts<'a> {
         self.first_version.push(self.versions.len() as u32);
     }
 
-    fn find_reads(&mut self, writers: &WriterIndex, elements: &ListElements) {
-        let mut own = vec![OwnWrites::default(); self.history.n_keys()];
-        let mut unwritten: Vec<UnwrittenRead> = Vec::new();
+    fn match_reads_to_versions(&mut self, writers: &WriterIndex, elements: &ListElements) {
+        let mut own = vec![TxnWritesToKey::default(); self.history.n_keys()];
+        let mut unwritten: Vec<ReadOfUnwrittenValue> = Vec::new();
         for transaction in 0..self.history.len() as u32 {
             self.first_read.push(self.reads.len() as u32);
             if self.history.transactions[transaction as usize].outcome != Outcome::Ok {
@@ -224,14 +232,14 @@ impl<'a> TxnFacts<'a> {
                 let key = packed.key();
                 let mine = &mut own[key.0 as usize];
                 if mine.transaction != transaction {
-                    *mine = OwnWrites { transaction, ..OwnWrites::default() };
+                    *mine = TxnWritesToKey { transaction, ..TxnWritesToKey::default() };
                 }
                 if let MicroOp::Append(value) | MicroOp::Write(value) = packed.op() {
                     mine.n_writes += 1;
                     mine.newest = value;
                     continue;
                 }
-                let context = ReadContext { transaction, key, own: *mine };
+                let context = ReadWithOwnWrites { transaction, key, own: *mine };
                 let seen = if self.history.longest_lists[key.0 as usize].is_empty()
                     && !matches!(packed.op(), MicroOp::ReadDivergent(_))
                 {
@@ -247,19 +255,19 @@ impl<'a> TxnFacts<'a> {
             }
         }
         self.first_read.push(self.reads.len() as u32);
-        self.check_unwritten_reads(&unwritten);
+        self.check_initial_register_values(&unwritten);
     }
 
-    /// Returns the version observed by a read of a register or of an always-empty list, or `None`
-    /// if the transaction read its own write.
+    /// Returns the version that a register read observed, or `None` if the transaction read its own
+    /// write. Also handles list keys that every read found empty.
     fn resolve_register_read(
         &mut self,
-        context: ReadContext,
+        context: ReadWithOwnWrites,
         packed: PackedMicroOp,
         writers: &WriterIndex,
-        unwritten: &mut Vec<UnwrittenRead>,
+        unwritten: &mut Vec<ReadOfUnwrittenValue>,
     ) -> Result<Option<u32>, DirectAnomaly> {
-        let ReadContext { transaction: reader, key, own } = context;
+        let ReadWithOwnWrites { transaction: reader, key, own } = context;
         let value = match packed.op() {
             MicroOp::ReadValue(value) => value,
             _ if own.n_writes > 0 => return Err(DirectAnomaly::MissedOwnWrite { reader, key }),
@@ -270,7 +278,7 @@ impl<'a> TxnFacts<'a> {
                 return Ok(None);
             }
             if writers.find(self.history, key, value) == WriterLookup::Unwritten {
-                unwritten.push(UnwrittenRead { reader, key, value });
+                unwritten.push(ReadOfUnwrittenValue { reader, key, value });
             }
             return Err(DirectAnomaly::MissedOwnWrite { reader, key });
         }
@@ -278,7 +286,7 @@ impl<'a> TxnFacts<'a> {
             WriterLookup::Unique(writer) => writer,
             // A value with several writers was already rejected as a `DuplicateWrite`.
             WriterLookup::Unwritten | WriterLookup::Ambiguous => {
-                unwritten.push(UnwrittenRead { reader, key, value });
+                unwritten.push(ReadOfUnwrittenValue { reader, key, value });
                 return Ok(Some(INITIAL));
             }
         };
@@ -287,7 +295,7 @@ impl<'a> TxnFacts<'a> {
             Err(DirectAnomaly::FutureRead { reader, key, value })
         } else if !self.committed[other as usize] {
             Err(DirectAnomaly::AbortedRead { reader, writer: other, key, value })
-        } else if !writer.is_last() {
+        } else if !writer.is_last_write_to_key() {
             Err(DirectAnomaly::IntermediateRead { reader, writer: other, key, value })
         } else {
             Ok(self.version_of(other, key))
@@ -297,36 +305,36 @@ impl<'a> TxnFacts<'a> {
     /// Returns the version that a list read observed, ignoring the reader's own appends.
     fn resolve_list_read(
         &mut self,
-        context: ReadContext,
+        context: ReadWithOwnWrites,
         packed: PackedMicroOp,
         writers: &WriterIndex,
         elements: &ListElements,
     ) -> Result<Option<u32>, DirectAnomaly> {
-        let ReadContext { transaction: reader, key, own } = context;
+        let ReadWithOwnWrites { transaction: reader, key, own } = context;
         let length = match packed.op() {
             MicroOp::ReadPrefix(length) => length as usize,
             MicroOp::ReadNull => 0,
             MicroOp::ReadDivergent(index) => {
                 let has_aborted = self.history.first_aborted.contains_key(&index);
                 if has_aborted
-                    && self.observed_prefix_len(key, packed.op()) < elements.n_unwritten(key)
+                    && self.observed_prefix_len(key, packed.op()) < elements.n_initial_elements(key)
                 {
-                    self.initial_list_refuters.entry(key).or_insert(reader);
+                    self.reads_missing_initial_elements.entry(key).or_insert(reader);
                 }
-                return Err(self.classify_divergent_read(reader, key, index, writers));
+                return Err(self.classify_non_prefix_read(reader, key, index, writers));
             }
             _ => return Err(DirectAnomaly::IncompatibleOrder { reader, key }),
         };
-        if length < elements.n_unwritten(key) {
-            self.initial_list_refuters.entry(key).or_insert(reader);
+        if length < elements.n_initial_elements(key) {
+            self.reads_missing_initial_elements.entry(key).or_insert(reader);
         }
         let seen = &elements.for_key(key)[..length];
         let others = length.checked_sub(own.n_writes as usize);
-        let is_own = |(nth, element): (usize, &ElementOrigin)| match element {
-            ElementOrigin::Written(writer) => {
-                writer.transaction == reader && writer.nth() as usize == nth
+        let is_own = |(nth, element): (usize, &ListElementWriter)| match element {
+            ListElementWriter::Written(writer) => {
+                writer.transaction == reader && writer.n_earlier_writes() as usize == nth
             }
-            ElementOrigin::Unwritten => false,
+            ListElementWriter::Unwritten => false,
         };
         let Some(others) = others.filter(|&others| seen[others..].iter().enumerate().all(is_own))
         else {
@@ -334,17 +342,17 @@ impl<'a> TxnFacts<'a> {
         };
         let value_at = |index: usize| self.history.longest_lists[key.0 as usize][index];
         if let Some((index, writer)) =
-            elements.first_aborted(key).filter(|(index, _)| *index < others)
+            elements.first_aborted_element(key).filter(|(index, _)| *index < others)
         {
             return Err(DirectAnomaly::AbortedRead { reader, writer, key, value: value_at(index) });
         }
         let Some(index) = others.checked_sub(1) else { return Ok(Some(INITIAL)) };
         match seen[index] {
-            ElementOrigin::Unwritten => Ok(Some(INITIAL)),
-            ElementOrigin::Written(writer) if writer.transaction == reader => {
+            ListElementWriter::Unwritten => Ok(Some(INITIAL)),
+            ListElementWriter::Written(writer) if writer.transaction == reader => {
                 Err(DirectAnomaly::FutureRead { reader, key, value: value_at(index) })
             }
-            ElementOrigin::Written(writer) if !writer.is_last() => {
+            ListElementWriter::Written(writer) if !writer.is_last_write_to_key() => {
                 let value = value_at(index);
                 Err(DirectAnomaly::IntermediateRead {
                     reader,
@@ -353,19 +361,20 @@ impl<'a> TxnFacts<'a> {
                     value,
                 })
             }
-            ElementOrigin::Written(writer) => Ok(self.version_of(writer.transaction, key)),
+            ListElementWriter::Written(writer) => Ok(self.version_of(writer.transaction, key)),
         }
     }
 
-    /// Returns the anomaly of a read whose list is not a prefix of the key's longest list.
-    fn classify_divergent_read(
+    /// Determines which anomaly a list read shows, given that it is not a prefix of the longest
+    /// list read from `key`.
+    fn classify_non_prefix_read(
         &self,
         reader: u32,
         key: TxnKey,
-        index: u32,
+        list_index: u32,
         writers: &WriterIndex,
     ) -> DirectAnomaly {
-        let list = &self.history.divergent_lists[index as usize];
+        let list = &self.history.divergent_lists[list_index as usize];
         if let Some(value) = writers.first_duplicate(key, list) {
             return DirectAnomaly::DuplicateElement { reader, key, value };
         }
@@ -379,7 +388,7 @@ impl<'a> TxnFacts<'a> {
                 _ => {}
             }
         }
-        let aborted = self.history.first_aborted.get(&index).copied();
+        let aborted = self.history.first_aborted.get(&list_index).copied();
         match aborted.map(|value| (value, writers.find(self.history, key, value))) {
             Some((value, WriterLookup::Unique(writer))) => {
                 DirectAnomaly::AbortedRead { reader, writer: writer.transaction, key, value }
@@ -388,16 +397,17 @@ impl<'a> TxnFacts<'a> {
         }
     }
 
-    /// Decides whether register values that no transaction wrote can be initial values. That
-    /// requires a single such value per key and no read of null.
-    fn check_unwritten_reads(&mut self, unwritten: &[UnwrittenRead]) {
-        if unwritten.is_empty() {
+    /// Decides whether values that were read but never written can be initial values. A register
+    /// has only one initial value, so this fails if another read of it returned null or a different
+    /// unwritten value.
+    fn check_initial_register_values(&mut self, unwritten_reads: &[ReadOfUnwrittenValue]) {
+        if unwritten_reads.is_empty() {
             return;
         }
-        let mut first: FxHashMap<TxnKey, UnwrittenRead> = FxHashMap::default();
+        let mut first: FxHashMap<TxnKey, ReadOfUnwrittenValue> = FxHashMap::default();
         // For each key, a transaction that observed a different initial state.
         let mut refuted: FxHashMap<TxnKey, u32> = FxHashMap::default();
-        for &found in unwritten {
+        for &found in unwritten_reads {
             if first.entry(found.key).or_insert(found).value != found.value {
                 refuted.entry(found.key).or_insert(found.reader);
             }
@@ -410,8 +420,8 @@ impl<'a> TxnFacts<'a> {
                 }
             }
         }
-        for &found in unwritten {
-            let UnwrittenRead { reader, key, value } = found;
+        for &found in unwritten_reads {
+            let ReadOfUnwrittenValue { reader, key, value } = found;
             let other = match refuted.get(&key) {
                 _ if self.history.starts_empty => reader,
                 // Two different candidate values refute each other.
@@ -428,7 +438,7 @@ impl<'a> TxnFacts<'a> {
 }
 
 /// Returns whether each transaction committed: it succeeded, or is indeterminate and was observed.
-fn infer_committed(
+fn infer_which_txns_committed(
     history: &TxnHistory,
     writers: &WriterIndex,
     elements: &ListElements,
@@ -442,7 +452,7 @@ fn infer_committed(
         }
     };
     for element in elements.as_slice() {
-        if let ElementOrigin::Written(writer) = element {
+        if let ListElementWriter::Written(writer) = element {
             mark_observed(writer.transaction);
         }
     }

@@ -38,10 +38,10 @@ impl TxnHistory {
         Ok(())
     }
 
-    /// Recomputes the longest list of each key with divergent reads, ignoring aborted appends. An
-    /// aborted element that is observed and later disappears makes otherwise compatible lists
-    /// diverge.
-    pub(super) fn exclude_aborted_elements(&mut self) {
+    /// Recomputes a key's longest observed list, ignoring elements that aborted transactions
+    /// appended. Such an element can appear in one read and vanish from the next, so that the reads
+    /// only seem to disagree. Keys whose reads already agree are skipped.
+    pub(super) fn recompute_lists_without_aborted_appends(&mut self) {
         if self.divergent_lists.is_empty() {
             return;
         }

@@ -8,13 +8,14 @@ use super::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnReadResult,
 };
 use crate::history::History;
-use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, returns_different_value};
+use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, write_value_differs};
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 
-/// Returns the transactions of `history`, or `None` if it is empty or has other operations.
-/// `starts_empty` declares that the store was initially empty.
+/// Parses a history that consists only of `txn` operations. Returns `None` if it is empty or
+/// contains any other operation. Set `starts_empty` if the store is known to have been empty at the
+/// start.
 pub fn parse_transactions(
     history: &History,
     starts_empty: bool,
@@ -27,13 +28,12 @@ pub fn parse_transactions(
     let mut written: FxHashSet<String> = FxHashSet::default();
     let mut is_basic = true;
     for operation in &history.operations {
-        let text = history.value(micro_ops_value(operation));
+        let text = history.value(micro_op_list_id(operation));
         let ops = parse_micro_ops(&text)?;
-        if micro_ops_value(operation) != operation.argument {
+        if micro_op_list_id(operation) != operation.argument {
             let request = history.value(operation.argument);
             let mut both = parse_micro_ops(&request).unwrap_or_default().into_iter().zip(&ops);
-            is_basic &=
-                !both.any(|(request, response)| returns_different_value(request, *response));
+            is_basic &= !both.any(|(request, response)| write_value_differs(request, *response));
         }
         for [function, key, _] in ops {
             match MicroOpKind::from_json(function) {
@@ -43,13 +43,14 @@ pub fn parse_transactions(
             }
         }
     }
-    let mut builder = builder_for(history, starts_empty);
+    let mut builder = new_txn_history_builder(history, starts_empty);
     if !is_basic {
-        return ambiguous::parse_extended_history(history, builder, &written);
+        return ambiguous::parse_txn_history(history, builder, &written);
     }
     for operation in in_completion_order(history) {
         let is_ok = operation.outcome == Outcome::Ok;
-        for [function, name, text] in parse_micro_ops(&history.value(micro_ops_value(operation)))? {
+        for [function, name, text] in parse_micro_ops(&history.value(micro_op_list_id(operation)))?
+        {
             let key = builder.key(name);
             match MicroOpKind::from_json(function)? {
                 MicroOpKind::Append => {
@@ -79,8 +80,9 @@ pub fn parse_transactions(
     Some(builder.finish())
 }
 
-/// Returns an empty builder with the clock error, initial state and clients of `history`.
-pub(super) fn builder_for(history: &History, starts_empty: bool) -> TxnHistoryBuilder {
+/// Returns a builder with no transactions yet. It copies the clock error bound, the initial state
+/// and the process-to-client mapping from `history`.
+pub(super) fn new_txn_history_builder(history: &History, starts_empty: bool) -> TxnHistoryBuilder {
     let mut builder = TxnHistoryBuilder::new(history.clock_error_ns());
     if starts_empty {
         builder.assume_empty_start();
@@ -92,20 +94,23 @@ pub(super) fn builder_for(history: &History, starts_empty: bool) -> TxnHistoryBu
     let mut first: FxHashMap<&str, u64> = FxHashMap::default();
     for (&process, name) in &history.process_names {
         let own = name.parse().ok().filter(|own| !history.process_names.contains_key(own));
-        builder.set_client(process, *first.entry(name).or_insert(own.unwrap_or(process)));
+        builder
+            .link_process_to_client(process, *first.entry(name).or_insert(own.unwrap_or(process)));
     }
     builder
 }
 
-/// Returns the value that lists a transaction's micro-operations. For a successful transaction this
-/// is the response, which is complete and may be spelled differently from the request.
-fn micro_ops_value(operation: &Operation) -> ValueId {
+/// Returns the ID of a transaction's JSON list of micro-operations. The list comes from the
+/// response if the transaction succeeded, because that includes the values read. Otherwise it comes
+/// from the request.
+fn micro_op_list_id(operation: &Operation) -> ValueId {
     let is_ok = operation.outcome == Outcome::Ok;
     operation.observed().filter(|_| is_ok).unwrap_or(operation.argument)
 }
 
-/// Returns the operations in completion line order, with pending ones last. The line scanner uses
-/// the same order, and the ids of keys and lists depend on it.
+/// Returns the operations sorted by the line of their completion, with pending ones last. Key and
+/// list IDs are assigned in this order, so it must match the parser that reads transactions
+/// directly from a file.
 fn in_completion_order(history: &History) -> impl Iterator<Item = &Operation> {
     let mut ended: Vec<&Operation> = history.operations.iter().collect();
     ended.light_sort_by_key(|one| (one.complete_line().unwrap_or(u64::MAX), one.invoke_line()));

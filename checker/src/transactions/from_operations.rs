@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnReadResult,
 };
-use super::from_history::{builder_for, completion_of, parse_transactions};
+use super::from_history::{completion_of, new_txn_history_builder, parse_transactions};
 use crate::history::History;
 use crate::history::micro_operations::MicroOpKind;
 use crate::history::operation::{OpFunction, Operation};
@@ -23,10 +23,12 @@ use crate::history::values::ValueId;
 pub struct ConvertedOperations {
     /// The converted transactions, in invocation order.
     pub transactions: TxnHistory,
-    /// Describes a compare-and-set that may or may not have taken effect. Its read is not checked,
-    /// so a level that appears to hold is not proved.
+    /// Description of an indeterminate compare-and-set, if the history has one. The checker ignores
+    /// its expected value. Violations are then still found, but an isolation level cannot be proved
+    /// to hold.
     pub open: Option<String>,
-    /// Number of failed compare-and-sets that report no observed value and so constrain nothing.
+    /// Number of failed compare-and-sets that did not report the value they saw. They give the
+    /// checker no information.
     pub n_silent: usize,
 }
 
@@ -74,27 +76,27 @@ pub fn convert_operations(
     starts_empty: bool,
 ) -> Result<ConvertedOperations, TxnConversionError> {
     let converter = OperationConverter::new(history)?;
-    let mut builder = builder_for(history, starts_empty);
+    let mut builder = new_txn_history_builder(history, starts_empty);
     let (mut open, mut n_silent) = (None, 0);
     for operation in &history.operations {
         let mut add_transaction = |accesses: &[TextMicroOp<'_>], outcome: Outcome| {
             accesses.iter().for_each(|access| converter.add_to_builder(&mut builder, access));
             builder.end(TxnCompletion { outcome, ..completion_of(operation) });
         };
-        let accesses = converter.key_accesses(operation)?;
+        let accesses = converter.to_micro_ops(operation)?;
         let is_cas = operation.f == OpFunction::Cas;
         match operation.outcome {
             Outcome::Fail => {
                 if let Some(seen) = operation.observed().filter(|_| is_cas) {
                     add_transaction(
-                        &[converter.key_access(operation, TextMicroOpKind::Read, seen)],
+                        &[converter.build_micro_op(operation, TextMicroOpKind::Read, seen)],
                         Outcome::Ok,
                     );
                 }
                 n_silent += usize::from(is_cas && operation.observed().is_none());
                 // If another operation wrote the same value, reads are attributed to that one.
                 let is_sole_writer =
-                    |access: &TextMicroOp<'_>| converter.count_writers(access) == 0;
+                    |access: &TextMicroOp<'_>| converter.n_possible_writers_of_value(access) == 0;
                 let writes: Vec<TextMicroOp<'_>> = accesses
                     .into_iter()
                     .filter(|access| access.kind != TextMicroOpKind::Read && is_sole_writer(access))
@@ -105,9 +107,13 @@ pub fn convert_operations(
             }
             // A compare-and-set whose write was observed must have read its expected value.
             Outcome::Unknown
-                if is_cas && accesses.last().is_some_and(|new| converter.is_observed(new)) =>
+                if is_cas
+                    && accesses.last().is_some_and(|new| converter.was_value_observed(new)) =>
             {
-                if accesses.last().is_some_and(|new| converter.count_writers(new) == 1) {
+                if accesses
+                    .last()
+                    .is_some_and(|new| converter.n_possible_writers_of_value(new) == 1)
+                {
                     add_transaction(&accesses, Outcome::Ok);
                 } else {
                     open.get_or_insert_with(|| {
@@ -133,8 +139,9 @@ pub fn convert_operations(
     Ok(ConvertedOperations { transactions: builder.finish()?, open, n_silent })
 }
 
-/// Returns the transactions of a history of transactions or plain operations, or `None` for any
-/// other history. Level proofs index transactions in this order.
+/// Returns the history as transactions; a standalone read or write becomes a transaction of its
+/// own. Returns `None` if an operation cannot be converted. Isolation proofs identify transactions
+/// by their index in the result.
 pub fn extract_transactions(history: &History, starts_empty: bool) -> Option<TxnHistory> {
     match parse_transactions(history, starts_empty) {
         Some(read) => read.ok(),
@@ -142,12 +149,12 @@ pub fn extract_transactions(history: &History, starts_empty: bool) -> Option<Txn
     }
 }
 
-/// The history-wide information that is needed to convert a single operation.
+/// Converts operations to transactions, using facts collected from the whole history.
 struct OperationConverter<'h> {
     history: &'h History,
     /// The key name used for operations that have no key.
     default_key: String,
-    /// Keys that are registers. A register may hold a list.
+    /// Keys that are overwritten rather than appended to. Their values may still be lists.
     registers: FxHashSet<String>,
     /// The number of operations that may have written each value to each key.
     writer_counts: FxHashMap<KeyValueText, usize>,
@@ -172,7 +179,7 @@ impl<'h> OperationConverter<'h> {
         let is_doubtful = |one: &Operation| one.outcome != Outcome::Ok && one.f != OpFunction::Read;
         let has_doubts = history.operations.iter().any(is_doubtful);
         for operation in &history.operations {
-            for access in converter.key_accesses(operation)? {
+            for access in converter.to_micro_ops(operation)? {
                 if access.kind == TextMicroOpKind::Write
                     && !converter.registers.contains(&*access.key)
                 {
@@ -191,25 +198,25 @@ impl<'h> OperationConverter<'h> {
             if let Some(seen) = operation.observed().filter(|_| {
                 has_doubts && operation.f == OpFunction::Cas && operation.outcome == Outcome::Fail
             }) {
-                let access = converter.key_access(operation, TextMicroOpKind::Read, seen);
+                let access = converter.build_micro_op(operation, TextMicroOpKind::Read, seen);
                 converter.observed.insert((access.key.into_owned(), access.value.into_owned()));
             }
         }
         Ok(converter)
     }
 
-    fn count_writers(&self, access: &TextMicroOp<'_>) -> usize {
+    fn n_possible_writers_of_value(&self, access: &TextMicroOp<'_>) -> usize {
         // The initial state counts as a write of null.
         let initial = usize::from(access.value == "null");
         let key_value = (access.key.to_string(), access.value.to_string());
         initial + self.writer_counts.get(&key_value).copied().unwrap_or(0)
     }
 
-    fn is_observed(&self, access: &TextMicroOp<'_>) -> bool {
+    fn was_value_observed(&self, access: &TextMicroOp<'_>) -> bool {
         self.observed.contains(&(access.key.to_string(), access.value.to_string()))
     }
 
-    fn key_access(
+    fn build_micro_op(
         &self,
         operation: &Operation,
         kind: TextMicroOpKind,
@@ -222,16 +229,16 @@ impl<'h> OperationConverter<'h> {
         TextMicroOp { kind, key, value: self.history.value(value) }
     }
 
-    /// Returns the accesses that `operation` makes if it takes effect. The result of a read is
-    /// known only if the operation succeeded.
-    fn key_accesses(
+    /// Returns the micro-operations that `operation` performs if it takes effect. A read is
+    /// included only if it succeeded, since its result is otherwise unknown.
+    fn to_micro_ops(
         &self,
         operation: &Operation,
     ) -> Result<Vec<TextMicroOp<'h>>, TxnConversionError> {
         let history = self.history;
         let is_ok = operation.outcome == Outcome::Ok;
         let access =
-            |kind: TextMicroOpKind, value: ValueId| self.key_access(operation, kind, value);
+            |kind: TextMicroOpKind, value: ValueId| self.build_micro_op(operation, kind, value);
         let unknown = || TxnConversionError::Function {
             function: history.function(operation).to_owned(),
             line: operation.invoke_line(),

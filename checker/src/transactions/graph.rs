@@ -21,8 +21,8 @@ pub(super) enum DependencyKind {
     Session,
     /// The source completed before the target was invoked.
     RealTime,
-    /// Inferred ww: both wrote a key, and a third transaction that saw the source read the key from
-    /// the target.
+    /// A ww edge inferred from a read. Both transactions wrote the key. A third transaction saw the
+    /// source's effects but read the target's version, so the target's write must be the later one.
     InferredWriteWrite,
 }
 

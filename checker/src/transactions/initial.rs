@@ -14,9 +14,9 @@ pub(super) struct InitialKeyState {
     pub(super) list: Vec<TxnValue>,
 }
 
-/// Returns the initial state of each key that did not start empty. If reads disagree, no initial
-/// state is valid, so the choice does not matter.
-pub(super) fn states(history: &TxnHistory) -> FxHashMap<TxnKey, InitialKeyState> {
+/// Infers the initial state of each key that did not start empty. If reads imply different initial
+/// states, any one of them is returned, since none can explain all the reads.
+pub(super) fn infer_initial_states(history: &TxnHistory) -> FxHashMap<TxnKey, InitialKeyState> {
     let mut starts: FxHashMap<TxnKey, InitialKeyState> = FxHashMap::default();
     if history.starts_empty {
         return starts;

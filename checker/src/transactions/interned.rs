@@ -22,10 +22,10 @@ impl TxnStringInterner {
 
     /// Returns the id of `text`, if it has been interned.
     pub(super) fn find(&self, text: &str) -> Option<u32> {
-        self.find_hashed(text, hash_of(text))
+        self.find_with_hash(text, hash_of(text))
     }
 
-    fn find_hashed(&self, text: &str, hash: u32) -> Option<u32> {
+    fn find_with_hash(&self, text: &str, hash: u32) -> Option<u32> {
         let mut same = self.newest.get(&hash).copied().unwrap_or(u32::MAX);
         while same != u32::MAX {
             if self.resolve(same) == text {
@@ -39,21 +39,22 @@ impl TxnStringInterner {
     /// Returns the id of `text`, interning it if it is new.
     pub(super) fn intern(&mut self, text: &str) -> u32 {
         let hash = hash_of(text);
-        if let Some(id) = self.find_hashed(text, hash) {
+        if let Some(id) = self.find_with_hash(text, hash) {
             return id;
         }
-        let id = self.push(text);
+        let id = self.push_to_buffer(text);
         self.older.push(self.newest.insert(hash, id).unwrap_or(u32::MAX));
         id
     }
 
-    /// Stores `text` under a new id that [`TxnStringInterner::intern`] never returns.
-    pub(super) fn push_distinct(&mut self, text: &str) -> u32 {
+    /// Stores `text` under a new id, even if it is already stored. Later lookups of `text` do not
+    /// find this id.
+    pub(super) fn push_without_deduplication(&mut self, text: &str) -> u32 {
         self.older.push(u32::MAX);
-        self.push(text)
+        self.push_to_buffer(text)
     }
 
-    fn push(&mut self, text: &str) -> u32 {
+    fn push_to_buffer(&mut self, text: &str) -> u32 {
         self.bytes.push_str(text);
         self.ends.push(self.bytes.len());
         self.ends.len() as u32 - 1

@@ -20,7 +20,7 @@ pub(crate) type TxnIntervals = Vec<[u64; 2]>;
 
 /// A read that returned a written number as a string, or a written string as a number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct QuotingMismatch {
+pub(crate) struct NumberStringMismatch {
     /// The line number of the read's completion.
     pub(crate) line: u32,
     /// The value as it was written.
@@ -30,8 +30,10 @@ pub(crate) struct QuotingMismatch {
 }
 
 impl TxnHistory {
-    /// Returns the times adjusted to increase strictly in line order.
-    pub(crate) fn times_in_line_order(&self) -> TxnIntervals {
+    /// Returns each transaction's invocation and completion time, adjusted to agree with the order
+    /// of lines in the file. A time that is not later than the previous line's is moved to just
+    /// after it.
+    pub(crate) fn intervals_in_line_order(&self) -> TxnIntervals {
         let mut events: Vec<(u32, u32, bool)> = Vec::with_capacity(2 * self.len());
         for (txn, transaction) in (0..).zip(&self.transactions) {
             events.push((transaction.lines[0], txn, false));
@@ -52,21 +54,23 @@ impl TxnHistory {
     }
 
     /// Returns the current invocation and completion times.
-    pub(crate) fn times(&self) -> TxnIntervals {
+    pub(crate) fn txn_intervals(&self) -> TxnIntervals {
         self.transactions.iter().map(|one| [one.invoked_ns, one.returned_ns]).collect()
     }
 
-    /// Replaces the times. The new times must preserve the invocation order.
-    pub(crate) fn set_times(&mut self, times: &TxnIntervals) {
+    /// Replaces each transaction's invocation and completion time. The transactions must stay in
+    /// invocation order.
+    pub(crate) fn set_txn_intervals(&mut self, times: &TxnIntervals) {
         for (transaction, times) in self.transactions.iter_mut().zip(times) {
             [transaction.invoked_ns, transaction.returned_ns] = *times;
         }
     }
 
-    /// Returns the first read that returned a written number as a string, or the reverse. Returns
-    /// `None` if numeric strings were both written and read, since they are then real strings.
-    pub(crate) fn find_quoting_mismatch(&self) -> Option<QuotingMismatch> {
-        let numbers = self.numeric_strings();
+    /// Finds the first read that returned `"5"` where `5` was written, or the reverse. Returns
+    /// `None` if a string such as `"5"` was both written and read, because the quotes are then
+    /// intended.
+    pub(crate) fn find_quoting_mismatch(&self) -> Option<NumberStringMismatch> {
+        let numbers = self.numeric_strings_to_numbers();
         if numbers.is_empty() {
             return None;
         }
@@ -101,7 +105,7 @@ impl TxnHistory {
                             return None;
                         }
                     } else if let Some(&other) = others.get(&value).filter(|_| found.is_none()) {
-                        found = Some(QuotingMismatch {
+                        found = Some(NumberStringMismatch {
                             line: transaction.lines[1],
                             written: self.value_text(other),
                             returned: self.value_text(value),
@@ -113,9 +117,10 @@ impl TxnHistory {
         found
     }
 
-    /// Returns whether read or written values may be wrapped in an envelope: none of the first
-    /// values read was ever written, and not all values are numbers.
-    pub(crate) fn may_have_wrapped_values(&self) -> bool {
+    /// Returns whether reads and writes seem to encode values differently, such as `{"value": 5}`
+    /// and `5`. That is assumed if the history has non-numeric values and no sampled read returned
+    /// a written value.
+    pub(crate) fn reads_never_match_writes(&self) -> bool {
         let reads = (0..self.len() as u32)
             .filter(|&txn| self.transactions[txn as usize].outcome == Outcome::Ok)
             .flat_map(|txn| self.ops_of(txn));
@@ -132,11 +137,12 @@ impl TxnHistory {
         has_texts && !seen.is_empty() && !self.micro_ops.iter().any(is_seen)
     }
 
-    /// Maps each numeric string to the value of its number, if the history may contain that number.
-    fn numeric_strings(&self) -> FxHashMap<TxnValue, Option<TxnValue>> {
+    /// Maps each numeric string in the history, such as `"5"`, to the number `5`. The entry is
+    /// `None` if that number has no value ID in this history.
+    fn numeric_strings_to_numbers(&self) -> FxHashMap<TxnValue, Option<TxnValue>> {
         let of_text = |(value, text): (TxnValue, &str)| {
             let number = unquote_scalar(text)?;
-            Some((value, self.find_value(number)))
+            Some((value, self.find_integer_value(number)))
         };
         self.text_values().filter_map(of_text).collect()
     }
@@ -146,7 +152,7 @@ impl TxnHistory {
     /// # Errors
     /// The same as for [`TxnHistoryBuilder::finish`].
     pub(crate) fn with_numbers_unquoted(&self) -> Result<TxnHistory, TxnHistoryError> {
-        let mut builder = TxnHistoryBuilder::with_settings_of(self);
+        let mut builder = TxnHistoryBuilder::with_same_settings_as(self);
         let mut known: FxHashMap<TxnValue, TxnValue> = FxHashMap::default();
         let mut unquote = |builder: &mut TxnHistoryBuilder, value: TxnValue| {
             *known.entry(value).or_insert_with(|| {

@@ -4,10 +4,11 @@ use std::fmt::Write;
 
 use super::data::{MicroOp, Outcome, PackedMicroOp, Transaction, TxnHistory, TxnKey, TxnValue};
 
-/// Returns one JSON line per invocation and known completion, in time order. The reads of a
-/// sub-history omit other transactions' writes, so the lines alone show the anomaly.
+/// Formats the transactions that demonstrate an anomaly as JSON lines, one per invocation or
+/// completion, in time order. The reads show only values that these transactions wrote, so the
+/// output can be checked on its own.
 pub(super) fn format_history(subhistory: &TxnHistory) -> String {
-    format_history_with(&subhistory.transactions, |txn, is_completion| {
+    format_json_lines(&subhistory.transactions, |txn, is_completion| {
         subhistory
             .ops_of(txn)
             .iter()
@@ -16,10 +17,11 @@ pub(super) fn format_history(subhistory: &TxnHistory) -> String {
     })
 }
 
-/// Formats transactions as JSON lines, with `format_ops` supplying the micro-operations of each.
-pub(super) fn format_history_with(
+/// Formats transactions as JSON lines. `format_micro_ops` receives a transaction's index and
+/// whether the line is its completion.
+pub(super) fn format_json_lines(
     transactions: &[Transaction],
-    format_ops: impl Fn(u32, bool) -> Vec<String>,
+    format_micro_ops: impl Fn(u32, bool) -> Vec<String>,
 ) -> String {
     let mut events: Vec<(u64, bool, u32)> = Vec::new();
     for (txn, transaction) in (0_u32..).zip(transactions) {
@@ -37,11 +39,12 @@ pub(super) fn format_history_with(
             Outcome::Fail => "fail",
             _ => "ok",
         };
-        let (process, format_ops) = (transaction.process, format_ops(txn, kind == "ok").join(","));
+        let (process, format_micro_ops) =
+            (transaction.process, format_micro_ops(txn, kind == "ok").join(","));
         // Writing to a `String` cannot fail.
         let _ = writeln!(
             text,
-            r#"{{"time":{time_ns},"type":"{kind}","process":{process},"f":"txn","value":[{format_ops}]}}"#
+            r#"{{"time":{time_ns},"type":"{kind}","process":{process},"f":"txn","value":[{format_micro_ops}]}}"#
         );
     }
     text

@@ -14,13 +14,15 @@ pub enum Isolation {
     ReadUncommitted,
     /// No transaction observes an aborted or intermediate write (Adya's PL-2).
     ReadCommitted,
-    /// Read committed, and a transaction that has observed one write of another transaction misses
-    /// none of its writes afterwards ("read committed" in Biswas and Enea).
+    /// Like read committed, but once a transaction has observed one write of another transaction,
+    /// its later reads see all of that transaction's writes. Biswas and Enea call this "read
+    /// committed".
     MonotonicReadCommitted,
     /// A transaction observes either all or none of another transaction's writes.
     ReadAtomic,
-    /// Read atomic with transitive visibility. Causal consistency is this level combined with
-    /// [`OrderConstraint::Session`], which makes a client's earlier transactions causes too.
+    /// Read atomic, and visibility is transitive: a transaction that sees another also sees
+    /// everything that the other saw. Combined with [`OrderConstraint::Session`], this is causal
+    /// consistency.
     Causal,
     /// Every transaction observes a prefix of one common commit order.
     Prefix,
@@ -47,7 +49,7 @@ impl Isolation {
 
     /// Returns the short name, such as `si`.
     pub fn name(self) -> &'static str {
-        self.names()[0]
+        self.accepted_names()[0]
     }
 
     /// Returns the full name, such as `snapshot isolation`.
@@ -66,7 +68,7 @@ impl Isolation {
     }
 
     /// Returns all accepted names, the short name first.
-    fn names(self) -> &'static [&'static str] {
+    fn accepted_names(self) -> &'static [&'static str] {
         match self {
             Isolation::ReadUncommitted => &["pl-1", "read-uncommitted", "ru"],
             Isolation::ReadCommitted => &["pl-2", "read-committed"],
@@ -80,7 +82,8 @@ impl Isolation {
         }
     }
 
-    /// Returns the equivalent member of [`Isolation::DISTINCT`].
+    /// Maps repeatable read to serializable, since the checker cannot tell them apart. Returns all
+    /// other levels unchanged.
     pub(super) fn canonical(self) -> Isolation {
         match self {
             Isolation::RepeatableRead => Isolation::Serializable,
@@ -89,8 +92,9 @@ impl Isolation {
     }
 }
 
-/// The name of causal consistency without session order. The literature names only its axiom:
-/// transitive visibility (Cerone, Bernardi and Gotsman 2015).
+/// Display name of the level that is causal consistency minus the session guarantees. The
+/// literature has no name for it, so it is named after its transitive visibility axiom (Cerone,
+/// Bernardi and Gotsman 2015).
 const TRANSITIVE: &str = "transitive";
 
 /// The session or real-time order that a level requires in addition to its isolation.
@@ -121,11 +125,13 @@ pub struct IsolationLevel {
 }
 
 impl IsolationLevel {
-    /// The strongest level: the behaviour of a single store behind a global lock.
+    /// Strict serializability, the strongest level: transactions appear to run one at a time, in
+    /// real-time order.
     pub const STRICT_SERIALIZABLE: IsolationLevel =
         IsolationLevel { isolation: Isolation::Serializable, order: OrderConstraint::RealTime };
 
-    /// The baseline level, whose violation counts as a bug whatever a database claims.
+    /// Read committed, without session or real-time order. Violating it counts as a bug even if the
+    /// database claims no isolation level.
     pub const READ_COMMITTED: IsolationLevel =
         IsolationLevel { isolation: Isolation::ReadCommitted, order: OrderConstraint::Free };
 
@@ -187,9 +193,9 @@ pub struct UnknownLevel {
 }
 
 impl UnknownLevel {
-    /// Creates the error for the user's input `typed`, whose normalised form is `name`.
-    fn new(typed: &str, name: &str) -> UnknownLevel {
-        let why = match name {
+    /// Creates the error for the user's `input`, whose normalised form is `normalized`.
+    fn new(input: &str, normalized: &str) -> UnknownLevel {
+        let why = match normalized {
             "read-your-writes" | "ryw" => {
                 "cannot be checked on its own; use `session-ra`, the weakest level that includes \
                  it"
@@ -202,7 +208,7 @@ impl UnknownLevel {
                  ser, optionally with the prefix `session-` or `strong-`"
             }
         };
-        UnknownLevel { name: typed.to_owned(), why }
+        UnknownLevel { name: input.to_owned(), why }
     }
 }
 
@@ -234,7 +240,7 @@ impl FromStr for IsolationLevel {
         ];
         let find_isolation = |name: &str| {
             let mut isolations = Isolation::DISTINCT.into_iter().chain([Isolation::RepeatableRead]);
-            isolations.find(|isolation| isolation.names().contains(&name))
+            isolations.find(|isolation| isolation.accepted_names().contains(&name))
         };
         forms
             .into_iter()

@@ -17,18 +17,21 @@ pub(super) struct LevelResults {
 }
 
 impl LevelResults {
-    /// Checks the levels, each with its own `budget` of edge visits. No check starts after the
-    /// caller has cancelled.
-    pub(super) fn from_facts(facts: &TxnFacts<'_>, budget: u64) -> LevelResults {
-        LevelResults::from_checker(Isolation::Serializable, |level| match facts.is_stopped() {
-            true => LevelResult::Unknown,
-            false => check_level(facts, level, &mut budget.clone()),
+    /// Checks the isolation levels, each with a budget of `budget_per_level` edge visits. No check
+    /// starts after the caller has cancelled.
+    pub(super) fn check_all_levels(facts: &TxnFacts<'_>, budget_per_level: u64) -> LevelResults {
+        LevelResults::bisect_levels(Isolation::Serializable, |level| {
+            match facts.is_check_cancelled() {
+                true => LevelResult::Unknown,
+                false => check_level(facts, level, &mut budget_per_level.clone()),
+            }
         })
     }
 
-    /// Calls `check` on each level that the results so far do not imply. Isolations above
-    /// `bisect_up_to` are tried one by one, and the rest by binary search.
-    pub(super) fn from_checker(
+    /// Decides all isolation levels with as few calls to `check` as it can, using the fact that a
+    /// level implies all weaker ones. It binary-searches the levels up to `bisect_up_to`, and
+    /// checks stronger ones one by one.
+    pub(super) fn bisect_levels(
         bisect_up_to: Isolation,
         mut check: impl FnMut(IsolationLevel) -> LevelResult,
     ) -> LevelResults {
@@ -57,16 +60,22 @@ impl LevelResults {
         results
     }
 
-    /// Removes uncommitted transactions from the orders that prove levels.
-    pub(super) fn retain_committed(mut self, committed: &[bool]) -> LevelResults {
+    /// Removes uncommitted transactions from the proofs. The proof that a level holds is an order
+    /// of transactions.
+    pub(super) fn remove_uncommitted_from_proofs(
+        mut self,
+        is_txn_committed: &[bool],
+    ) -> LevelResults {
         for (level, result) in &mut self.checked {
             let has_snapshots =
                 matches!(level.isolation, Isolation::Prefix | Isolation::SnapshotIsolation);
             let vertices_per_txn = if has_snapshots { 2 } else { 1 };
             if let LevelResult::Holds(order) = result {
                 let is_committed =
-                    |vertex: &u32| committed.get((*vertex / vertices_per_txn) as usize);
-                order.retain(|vertex| is_committed(vertex).is_some_and(|committed| *committed));
+                    |vertex: &u32| is_txn_committed.get((*vertex / vertices_per_txn) as usize);
+                order.retain(|vertex| {
+                    is_committed(vertex).is_some_and(|is_txn_committed| *is_txn_committed)
+                });
             }
         }
         self
@@ -74,7 +83,7 @@ impl LevelResults {
 
     /// Merges the results of alternative interpretations of a history. A level holds if it holds in
     /// any of them, and is violated if it is violated in all.
-    pub(super) fn from_alternatives(alternatives: &[LevelResults]) -> LevelResults {
+    pub(super) fn merge_alternatives(alternatives: &[LevelResults]) -> LevelResults {
         let holding = alternatives.iter().flat_map(|alternative| &alternative.checked);
         let holding =
             holding.filter(|(_, result)| matches!(result, LevelResult::Holds(_))).cloned();
@@ -118,7 +127,7 @@ impl LevelResults {
     }
 
     /// Returns the strongest levels that are known to hold.
-    pub(super) fn strongest(&self) -> Vec<IsolationLevel> {
+    pub(super) fn strongest_satisfied(&self) -> Vec<IsolationLevel> {
         let holding =
             self.checked.iter().filter(|(_, result)| matches!(result, LevelResult::Holds(_)));
         let levels: Vec<IsolationLevel> = holding.map(|(level, _)| *level).collect();

@@ -69,7 +69,7 @@ mod writers;
 use rustc_hash::FxHashMap;
 
 use self::ambiguous::AmbiguousHistoryReport;
-use self::ambiguous::extended::ExtendedOps;
+use self::ambiguous::extended::MicroOpTable;
 use self::data::Outcome;
 pub(crate) use self::data::TxnHistory;
 pub use self::explain::{IsolationViolation, WitnessTransaction};
@@ -78,11 +78,11 @@ pub use self::from_history::parse_transactions;
 pub use self::from_operations::{
     ConvertedOperations, TxnConversionError, convert_operations, extract_transactions,
 };
-pub(crate) use self::interpret::{QuotingMismatch, TxnIntervals};
+pub(crate) use self::interpret::{NumberStringMismatch, TxnIntervals};
 pub use self::level::{Isolation, IsolationLevel, OrderConstraint};
 use self::levels::LevelResults;
 pub use self::proof::{InvalidLevelProof, LevelProof};
-pub(crate) use self::scan::{ScanExtras, TxnScanner};
+pub(crate) use self::scan::{RawEventsAndErrors, TxnScanner};
 pub use self::scan::{ScannedTransactions, scan, scan_lines};
 use crate::sorting::LightSort as _;
 
@@ -96,9 +96,11 @@ const STOPPED_REASON: &str = "the check was stopped before it finished";
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Options<'a> {
-    /// Maximum number of edges to visit per level when the version order is unknown.
+    /// Work limit for each isolation level: the number of dependency edges that the search for a
+    /// version order may visit.
     pub steps: u64,
-    /// Polled periodically. Once it returns true, all levels not yet decided are unknown.
+    /// Cancellation callback, which is polled periodically. Once it returns `true`, the check stops
+    /// and reports the remaining isolation levels as undecided.
     pub stop: Option<&'a (dyn Fn() -> bool + Sync)>,
 }
 
@@ -116,7 +118,8 @@ impl std::fmt::Debug for Options<'_> {
 }
 
 impl<'a> Options<'a> {
-    /// Sets the maximum number of edges to visit per level.
+    /// Sets the work limit for each isolation level: the number of dependency edges that the search
+    /// may visit.
     pub fn with_steps(self, steps: u64) -> Options<'a> {
         Options { steps, ..self }
     }
@@ -127,8 +130,11 @@ impl<'a> Options<'a> {
     }
 }
 
-/// A read could have observed several writes. [`IsolationReport::check`] never returns this error:
-/// it searches the candidate writers, or leaves the level undecided.
+/// Error: two transactions wrote the same value to a key, so a read of that value could have come
+/// from either.
+///
+/// [`IsolationReport::check`] never returns this error. Instead it tries each possible writer, or
+/// leaves the isolation level undecided.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "two transactions wrote {value} to `{key}`, so the checker cannot determine which write a \
@@ -147,9 +153,9 @@ pub struct AssumedInitialValue {
     pub key: String,
     /// The value that was read although no transaction had written it.
     pub value: String,
-    /// Whether the value is an element of a list.
+    /// Whether the key holds a list and the value is one of its initial elements.
     pub in_list: bool,
-    /// Whether the value is the initial value of a counter.
+    /// Whether the key is a counter and the value is its starting count.
     pub counts: bool,
 }
 
@@ -165,10 +171,11 @@ pub struct IsolationReport {
     pub undecided: Vec<IsolationLevel>,
     /// Up to five keys with an unknown version order, if a level is undecided.
     pub open_keys: Vec<String>,
-    /// Why levels are undecided and what would decide them, one sentence per reason.
+    /// Explanations of why some isolation levels are undecided, one sentence each. They also say
+    /// what it would take to decide them.
     pub open_because: Vec<String>,
-    /// A value that was read before any transaction wrote it. The results assume that the store
-    /// held it initially.
+    /// A value that the store is assumed to have held before the test began. The checker assumes so
+    /// if a transaction read the value before any transaction wrote it.
     pub before: Option<AssumedInitialValue>,
     /// Number of reads in successful transactions. If there are none, the check is vacuous.
     pub n_reads: usize,
@@ -176,17 +183,20 @@ pub struct IsolationReport {
     pub outcomes: [u64; 3],
     /// The level that the store claims to guarantee, if one was given.
     pub promised: Option<IsolationLevel>,
-    /// The level that the workload is designed to test, if its shape reveals that: Jepsen's
-    /// `long-fork` tests prefix consistency.
+    /// The isolation level that the workload is designed to test, if the workload is recognised.
+    /// For example, Jepsen's `long-fork` tests prefix consistency.
     pub asked: Option<IsolationLevel>,
     results: LevelResults,
-    /// The results for an initially empty store, if the initial value is only an assumption.
+    /// The result for each level if the store is assumed to have started empty. Present only if
+    /// `results` assumes an initial value instead.
     results_if_empty: Option<LevelResults>,
     /// Whether some transaction read all keys at once.
     reads_all_keys: bool,
-    /// Whether each transaction is considered committed.
-    committed: Vec<bool>,
-    /// Whether a read may have several candidate writers, so that only some orders can be replayed.
+    /// For each transaction, whether the check treats it as committed. This may include
+    /// transactions whose outcome is unknown.
+    is_committed: Vec<bool>,
+    /// Whether some read could have come from several writers. If so, a transaction order is
+    /// offered as a proof only if the verifier can replay it.
     has_ambiguous_reads: bool,
     /// Whether the file has invocation and completion times for every transaction.
     pub(crate) has_real_time: bool,
@@ -196,7 +206,7 @@ impl IsolationReport {
     /// Checks the history against every isolation level.
     ///
     /// # Errors
-    /// Never returns an error.
+    /// None. A history with ambiguous reads is checked like any other.
     pub fn check(
         history: &TxnHistory,
         options: &Options<'_>,
@@ -205,12 +215,12 @@ impl IsolationReport {
     }
 
     pub(crate) fn from_history(history: &TxnHistory, options: &Options<'_>) -> IsolationReport {
-        let mut levels = IsolationReport::check_interpretation(history, options);
+        let mut levels = IsolationReport::check_one_interpretation(history, options);
         if levels.holds(IsolationLevel::STRICT_SERIALIZABLE) != Some(true)
-            && let Some(found) = history.with_fetch_and_add()
+            && let Some(found) = history.assuming_fetch_and_add()
         {
             levels = levels
-                .merge_interpretations(IsolationReport::check_interpretation(&found, options));
+                .merge_interpretations(IsolationReport::check_one_interpretation(&found, options));
         }
         if !levels.undecided.is_empty() && options.stop.is_some_and(|stop| stop()) {
             levels.open_because.insert(0, STOPPED_REASON.to_owned());
@@ -218,42 +228,44 @@ impl IsolationReport {
         levels
     }
 
-    fn check_interpretation(history: &TxnHistory, options: &Options<'_>) -> IsolationReport {
+    /// Checks the history under one interpretation of its increments: they all return the new
+    /// value, or they all return the old one.
+    fn check_one_interpretation(history: &TxnHistory, options: &Options<'_>) -> IsolationReport {
         let is_basic = history.extended_ops.is_none() && !history.writes_null();
         if is_basic && let Ok(mut facts) = TxnFacts::from_history(history) {
             facts.stop = options.stop;
             let may_begin_with_values =
-                !history.starts_empty && ambiguous::has_premature_read(&facts);
-            let levels = IsolationReport::from_facts(facts, options);
+                !history.starts_empty && ambiguous::has_read_from_future(&facts);
+            let levels = IsolationReport::check_with_unique_writes(facts, options);
             if !may_begin_with_values
                 || levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true)
             {
                 return levels;
             }
-            if is_stopped(options) {
-                return levels.without_violations();
+            if is_cancelled(options) {
+                return levels.downgrade_violations_to_undecided();
             }
             let has_begun_empty =
-                ambiguous::initial_state_candidates(history, &ExtendedOps::from_history(history))
+                ambiguous::infer_initial_states(history, &MicroOpTable::from_history(history))
                     .values
                     .is_empty();
             return if has_begun_empty {
                 levels
             } else {
-                IsolationReport::from_extended_ops(
+                IsolationReport::check_without_unique_writes(
                     history,
                     options,
-                    Some(levels.results.retain_committed(&levels.committed)),
+                    Some(levels.results.remove_uncommitted_from_proofs(&levels.is_committed)),
                 )
             };
         }
-        IsolationReport::from_extended_ops(history, options, None)
+        IsolationReport::check_without_unique_writes(history, options, None)
     }
 
     /// Checks a history in which every written value is unique.
-    fn from_facts(facts: TxnFacts<'_>, options: &Options<'_>) -> IsolationReport {
+    fn check_with_unique_writes(facts: TxnFacts<'_>, options: &Options<'_>) -> IsolationReport {
         let history = facts.history;
-        let results = LevelResults::from_facts(&facts, options.steps);
+        let results = LevelResults::check_all_levels(&facts, options.steps);
         let violations = results.weakest_violated().into_iter().filter_map(|(level, cause)| {
             IsolationViolation::from_witness(
                 history,
@@ -262,8 +274,9 @@ impl IsolationReport {
             )
         });
         let open_keys = || {
-            let layout = edges::GraphLayout::new(&facts, IsolationLevel::STRICT_SERIALIZABLE);
-            let keys = layout.unordered_keys().take(REPORTED_KEYS_MAX);
+            let layout =
+                edges::DependencyGraphBuilder::new(&facts, IsolationLevel::STRICT_SERIALIZABLE);
+            let keys = layout.keys_with_unknown_version_order().take(REPORTED_KEYS_MAX);
             keys.map(|key| history.key_name(key).trim_matches('"').to_owned()).collect()
         };
         let violations = violations.collect();
@@ -290,14 +303,17 @@ impl IsolationReport {
         }
     }
 
-    /// Checks a history with ambiguous reads or extended operations. `basic_results` are the
-    /// results if registers start empty or with a value that no transaction wrote.
-    fn from_extended_ops(
+    /// Checks a history that the dependency graph alone cannot decide. Either a read has several
+    /// possible writers, or there are operations other than reads, writes and appends.
+    ///
+    /// `known_results` come from an earlier check, if there was one. That check assumed that each
+    /// register starts empty, or with a value that no transaction wrote.
+    fn check_without_unique_writes(
         history: &TxnHistory,
         options: &Options<'_>,
-        basic_results: Option<LevelResults>,
+        known_results: Option<LevelResults>,
     ) -> IsolationReport {
-        let basic_ops = history.extended_ops.is_none().then(|| ExtendedOps::from_history(history));
+        let basic_ops = history.extended_ops.is_none().then(|| MicroOpTable::from_history(history));
         let Some(ops) = history.extended_ops.as_deref().or(basic_ops.as_ref()) else {
             return IsolationReport::from_results(
                 history,
@@ -307,11 +323,11 @@ impl IsolationReport {
             );
         };
         let report = ambiguous::check_levels(history, ops, options);
-        let n_reads = ops.n_reads(history);
+        let n_reads = ops.n_committed_reads(history);
         let committed = vec![true; history.len()];
         let name = |key: &data::TxnKey| history.key_name(*key).trim_matches('"').to_owned();
         // Any level that holds relies on this element having been in the list initially.
-        let element = ambiguous::first_unappended_element(history, ops).map(|(key, value)| {
+        let element = ambiguous::first_element_never_appended(history, ops).map(|(key, value)| {
             AssumedInitialValue {
                 key: name(&key),
                 value: history.value_text(value),
@@ -335,18 +351,18 @@ impl IsolationReport {
         };
         let may_have_initial_values = !history.starts_empty
             && report.results.holds(IsolationLevel::STRICT_SERIALIZABLE) != Some(true);
-        if may_have_initial_values && is_stopped(options) {
-            return levels(report).without_violations();
+        if may_have_initial_values && is_cancelled(options) {
+            return levels(report).downgrade_violations_to_undecided();
         }
         let initial_states = if may_have_initial_values {
-            ambiguous::initial_state_candidates(history, ops)
+            ambiguous::infer_initial_states(history, ops)
         } else {
             Default::default()
         };
         let before = initial_states
             .values
             .first()
-            .and_then(|first| ops.describe_initial_value(history, first));
+            .and_then(|first| ops.example_initial_value(history, first));
         let Some((key, value, counts)) = before else { return levels(report) };
         let check_from = |first: &_| {
             ambiguous::check_levels(
@@ -360,18 +376,19 @@ impl IsolationReport {
             initial_states.values[1..].iter().map(check_from).collect();
         let mut alternatives: Vec<LevelResults> =
             others.iter().map(|other| other.results.clone()).collect();
-        alternatives.extend(basic_results);
+        alternatives.extend(known_results);
         if !initial_states.is_complete {
             alternatives.push(LevelResults::default());
         }
         if !alternatives.is_empty() {
             alternatives.push(with_first.results);
-            with_first.results = LevelResults::from_alternatives(&alternatives);
+            with_first.results = LevelResults::merge_alternatives(&alternatives);
             let broken = with_first.results.weakest_violated();
             let broken: Vec<IsolationLevel> = broken.into_iter().map(|(level, _)| level).collect();
             let mut violations = vec![with_first.violations];
             violations.extend(others.into_iter().map(|other| other.violations));
-            with_first.violations = explain::merge_violations(&violations, &broken);
+            with_first.violations =
+                explain::merge_violations_across_initial_states(&violations, &broken);
         }
         IsolationReport {
             before: element.clone().or(Some(AssumedInitialValue {
@@ -385,15 +402,16 @@ impl IsolationReport {
         }
     }
 
-    /// Merges the reports for the two interpretations of increments: all return the new value, or
-    /// all return the old one.
+    /// Merges two reports on the same history. One assumes that increments return the new value,
+    /// and the other that they return the old value. A level is violated only if both reports say
+    /// so.
     fn merge_interpretations(self, other: IsolationReport) -> IsolationReport {
         let n_holding = |levels: &IsolationReport| {
             IsolationLevel::all().filter(|level| levels.holds(*level) == Some(true)).count()
         };
         let (better, worse) =
             if n_holding(&other) > n_holding(&self) { (other, self) } else { (self, other) };
-        let results = LevelResults::from_alternatives(&[better.results.clone(), worse.results]);
+        let results = LevelResults::merge_alternatives(&[better.results.clone(), worse.results]);
         let broken: Vec<IsolationLevel> =
             results.weakest_violated().iter().map(|(level, _)| *level).collect();
         let mut violations = Vec::new();
@@ -409,14 +427,15 @@ impl IsolationReport {
             violation.transactions.dedup_by_key(|witness| witness.place);
             violations.push(violation);
         }
-        let (strongest, undecided) = (results.strongest(), results.undecided());
+        let (strongest, undecided) = (results.strongest_satisfied(), results.undecided());
         IsolationReport { results, strongest, undecided, violations, ..better }
     }
 
-    /// Marks violated levels as undecided, for when no time is left to try other initial states.
-    fn without_violations(self) -> IsolationReport {
-        let results = LevelResults::from_alternatives(&[self.results, LevelResults::default()]);
-        let (strongest, undecided) = (results.strongest(), results.undecided());
+    /// Reports every violated isolation level as undecided instead. This is for a check that was
+    /// cancelled early: an initial state that it had yet to try might explain the violations.
+    fn downgrade_violations_to_undecided(self) -> IsolationReport {
+        let results = LevelResults::merge_alternatives(&[self.results, LevelResults::default()]);
+        let (strongest, undecided) = (results.strongest_satisfied(), results.undecided());
         IsolationReport { results, strongest, undecided, violations: Vec::new(), ..self }
     }
 
@@ -427,7 +446,7 @@ impl IsolationReport {
         committed: Vec<bool>,
     ) -> IsolationReport {
         IsolationReport {
-            strongest: results.strongest(),
+            strongest: results.strongest_satisfied(),
             violations,
             undecided: results.undecided(),
             open_keys: Vec::new(),
@@ -442,7 +461,7 @@ impl IsolationReport {
             results,
             results_if_empty: None,
             reads_all_keys: false,
-            committed,
+            is_committed: committed,
             has_ambiguous_reads: false,
             has_real_time: true,
         }
@@ -456,14 +475,16 @@ impl IsolationReport {
         held.filter(|held| *held || !is_for_rows)
     }
 
-    /// Returns the assumed initial value, if the result for `level` depends on it.
+    /// Returns the value that the store is assumed to have held before the test. Returns `None` if
+    /// the result for `level` is the same without that assumption.
     pub fn assumed_initial_value(&self, level: IsolationLevel) -> Option<&AssumedInitialValue> {
         let without = self.results_if_empty.as_ref().map(|results| results.holds(level));
         self.before.as_ref().filter(|_| without != Some(self.results.holds(level)))
     }
 
-    /// Returns the violation of the claimed or tested level or, without such a level, the first
-    /// one.
+    /// Returns the violation to show first. This is a violation of the isolation level that the
+    /// store claims or, failing that, of the level that the workload tests. If neither level is
+    /// known, it is the first violation.
     pub fn primary_violation(&self) -> Option<&IsolationViolation> {
         match self.promised.or(self.asked) {
             Some(level) => self.violation_of(level),
@@ -478,7 +499,7 @@ impl IsolationReport {
 }
 
 /// Returns whether the caller has cancelled the check.
-fn is_stopped(options: &Options<'_>) -> bool {
+fn is_cancelled(options: &Options<'_>) -> bool {
     options.stop.is_some_and(|stop| stop())
 }
 
@@ -490,34 +511,35 @@ pub fn replay(
     history: &TxnHistory,
     proof: &LevelProof,
 ) -> Result<(IsolationLevel, bool), InvalidLevelProof> {
-    let as_new = replay_interpretation(history, proof);
-    match (history.with_fetch_and_add(), proof) {
+    let as_new = verify_one_interpretation(history, proof);
+    match (history.assuming_fetch_and_add(), proof) {
         (None, _) => as_new,
         (Some(found), LevelProof::Holds { .. }) => {
-            as_new.or_else(|_| replay_interpretation(&found, proof))
+            as_new.or_else(|_| verify_one_interpretation(&found, proof))
         }
         (Some(found), LevelProof::Broken { .. }) => {
-            as_new.and_then(|_| replay_interpretation(&found, proof))
+            as_new.and_then(|_| verify_one_interpretation(&found, proof))
         }
     }
 }
 
-/// Verifies a proof under one interpretation of what increments return.
-fn replay_interpretation(
+/// Verifies a proof under one interpretation of the history's increments: they all return the new
+/// value, or they all return the old one.
+fn verify_one_interpretation(
     history: &TxnHistory,
     proof: &LevelProof,
 ) -> Result<(IsolationLevel, bool), InvalidLevelProof> {
     let is_basic = history.extended_ops.is_none() && !history.writes_null();
     let facts = if is_basic { TxnFacts::from_history(history).ok() } else { None };
     let may_begin_with_values =
-        !history.starts_empty && facts.as_ref().is_none_or(ambiguous::has_premature_read);
+        !history.starts_empty && facts.as_ref().is_none_or(ambiguous::has_read_from_future);
     if facts.is_some() && !may_begin_with_values {
         return proof::verify_proof(history, proof);
     }
-    let basic_ops = ExtendedOps::from_history(history);
+    let basic_ops = MicroOpTable::from_history(history);
     let ops = history.extended_ops.as_deref().unwrap_or(&basic_ops);
     let mut initial_states = match may_begin_with_values {
-        true => ambiguous::initial_state_candidates(history, ops).values,
+        true => ambiguous::infer_initial_states(history, ops).values,
         false => Vec::new(),
     };
     if facts.is_some() {
@@ -525,7 +547,7 @@ fn replay_interpretation(
         let is_proved = match proof {
             LevelProof::Holds { .. } => proof::verify_proof(history, proof),
             LevelProof::Broken { .. } => proof::verify_proof(
-                &ambiguous::without_initial_value_reads(history, &initial_states),
+                &ambiguous::drop_reads_of_initial_values(history, &initial_states),
                 proof,
             ),
         };
@@ -538,8 +560,8 @@ fn replay_interpretation(
     }
     let initial_states = initial_states
         .into_iter()
-        .map(|first| ambiguous::with_initial_elements(history, ops, first));
-    let mut scripts: Vec<ExtendedOps> =
+        .map(|first| ambiguous::add_initial_list_contents(history, ops, first));
+    let mut scripts: Vec<MicroOpTable> =
         initial_states.map(|first| ops.with_initial_states(first)).collect();
     let parse_level = |name: &str| {
         name.parse::<IsolationLevel>().map_err(|error| InvalidLevelProof(error.to_string()))
@@ -566,7 +588,7 @@ fn replay_interpretation(
 
 /// Returns whether each transaction writes 1 to one key or only reads, as in Jepsen's `long-fork`.
 fn is_long_fork_workload(history: &TxnHistory) -> bool {
-    let one = data::TxnValue::small(1);
+    let one = data::TxnValue::from_small_integer(1);
     let mut has = [false; 2];
     let mut fits = |txn: u32| match history.ops_of(txn) {
         [only] => {

@@ -9,11 +9,12 @@ use super::level::IsolationLevel;
 use super::scan::TxnScanner;
 use super::{IsolationReport, IsolationViolation, Options};
 
-/// Minimum number of new completed transactions before each check.
+/// Minimum number of transactions that must complete between one check and the next.
 const CHECK_INTERVAL_MIN: usize = 200;
 
-/// Edge visits allowed per level. The final check of the whole history has a larger budget.
-const ONLINE_STEPS: u64 = 20_000_000;
+/// Work limit for a check while the run is still in progress, in visited edges of the dependency
+/// graph. The check after the run has a higher limit.
+const EDGE_VISITS_MAX: u64 = 20_000_000;
 
 /// An incremental isolation checker that consumes history lines in recorded order.
 #[derive(Debug)]
@@ -35,8 +36,11 @@ impl OnlineTxnChecker {
         }
     }
 
-    /// Consumes a line and returns the violation, if a check was due and found one. The outer
-    /// `None` means that the line is not a transaction, so checking cannot continue.
+    /// Adds a history line, and checks the history if enough transactions have completed since the
+    /// last check.
+    ///
+    /// Returns `Some(Some(_))` if that found a violation, and otherwise `Some(None)`. Returns
+    /// `None` if the line is not a transaction, in which case checking cannot continue.
     pub fn push_line(&mut self, line: &[u8]) -> Option<Option<IsolationViolation>> {
         let n_completed = self.scanner.n_completed();
         self.scanner.parse_line(line)?;
@@ -52,7 +56,8 @@ impl OnlineTxnChecker {
     pub fn check(&self) -> Option<IsolationViolation> {
         let history = self.scanner.clone().finish()?.ok()?;
         let levels =
-            IsolationReport::check(&history, &Options::default().with_steps(ONLINE_STEPS)).ok()?;
+            IsolationReport::check(&history, &Options::default().with_steps(EDGE_VISITS_MAX))
+                .ok()?;
         (levels.holds(self.level) == Some(false))
             .then(|| levels.violation_of(self.level).cloned())
             .flatten()

@@ -13,11 +13,12 @@ use rustc_hash::FxHashMap;
 
 use super::data::{Outcome, Transaction, TxnHistory};
 
-/// Marks a missing predecessor or barrier.
+/// Sentinel index for "none", such as the session predecessor of a client's first transaction.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Returns the session id of each transaction, which must be in invocation order. `clients` maps a
-/// process to its client where the two differ.
+/// Returns a session id for each of `transactions`, which must be in invocation order. A client
+/// starts a new session after a transaction that never returned. `clients` maps process ids to
+/// client ids; an unlisted process is its own client.
 pub(super) fn assign_sessions(
     transactions: &[Transaction],
     clients: &FxHashMap<u64, u64>,
@@ -38,7 +39,8 @@ pub(super) fn assign_sessions(
     transactions.iter().map(&mut session).collect()
 }
 
-/// The latest transactions of one session: the candidates for a direct predecessor of the next one.
+/// The latest transactions of a session, which are the candidates to directly precede its next one.
+/// Usually there is one, but a client may run several transactions concurrently.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SessionFrontier(Vec<u32>);
 
@@ -63,20 +65,26 @@ impl SessionFrontier {
         self.0.iter().copied().filter(move |&other| precedes(other, txn))
     }
 
-    pub(super) fn push(&mut self, txn: u32) {
+    pub(super) fn add_transaction(&mut self, txn: u32) {
         self.0.push(txn);
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TxnPrecedence {
-    /// A direct session predecessor of each transaction, or [`NONE`].
-    pub(super) previous: Vec<u32>,
-    /// Further (predecessor, successor) pairs, for clients with concurrent transactions.
-    pub(super) also_previous: Vec<(u32, u32)>,
-    /// For each transaction, the last barrier before its invocation.
+    /// For each transaction, the one just before it in the same session, or [`NONE`].
+    pub(super) session_predecessor: Vec<u32>,
+    /// Further `(predecessor, successor)` pairs of the session order. A transaction has more than
+    /// one direct predecessor only if its client runs transactions concurrently.
+    pub(super) extra_session_edges: Vec<(u32, u32)>,
+    /// For each transaction, the number of the last barrier before its invocation.
+    ///
+    /// Barriers are numbered points in time. One transaction precedes another in real time if a
+    /// barrier lies between them, which avoids storing an edge for every pair.
     pub(super) invocation_barrier: Vec<u32>,
-    /// For each transaction, the first barrier after its completion.
+    /// For each transaction, the number of the first barrier after its completion. Barriers are
+    /// points in time: a transaction that completes before one precedes all that are invoked after
+    /// it.
     pub(super) completion_barrier: Vec<u32>,
     pub(super) n_barriers: u32,
 }
@@ -90,7 +98,7 @@ impl TxnPrecedence {
             completion_barrier: vec![NONE; n],
             ..TxnPrecedence::default()
         };
-        times.order_sessions(history, committed);
+        times.compute_session_order(history, committed);
         let mut ended: Vec<u32> = (0..n as u32)
             .filter(|&txn| {
                 committed[txn as usize] && history.transactions[txn as usize].outcome == Outcome::Ok
@@ -114,8 +122,8 @@ impl TxnPrecedence {
         times
     }
 
-    fn order_sessions(&mut self, history: &TxnHistory, committed: &[bool]) {
-        self.previous = vec![NONE; history.len()];
+    fn compute_session_order(&mut self, history: &TxnHistory, committed: &[bool]) {
+        self.session_predecessor = vec![NONE; history.len()];
         let n_sessions = history.sessions.iter().max().map_or(0, |last| *last as usize + 1);
         let mut recent = vec![SessionFrontier::default(); n_sessions];
         for (txn, &session) in (0_u32..).zip(&history.sessions) {
@@ -124,9 +132,9 @@ impl TxnPrecedence {
             }
             let recent = &mut recent[session as usize];
             let mut before = recent.predecessors(history, txn);
-            self.previous[txn as usize] = before.next().unwrap_or(NONE);
-            self.also_previous.extend(before.map(|other| (other, txn)));
-            recent.push(txn);
+            self.session_predecessor[txn as usize] = before.next().unwrap_or(NONE);
+            self.extra_session_edges.extend(before.map(|other| (other, txn)));
+            recent.add_transaction(txn);
         }
     }
 

@@ -2,26 +2,27 @@
 //!
 //! A level that holds is proved by an order: the transactions are replayed in it, and each read
 //! must observe what the level prescribes. A violation is proved by a few transactions, for which
-//! [`holds_by_definition`] tries all orders. For more transactions, [`saturation`] derives a cycle.
+//! [`level_holds_by_brute_force`] tries all orders. For more transactions, [`saturation`] derives a
+//! cycle.
 
 use serde::{Deserialize, Serialize};
 
 use super::IsolationReport;
-use super::ambiguous::holds_by_definition;
-use super::ambiguous::replay::can_replay;
+use super::ambiguous::level_holds_by_brute_force;
+use super::ambiguous::replay::is_short_enough_to_verify;
 use super::check_level::LevelResult;
 use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
 use super::facts::TxnFacts;
-use super::initial::states;
+use super::initial::infer_initial_states;
 use super::level::{Isolation, IsolationLevel, OrderConstraint};
 use super::precedence::SessionFrontier;
 use super::saturation;
 use super::subhistory::subhistory;
-use super::visibility::check_visibility;
+use super::visibility::find_visibility_violations;
 use super::writers::WriterIndex;
 
-/// With more transactions than this, trying all orders takes too long.
-const MOST: usize = 8;
+/// Maximum number of transactions for which a proof is verified by trying all orders.
+const BRUTE_FORCE_TXNS_MAX: usize = 8;
 
 /// A verifiable certificate that one isolation level holds or is violated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +43,8 @@ pub enum LevelProof {
     Broken {
         /// The short name of the level.
         level: String,
-        /// Indexes of transactions that have no order that satisfies the level.
+        /// Indexes of the transactions that form the counterexample: no ordering of them satisfies
+        /// the level.
         transactions: Vec<u32>,
     },
 }
@@ -59,11 +61,11 @@ impl IsolationReport {
         for (level, result) in &self.results.checked {
             if let LevelResult::Holds(order) = result
                 && self.strongest.contains(level)
-                && (!self.has_ambiguous_reads || can_replay(*level, order))
+                && (!self.has_ambiguous_reads || is_short_enough_to_verify(*level, order))
             {
-                let vertices_per_txn = if has_snapshots(*level) { 2 } else { 1 };
+                let vertices_per_txn = if reads_from_snapshots(*level) { 2 } else { 1 };
                 let is_committed = |vertex: &&u32| {
-                    self.committed
+                    self.is_committed
                         .get((**vertex / vertices_per_txn) as usize)
                         .is_some_and(|is_committed| *is_committed)
                 };
@@ -79,7 +81,7 @@ impl IsolationReport {
     }
 }
 
-fn has_snapshots(level: IsolationLevel) -> bool {
+fn reads_from_snapshots(level: IsolationLevel) -> bool {
     matches!(level.isolation, Isolation::Prefix | Isolation::SnapshotIsolation)
 }
 
@@ -118,18 +120,18 @@ pub(super) fn verify_proof(
             }
             let part = subhistory(history, &WriterIndex::new(history), transactions)
                 .map_err(|error| InvalidLevelProof(error.to_string()))?;
-            if transactions.len() > MOST {
+            if transactions.len() > BRUTE_FORCE_TXNS_MAX {
                 let many = transactions.len();
                 let no_cycle = || {
                     InvalidLevelProof(format!(
                         "the proof's {many} transactions do not form a dependency cycle"
                     ))
                 };
-                return saturation::has_cycle(&part, level)
+                return saturation::is_level_provably_violated(&part, level)
                     .then_some((level, false))
                     .ok_or_else(no_cycle);
             }
-            if holds_by_definition(&part, level) {
+            if level_holds_by_brute_force(&part, level) {
                 return Err(InvalidLevelProof(format!(
                     "the proof's transactions have an order that satisfies {level}"
                 )));
@@ -139,7 +141,7 @@ pub(super) fn verify_proof(
     }
 }
 
-/// A step of the replay, at which a transaction reads, writes or does both.
+/// One entry in the proof's order. It executes a transaction's reads, its writes, or both.
 #[derive(Clone, Copy)]
 struct ProofStep {
     transaction: u32,
@@ -151,19 +153,21 @@ struct ProofReplay<'r> {
     history: &'r TxnHistory,
     level: IsolationLevel,
     steps: Vec<ProofStep>,
-    /// The steps at which each transaction reads and writes; `u32::MAX` if it is not in the order.
-    positions: Vec<[u32; 2]>,
+    /// For each transaction, `[step of its reads, step of its writes]`. `u32::MAX` marks a
+    /// transaction that the proof leaves out.
+    read_and_write_steps: Vec<[u32; 2]>,
 }
 
 /// The state of a key during a replay.
 #[derive(Clone, Copy, Default)]
-struct ReplayKeyState {
+struct ReplayedKeyValue {
     value: Option<TxnValue>,
-    /// The length of the list; its first `matching_len` elements match the longest observed list.
+    /// Length of the key's list. Its first `matching_len` elements equal those of the longest list
+    /// ever read from the key.
     length: u32,
     matching_len: u32,
-    /// The 1-based step of the last write.
-    written_at: u32,
+    /// Number of the replay step that last wrote the key, counting from 1.
+    last_write_step: u32,
 }
 
 fn txn_error(transaction: u32, problem: &str) -> InvalidLevelProof {
@@ -179,7 +183,7 @@ impl<'r> ProofReplay<'r> {
         let mut positions = vec![[u32::MAX; 2]; history.len()];
         let mut events = Vec::with_capacity(order.len());
         for (number, &vertex) in (0_u32..).zip(order) {
-            let event = if has_snapshots(level) {
+            let event = if reads_from_snapshots(level) {
                 ProofStep {
                     transaction: vertex / 2,
                     reads: vertex % 2 == 0,
@@ -206,21 +210,21 @@ impl<'r> ProofReplay<'r> {
                 return Err(txn_error(transaction, "is missing from the proof's order"));
             }
         }
-        Ok(ProofReplay { history, level, steps: events, positions })
+        Ok(ProofReplay { history, level, steps: events, read_and_write_steps: positions })
     }
 
     fn run(&self) -> Result<(), InvalidLevelProof> {
-        self.check_order_constraint()?;
+        self.check_session_and_real_time_order()?;
         if self.level.isolation >= Isolation::Prefix {
             self.check_reads()
         } else {
-            self.check_visibility()
+            self.check_reads_allowing_staleness()
         }
     }
 
-    /// Checks that no transaction reads before its session or real-time predecessors have
-    /// committed.
-    fn check_order_constraint(&self) -> Result<(), InvalidLevelProof> {
+    /// Checks that the proof respects session or real-time order, if the level requires it: a
+    /// transaction must read only after its predecessors have committed.
+    fn check_session_and_real_time_order(&self) -> Result<(), InvalidLevelProof> {
         if self.level.order == OrderConstraint::Free {
             return Ok(());
         }
@@ -228,21 +232,21 @@ impl<'r> ProofReplay<'r> {
         let mut last: rustc_hash::FxHashMap<u32, SessionFrontier> =
             rustc_hash::FxHashMap::default();
         for (txn, &session) in (0_u32..).zip(&self.history.sessions) {
-            let [reads, _] = self.positions[txn as usize];
+            let [reads, _] = self.read_and_write_steps[txn as usize];
             if reads == u32::MAX {
                 continue;
             }
             let recent = last.entry(session).or_default();
             if recent
                 .predecessors(self.history, txn)
-                .any(|one| self.positions[one as usize][1] > reads)
+                .any(|one| self.read_and_write_steps[one as usize][1] > reads)
             {
                 return Err(txn_error(
                     txn,
                     "is placed before an earlier transaction of the same client",
                 ));
             }
-            recent.push(txn);
+            recent.add_transaction(txn);
         }
         if self.level.order == OrderConstraint::Session {
             return Ok(());
@@ -267,11 +271,15 @@ impl<'r> ProofReplay<'r> {
 
     /// Executes the transactions in order and compares each read with the state of its key.
     fn check_reads(&self) -> Result<(), InvalidLevelProof> {
-        let mut held = vec![ReplayKeyState::default(); self.history.n_keys()];
-        for (key, start) in states(self.history) {
+        let mut held = vec![ReplayedKeyValue::default(); self.history.n_keys()];
+        for (key, start) in infer_initial_states(self.history) {
             let length = start.list.len() as u32;
-            held[key.0 as usize] =
-                ReplayKeyState { value: start.value, length, matching_len: length, written_at: 0 };
+            held[key.0 as usize] = ReplayedKeyValue {
+                value: start.value,
+                length,
+                matching_len: length,
+                last_write_step: 0,
+            };
         }
         let mut own: Vec<(TxnKey, TxnValue)> = Vec::new();
         for (number, event) in (1_u32..).zip(&self.steps) {
@@ -281,7 +289,7 @@ impl<'r> ProofReplay<'r> {
                 let (key, step) = (packed.key(), packed.op());
                 match step {
                     MicroOp::Append(value) | MicroOp::Write(value) => own.push((key, value)),
-                    _ if self.read_matches(key, step, held[key.0 as usize], &own) => {}
+                    _ if self.is_read_result_correct(key, step, held[key.0 as usize], &own) => {}
                     _ => {
                         return Err(txn_error(
                             transaction,
@@ -293,7 +301,7 @@ impl<'r> ProofReplay<'r> {
             for packed in steps.iter().filter(|_| event.writes) {
                 let key = packed.key();
                 let state = &mut held[key.0 as usize];
-                let reads = self.positions[transaction as usize][0] + 1;
+                let reads = self.read_and_write_steps[transaction as usize][0] + 1;
                 match packed.op() {
                     MicroOp::Append(value) => {
                         let list = &self.history.longest_lists[key.0 as usize];
@@ -306,61 +314,67 @@ impl<'r> ProofReplay<'r> {
                     _ => continue,
                 }
                 let is_snapshot = self.level.isolation == Isolation::SnapshotIsolation;
-                if is_snapshot && state.written_at > reads && state.written_at != number {
+                if is_snapshot && state.last_write_step > reads && state.last_write_step != number {
                     return Err(txn_error(
                         transaction,
                         "writes a key that another transaction changed after its snapshot was \
                          taken",
                     ));
                 }
-                state.written_at = number;
+                state.last_write_step = number;
             }
         }
         Ok(())
     }
 
-    fn read_matches(
+    fn is_read_result_correct(
         &self,
         key: TxnKey,
         op: MicroOp,
-        state: ReplayKeyState,
-        own: &[(TxnKey, TxnValue)],
+        state: ReplayedKeyValue,
+        own_writes: &[(TxnKey, TxnValue)],
     ) -> bool {
-        let own = || own.iter().filter(|(other, _)| *other == key).map(|(_, value)| *value);
+        let own_writes =
+            || own_writes.iter().filter(|(other, _)| *other == key).map(|(_, value)| *value);
         match op {
-            MicroOp::ReadValue(value) => own().next_back().or(state.value) == Some(value),
+            MicroOp::ReadValue(value) => own_writes().next_back().or(state.value) == Some(value),
             MicroOp::ReadNull => {
-                own().next().is_none() && state.value.is_none() && state.length == 0
+                own_writes().next().is_none() && state.value.is_none() && state.length == 0
             }
             MicroOp::ReadPrefix(length) => {
                 let list = &self.history.longest_lists[key.0 as usize][..length as usize];
                 state.matching_len == state.length
-                    && length as usize == state.length as usize + own().count()
-                    && own().eq(list[state.length as usize..].iter().copied())
+                    && length as usize == state.length as usize + own_writes().count()
+                    && own_writes().eq(list[state.length as usize..].iter().copied())
             }
             _ => false,
         }
     }
 
-    /// Checks a level below prefix consistency, which allows stale reads. Each read must come from
-    /// an earlier transaction and miss no visible write.
-    fn check_visibility(&self) -> Result<(), InvalidLevelProof> {
+    /// Checks the reads for isolation levels weaker than prefix consistency, which allow stale
+    /// reads. Each read must return a write of an earlier transaction, and must not miss a write
+    /// that the level makes visible to it.
+    fn check_reads_allowing_staleness(&self) -> Result<(), InvalidLevelProof> {
         let facts = TxnFacts::from_history(self.history).map_err(|_| {
             InvalidLevelProof("the same value was written to a key twice".to_owned())
         })?;
-        if facts.anomalies.weakest_violated().is_some_and(|refuted| refuted <= self.level.isolation)
+        if facts
+            .anomalies
+            .weakest_violated_level()
+            .is_some_and(|refuted| refuted <= self.level.isolation)
         {
             return Err(InvalidLevelProof(
                 "a read violates the isolation level regardless of the order of transactions"
                     .to_owned(),
             ));
         }
-        let position = |transaction: u32| self.positions[transaction as usize][0];
+        let position = |transaction: u32| self.read_and_write_steps[transaction as usize][0];
         let is_in_order = |first: u32, second: u32| position(first) < position(second);
         for key in (0..facts.keys.len() as u32).map(TxnKey) {
             let is_read = facts.keys[key.0 as usize].is_inferred;
-            let writer = |version: &u32| facts.writer(*version);
-            let writers: Vec<u32> = facts.ordered_versions(key).iter().filter_map(writer).collect();
+            let writer = |version: &u32| facts.writer_of(*version);
+            let writers: Vec<u32> =
+                facts.versions_with_known_order(key).iter().filter_map(writer).collect();
             let mut unordered = facts.unordered_versions(key).iter().filter_map(writer);
             let is_ordered = writers.is_sorted_by(|one, other| is_in_order(*one, *other))
                 && writers.last().is_none_or(|last| unordered.all(|next| is_in_order(*last, next)));
@@ -376,7 +390,7 @@ impl<'r> ProofReplay<'r> {
         }
         for reader in 0..facts.len() as u32 {
             let mut writers =
-                facts.reads_of(reader).iter().filter_map(|read| facts.writer(read.version));
+                facts.reads_of(reader).iter().filter_map(|read| facts.writer_of(read.version));
             if !writers.all(|writer| is_in_order(writer, reader)) {
                 return Err(txn_error(
                     reader,
@@ -384,8 +398,8 @@ impl<'r> ProofReplay<'r> {
                 ));
             }
         }
-        let visibility =
-            check_visibility(&facts, self.level, &mut u64::MAX.clone()).unwrap_or_default();
+        let visibility = find_visibility_violations(&facts, self.level, &mut u64::MAX.clone())
+            .unwrap_or_default();
         let is_kept =
             |forced: &super::edges::InferredWwEdge| is_in_order(forced.first, forced.second);
         if !visibility.missed.is_empty() || !visibility.inferred_edges.iter().all(is_kept) {

@@ -5,7 +5,7 @@
 
 use rustc_hash::FxHashSet;
 
-use super::ambiguous::holds_by_definition;
+use super::ambiguous::level_holds_by_brute_force;
 use super::check_level::{LevelResult, check_level};
 use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
 use super::facts::TxnFacts;
@@ -13,26 +13,28 @@ use super::level::IsolationLevel;
 use super::subhistory::subhistory;
 use super::writers::WriterIndex;
 
-/// The explanation for read uncommitted being undecided because of a retried append.
+/// The message that explains why a retried append prevents a verdict on read uncommitted.
 pub(super) const UNDECIDED_REASON: &str = "a client appended the same element again after a failed append, so the checker cannot tell \
      which attempt a read observed; append each element only once";
 
-/// Maximum number of transactions for brute force, which runs many times per witness.
+/// Largest history, in transactions, that is checked by brute force. The limit is low because
+/// shrinking a witness repeats the check many times.
 const BRUTE_FORCE_MAX: usize = 6;
 
-/// Returns whether an apparent violation of read uncommitted stands whichever attempt of a retried
-/// append was observed.
+/// Returns whether an apparent violation of read uncommitted is real when clients retried failed
+/// appends. A read of a retried element could have seen any of the attempts, so the violation must
+/// not depend on which one it saw.
 pub(super) fn is_violated_despite_retries(
     history: &TxnHistory,
     level: IsolationLevel,
     budget: &mut u64,
 ) -> bool {
-    let retried = retried_appenders(history);
+    let retried = txns_with_retried_appends(history);
     if retried.is_empty() {
         return true;
     }
     if history.len() <= BRUTE_FORCE_MAX {
-        return !holds_by_definition(history, level);
+        return !level_holds_by_brute_force(history, level);
     }
     let others: Vec<u32> = (0..history.len() as u32).filter(|txn| !retried.contains(txn)).collect();
     let Ok(others) = subhistory(history, &WriterIndex::new(history), &others) else { return false };
@@ -41,7 +43,7 @@ pub(super) fn is_violated_despite_retries(
 }
 
 /// Returns the transactions, failed or not, that appended an element that was retried.
-fn retried_appenders(history: &TxnHistory) -> FxHashSet<u32> {
+fn txns_with_retried_appends(history: &TxnHistory) -> FxHashSet<u32> {
     let appends = |txn: u32| {
         history.ops_of(txn).iter().filter_map(|packed| match packed.op() {
             MicroOp::Append(value) => Some((packed.key(), value)),

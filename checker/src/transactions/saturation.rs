@@ -8,18 +8,20 @@ use rustc_hash::FxHashMap;
 
 use super::ambiguous::extended::precedes_in_session;
 use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
-use super::initial::states;
+use super::initial::infer_initial_states;
 use super::level::{Isolation, IsolationLevel, OrderConstraint};
 
-/// Maximum number of case splits on the order of two writers that no rule orders.
+/// Maximum number of times that the search branches to try both commit orders of two transactions
+/// that write the same key.
 const CASE_SPLITS_MAX: u32 = 10_000;
 
-/// Returns true if no commit order satisfies `level`. A result of `false` is inconclusive.
-pub(super) fn has_cycle(history: &TxnHistory, level: IsolationLevel) -> bool {
+/// Returns true if the constraints on the commit order form a cycle, so that no order satisfies
+/// `level`. A result of `false` is inconclusive.
+pub(super) fn is_level_provably_violated(history: &TxnHistory, level: IsolationLevel) -> bool {
     let rules = CommitConstraints::new(history, level);
     let mut precedes = rules.visible.clone();
     rules.list_order.iter().for_each(|&(first, second)| precedes.insert(first, second));
-    rules.refutes_all_extensions(precedes, &mut CASE_SPLITS_MAX.clone())
+    rules.is_unsatisfiable(precedes, &mut CASE_SPLITS_MAX.clone())
 }
 
 /// A binary relation on transactions, stored as a bit matrix.
@@ -52,7 +54,8 @@ impl TxnRelation {
     }
 }
 
-/// A read from another transaction or, if `writer` is `None`, from the initial state.
+/// A read of `key` by transaction `reader`, which saw the write of transaction `writer`. `writer`
+/// is `None` if the read saw the initial state.
 struct ResolvedRead {
     reader: usize,
     key: TxnKey,
@@ -66,11 +69,13 @@ struct CommitConstraints {
     reads: Vec<ResolvedRead>,
     /// The committed writers of each key.
     writers: FxHashMap<TxnKey, Vec<usize>>,
-    /// Direct visibility: wr edges, plus the session or real-time order that the level requires.
+    /// Contains `(a, b)` if transaction `b` must see the writes of `a`. That is so if `b` read from
+    /// `a`, or follows it in the session or real-time order that the level requires.
     visible: TxnRelation,
     /// The transitive closure of `visible`.
     causal: TxnRelation,
-    /// The ww edges that list reads reveal.
+    /// Write-write (ww) edges between transactions, inferred from the order of elements in lists
+    /// that were read.
     list_order: Vec<(usize, usize)>,
 }
 
@@ -121,11 +126,11 @@ impl CommitConstraints {
     }
 
     /// Returns whether every commit order that extends `precedes` violates the level.
-    fn refutes_all_extensions(&self, mut precedes: TxnRelation, splits_left: &mut u32) -> bool {
+    fn is_unsatisfiable(&self, mut precedes: TxnRelation, branches_left: &mut u32) -> bool {
         let n = precedes.0.len();
         loop {
             precedes = precedes.transitive_closure();
-            let Some(derived) = self.derived(&precedes) else { return true };
+            let Some(derived) = self.derive_edges(&precedes) else { return true };
             if (0..n).any(|txn| precedes.contains(txn, txn)) {
                 return true;
             }
@@ -141,23 +146,24 @@ impl CommitConstraints {
                 one < other && !precedes.contains(one, other) && !precedes.contains(other, one)
             })
         });
-        let Some((one, other)) = unordered.filter(|_| *splits_left > 0) else { return false };
-        *splits_left -= 1;
+        let Some((one, other)) = unordered.filter(|_| *branches_left > 0) else { return false };
+        *branches_left -= 1;
         [(one, other), (other, one)].into_iter().all(|(first, second)| {
             let mut precedes = precedes.clone();
             precedes.insert(first, second);
-            self.refutes_all_extensions(precedes, splits_left)
+            self.is_unsatisfiable(precedes, branches_left)
         })
     }
 
-    /// Derives the order constraints that keep each read from missing a visible write. Returns
-    /// `None` if a read of the initial state misses one.
-    fn derived(&self, precedes: &TxnRelation) -> Option<Vec<(usize, usize)>> {
+    /// Derives further commit order edges from the known ones in `precedes`. The rule is that a
+    /// read must not miss a write that is visible to it. Returns `None` if no order can exist,
+    /// because a read returned the initial value although a write was visible.
+    fn derive_edges(&self, precedes: &TxnRelation) -> Option<Vec<(usize, usize)>> {
         let mut forced = Vec::new();
         for (number, &ResolvedRead { reader, key, writer }) in self.reads.iter().enumerate() {
             let others = self.writers.get(&key).into_iter().flatten().copied();
             for other in others.filter(|&other| other != reader && Some(other) != writer) {
-                if self.is_visible(precedes, number, other) {
+                if self.must_read_see_txn(precedes, number, other) {
                     forced.push((other, writer?));
                 }
                 if writer.is_some_and(|writer| !precedes.contains(writer, other)) {
@@ -169,14 +175,14 @@ impl CommitConstraints {
                     forced.push((reader, other));
                 } else if self.isolation >= Isolation::Prefix {
                     forced
-                        .extend(self.snapshot_members(precedes, reader).map(|seen| (seen, other)));
+                        .extend(self.txns_in_snapshot(precedes, reader).map(|seen| (seen, other)));
                 }
                 if self.isolation == Isolation::SnapshotIsolation {
                     let is_later = |&conflicting: &usize| {
                         conflicting == other || precedes.contains(other, conflicting)
                     };
                     forced.extend(
-                        self.conflicting_writers(reader)
+                        self.txns_writing_same_keys(reader)
                             .filter(is_later)
                             .map(|conflicting| (reader, conflicting)),
                     );
@@ -186,40 +192,41 @@ impl CommitConstraints {
         Some(forced)
     }
 
-    /// Returns whether the level makes the writes of `other` visible to the read at `read_index`.
-    fn is_visible(&self, precedes: &TxnRelation, read_index: usize, other: usize) -> bool {
+    /// Returns whether the isolation level requires read number `read_index` to see the writes of
+    /// `txn`.
+    fn must_read_see_txn(&self, precedes: &TxnRelation, read_index: usize, txn: usize) -> bool {
         let reader = self.reads[read_index].reader;
         match self.isolation {
             Isolation::ReadUncommitted | Isolation::ReadCommitted => false,
             Isolation::MonotonicReadCommitted => {
                 let mut earlier =
                     self.reads[..read_index].iter().rev().take_while(|read| read.reader == reader);
-                earlier.any(|read| read.writer == Some(other))
+                earlier.any(|read| read.writer == Some(txn))
             }
-            Isolation::ReadAtomic => self.visible.contains(other, reader),
-            Isolation::Causal => self.causal.contains(other, reader),
+            Isolation::ReadAtomic => self.visible.contains(txn, reader),
+            Isolation::Causal => self.causal.contains(txn, reader),
             Isolation::Prefix | Isolation::SnapshotIsolation => self
-                .snapshot_members(precedes, reader)
-                .any(|seen| seen == other || precedes.contains(other, seen)),
-            Isolation::RepeatableRead | Isolation::Serializable => precedes.contains(other, reader),
+                .txns_in_snapshot(precedes, reader)
+                .any(|seen| seen == txn || precedes.contains(txn, seen)),
+            Isolation::RepeatableRead | Isolation::Serializable => precedes.contains(txn, reader),
         }
     }
 
     /// Returns the transactions that the snapshot of `reader` must include.
-    fn snapshot_members(
+    fn txns_in_snapshot(
         &self,
         precedes: &TxnRelation,
         reader: usize,
     ) -> impl Iterator<Item = usize> {
         let checks_conflicts = self.isolation == Isolation::SnapshotIsolation;
         let conflicts =
-            checks_conflicts.then(|| self.conflicting_writers(reader)).into_iter().flatten();
+            checks_conflicts.then(|| self.txns_writing_same_keys(reader)).into_iter().flatten();
         let seen = (0..precedes.0.len()).filter(move |&seen| self.visible.contains(seen, reader));
         seen.chain(conflicts.filter(move |&conflicting| precedes.contains(conflicting, reader)))
     }
 
     /// Returns the other transactions that write a key that `txn` writes.
-    fn conflicting_writers(&self, txn: usize) -> impl Iterator<Item = usize> {
+    fn txns_writing_same_keys(&self, txn: usize) -> impl Iterator<Item = usize> {
         let shared = self.writers.values().filter(move |writers| writers.contains(&txn));
         shared.flatten().copied().filter(move |&conflicting| conflicting != txn)
     }
@@ -235,8 +242,8 @@ fn all_writes(history: &TxnHistory) -> impl Iterator<Item = (usize, TxnKey, TxnV
     })
 }
 
-/// The reads of a history with their writers. Reads without a unique writer are omitted, which only
-/// weakens the constraints.
+/// The reads of a history, each paired with the transaction whose write it saw. A read with no
+/// unique writer is left out, which can hide a violation but never invent one.
 struct ResolvedReads {
     reads: Vec<ResolvedRead>,
     /// For each list read, the transactions that appended its elements, in order.
@@ -252,7 +259,7 @@ impl ResolvedReads {
             let writer = Some(txn).filter(|_| outcome(txn) != Outcome::Fail);
             written.entry((key, value)).and_modify(|twice| *twice = None).or_insert(writer);
         }
-        let starts = states(history);
+        let starts = infer_initial_states(history);
         let committed: Vec<bool> =
             (0..history.len()).map(|txn| outcome(txn) == Outcome::Ok).collect();
         let mut resolved = ResolvedReads { reads: Vec::new(), lists: Vec::new(), committed };

@@ -15,7 +15,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use self::clock::ScanClock;
 use self::cursor::{LineCursor, ScalarToken};
-pub(crate) use self::extras::ScanExtras;
+pub(crate) use self::extras::RawEventsAndErrors;
 use self::write_hash::WriteHash;
 use super::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnKey, TxnReadResult,
@@ -54,7 +54,7 @@ pub fn scan_lines(
     mut source: impl BufRead,
     starts_empty: bool,
 ) -> io::Result<Option<Result<ScannedTransactions, TxnHistoryError>>> {
-    let mut scanner = TxnScanner::for_file(starts_empty);
+    let mut scanner = TxnScanner::new(starts_empty);
     let mut line = Vec::new();
     while source.read_until(b'\n', &mut line)? > 0 {
         if scanner.parse_line(&line).is_none() {
@@ -62,7 +62,7 @@ pub fn scan_lines(
         }
         line.clear();
     }
-    let has_ties = scanner.has_ties();
+    let has_ties = scanner.has_timestamp_ties();
     Ok(scanner
         .finish()
         .map(|read| read.map(|transactions| ScannedTransactions { transactions, has_ties })))
@@ -77,11 +77,11 @@ struct TxnInvocation {
     request: Vec<u8>,
     /// Hash of the values to be written; `None` if the request is only a name such as `:read`.
     written: Option<WriteHash>,
-    state: ScanProcessState,
+    state: ScannedProcessState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ScanProcessState {
+enum ScannedProcessState {
     Idle,
     Pending,
     /// The process had an indeterminate outcome and invokes nothing further.
@@ -102,7 +102,7 @@ pub(crate) struct TxnScanner {
     /// The `:index` of the previous EDN line; the outer `None` means that there was no line yet.
     last_index: Option<Option<u64>>,
     /// Collects nemesis events and errors, if the caller asked for them.
-    extras: Option<ScanExtras>,
+    extras: Option<RawEventsAndErrors>,
     /// The keys from which an empty list was read.
     empty_list_keys: FxHashSet<TxnKey>,
     list: Vec<TxnValue>,
@@ -122,37 +122,40 @@ struct ScannedLine<'l> {
     f: Option<&'l [u8]>,
     value: Option<&'l [u8]>,
     error: Option<&'l [u8]>,
-    /// Whether the value has already been parsed into the builder.
+    /// Whether the micro-operations in the line's `value` field have already been added to the
+    /// history.
     is_value_parsed: bool,
-    /// Hash of the written values, if the value was already validated as a transaction.
-    checked: Option<WriteHash>,
+    /// Hash of the values that the line's transaction writes; `None` if the line's value has not
+    /// been validated yet.
+    write_hash: Option<WriteHash>,
 }
 
 impl TxnScanner {
     /// Creates a scanner for a history file.
-    pub(crate) fn for_file(starts_empty: bool) -> TxnScanner {
+    pub(crate) fn new(store_starts_empty: bool) -> TxnScanner {
         let mut scanner = TxnScanner::default();
-        if starts_empty {
+        if store_starts_empty {
             scanner.builder.assume_empty_start();
         }
         scanner
     }
 
-    /// Creates a scanner for lines in the order of a recorder's queue, for a store that starts
-    /// empty.
+    /// Creates a scanner for the history of a run in progress, whose lines may arrive slightly out
+    /// of time order. The store is assumed to start empty.
     pub(super) fn for_live_run() -> TxnScanner {
-        let mut scanner = TxnScanner::for_file(true);
+        let mut scanner = TxnScanner::new(true);
         scanner.clock.is_live = true;
         scanner
     }
 
-    /// Makes the scanner also collect nemesis events and errors.
-    pub(crate) fn with_extras(self) -> TxnScanner {
-        TxnScanner { extras: Some(ScanExtras::default()), ..self }
+    /// Makes the scanner keep nemesis events and the errors of failed transactions, which it
+    /// otherwise skips.
+    pub(crate) fn keep_nemesis_events_and_errors(self) -> TxnScanner {
+        TxnScanner { extras: Some(RawEventsAndErrors::default()), ..self }
     }
 
     /// Returns the collected nemesis events and errors, and stops collecting.
-    pub(crate) fn take_extras(&mut self) -> ScanExtras {
+    pub(crate) fn take_nemesis_events_and_errors(&mut self) -> RawEventsAndErrors {
         self.extras.take().unwrap_or_default()
     }
 
@@ -162,7 +165,7 @@ impl TxnScanner {
     }
 
     /// Returns the number of lines consumed so far.
-    pub(crate) fn n_lines(&self) -> u32 {
+    pub(crate) fn n_lines_read(&self) -> u32 {
         self.lines
     }
 
@@ -171,18 +174,19 @@ impl TxnScanner {
         self.is_edn == Some(true)
     }
 
-    /// Returns whether a completion and the next invocation had the same timestamp.
-    pub(crate) fn has_ties(&self) -> bool {
+    /// Returns whether any transaction completed at the same timestamp at which the next one was
+    /// invoked. Only line order then tells which came first.
+    pub(crate) fn has_timestamp_ties(&self) -> bool {
         self.clock.has_ties
     }
 
     /// Parses one line. Returns `None` if the fast parser does not support it.
     pub(crate) fn parse_line(&mut self, bytes: &[u8]) -> Option<()> {
         self.lines = self.lines.checked_add(1)?;
-        let Some(mut cursor) = self.open_operation(bytes)? else { return Some(()) };
+        let Some(mut cursor) = self.find_first_field(bytes)? else { return Some(()) };
         let mut line = ScannedLine::default();
         let mut is_first = true;
-        while cursor.has_more(is_first, b'}')? {
+        while cursor.advance_to_next_item(is_first, b'}')? {
             is_first = false;
             self.parse_field(&mut cursor, &mut line)?;
         }
@@ -196,11 +200,11 @@ impl TxnScanner {
         self.record_operation(&line, bytes)
     }
 
-    /// Returns a cursor just past the opening brace of the line's operation, or `Some(None)` if the
-    /// line has no operation.
-    fn open_operation<'l>(&mut self, bytes: &'l [u8]) -> Option<Option<LineCursor<'l>>> {
+    /// Returns a cursor at the first field of the operation on this line. Returns `Some(None)` if
+    /// the line is blank or holds only a bracket, and `None` if the scanner does not support it.
+    fn find_first_field<'l>(&mut self, line: &'l [u8]) -> Option<Option<LineCursor<'l>>> {
         let is_edn = self.is_edn.unwrap_or_default();
-        let mut cursor = LineCursor::new(bytes, is_edn);
+        let mut cursor = LineCursor::new(line, is_edn);
         let Some(mut first) = cursor.peek() else { return Some(None) };
         if self.is_edn.is_none() && matches!(first, b'[' | b'(') {
             self.closer = Some(if first == b'[' { b']' } else { b')' });
@@ -256,7 +260,7 @@ impl TxnScanner {
                     line.is_value_parsed = true;
                 } else if is_txn && line.kind.is_some() && next == b'[' {
                     let begin = cursor.at;
-                    line.checked = Some(validate_micro_ops(cursor)?);
+                    line.write_hash = Some(hash_micro_op_writes(cursor)?);
                     line.value = Some(&cursor.bytes[begin..cursor.at]);
                 } else {
                     line.value = Some(cursor.skip_value()?);
@@ -285,7 +289,7 @@ impl TxnScanner {
         if line.is_named_process {
             (line.kind? == b"info").then_some(())?;
             let time_ns = match is_edn {
-                true => self.clock.next_time_ns(line.time, true)?,
+                true => self.clock.assign_line_time_ns(line.time, true)?,
                 false => line.time.unwrap_or_default(),
             };
             let number = self.lines;
@@ -295,36 +299,36 @@ impl TxnScanner {
             return Some(());
         }
         (line.f? == b"txn").then_some(())?;
-        let time_ns = self.clock.next_time_ns(line.time, is_edn)?;
+        let time_ns = self.clock.assign_line_time_ns(line.time, is_edn)?;
         let (process, number) = (line.process?, self.lines);
         if line.kind? == b"invoke" {
-            let written = self.validate_request(line)?;
+            let written = self.hash_invocation_writes(line)?;
             self.clock.has_ties |= self.clock.last_completion_ns == Some(time_ns);
             let invocation = self.invocations.entry(process).or_insert_with(|| TxnInvocation {
                 invoked_ns: 0,
                 line: 0,
                 request: Vec::new(),
                 written: None,
-                state: ScanProcessState::Idle,
+                state: ScannedProcessState::Idle,
             });
-            (invocation.state == ScanProcessState::Idle && line.error.is_none()).then_some(())?;
+            (invocation.state == ScannedProcessState::Idle && line.error.is_none()).then_some(())?;
             invocation.request.clear();
             invocation.request.extend_from_slice(line.value?);
             invocation.written = written;
             (invocation.invoked_ns, invocation.line, invocation.state) =
-                (time_ns, number, ScanProcessState::Pending);
+                (time_ns, number, ScannedProcessState::Pending);
             return Some(());
         }
         let (outcome, state) = match line.kind? {
-            b"ok" => (Outcome::Ok, ScanProcessState::Idle),
-            b"fail" => (Outcome::Fail, ScanProcessState::Idle),
-            b"info" => (Outcome::Unknown, ScanProcessState::Retired),
+            b"ok" => (Outcome::Ok, ScannedProcessState::Idle),
+            b"fail" => (Outcome::Fail, ScannedProcessState::Idle),
+            b"info" => (Outcome::Unknown, ScannedProcessState::Retired),
             _ => return None,
         };
         let invocation = self
             .invocations
             .get_mut(&process)
-            .filter(|invocation| invocation.state == ScanProcessState::Pending)?;
+            .filter(|invocation| invocation.state == ScannedProcessState::Pending)?;
         invocation.state = state;
         let (invoked_ns, lines, request) =
             (invocation.invoked_ns, [invocation.line, number], invocation.written);
@@ -333,7 +337,7 @@ impl TxnScanner {
         }
         if outcome != Outcome::Ok {
             let request = std::mem::take(&mut invocation.request);
-            line.value.map_or(Some(None), |_| self.validate_request(line))?;
+            line.value.map_or(Some(None), |_| self.hash_invocation_writes(line))?;
             self.parse_micro_ops(&mut LineCursor::new(&request, is_edn), false)?;
         } else if !line.is_value_parsed {
             let mut cursor = LineCursor::new(line.value?, is_edn);
@@ -356,15 +360,16 @@ impl TxnScanner {
         Some(())
     }
 
-    /// Validates the value of an invocation and returns the hash of its writes. The value may be
-    /// just a name such as `:read`, whose operations are known only on success.
-    fn validate_request(&self, line: &ScannedLine<'_>) -> Option<Option<WriteHash>> {
-        if line.checked.is_some() {
-            return Some(line.checked);
+    /// Validates an invocation's value and returns the hash of its writes. Returns `Some(None)` if
+    /// the value is only a name such as `:read` rather than a list of micro-operations, and `None`
+    /// if it is invalid.
+    fn hash_invocation_writes(&self, line: &ScannedLine<'_>) -> Option<Option<WriteHash>> {
+        if line.write_hash.is_some() {
+            return Some(line.write_hash);
         }
         let mut cursor = LineCursor::new(line.value?, self.is_edn());
         let written = match cursor.peek()? {
-            b'[' => Some(validate_micro_ops(&mut cursor)?),
+            b'[' => Some(hash_micro_op_writes(&mut cursor)?),
             _ => matches!(cursor.parse_scalar()?, ScalarToken::Text(_) | ScalarToken::Keyword(_))
                 .then_some(None)?,
         };
@@ -372,16 +377,16 @@ impl TxnScanner {
     }
 
     /// Parses the micro-operations of a transaction into the builder, skipping reads unless
-    /// `with_reads` is set.
-    fn parse_micro_ops(&mut self, cursor: &mut LineCursor<'_>, with_reads: bool) -> Option<()> {
+    /// `include_reads` is set.
+    fn parse_micro_ops(&mut self, cursor: &mut LineCursor<'_>, include_reads: bool) -> Option<()> {
         self.written = WriteHash::default();
         cursor.expect(b'[')?;
         let mut is_first = true;
-        while cursor.has_more(is_first, b']')? {
+        while cursor.advance_to_next_item(is_first, b']')? {
             is_first = false;
             let function = parse_op_function(cursor)?;
-            let key = self.intern_key(non_null_key(cursor.parse_scalar()?)?)?;
-            cursor.has_more(false, b']')?.then_some(())?;
+            let key = self.intern_key(reject_null_key(cursor.parse_scalar()?)?)?;
+            cursor.advance_to_next_item(false, b']')?.then_some(())?;
             match function {
                 b"append" | b"w" | b"write" => {
                     let token = cursor.parse_scalar()?;
@@ -392,11 +397,11 @@ impl TxnScanner {
                         _ => self.builder.write(key, value),
                     }
                 }
-                b"r" | b"read" if !with_reads => drop(cursor.skip_value()?),
+                b"r" | b"read" if !include_reads => drop(cursor.skip_value()?),
                 b"r" | b"read" => self.parse_read_result(key, cursor)?,
                 _ => return None,
             }
-            (!cursor.has_more(false, b']')?).then_some(())?;
+            (!cursor.advance_to_next_item(false, b']')?).then_some(())?;
         }
         Some(())
     }
@@ -405,12 +410,12 @@ impl TxnScanner {
         if let ScalarToken::Number(_, digits) = token {
             return Some(self.builder.key(std::str::from_utf8(digits).ok()?));
         }
-        self.quote_token(token)?;
+        self.set_name_from_token(token)?;
         Some(self.builder.key(&self.name))
     }
 
     /// Stores a string or keyword in `self.name` as a JSON string. EDN keywords keep their colon.
-    fn quote_token(&mut self, token: ScalarToken<'_>) -> Option<()> {
+    fn set_name_from_token(&mut self, token: ScalarToken<'_>) -> Option<()> {
         let (begin, name) = match token {
             ScalarToken::Text(name) => ("\"", name),
             ScalarToken::Keyword(name) => ("\":", name),
@@ -426,10 +431,11 @@ impl TxnScanner {
     fn intern_value(&mut self, token: ScalarToken<'_>) -> Option<TxnValue> {
         if let ScalarToken::Number(number, _) = token {
             return Some(
-                TxnValue::small(number).unwrap_or_else(|| self.builder.value(&number.to_string())),
+                TxnValue::from_small_integer(number)
+                    .unwrap_or_else(|| self.builder.value(&number.to_string())),
             );
         }
-        self.quote_token(token)?;
+        self.set_name_from_token(token)?;
         Some(self.builder.value(&self.name))
     }
 
@@ -446,12 +452,12 @@ impl TxnScanner {
         }
         cursor.at += 1;
         self.list.clear();
-        cursor.parse_small_numbers(&mut self.list);
-        let mut has_more = !self.list.is_empty() || cursor.has_more(true, b']')?;
+        cursor.parse_leading_small_integers(&mut self.list);
+        let mut has_more = !self.list.is_empty() || cursor.advance_to_next_item(true, b']')?;
         while has_more {
             let value = self.intern_value(cursor.parse_scalar()?)?;
             self.list.push(value);
-            has_more = cursor.has_more(false, b']')?;
+            has_more = cursor.advance_to_next_item(false, b']')?;
         }
         if self.list.is_empty() {
             self.empty_list_keys.insert(key);
@@ -468,7 +474,7 @@ impl TxnScanner {
         let mut pending: Vec<(u64, TxnInvocation)> = self
             .invocations
             .drain()
-            .filter(|(_, pending)| pending.state == ScanProcessState::Pending)
+            .filter(|(_, pending)| pending.state == ScannedProcessState::Pending)
             .collect();
         pending.light_sort_by_key(|(_, pending)| pending.line);
         for (process, pending) in pending {
@@ -482,7 +488,7 @@ impl TxnScanner {
             });
         }
         // In a register, an empty list differs from null, which this parser cannot represent.
-        if self.builder.writes_any_of(&self.empty_list_keys) {
+        if self.builder.overwrites_any_of(&self.empty_list_keys) {
             return None;
         }
         // An empty file has no recognisable format.
@@ -491,27 +497,27 @@ impl TxnScanner {
 }
 
 /// Validates and skips the micro-operations of a transaction. Returns the hash of its writes.
-fn validate_micro_ops(cursor: &mut LineCursor<'_>) -> Option<WriteHash> {
+fn hash_micro_op_writes(cursor: &mut LineCursor<'_>) -> Option<WriteHash> {
     let mut written = WriteHash::default();
     cursor.expect(b'[')?;
     let mut is_first = true;
-    while cursor.has_more(is_first, b']')? {
+    while cursor.advance_to_next_item(is_first, b']')? {
         is_first = false;
         let function = parse_op_function(cursor)?;
         matches!(function, b"append" | b"w" | b"write" | b"r" | b"read").then_some(())?;
-        non_null_key(cursor.parse_scalar()?)?;
-        cursor.has_more(false, b']')?.then_some(())?;
+        reject_null_key(cursor.parse_scalar()?)?;
+        cursor.advance_to_next_item(false, b']')?.then_some(())?;
         if cursor.peek()? == b'[' {
             // A read's result is not known yet, but some clients send an empty list as a
             // placeholder.
             cursor.at += 1;
-            (!cursor.has_more(true, b']')?).then_some(())?;
+            (!cursor.advance_to_next_item(true, b']')?).then_some(())?;
         } else if matches!(function, b"r" | b"read") {
             cursor.parse_scalar()?;
         } else {
             written.add(cursor.parse_scalar()?);
         }
-        (!cursor.has_more(false, b']')?).then_some(())?;
+        (!cursor.advance_to_next_item(false, b']')?).then_some(())?;
     }
     Some(written)
 }
@@ -519,12 +525,12 @@ fn validate_micro_ops(cursor: &mut LineCursor<'_>) -> Option<WriteHash> {
 /// Parses the start of a micro-operation and returns its function, leaving the cursor at the key.
 fn parse_op_function<'l>(cursor: &mut LineCursor<'l>) -> Option<&'l [u8]> {
     cursor.expect(b'[')?;
-    cursor.has_more(true, b']')?.then_some(())?;
+    cursor.advance_to_next_item(true, b']')?.then_some(())?;
     let function = cursor.parse_name()?;
-    cursor.has_more(false, b']')?.then_some(function)
+    cursor.advance_to_next_item(false, b']')?.then_some(function)
 }
 
 /// Returns `token` if it is a valid key, which null is not.
-fn non_null_key(token: ScalarToken<'_>) -> Option<ScalarToken<'_>> {
+fn reject_null_key(token: ScalarToken<'_>) -> Option<ScalarToken<'_>> {
     (token != ScalarToken::Null).then_some(token)
 }

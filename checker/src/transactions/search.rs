@@ -16,18 +16,20 @@ use rustc_hash::FxHashMap;
 
 use self::cdcl::{CdclSolver, ConflictResolution, Literal, negate};
 use self::topo_order::{AddEdgeError, IncrementalTopoOrder};
-use super::edges::GraphLayout;
+use super::edges::DependencyGraphBuilder;
 use super::graph::DependencyGraph;
 use super::level::Isolation;
 
 const NONE: u32 = u32::MAX;
 
-/// The result of a search for a valid order.
+/// The result of searching for an order of the transactions that satisfies an isolation level.
 #[derive(Debug)]
 pub(super) enum OrderSearchResult {
-    /// A valid order of all vertices.
+    /// A valid order exists. Holds the dependency graph's vertices in an order that satisfies the
+    /// isolation level.
     Order(Vec<u32>),
-    /// No order of these transactions satisfies the level.
+    /// No valid order exists. Holds transactions that cannot be ordered so as to satisfy the
+    /// isolation level.
     Impossible(Vec<u32>),
     /// The search gave up, usually because the budget ran out.
     Unknown,
@@ -36,7 +38,7 @@ pub(super) enum OrderSearchResult {
 /// Searches for version orders whose edges add no cycle to `graph`, which must be acyclic. A step
 /// of `budget` is one edge visit.
 pub(super) fn search_version_orders(
-    layout: &GraphLayout<'_, '_>,
+    layout: &DependencyGraphBuilder<'_, '_>,
     graph: &DependencyGraph,
     budget: &mut u64,
 ) -> OrderSearchResult {
@@ -56,10 +58,14 @@ pub(super) fn search_version_orders(
     }
 }
 
-/// Returns the priority of each vertex in the initial order. A commit comes early if its
-/// transaction, or one that read from it, completed early. A transaction that never completed is
-/// assumed to take the mean duration.
-pub(super) fn initial_priorities<'a>(layout: &'a GraphLayout<'_, '_>) -> impl Fn(u32) -> u64 + 'a {
+/// Returns a function that gives each vertex of the dependency graph a sort key. Sorting by it
+/// gives the search a plausible order to start from.
+///
+/// A commit's key is the earliest completion time among its transaction and those that read its
+/// writes. A transaction that never completed is assumed to take the mean duration.
+pub(super) fn initial_priorities<'a>(
+    layout: &'a DependencyGraphBuilder<'_, '_>,
+) -> impl Fn(u32) -> u64 + 'a {
     let facts = layout.facts;
     let transactions = &facts.history.transactions;
     let durations = transactions
@@ -78,7 +84,7 @@ pub(super) fn initial_priorities<'a>(layout: &'a GraphLayout<'_, '_>) -> impl Fn
         .collect();
     for reader in 0..facts.len() as u32 {
         for read in facts.reads_of(reader) {
-            if let Some(writer) = facts.writer(read.version) {
+            if let Some(writer) = facts.writer_of(read.version) {
                 let end = &mut ends[writer as usize];
                 *end = (*end).min(transactions[reader as usize].returned_ns);
             }
@@ -87,7 +93,7 @@ pub(super) fn initial_priorities<'a>(layout: &'a GraphLayout<'_, '_>) -> impl Fn
     // A fan-out vertex gets the time of the writer that it leads to. With priority 0, its whole
     // chain would lie between any two early vertices.
     let rows: FxHashMap<u32, u64> = layout
-        .forward_fan_vertices()
+        .auxiliary_vertices_with_writers()
         .map(|(vertex, writer)| (vertex, ends[writer as usize]))
         .collect();
     move |vertex| match layout.transaction_of(vertex) {
@@ -101,23 +107,27 @@ pub(super) fn initial_priorities<'a>(layout: &'a GraphLayout<'_, '_>) -> impl Fn
 
 enum VersionSearchFailure {
     GaveUp,
-    /// No order exists, as the reasons with these ids prove.
+    /// Every version order leads to a cycle. Holds the IDs of the steps in the solver's proof of
+    /// that.
     Impossible(Vec<u32>),
 }
 
 struct VersionOrderSearch<'s, 'f, 'a> {
-    layout: &'s GraphLayout<'f, 'a>,
+    layout: &'s DependencyGraphBuilder<'f, 'a>,
     topo_order: IncrementalTopoOrder<'s>,
     sat: CdclSolver,
-    /// For each pair of versions of a key, smaller id first, the literal that asserts this order.
+    /// Maps two versions `(a, b)` of one key, with `a < b`, to the literal that means "`a` precedes
+    /// `b`".
     pair_literals: FxHashMap<(u32, u32), Literal>,
     /// The two versions that each solver variable orders.
     pairs: Vec<(u32, u32)>,
-    /// The number of added edges before each decision.
+    /// For each decision level, the number of edges that the search had added before it.
+    /// Backtracking truncates the edges to that number.
     n_edges: Vec<usize>,
     /// For each key with an unknown version order, its versions in the current order.
     version_lists: Vec<Vec<u32>>,
-    /// For each version, its list in `version_lists` and its index there.
+    /// The location of each version in `version_lists`, as `(index of the list, index within the
+    /// list)`.
     list_positions: Vec<(u32, u32)>,
     readers: VersionReaders,
     /// The versions to recheck.
@@ -125,12 +135,14 @@ struct VersionOrderSearch<'s, 'f, 'a> {
     is_queued: Vec<bool>,
 }
 
-/// Two adjacent versions whose current order breaks a rule.
+/// Two consecutive versions of a key whose writers or readers violate the isolation level in the
+/// current transaction order.
 struct MisorderedPair {
-    /// The literal for the current order of the two versions.
+    /// The solver literal that is true if the two versions stay in their current order.
     literal: Literal,
-    /// Whether the current order is probably right, so that it should be tried first.
-    keep: bool,
+    /// Whether the solver should first try keeping the two versions in their current order, rather
+    /// than swapping them.
+    prefers_current_order: bool,
 }
 
 /// An index from each version to the transactions that read it.
@@ -140,7 +152,7 @@ struct VersionReaders {
 }
 
 impl VersionReaders {
-    fn new(layout: &GraphLayout<'_, '_>) -> VersionReaders {
+    fn new(layout: &DependencyGraphBuilder<'_, '_>) -> VersionReaders {
         let facts = layout.facts;
         let mut offsets = vec![0_u32; facts.versions.len() + 2];
         for read in &facts.reads {
@@ -154,7 +166,7 @@ impl VersionReaders {
         let mut readers = vec![0; offsets.last().copied().unwrap_or(0) as usize];
         for reader in 0..facts.len() as u32 {
             for read in facts.reads_of(reader) {
-                if facts.writer(read.version).is_some() {
+                if facts.writer_of(read.version).is_some() {
                     let next = &mut offsets[read.version as usize + 1];
                     readers[*next as usize] = reader;
                     *next += 1;
@@ -175,10 +187,15 @@ impl VersionReaders {
 }
 
 impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
-    fn new(layout: &'s GraphLayout<'f, 'a>, topo_order: IncrementalTopoOrder<'s>) -> Self {
+    fn new(
+        layout: &'s DependencyGraphBuilder<'f, 'a>,
+        topo_order: IncrementalTopoOrder<'s>,
+    ) -> Self {
         let facts = layout.facts;
-        let mut lists: Vec<Vec<u32>> =
-            layout.unordered_keys().map(|key| facts.unordered_versions(key).to_vec()).collect();
+        let mut lists: Vec<Vec<u32>> = layout
+            .keys_with_unknown_version_order()
+            .map(|key| facts.unordered_versions(key).to_vec())
+            .collect();
         let mut listed = vec![(NONE, 0); facts.versions.len()];
         for (list, versions) in (0_u32..).zip(&mut lists) {
             let end = |version: &u32| {
@@ -210,12 +227,12 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
             match self.sat.propagate_next() {
                 Ok(Some(literal)) => {
                     if self.add_ww_edge(literal)? {
-                        self.add_rw_edges(literal)?;
+                        self.add_violated_rw_edges(literal)?;
                     }
                 }
                 Err(nogood) => {
                     let resolution = self.sat.learn_from_nogood(nogood);
-                    self.apply_resolution(resolution)?;
+                    self.backjump_or_fail(resolution)?;
                 }
                 Ok(None) => {
                     let Some(&version) = self.queue.last() else { return Ok(()) };
@@ -225,14 +242,14 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
                         continue;
                     };
                     match self.sat.value_of(misordered.literal) {
-                        Some(true) => self.add_rw_edges(misordered.literal)?,
+                        Some(true) => self.add_violated_rw_edges(misordered.literal)?,
                         // Should not happen, since the order respects every assigned literal; give
                         // up.
                         Some(false) => return Err(VersionSearchFailure::GaveUp),
                         None => {
-                            self.n_edges.push(self.topo_order.n_added());
+                            self.n_edges.push(self.topo_order.n_added_edges());
                             let literal = misordered.literal;
-                            self.sat.decide(if misordered.keep {
+                            self.sat.decide(if misordered.prefers_current_order {
                                 literal
                             } else {
                                 negate(literal)
@@ -244,7 +261,7 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
         }
     }
 
-    fn apply_resolution(
+    fn backjump_or_fail(
         &mut self,
         resolution: ConflictResolution,
     ) -> Result<(), VersionSearchFailure> {
@@ -262,7 +279,7 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
         }
     }
 
-    /// Returns the two versions of `literal`, in the order that it asserts.
+    /// Returns the two versions that `literal` orders, as `(earlier, later)`.
     fn ordered_pair(&self, literal: Literal) -> (u32, u32) {
         let (one, two) = self.pairs[literal as usize / 2];
         if literal.is_multiple_of(2) { (one, two) } else { (two, one) }
@@ -281,14 +298,17 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
         self.insert_edge((self.layout.commit_vertex(writer), next), literal)
     }
 
-    /// Adds the rw edges that `literal` implies and the current order does not yet respect.
-    fn add_rw_edges(&mut self, literal: Literal) -> Result<(), VersionSearchFailure> {
+    /// Adds the rw edges that follow from the version order in `literal`: from each reader of the
+    /// earlier version to the writer of the later one. Edges that the topological order already
+    /// satisfies are skipped.
+    fn add_violated_rw_edges(&mut self, literal: Literal) -> Result<(), VersionSearchFailure> {
         let (first, second) = self.ordered_pair(literal);
         let next_writer = self.writer(second);
         let end = self.layout.commit_vertex(next_writer);
         for index in self.readers.range(first) {
             let reader = self.readers.readers[index];
-            let is_late = self.snapshot_position(reader) > self.topo_order.position[end as usize];
+            let is_late =
+                self.topo_position_of_snapshot(reader) > self.topo_order.position[end as usize];
             if is_late && !self.insert_edge((self.layout.snapshot_vertex(reader), end), literal)? {
                 return Ok(());
             }
@@ -305,7 +325,7 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
     ) -> Result<bool, VersionSearchFailure> {
         match self.topo_order.insert_edge(edge, literal) {
             Ok(moved) => {
-                self.requeue_moved(&moved);
+                self.update_versions_after_reorder(&moved);
                 Ok(true)
             }
             Err(AddEdgeError::Budget) => Err(VersionSearchFailure::GaveUp),
@@ -313,13 +333,13 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
                 let mut literals = cycle.tags;
                 literals.push(literal);
                 let resolution = self.sat.learn_from_cycle(cycle.vertices, &literals);
-                self.apply_resolution(resolution)?;
+                self.backjump_or_fail(resolution)?;
                 Ok(false)
             }
         }
     }
 
-    fn snapshot_position(&self, transaction: u32) -> u32 {
+    fn topo_position_of_snapshot(&self, transaction: u32) -> u32 {
         self.topo_order.position[self.layout.snapshot_vertex(transaction) as usize]
     }
 
@@ -329,7 +349,7 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
 
     /// Returns the literal that orders version `first` before `second`, creating its variable if
     /// needed.
-    fn order_literal(&mut self, first: u32, second: u32) -> Literal {
+    fn precedes_literal(&mut self, first: u32, second: u32) -> Literal {
         let pair = (first.min(second), first.max(second));
         let literal = *self.pair_literals.entry(pair).or_insert_with(|| {
             self.pairs.push(pair);
@@ -338,8 +358,9 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
         if first < second { literal } else { negate(literal) }
     }
 
-    /// Checks `version` against its successor and returns the pair if their current order breaks a
-    /// rule.
+    /// Checks `version` against the next version of the same key. Returns the pair if the current
+    /// order of their writers and readers violates the isolation level, for example because a
+    /// reader of `version` comes after the next write.
     fn find_misordered_pair(&mut self, version: u32) -> Option<MisorderedPair> {
         let (list, number) = self.list_positions[version as usize];
         let next = *self.version_lists[list as usize].get(number as usize + 1)?;
@@ -350,23 +371,30 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
             position(self.layout.commit_vertex(next_writer)),
         );
         let is_snapshot = self.layout.level.isolation == Isolation::SnapshotIsolation;
-        if is_snapshot && end > self.snapshot_position(next_writer) {
-            return Some(MisorderedPair { literal: self.order_literal(version, next), keep: true });
+        if is_snapshot && end > self.topo_position_of_snapshot(next_writer) {
+            return Some(MisorderedPair {
+                literal: self.precedes_literal(version, next),
+                prefers_current_order: true,
+            });
         }
         let mut readers = self.readers.readers_of(version).iter().copied();
-        let late = readers.find(|&reader| self.snapshot_position(reader) > next_end)?;
+        let late = readers.find(|&reader| self.topo_position_of_snapshot(reader) > next_end)?;
         // An order that contradicts real time is rarely right, even if the level allows it.
         let times = &self.layout.facts.times;
         let (keep_defies_time, swap_defies_time) = (
             times.precedes_in_real_time(next_writer, late),
             times.precedes_in_real_time(writer, next_writer),
         );
-        let is_near = self.snapshot_position(late) - next_end <= next_end - end;
+        let is_near = self.topo_position_of_snapshot(late) - next_end <= next_end - end;
         let keep = if keep_defies_time == swap_defies_time { is_near } else { swap_defies_time };
-        Some(MisorderedPair { literal: self.order_literal(version, next), keep })
+        Some(MisorderedPair {
+            literal: self.precedes_literal(version, next),
+            prefers_current_order: keep,
+        })
     }
 
-    /// Returns the transactions on all cycles from which these reasons were derived.
+    /// Returns the transactions involved in the solver's proof that no order exists. `reasons` are
+    /// the IDs of the proof's final steps, which are traced back to dependency cycles.
     fn involved_transactions(&self, reasons: Vec<u32>) -> Vec<u32> {
         let vertices = self.sat.involved_vertices(reasons).into_iter();
         let mut involved: Vec<u32> =
@@ -376,18 +404,19 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
         involved
     }
 
-    /// Re-sorts the versions of the moved transactions and queues the affected versions.
-    fn requeue_moved(&mut self, moved: &[u32]) {
+    /// Updates the version lists after `moved_vertices` changed position in the topological order.
+    /// Versions that may have become misordered are queued to be checked again.
+    fn update_versions_after_reorder(&mut self, moved_vertices: &[u32]) {
         let facts = self.layout.facts;
-        for &vertex in moved {
+        for &vertex in moved_vertices {
             let Some(transaction) = self.layout.transaction_of(vertex) else { continue };
             for version in facts.versions_of(transaction) {
                 if self.list_positions[version as usize].0 != NONE {
-                    self.reposition_version(version);
-                    self.enqueue(version);
+                    self.restore_version_sort_order(version);
+                    self.queue_for_recheck(version);
                     let (list, number) = self.list_positions[version as usize];
                     if let Some(before) = number.checked_sub(1) {
-                        self.enqueue(self.version_lists[list as usize][before as usize]);
+                        self.queue_for_recheck(self.version_lists[list as usize][before as usize]);
                     }
                 }
             }
@@ -397,20 +426,21 @@ impl<'s, 'f, 'a> VersionOrderSearch<'s, 'f, 'a> {
                     .get(read.version as usize)
                     .is_some_and(|listed| listed.0 != NONE)
                 {
-                    self.enqueue(read.version);
+                    self.queue_for_recheck(read.version);
                 }
             }
         }
     }
 
-    fn enqueue(&mut self, version: u32) {
+    fn queue_for_recheck(&mut self, version: u32) {
         if !std::mem::replace(&mut self.is_queued[version as usize], true) {
             self.queue.push(version);
         }
     }
 
-    /// Moves `version` to its current position among the versions of its key.
-    fn reposition_version(&mut self, version: u32) {
+    /// Moves `version` within its key's list, so that the list is again sorted by the writers'
+    /// commit order.
+    fn restore_version_sort_order(&mut self, version: u32) {
         let facts = self.layout.facts;
         let (list, number) = self.list_positions[version as usize];
         let versions = &mut self.version_lists[list as usize];

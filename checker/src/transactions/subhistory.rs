@@ -18,13 +18,13 @@ pub(super) fn subhistory(
     writers: &WriterIndex,
     txns: &[u32],
 ) -> Result<TxnHistory, TxnHistoryError> {
-    let mut builder = TxnHistoryBuilder::with_settings_of(history);
+    let mut builder = TxnHistoryBuilder::with_same_settings_as(history);
     let kept: FxHashSet<u32> = txns.iter().copied().collect();
     // Keep reads of unwritten values, which violate a level by themselves. A value that was
     // rewritten after a failure may come from either write, so all its writers must be kept.
     let is_kept = |key: TxnKey, value: TxnValue| {
         writers
-            .range_of(key, value)
+            .indexes_of_writes(key, value)
             .all(|index| kept.contains(&writers.write_at(index).transaction))
     };
     let mut values: FxHashMap<TxnValue, TxnValue> = FxHashMap::default();
@@ -34,7 +34,7 @@ pub(super) fn subhistory(
             let (key, step) = (packed.key(), packed.op());
             let new_key = builder.key(history.key_name(key));
             let mut map_value = |builder: &mut TxnHistoryBuilder, value: TxnValue| {
-                *values.entry(value).or_insert_with(|| builder.import_value(history, value))
+                *values.entry(value).or_insert_with(|| builder.copy_value_from(history, value))
             };
             match step {
                 MicroOp::Append(value) => {

@@ -4,16 +4,21 @@ use rustc_hash::FxHashMap;
 
 use super::anomaly::DirectAnomaly;
 use super::data::{MicroOp, Outcome, TxnKey, TxnValue};
-use super::elements::{ElementOrigin, ListElements};
-use super::facts::{ExternalRead, INITIAL, TxnFacts, UNORDERED, UnwrittenRead, VersionOrder};
+use super::elements::{ListElementWriter, ListElements};
+use super::facts::{
+    ExternalRead, INITIAL, ReadOfUnwrittenValue, TxnFacts, UNORDERED, VersionOrder,
+};
 use super::writers::WriteRef;
 
 /// A problem with one element of an observed list.
 #[derive(Debug, Clone, Copy)]
-enum ElementAnomaly {
+enum ListElementAnomaly {
     PossiblyInitial,
-    /// No transaction appended the element, and this transaction shows that it is not initial.
-    /// `None` if lists are known to start empty.
+    /// No transaction appended the element, and it was not in the list initially either.
+    ///
+    /// The payload is a transaction that proves the latter: one whose read lacked the element, or
+    /// one that appended an earlier element. It is `None` if no proof is needed because lists start
+    /// empty.
     NeverWritten(Option<u32>),
     Duplicate,
     /// The elements of these two transactions are interleaved.
@@ -21,12 +26,12 @@ enum ElementAnomaly {
 }
 
 impl TxnFacts<'_> {
-    /// Derives version orders from the observed lists, and records elements that are unwritten,
-    /// duplicated or out of order.
-    pub(super) fn order_lists(&mut self, elements: &ListElements) {
-        let mut anomalies: FxHashMap<TxnKey, (usize, ElementAnomaly)> = FxHashMap::default();
+    /// Infers each key's version order from the lists that reads returned. Also records anomalies
+    /// in those lists: elements that were never appended, appear twice or are out of order.
+    pub(super) fn infer_list_version_orders(&mut self, elements: &ListElements) {
+        let mut anomalies: FxHashMap<TxnKey, (usize, ListElementAnomaly)> = FxHashMap::default();
         for number in 0..self.history.n_keys() as u32 {
-            if let Some(found) = self.order_list(TxnKey(number), elements) {
+            if let Some(found) = self.infer_list_version_order(TxnKey(number), elements) {
                 anomalies.insert(TxnKey(number), found);
             }
         }
@@ -57,25 +62,26 @@ impl TxnFacts<'_> {
         reader: u32,
         key: TxnKey,
         value: TxnValue,
-        anomaly: ElementAnomaly,
+        anomaly: ListElementAnomaly,
     ) {
         self.anomalies.add(match anomaly {
-            ElementAnomaly::PossiblyInitial => {
-                self.initial_value_read.get_or_insert(UnwrittenRead { reader, key, value });
+            ListElementAnomaly::PossiblyInitial => {
+                self.initial_value_read.get_or_insert(ReadOfUnwrittenValue { reader, key, value });
                 return;
             }
-            ElementAnomaly::NeverWritten(other) => {
+            ListElementAnomaly::NeverWritten(other) => {
                 DirectAnomaly::GarbageRead { reader, other: other.unwrap_or(reader), key, value }
             }
-            ElementAnomaly::Duplicate => DirectAnomaly::DuplicateElement { reader, key, value },
-            ElementAnomaly::Interleaved(one, other) => {
+            ListElementAnomaly::Duplicate => DirectAnomaly::DuplicateElement { reader, key, value },
+            ListElementAnomaly::Interleaved(one, other) => {
                 DirectAnomaly::InterleavedAppends { reader, key, value, one, other }
             }
         });
     }
 
-    /// Returns how many elements of the key's longest list a read observed. Aborted elements do not
-    /// count if that list omits them.
+    /// Returns how many elements of the longest list read from `key` were also seen by the read
+    /// `op`. If `op` also saw elements of aborted appends that the longest list lacks, those are
+    /// not counted.
     pub(super) fn observed_prefix_len(&self, key: TxnKey, op: MicroOp) -> usize {
         match op {
             MicroOp::ReadPrefix(length) => length as usize,
@@ -90,23 +96,24 @@ impl TxnFacts<'_> {
         }
     }
 
-    /// Ranks the versions of one list. Returns the first anomalous element with its position.
-    fn order_list(
+    /// Infers the version order of the list at `key` from the order of its elements. Returns the
+    /// first anomalous element's position and anomaly, if any.
+    fn infer_list_version_order(
         &mut self,
         key: TxnKey,
         elements: &ListElements,
-    ) -> Option<(usize, ElementAnomaly)> {
-        let n_unwritten = elements.n_unwritten(key);
+    ) -> Option<(usize, ListElementAnomaly)> {
+        let n_unwritten = elements.n_initial_elements(key);
         let mut anomaly = None;
         if n_unwritten > 0 {
-            let refuted = self.initial_list_refuters.get(&key).copied();
+            let refuted = self.reads_missing_initial_elements.get(&key).copied();
             let is_certain = self.history.starts_empty || refuted.is_some();
             anomaly = Some((
                 0,
                 if is_certain {
-                    ElementAnomaly::NeverWritten(refuted)
+                    ListElementAnomaly::NeverWritten(refuted)
                 } else {
-                    ElementAnomaly::PossiblyInitial
+                    ListElementAnomaly::PossiblyInitial
                 },
             ));
         }
@@ -115,31 +122,34 @@ impl TxnFacts<'_> {
         let indexed = elements.for_key(key).iter().enumerate();
         for (position, element) in indexed.skip(n_unwritten) {
             if elements.first_duplicate(key) == Some(position) {
-                return Some((position, ElementAnomaly::Duplicate));
+                return Some((position, ListElementAnomaly::Duplicate));
             }
-            let ElementOrigin::Written(writer) = *element else {
+            let ListElementWriter::Written(writer) = *element else {
                 let before =
                     elements.for_key(key)[..position].iter().rev().find_map(|it| match it {
-                        ElementOrigin::Written(writer) => Some(writer.transaction),
-                        ElementOrigin::Unwritten => None,
+                        ListElementWriter::Written(writer) => Some(writer.transaction),
+                        ListElementWriter::Unwritten => None,
                     });
-                return Some((position, ElementAnomaly::NeverWritten(before)));
+                return Some((position, ListElementAnomaly::NeverWritten(before)));
             };
             if !self.committed[writer.transaction as usize] {
                 continue;
             }
             let follows = match last {
                 Some(last) if last.transaction == writer.transaction => {
-                    writer.nth() == last.nth() + 1
+                    writer.n_earlier_writes() == last.n_earlier_writes() + 1
                 }
-                Some(last) => last.is_last() && writer.nth() == 0,
-                None => writer.nth() == 0,
+                Some(last) => last.is_last_write_to_key() && writer.n_earlier_writes() == 0,
+                None => writer.n_earlier_writes() == 0,
             };
             if !follows {
                 let other = last.map_or(writer.transaction, |last| last.transaction);
-                return Some((position, ElementAnomaly::Interleaved(writer.transaction, other)));
+                return Some((
+                    position,
+                    ListElementAnomaly::Interleaved(writer.transaction, other),
+                ));
             }
-            if writer.nth() == 0
+            if writer.n_earlier_writes() == 0
                 && let Some(version) = self.version_of(writer.transaction, key)
             {
                 self.versions[version as usize].rank = n_ordered;
@@ -150,7 +160,8 @@ impl TxnFacts<'_> {
         anomaly
     }
 
-    /// Groups the versions by key, with the ranked ones first.
+    /// Groups the versions by key. Within a key, the versions whose position in the version order
+    /// is known come first.
     pub(super) fn group_versions_by_key(&mut self) {
         let n_keys = self.history.n_keys();
         let mut begins = vec![0_u32; n_keys + 1];
@@ -187,7 +198,7 @@ impl TxnFacts<'_> {
 
     /// Infers the version order of each register whose writers all read the preceding version. Two
     /// writers that read the same version are recorded as a lost update.
-    pub(super) fn order_registers(&mut self) {
+    pub(super) fn infer_register_version_orders(&mut self) {
         let mut next = vec![INITIAL; self.versions.len()];
         let mut first = vec![INITIAL; self.history.n_keys()];
         for transaction in 0..self.history.len() as u32 {

@@ -14,12 +14,13 @@
 use rustc_hash::FxHashMap;
 
 use super::data::{Outcome, TxnKey};
-use super::edges::{GraphLayout, InferredWwEdge};
+use super::edges::{DependencyGraphBuilder, InferredWwEdge};
 use super::facts::{ExternalRead, INITIAL, TxnFacts, UNORDERED};
 use super::level::{Isolation, IsolationLevel, OrderConstraint};
 use super::precedence::{NONE, SessionFrontier};
 
-/// Maximum number of reads in a transaction for which all pairs are compared directly.
+/// Maximum number of reads in a transaction for which the visibility check compares every read with
+/// every other. That takes quadratic time, so larger transactions use another method.
 const PAIRWISE_READS_MAX: usize = 16;
 
 /// A read that missed a write of a transaction that is visible to the reader.
@@ -37,32 +38,32 @@ pub(super) struct VisibilityResult {
     pub(super) inferred_edges: Vec<InferredWwEdge>,
 }
 
-/// Applies the visibility rules of `level`. Returns `None` if the check is cancelled or needs more
-/// than `steps`.
-pub(super) fn check_visibility(
+/// Finds reads that miss a write which `level` requires them to see. Returns `None` if the check is
+/// cancelled or exhausts `step_budget`.
+pub(super) fn find_visibility_violations(
     facts: &TxnFacts<'_>,
     level: IsolationLevel,
-    steps: &mut u64,
+    step_budget: &mut u64,
 ) -> Option<VisibilityResult> {
     let mut result = VisibilityResult::default();
     match level.isolation {
         Isolation::MonotonicReadCommitted => {
             for reader in 0..facts.len() as u32 {
-                result.check_read_visibility(facts, reader, true);
+                result.check_fractured_reads(facts, reader, true);
             }
         }
         Isolation::ReadAtomic => {
             for reader in 0..facts.len() as u32 {
-                result.check_read_visibility(facts, reader, false);
+                result.check_fractured_reads(facts, reader, false);
             }
             if level.order != OrderConstraint::Free {
                 result.check_session_visibility(facts);
             }
             if level.order == OrderConstraint::RealTime {
-                result.check_real_time_visibility(facts);
+                result.check_completed_writes_are_seen(facts);
             }
         }
-        Isolation::Causal => result.check_causal_visibility(facts, level, steps)?,
+        Isolation::Causal => result.check_causal_visibility(facts, level, step_budget)?,
         _ => {}
     }
     result.missed.sort_unstable();
@@ -73,29 +74,32 @@ pub(super) fn check_visibility(
 }
 
 impl VisibilityResult {
-    /// Applies the rule to one read, given that the writer of version `newer` is visible to
-    /// `reader`. Returns whether the read violates it.
-    fn apply_rule(
+    /// Records a violation and returns true if `read` observed a version older than
+    /// `visible_version`, a write that `reader` is required to see.
+    ///
+    /// If the order of the two versions is unknown, `visible_version` must be the earlier one. That
+    /// is recorded as an inferred ww edge.
+    fn record_if_stale_read(
         &mut self,
         facts: &TxnFacts<'_>,
         reader: u32,
-        newer: u32,
+        visible_version: u32,
         read: ExternalRead,
     ) -> bool {
         let ExternalRead { key, version } = read;
-        let writer = facts.versions[newer as usize].transaction;
-        if newer == version || writer == reader {
+        let writer = facts.versions[visible_version as usize].transaction;
+        if visible_version == version || writer == reader {
             return false;
         }
         let rank = |version: u32| facts.versions[version as usize].rank;
         let is_missed = version == INITIAL
-            || match (rank(newer), rank(version)) {
+            || match (rank(visible_version), rank(version)) {
                 (UNORDERED, UNORDERED) => {
                     let second = facts.versions[version as usize].transaction;
                     self.inferred_edges.push(InferredWwEdge { first: writer, second, reader, key });
                     false
                 }
-                (newer, version) => newer > version,
+                (visible_version, version) => visible_version > version,
             };
         if is_missed {
             self.missed.push(MissedVisibleWrite { reader, writer, key });
@@ -103,20 +107,21 @@ impl VisibilityResult {
         is_missed
     }
 
-    /// Applies the rule for the transactions that `reader` reads from. With `only_later_reads`, a
-    /// writer is visible only to the reads after the one that observed it.
-    fn check_read_visibility(&mut self, facts: &TxnFacts<'_>, reader: u32, only_later_reads: bool) {
+    /// Checks for fractured reads: `reader` sees one write of a transaction but misses another of
+    /// its writes. With `only_later_reads`, a miss counts only if it comes after the read that saw
+    /// the transaction.
+    fn check_fractured_reads(&mut self, facts: &TxnFacts<'_>, reader: u32, only_later_reads: bool) {
         let reads = facts.reads_of(reader);
         if reads.len() < 2 {
             return;
         }
         if reads.len() <= PAIRWISE_READS_MAX {
             for (index, source) in reads.iter().enumerate() {
-                let Some(writer) = facts.writer(source.version) else { continue };
+                let Some(writer) = facts.writer_of(source.version) else { continue };
                 let begin = if only_later_reads { index + 1 } else { 0 };
                 for &read in &reads[begin..] {
                     if let Some(newer) = facts.version_of(writer, read.key) {
-                        self.apply_rule(facts, reader, newer, read);
+                        self.record_if_stale_read(facts, reader, newer, read);
                     }
                 }
             }
@@ -128,7 +133,7 @@ impl VisibilityResult {
         let mut sources: Vec<(u32, usize)> = reads
             .iter()
             .enumerate()
-            .filter_map(|(index, read)| Some((facts.writer(read.version)?, index)))
+            .filter_map(|(index, read)| Some((facts.writer_of(read.version)?, index)))
             .collect();
         sources.sort_unstable();
         sources.dedup_by_key(|(writer, _)| *writer);
@@ -138,13 +143,13 @@ impl VisibilityResult {
                 let begin = by_key.partition_point(|&(other, _)| other < key);
                 let same = by_key[begin..].iter().take_while(|(other, _)| *other == key);
                 for &(_, index) in same.filter(|(_, index)| !only_later_reads || *index > first) {
-                    self.apply_rule(facts, reader, newer, reads[index]);
+                    self.record_if_stale_read(facts, reader, newer, reads[index]);
                 }
             }
         }
     }
 
-    /// Applies the rule for each reader's session predecessors.
+    /// Checks that no read misses a write by an earlier transaction of the same session.
     fn check_session_visibility(&mut self, facts: &TxnFacts<'_>) {
         let mut newest: FxHashMap<(u32, TxnKey), SessionFrontier> = FxHashMap::default();
         for reader in 0..facts.len() as u32 {
@@ -156,19 +161,20 @@ impl VisibilityResult {
                 let Some(recent) = newest.get_mut(&(session, read.key)) else { continue };
                 for writer in recent.predecessors(facts.history, reader) {
                     if let Some(newer) = facts.version_of(writer, read.key) {
-                        self.apply_rule(facts, reader, newer, read);
+                        self.record_if_stale_read(facts, reader, newer, read);
                     }
                 }
             }
             for version in facts.versions_of(reader) {
                 let key = facts.versions[version as usize].key;
-                newest.entry((session, key)).or_default().push(reader);
+                newest.entry((session, key)).or_default().add_transaction(reader);
             }
         }
     }
 
-    /// Applies the rule for the transactions that completed before each reader was invoked.
-    fn check_real_time_visibility(&mut self, facts: &TxnFacts<'_>) {
+    /// Checks that no read misses a write by a transaction that completed before the reader was
+    /// invoked.
+    fn check_completed_writes_are_seen(&mut self, facts: &TxnFacts<'_>) {
         let times = &facts.times;
         let ended = |version: u32| {
             times.completion_barrier[facts.versions[version as usize].transaction as usize]
@@ -183,7 +189,7 @@ impl VisibilityResult {
             for &read in facts.reads_of(reader).iter().filter(|_| after != NONE) {
                 let versions = &by_key[read.key.0 as usize];
                 let n_ended = versions.partition_point(|&version| ended(version) <= after);
-                let source = facts.writer(read.version);
+                let source = facts.writer_of(read.version);
                 for &newer in versions[..n_ended].iter().rev() {
                     let writer = facts.versions[newer as usize].transaction;
                     // A writer that completed before the source was invoked is already ordered
@@ -193,7 +199,7 @@ impl VisibilityResult {
                     }
                     let is_stale =
                         source.is_some_and(|source| times.precedes_in_real_time(source, writer));
-                    if self.apply_rule(facts, reader, newer, read) || is_stale {
+                    if self.record_if_stale_read(facts, reader, newer, read) || is_stale {
                         break;
                     }
                 }
@@ -201,18 +207,19 @@ impl VisibilityResult {
         }
     }
 
-    /// Applies the rule for all transitive predecessors through wr, session and real-time edges.
+    /// Checks that no read misses a write by a causal predecessor: a transaction that reaches the
+    /// reader through wr, session and real-time edges.
     ///
-    /// The transactions are partitioned into chains in which each sees its predecessor. For one
-    /// chain at a time, the newest visible member is propagated along the edges in topological
-    /// order.
+    /// The transactions are split into chains, in which each transaction sees the one before it. A
+    /// reader that sees one member of a chain therefore sees all earlier members. For each chain,
+    /// one pass over the graph in topological order finds the last member that each reader sees.
     fn check_causal_visibility(
         &mut self,
         facts: &TxnFacts<'_>,
         level: IsolationLevel,
-        steps: &mut u64,
+        step_budget: &mut u64,
     ) -> Option<()> {
-        let layout = GraphLayout::new(
+        let layout = DependencyGraphBuilder::new(
             facts,
             IsolationLevel { isolation: Isolation::ReadCommitted, ..level },
         );
@@ -233,9 +240,9 @@ impl VisibilityResult {
         // For each vertex, the chain and the newest member of it that the vertex sees, both
         // 1-based.
         let mut seen = vec![(0_u32, 0_u32); graph.len()];
-        for (number, chain) in (1_u32..).zip(visibility_chains(facts, level.order)) {
+        for (number, chain) in (1_u32..).zip(split_into_causal_chains(facts, level.order)) {
             // Witness extraction passes an unlimited budget and must not be cancelled.
-            if *steps < u64::MAX / 2 && facts.is_stopped() {
+            if *step_budget < u64::MAX / 2 && facts.is_check_cancelled() {
                 return None;
             }
             let mut written: FxHashMap<TxnKey, Vec<(u32, u32)>> = FxHashMap::default();
@@ -250,7 +257,7 @@ impl VisibilityResult {
             let mut members = chain.iter().peekable();
             let mut n_members = 0;
             let begin = position[chain[0] as usize];
-            *steps = steps.checked_sub(u64::from(end.saturating_sub(begin)))?;
+            *step_budget = step_budget.checked_sub(u64::from(end.saturating_sub(begin)))?;
             for &vertex in order.get(begin as usize..=end as usize).unwrap_or_default() {
                 let (seen_chain, mut newest) = seen[vertex as usize];
                 newest = if seen_chain == number { newest } else { 0 };
@@ -262,7 +269,7 @@ impl VisibilityResult {
                         // precede it.
                         let newer = versions[..n_seen].last();
                         if let Some(&(_, newer)) = newer {
-                            self.apply_rule(facts, vertex, newer, read);
+                            self.record_if_stale_read(facts, vertex, newer, read);
                         }
                     }
                 }
@@ -287,8 +294,9 @@ impl VisibilityResult {
     }
 }
 
-/// Partitions the committed writers into chains in which each transaction sees its predecessor.
-fn visibility_chains(facts: &TxnFacts<'_>, order: OrderConstraint) -> Vec<Vec<u32>> {
+/// Splits the committed transactions into chains in which each one causally follows the one before
+/// it. Read-only transactions are left out if `order` is `Free`.
+fn split_into_causal_chains(facts: &TxnFacts<'_>, order: OrderConstraint) -> Vec<Vec<u32>> {
     let mut chains: Vec<Vec<u32>> = Vec::new();
     // Maps the last transaction of each chain to that chain.
     let mut ends_with: FxHashMap<u32, usize> = FxHashMap::default();
@@ -299,10 +307,10 @@ fn visibility_chains(facts: &TxnFacts<'_>, order: OrderConstraint) -> Vec<Vec<u3
         if !facts.committed[transaction as usize] {
             continue;
         }
-        let previous = facts.times.previous[transaction as usize];
+        let previous = facts.times.session_predecessor[transaction as usize];
         let before = if order == OrderConstraint::Free {
             let mut sources =
-                facts.reads_of(transaction).iter().filter_map(|read| facts.writer(read.version));
+                facts.reads_of(transaction).iter().filter_map(|read| facts.writer_of(read.version));
             sources.find(|source| ends_with.contains_key(source))
         } else {
             Some(previous).filter(|previous| ends_with.contains_key(previous))

@@ -7,51 +7,55 @@ use super::anomaly::DirectAnomaly;
 use super::check_level::{LevelResult, ViolationCause, check_level};
 use super::cycle::{TxnDependency, find_short_cycle, shortest_path};
 use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
-use super::edges::{GraphLayout, InferredWwEdge};
+use super::edges::{DependencyGraphBuilder, InferredWwEdge};
 use super::facts::{TxnFacts, UNORDERED};
 use super::graph::DependencyKind;
 use super::level::{Isolation, IsolationLevel};
 use super::subhistory::subhistory;
-use super::visibility::check_visibility;
+use super::visibility::find_visibility_violations;
 use super::writers::WriterIndex;
 
-/// Edge visits allowed for checking one candidate subset.
+/// Work budget for checking one subset of transactions, counted in visits to dependency graph
+/// edges.
 const SUBSET_STEPS: u64 = 1_000_000;
 
 /// Maximum number of subsets to try while shrinking.
 const SUBSETS_MAX: usize = 2_000;
 
-/// Limit on the total size of all tried subsets, on top of a multiple of the initial size.
+/// Work budget for shrinking a witness, counted in transactions checked over all attempts. Eight
+/// times the initial size of the witness is added to it.
 const TOTAL_TXNS_MAX: usize = 1_000_000;
 
-/// A set of transactions that violates a level on its own.
+/// A subset of a history's transactions that is enough to violate an isolation level.
 #[derive(Debug, Clone)]
 pub(super) struct IsolationWitness {
-    /// The sorted indexes of the transactions in the whole history.
+    /// The witness's transactions, as sorted indexes into the full history.
     pub(super) txns: Vec<u32>,
     /// The history restricted to these transactions.
     pub(super) subhistory: TxnHistory,
-    /// Number of other occurrences of the same anomaly, as far as they were counted.
-    pub(super) n_others: usize,
+    /// How many more times the same anomaly occurs in the history. This is a lower bound.
+    pub(super) n_other_occurrences: usize,
 }
 
-/// Why a witness violates the level. Transactions are indexed within its sub-history.
+/// The reason why a witness violates an isolation level. Transaction indexes refer to the witness's
+/// sub-history, not the full history.
 #[derive(Debug, Clone)]
 pub(super) enum WitnessEvidence {
     Anomaly(DirectAnomaly),
     /// A dependency cycle, as its consecutive edges.
     Cycle(Vec<TxnDependency>),
-    /// The search showed that no order satisfies the level.
+    /// A search found no order of the transactions that satisfies the isolation level.
     NoOrder,
 }
 
-/// Returns a minimised witness for a violation with the given `cause`, or `None` if none is found.
+/// Returns a small set of transactions that violates `level`, or `None` if none is found. `cause`
+/// says where to start looking.
 pub(super) fn find_witness(
     facts: &TxnFacts<'_>,
     level: IsolationLevel,
     cause: &ViolationCause,
 ) -> Option<IsolationWitness> {
-    let (mut txns, n_others) = find_suspects(facts, level, cause).unwrap_or_default();
+    let (mut txns, n_others) = find_transactions_involved(facts, level, cause).unwrap_or_default();
     let writers = WriterIndex::new(facts.history);
     let try_subset = |txns: &[u32]| {
         if txns.is_empty() {
@@ -66,29 +70,29 @@ pub(super) fn find_witness(
         drop(facts);
         is_violated.then_some(part)
     };
-    txns.extend(writers.writers_of_same_values(facts.history, &txns));
+    txns.extend(writers.txns_with_same_writes(facts.history, &txns));
     txns.sort_unstable();
     txns.dedup();
     let found = match try_subset(&txns) {
         Some(found) => found,
         // The suspects are not sufficient, so start from the whole history unless cancelled.
-        None if facts.is_stopped() => return None,
+        None if facts.is_check_cancelled() => return None,
         None => {
             txns = (0..facts.len() as u32).collect();
             try_subset(&txns)?
         }
     };
-    let (txns, part) = shrink_witness(txns, found, try_subset, || facts.is_stopped());
-    Some(IsolationWitness { txns, subhistory: part, n_others })
+    let (txns, part) = shrink_witness(txns, found, try_subset, || facts.is_check_cancelled());
+    Some(IsolationWitness { txns, subhistory: part, n_other_occurrences: n_others })
 }
 
 /// Shrinks `txns` by removing halves, then quarters and finally single transactions, as long as
-/// `try_subset` still finds a violation.
+/// `find_violation` still finds a violation.
 pub(super) fn shrink_witness<Part>(
     mut txns: Vec<u32>,
-    mut found: Part,
-    try_subset: impl Fn(&[u32]) -> Option<Part>,
-    is_stopped: impl Fn() -> bool,
+    mut violation: Part,
+    find_violation: impl Fn(&[u32]) -> Option<Part>,
+    should_stop: impl Fn() -> bool,
 ) -> (Vec<u32>, Part) {
     let mut size = txns.len().div_ceil(2);
     let mut n_tries = 0;
@@ -98,15 +102,15 @@ pub(super) fn shrink_witness<Part>(
         let mut begin = 0;
         let mut is_smaller = false;
         while begin < txns.len() {
-            if n_tries == SUBSETS_MAX || n_tried > n_most || is_stopped() {
-                return (txns, found);
+            if n_tries == SUBSETS_MAX || n_tried > n_most || should_stop() {
+                return (txns, violation);
             }
             let end = (begin + size).min(txns.len());
             let fewer = [&txns[..begin], &txns[end..]].concat();
             n_tries += 1;
             n_tried += fewer.len();
-            match try_subset(&fewer) {
-                Some(subhistory) => (txns, found, is_smaller) = (fewer, subhistory, true),
+            match find_violation(&fewer) {
+                Some(subhistory) => (txns, violation, is_smaller) = (fewer, subhistory, true),
                 None => begin = end,
             }
         }
@@ -114,12 +118,12 @@ pub(super) fn shrink_witness<Part>(
             size /= 2;
         }
     }
-    (txns, found)
+    (txns, violation)
 }
 
-/// Returns transactions that should contain a witness, and the number of other occurrences of the
-/// anomaly.
-pub(super) fn find_suspects(
+/// Returns the transactions involved in a violation, from which a witness is then shrunk. Also
+/// returns how many more times the same anomaly occurs.
+pub(super) fn find_transactions_involved(
     facts: &TxnFacts<'_>,
     level: IsolationLevel,
     cause: &ViolationCause,
@@ -130,13 +134,14 @@ pub(super) fn find_suspects(
             let (anomaly, count) = Isolation::DISTINCT.into_iter().find_map(refuting)?;
             let mut txns = anomaly_transactions(facts, anomaly);
             if let DirectAnomaly::LostUpdate { version, .. } = anomaly {
-                txns.extend(facts.writer(version));
+                txns.extend(facts.writer_of(version));
             }
             Some((txns, count - 1))
         }
         ViolationCause::MissedWrite(missed) => {
-            let all_missed = check_visibility(facts, level, &mut u64::MAX.clone())?.missed;
-            let layout = GraphLayout::new(
+            let all_missed =
+                find_visibility_violations(facts, level, &mut u64::MAX.clone())?.missed;
+            let layout = DependencyGraphBuilder::new(
                 facts,
                 IsolationLevel { isolation: Isolation::ReadCommitted, ..level },
             );
@@ -145,7 +150,7 @@ pub(super) fn find_suspects(
             let mut txns = vec![missed.reader, missed.writer];
             txns.extend(chain.iter().flat_map(|dependency| [dependency.from, dependency.to]));
             let read = facts.reads_of(missed.reader).iter().filter(|read| read.key == missed.key);
-            let sources: Vec<u32> = read.filter_map(|read| facts.writer(read.version)).collect();
+            let sources: Vec<u32> = read.filter_map(|read| facts.writer_of(read.version)).collect();
             if facts.keys[missed.key.0 as usize].is_inferred {
                 // The version order is inferred from reads, so every writer between the two is
                 // needed.
@@ -154,24 +159,25 @@ pub(super) fn find_suspects(
                     Some(facts.versions[version as usize].rank as usize)
                 };
                 let between = sources.iter().filter_map(rank).min().zip(rank(&missed.writer));
-                let between = between
-                    .and_then(|(first, last)| facts.ordered_versions(missed.key).get(first..last));
+                let between = between.and_then(|(first, last)| {
+                    facts.versions_with_known_order(missed.key).get(first..last)
+                });
                 let writers = between.unwrap_or_default().iter();
-                txns.extend(writers.filter_map(|&version| facts.writer(version)));
+                txns.extend(writers.filter_map(|&version| facts.writer_of(version)));
             }
             txns.extend(sources);
-            txns.extend(facts.order_establishing_readers(&txns));
+            txns.extend(facts.readers_showing_append_order(&txns));
             Some((txns, all_missed.len() - 1))
         }
         ViolationCause::Cycle => {
             let uses_visibility =
                 (Isolation::MonotonicReadCommitted..=Isolation::Causal).contains(&level.isolation);
             let forced = if uses_visibility {
-                check_visibility(facts, level, &mut u64::MAX.clone())?.inferred_edges
+                find_visibility_violations(facts, level, &mut u64::MAX.clone())?.inferred_edges
             } else {
                 Vec::new()
             };
-            let layout = GraphLayout::new(facts, level);
+            let layout = DependencyGraphBuilder::new(facts, level);
             let (cycle, n_components) = find_short_cycle(&layout, &layout.build_graph(&forced))?;
             let mut txns: Vec<u32> = cycle.iter().map(|dependency| dependency.from).collect();
             let is_inferred =
@@ -191,14 +197,14 @@ pub(super) fn find_suspects(
                     txns.extend(chain.iter().map(|dependency| dependency.from));
                 }
             }
-            txns.extend(facts.sources_of(&txns));
-            txns.extend(facts.order_establishing_readers(&txns));
+            txns.extend(facts.txns_read_from(&txns));
+            txns.extend(facts.readers_showing_append_order(&txns));
             Some((txns, n_components - 1))
         }
         ViolationCause::NoOrder(transactions) => {
             let mut txns = transactions.clone();
-            txns.extend(facts.sources_of(&txns));
-            txns.extend(facts.order_establishing_readers(&txns));
+            txns.extend(facts.txns_read_from(&txns));
+            txns.extend(facts.readers_showing_append_order(&txns));
             Some((txns, 0))
         }
     }
@@ -209,13 +215,13 @@ fn anomaly_transactions(facts: &TxnFacts<'_>, anomaly: DirectAnomaly) -> Vec<u32
         DirectAnomaly::GarbageRead { reader, other, .. } => vec![reader, other],
         DirectAnomaly::DuplicateElement { reader, key, value } => {
             let writers = WriterIndex::new(facts.history);
-            let write_indexes = writers.range_of(key, value);
+            let write_indexes = writers.indexes_of_writes(key, value);
             write_indexes.map(|index| writers.write_at(index).transaction).chain([reader]).collect()
         }
         DirectAnomaly::MissedOwnWrite { reader, .. } => vec![reader],
         DirectAnomaly::FutureRead { reader, .. } => vec![reader],
         DirectAnomaly::IncompatibleOrder { reader, key } => {
-            incompatible_order_transactions(facts, reader, key)
+            txns_in_incompatible_order_anomaly(facts, reader, key)
         }
         DirectAnomaly::InterleavedAppends { reader, one, other, .. } => vec![reader, one, other],
         DirectAnomaly::AbortedRead { reader, writer, .. }
@@ -226,8 +232,10 @@ fn anomaly_transactions(facts: &TxnFacts<'_>, anomaly: DirectAnomaly) -> Vec<u32
     }
 }
 
-/// Returns `reader`, a transaction that read an incompatible list, and the appenders of both lists.
-fn incompatible_order_transactions(facts: &TxnFacts<'_>, reader: u32, key: TxnKey) -> Vec<u32> {
+/// Returns the transactions that show Elle's `incompatible-order` anomaly on `key`. They are
+/// `reader`, a second reader that saw the list in a conflicting order, and the writers of the
+/// elements.
+fn txns_in_incompatible_order_anomaly(facts: &TxnFacts<'_>, reader: u32, key: TxnKey) -> Vec<u32> {
     let writers = WriterIndex::new(facts.history);
     // Ignore aborted elements, which may disappear at any time.
     let is_not_aborted = |value: &&TxnValue| {
@@ -270,7 +278,7 @@ pub(super) fn find_evidence(
             WitnessEvidence::Anomaly(Isolation::DISTINCT.into_iter().find_map(refuting)?.0)
         }
         ViolationCause::MissedWrite(missed) => {
-            let layout = GraphLayout::new(
+            let layout = DependencyGraphBuilder::new(
                 &facts,
                 IsolationLevel { isolation: Isolation::ReadCommitted, ..level },
             );
@@ -284,8 +292,9 @@ pub(super) fn find_evidence(
             WitnessEvidence::Cycle(cycle)
         }
         ViolationCause::Cycle => {
-            let layout = GraphLayout::new(&facts, level);
-            let forced = check_visibility(&facts, level, &mut u64::MAX.clone())?.inferred_edges;
+            let layout = DependencyGraphBuilder::new(&facts, level);
+            let forced =
+                find_visibility_violations(&facts, level, &mut u64::MAX.clone())?.inferred_edges;
             WitnessEvidence::Cycle(find_short_cycle(&layout, &layout.build_graph(&forced))?.0)
         }
         ViolationCause::NoOrder(_) => WitnessEvidence::NoOrder,
@@ -293,15 +302,16 @@ pub(super) fn find_evidence(
 }
 
 impl TxnFacts<'_> {
-    /// Returns the transactions that `txns` read from.
-    fn sources_of(&self, txns: &[u32]) -> Vec<u32> {
-        let reads = txns.iter().flat_map(|&txn| self.reads_of(txn));
-        reads.filter_map(|read| self.writer(read.version)).collect()
+    /// Returns the transactions whose writes `readers` observed.
+    fn txns_read_from(&self, readers: &[u32]) -> Vec<u32> {
+        let reads = readers.iter().flat_map(|&txn| self.reads_of(txn));
+        reads.filter_map(|read| self.writer_of(read.version)).collect()
     }
 
-    /// For each list that several of `txns` appended to, returns the first reader of their newest
-    /// element, whose read establishes their order.
-    fn order_establishing_readers(&self, txns: &[u32]) -> Vec<u32> {
+    /// Returns the extra readers that a witness needs to show the order of the appends in `txns`.
+    /// One reader is chosen for each list that `txns` appended to more than once: the first to read
+    /// the newest of those appends.
+    fn readers_showing_append_order(&self, txns: &[u32]) -> Vec<u32> {
         // Unordered versions sort first, so the last version of a key has a rank if any has.
         let mut written: Vec<(TxnKey, Option<u32>)> = Vec::new();
         let txns: FxHashSet<u32> = txns.iter().copied().collect();
@@ -321,7 +331,7 @@ impl TxnFacts<'_> {
             .filter_map(|chunk| chunk.last().and_then(|&(key, index)| Some((key, index?))))
             .collect();
         let element = |(key, index): (TxnKey, u32)| {
-            let version = self.ordered_versions(key)[index as usize];
+            let version = self.versions_with_known_order(key)[index as usize];
             let steps = self.history.ops_of(self.versions[version as usize].transaction).iter();
             let appended =
                 steps.filter(|packed| packed.key() == key).find_map(|packed| match packed.op() {

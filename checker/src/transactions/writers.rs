@@ -9,20 +9,20 @@ use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WriteRef {
     pub(super) transaction: u32,
-    /// Twice the number of the transaction's earlier writes to the key, plus one if this is its
-    /// last.
-    nth_and_last: u32,
+    /// Two packed fields. Bit 0 is set if this is the transaction's last write to the key; the
+    /// higher bits count its earlier writes to the key.
+    packed_position: u32,
 }
 
 impl WriteRef {
     /// Returns the number of earlier writes to the key in the same transaction.
-    pub(super) fn nth(self) -> u32 {
-        self.nth_and_last >> 1
+    pub(super) fn n_earlier_writes(self) -> u32 {
+        self.packed_position >> 1
     }
 
     /// Returns whether this is the transaction's last write to the key.
-    pub(super) fn is_last(self) -> bool {
-        self.nth_and_last & 1 == 1
+    pub(super) fn is_last_write_to_key(self) -> bool {
+        self.packed_position & 1 == 1
     }
 }
 
@@ -57,7 +57,7 @@ impl WriterIndex {
         for key in 0..history.n_keys() {
             offsets[key + 1] += offsets[key];
         }
-        let placeholder = (TxnValue(0), WriteRef { transaction: 0, nth_and_last: 0 });
+        let placeholder = (TxnValue(0), WriteRef { transaction: 0, packed_position: 0 });
         let mut writes = vec![placeholder; offsets[history.n_keys()] as usize];
         let mut next = offsets.clone();
         // For each key, the index in `writes` of the latest write so far.
@@ -69,14 +69,14 @@ impl WriterIndex {
                 let before = writes.get_mut(newest[key] as usize);
                 let nth = match before.filter(|(_, writer)| writer.transaction == transaction) {
                     Some((_, writer)) => {
-                        writer.nth_and_last &= !1;
-                        writer.nth() + 1
+                        writer.packed_position &= !1;
+                        writer.n_earlier_writes() + 1
                     }
                     None => 0,
                 };
                 newest[key] = next[key];
                 writes[next[key] as usize] =
-                    (value, WriteRef { transaction, nth_and_last: nth << 1 | 1 });
+                    (value, WriteRef { transaction, packed_position: nth << 1 | 1 });
                 next[key] += 1;
             }
         }
@@ -92,21 +92,22 @@ impl WriterIndex {
         self.writes.len()
     }
 
-    /// Looks up the write of `value` to `key`. An aborted write counts only if there is no other.
+    /// Looks up which transaction wrote `value` to `key`. Aborted transactions are ignored unless
+    /// no other transaction wrote the value.
     pub(super) fn find(&self, history: &TxnHistory, key: TxnKey, value: TxnValue) -> WriterLookup {
-        self.find_in_range(history, self.range_of(key, value))
+        self.find_among_writes(history, self.indexes_of_writes(key, value))
     }
 
-    /// Like [`WriterIndex::find`], for a value whose [range](WriterIndex::range_of) is already
-    /// known.
-    pub(super) fn find_in_range(
+    /// Like [`find`](WriterIndex::find), for a caller that already has the
+    /// [indexes](WriterIndex::indexes_of_writes) of the value's writes.
+    pub(super) fn find_among_writes(
         &self,
         history: &TxnHistory,
-        range: std::ops::Range<usize>,
+        write_indexes: std::ops::Range<usize>,
     ) -> WriterLookup {
         let mut found = WriterLookup::Unwritten;
         let mut failed = None;
-        for index in range {
+        for index in write_indexes {
             let writer = self.writes[index].1;
             let outcome = history.transactions[writer.transaction as usize].outcome;
             found = match found {
@@ -124,13 +125,13 @@ impl WriterIndex {
         }
     }
 
-    /// Returns the write at an index from [`WriterIndex::range_of`].
+    /// Returns the write at an index from [`WriterIndex::indexes_of_writes`].
     pub(super) fn write_at(&self, index: usize) -> WriteRef {
         self.writes[index].1
     }
 
     /// Returns the indexes of all writes of `value` to `key`.
-    pub(super) fn range_of(&self, key: TxnKey, value: TxnValue) -> std::ops::Range<usize> {
+    pub(super) fn indexes_of_writes(&self, key: TxnKey, value: TxnValue) -> std::ops::Range<usize> {
         let key = key.0 as usize;
         let first = self.offsets[key] as usize;
         let writes = &self.writes[first..self.offsets[key + 1] as usize];
@@ -147,25 +148,26 @@ impl WriterIndex {
         first + begin..first + begin + n_same
     }
 
-    /// Returns all transactions that wrote a value that one of `txns` wrote to the same key.
-    pub(super) fn writers_of_same_values(&self, history: &TxnHistory, txns: &[u32]) -> Vec<u32> {
+    /// Returns every transaction that wrote the same value to the same key as one of `txns`,
+    /// including those in `txns`.
+    pub(super) fn txns_with_same_writes(&self, history: &TxnHistory, txns: &[u32]) -> Vec<u32> {
         let steps = txns.iter().flat_map(|&index| history.ops_of(index));
         let written = steps.filter_map(|packed| match packed.op() {
             MicroOp::Append(value) | MicroOp::Write(value) => Some((packed.key(), value)),
             _ => None,
         });
-        let same = written.flat_map(|(key, value)| self.range_of(key, value));
+        let same = written.flat_map(|(key, value)| self.indexes_of_writes(key, value));
         same.map(|index| self.write_at(index).transaction).collect()
     }
 
-    /// Returns the first element that `list` contains more often than it was appended. An element
-    /// that was never appended may be initial, and may occur any number of times.
+    /// Returns the first element that occurs in `list` more often than it was appended to `key`.
+    /// Elements that were never appended are ignored, because they may be part of the initial list.
     pub(super) fn first_duplicate(&self, key: TxnKey, list: &[TxnValue]) -> Option<TxnValue> {
         let mut counts: FxHashMap<TxnValue, usize> = FxHashMap::default();
         list.iter().copied().find(|&value| {
             let count = counts.entry(value).or_default();
             *count += 1;
-            *count > 1 && (1..*count).contains(&self.range_of(key, value).len())
+            *count > 1 && (1..*count).contains(&self.indexes_of_writes(key, value).len())
         })
     }
 

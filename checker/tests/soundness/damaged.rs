@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
-use squall_checker::check::{AvailableTraces, CheckOptions, check_history_with};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_history_with};
 use squall_checker::history::History;
 use squall_checker::linearizability::Options;
 use squall_checker::linearizability::general::ModelChoice;
@@ -308,7 +308,7 @@ fn compare_with_brute_force(kind: DataObjectKind, model: ModelChoice) {
         let text = to_json_lines(&ops);
         let history =
             History::read(text.as_bytes()).unwrap_or_else(|error| panic!("{error}\n{text}"));
-        let result = check_history_with(&history, AvailableTraces::Missing, &check_options);
+        let result = check_history_with(&history, NodeTraceAvailability::Missing, &check_options);
         // Give the oracle the same scaled times as the file.
         let at = |time: u64, process: usize| time * 16 + process as u64;
         let candidates: Vec<DataOp> = ops
@@ -327,7 +327,7 @@ fn compare_with_brute_force(kind: DataObjectKind, model: ModelChoice) {
         match result.verdict {
             Verdict::Valid | Verdict::Vacuous => assert!(holds, "seed {seed}\n{text}"),
             Verdict::Invalid => {
-                assert!(!holds, "seed {seed}: {:?}\n{text}", result.decisive_finding());
+                assert!(!holds, "seed {seed}: {:?}\n{text}", result.most_severe_finding());
                 let levels = result.levels.as_ref();
                 let has_reason = result.witness.is_some()
                     || levels.is_some_and(|levels| !levels.violations.is_empty());
@@ -338,7 +338,7 @@ fn compare_with_brute_force(kind: DataObjectKind, model: ModelChoice) {
         // A truncated file must be either rejected or checked without a panic.
         let end = rng.random_range(0..text.len());
         if let Ok(history) = History::read(&text.as_bytes()[..end]) {
-            check_history_with(&history, AvailableTraces::Missing, &check_options);
+            check_history_with(&history, NodeTraceAvailability::Missing, &check_options);
         }
     }
     assert!(n_unknown <= n_files / 50, "{n_unknown} of {n_files} files are undecided");

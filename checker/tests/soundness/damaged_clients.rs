@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
-use squall_checker::check::{AvailableTraces, CheckOptions, check_history_with};
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_history_with};
 use squall_checker::history::History;
 use squall_checker::linearizability::Options;
 use squall_checker::linearizability::general::ModelChoice;
@@ -507,7 +507,7 @@ fn compare_with_brute_force(kind: ClientObjectKind, model: ModelChoice) {
         let text = to_json_lines(&ops);
         let history =
             History::read(text.as_bytes()).unwrap_or_else(|error| panic!("{error}\n{text}"));
-        let result = check_history_with(&history, AvailableTraces::Missing, &check_options);
+        let result = check_history_with(&history, NodeTraceAvailability::Missing, &check_options);
         let candidates: Vec<&ClientObjectOp> =
             ops.iter().filter(|op| op.outcome != ClientObjectOutcome::Fail).collect();
         let has_order = || has_linearization(kind, &initial_state(kind), &candidates, &retired);
@@ -522,7 +522,7 @@ fn compare_with_brute_force(kind: ClientObjectKind, model: ModelChoice) {
             Verdict::Valid | Verdict::Vacuous => assert!(holds, "seed {seed}\n{text}"),
             Verdict::Invalid => {
                 let may_hold = holds || kind == ClientObjectKind::Bank && has_order();
-                assert!(!may_hold, "seed {seed}: {:?}\n{text}", result.decisive_finding());
+                assert!(!may_hold, "seed {seed}: {:?}\n{text}", result.most_severe_finding());
                 assert!(result.witness.is_some(), "seed {seed}\n{text}");
             }
             _ => n_unknown += 1,

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use squall_checker::check::{AvailableTraces, check_history};
+use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::formats::export::{ExportOptions, write_edn};
-use squall_checker::formats::{EdnValue, HistoryFormat, IndependentKeys, ReadOptions, read};
+use squall_checker::formats::{EdnValue, HistoryFormat, IndependentKeyMode, ReadOptions, read};
 use squall_checker::history::History;
 use squall_checker::linearizability::general::{ModelChoice, ModelVerdict, check_model};
 use squall_checker::linearizability::{
     Budget, LinearizabilityWitness, Options, check_with, general, linearization_with, verify,
 };
-use squall_checker::trace::{NodeTraces, TraceConditions};
+use squall_checker::trace::{NodeTraces, TraceCheckRunInfo};
 use squall_checker::verdict::Verdict;
 
 use super::lines::to_json_lines;
@@ -74,9 +74,9 @@ fn fuzz_parsers(bytes: &[u8]) -> usize {
         let options = ReadOptions {
             format,
             independent: if bytes.len().is_multiple_of(2) {
-                IndependentKeys::Auto
+                IndependentKeyMode::Auto
             } else {
-                IndependentKeys::Yes
+                IndependentKeyMode::Yes
             },
             initial: EdnValue::parse("0").filter(|_| bytes.len().is_multiple_of(3)),
             ..ReadOptions::default()
@@ -96,7 +96,7 @@ fn fuzz_parsers(bytes: &[u8]) -> usize {
         }
     }
     let traces = NodeTraces::read([("n1".to_owned(), Ok(ChunkedTestReader::new(bytes)))]);
-    traces.check(&TraceConditions { origin_ns: 0, settled: true, calm: None });
+    traces.check(&TraceCheckRunInfo { origin_ns: 0, settled: true, calm: None });
     most_events
 }
 
@@ -154,7 +154,7 @@ fn fuzz_checkers(history: &History) {
             }
         }
     }
-    check_history(history, AvailableTraces::Missing);
+    check_history(history, NodeTraceAvailability::Missing);
     write_edn(history, &ExportOptions::default(), &mut io::sink())
         .expect("a sink takes everything");
 }

@@ -8,7 +8,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 use squall_checker::check::{
-    AvailableTraces, CheckOptions, CheckResult, check_interpretations_at, check_transaction_file,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
+    check_transaction_file,
 };
 use squall_checker::formats::{self, ReadOptions};
 use squall_checker::transactions::IsolationLevel;
@@ -26,7 +27,8 @@ fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<Strin
     let read = formats::read_interpretations(text, &ReadOptions::default(), None).ok()?;
     let check_options = CheckOptions::default();
     let all = &read.interpretations;
-    let result = check_interpretations_at(all, AvailableTraces::Missing, &check_options, level);
+    let result =
+        check_interpretations_at_level(all, NodeTraceAvailability::Missing, &check_options, level);
     result.levels.is_some().then(|| summarize(result, &read.notes))
 }
 

@@ -3,7 +3,7 @@
 use squall_checker::history::History;
 use squall_checker::linearizability::general::verify as general_verify;
 use squall_checker::linearizability::general::{
-    ModelChoice, ModelResult, ModelVerdict, Options, WindowConfirmation, check_model,
+    CounterexampleConfirmation, ModelChoice, ModelResult, ModelVerdict, Options, check_model,
 };
 use squall_checker::linearizability::{
     KeyResult, LinearizabilityWitness, check, linearization, verify,
@@ -108,7 +108,7 @@ fn verify_model_proof<M: Model>(
                 .map_err(|rejection| rejection.to_string())
         }
         ModelVerdict::Invalid(refutation) => {
-            let by_search = refutation.confirmed == WindowConfirmation::BySecondSearch
+            let by_search = refutation.confirmed == CounterexampleConfirmation::BySecondSearch
                 && refutation.window.len() > WINDOW_TRIED_MAX;
             match general_verify::verify_refutation(
                 history,

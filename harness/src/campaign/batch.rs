@@ -13,7 +13,7 @@ use crate::codec;
 use crate::sim::explore::SimRunSummary;
 use crate::supervise::spawn_unblocked;
 
-/// Input file of a batch: the arguments of one run per line.
+/// Name of the file that lists the runs to simulate. Each line holds one run's arguments as JSON.
 const ARGS_FILE: &str = "words.jsonl";
 /// Output file of a batch: one line per finished run.
 const OUTCOMES_FILE: &str = "outcomes.jsonl";

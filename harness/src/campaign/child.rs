@@ -17,16 +17,18 @@ use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
 /// The arguments and environment of a child `squall run`.
 #[derive(Debug, Default)]
 pub(crate) struct ChildRunSpec {
-    /// Arguments after `squall run --supervised --out DIR`.
+    /// Arguments to append to the child's command line, `squall run --supervised --out DIR`.
     pub(crate) args: Vec<OsString>,
-    /// A plan to pass on stdin; `None` if the child generates it from its arguments.
+    /// The test plan as JSON, sent to the child's stdin. If `None`, the child generates a plan from
+    /// `args`.
     pub(crate) plan: Option<String>,
     /// A directory to prepend to `PATH`.
     pub(crate) programs_dir: Option<std::path::PathBuf>,
     /// Another Squall binary to run; `None` for the current executable.
     pub(crate) squall: Option<std::path::PathBuf>,
-    /// Extra time allowed for keeping the nodes frozen after a violation.
-    pub(crate) hold_time: Duration,
+    /// How long the child may keep its nodes frozen for inspection after a violation. This is added
+    /// to its time limit.
+    pub(crate) freeze_time: Duration,
     /// File for the child's stderr, with stdout discarded; `None` to inherit both.
     pub(crate) log_file: Option<File>,
 }

@@ -19,57 +19,61 @@ pub(super) const PLANNING_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct ChildRunDeadline {
     /// The directory in which the run creates its run directory.
     out: PathBuf,
-    /// The latest run in `out` before this one started.
-    before: Option<PathBuf>,
+    /// Directory of the newest earlier run, so that it is not mistaken for this run's directory.
+    previous_run: Option<PathBuf>,
     began: Instant,
-    /// The limit that applies until the plan is known.
-    unplanned: Duration,
+    /// Time limit to use until the run has written its plan, from which the real limit is computed.
+    initial_limit: Duration,
     /// The limit derived from the plan, once it is known.
     planned: Option<Duration>,
-    /// Extra time allowed for keeping the nodes frozen after a violation.
-    hold_time: Duration,
+    /// Extra time for a run that keeps its nodes frozen after a violation, so that the user can
+    /// inspect them.
+    freeze_time: Duration,
 }
 
 impl ChildRunDeadline {
     /// Starts the deadline. Call it just before spawning the run.
-    pub(super) fn start(out: &Path, unplanned: Duration, hold_time: Duration) -> ChildRunDeadline {
-        let before = fs::read_link(out.join(LATEST)).ok();
+    pub(super) fn start(
+        out_dir: &Path,
+        initial_limit: Duration,
+        freeze_time: Duration,
+    ) -> ChildRunDeadline {
+        let before = fs::read_link(out_dir.join(LATEST)).ok();
         ChildRunDeadline {
-            out: out.to_owned(),
-            before,
+            out: out_dir.to_owned(),
+            previous_run: before,
             began: Instant::now(),
-            unplanned,
+            initial_limit,
             planned: None,
-            hold_time,
+            freeze_time,
         }
     }
 
     /// Returns the current time limit, reading the run's plan once it exists.
-    pub(super) fn limit(&mut self) -> Duration {
+    pub(super) fn current_time_limit(&mut self) -> Duration {
         self.planned = self.planned.or_else(|| {
             let plan = Plan::from_json(&codec::read_file(self.run_dir()?.plan()).ok()?).ok()?;
             Some(Duration::from_millis(plan.timing.worst_case_ms()).saturating_add(SLACK))
         });
-        self.planned.map_or(self.unplanned, |planned| planned.saturating_add(self.hold_time))
+        self.planned.map_or(self.initial_limit, |planned| planned.saturating_add(self.freeze_time))
     }
 
     /// Returns whether the run has exceeded its time limit.
     pub(super) fn has_passed(&mut self) -> bool {
-        self.began.elapsed() > self.limit()
+        self.began.elapsed() > self.current_time_limit()
     }
 
-    /// Checks the partial history of a killed run. If it has a violation, writes the verdict and
-    /// reports and returns true. Otherwise the run gets no verdict, because a prefix cannot prove
-    /// validity.
-    pub(super) fn save_violation(&self) -> bool {
-        self.run_dir()
-            .is_some_and(|dir| checking::check_and_store_if_invalid(&dir).unwrap_or(false))
+    /// Checks the incomplete history of a run that was killed, and returns whether it has a
+    /// violation. Only then are a verdict and reports written, because an incomplete history cannot
+    /// prove a run valid.
+    pub(super) fn save_verdict_if_invalid(&self) -> bool {
+        self.run_dir().is_some_and(|dir| checking::check_and_save_if_invalid(&dir).unwrap_or(false))
     }
 
     /// Returns the run's directory, or `None` if it does not exist yet.
     fn run_dir(&self) -> Option<RunDirectory> {
         let newest = fs::read_link(self.out.join(LATEST)).ok();
-        let own = newest.filter(|newest| Some(newest) != self.before.as_ref())?;
+        let own = newest.filter(|newest| Some(newest) != self.previous_run.as_ref())?;
         Some(RunDirectory::from_path(self.out.join(own)))
     }
 }
@@ -95,11 +99,11 @@ mod tests {
         };
         write_plan(1, &test_plan("raft --seed=1 --time=5s"));
         let mut deadline = ChildRunDeadline::start(out.path(), PLANNING_TIMEOUT, Duration::ZERO);
-        assert_eq!(deadline.limit(), PLANNING_TIMEOUT);
+        assert_eq!(deadline.current_time_limit(), PLANNING_TIMEOUT);
         let mut slow = test_plan("raft --seed=2 --time=100s");
         slow.timing.recovery_bound_ms = 312_000;
         write_plan(2, &slow);
-        assert!(deadline.limit() > Duration::from_secs(100 + 2 * 312));
+        assert!(deadline.current_time_limit() > Duration::from_secs(100 + 2 * 312));
     }
 
     #[test]
@@ -121,7 +125,7 @@ mod tests {
                 line(4, "ok", "read", seen),
             ];
             fs::write(dir.history(), lines.join("\n") + "\n").expect("a history");
-            assert_eq!(deadline.save_violation(), expected.is_some());
+            assert_eq!(deadline.save_verdict_if_invalid(), expected.is_some());
             assert_eq!(SavedVerdict::from_run_dir(&dir).map(|left| left.verdict), expected);
         }
     }

@@ -3,7 +3,7 @@
 /// Overhead of a run besides its workload: start-up, final reads and checking.
 const RUN_OVERHEAD_MS: u64 = 2_500;
 
-/// Formats the expected duration of `n_runs` runs with `load_ms` of workload in total, such as
+/// Estimates how long `n_runs` runs take whose workloads last `load_ms` in total, as text such as
 /// `40 s` or `12 min`.
 pub(crate) fn expected_duration(n_runs: u64, load_ms: u64) -> String {
     match (load_ms + n_runs * RUN_OVERHEAD_MS) / 1_000 {

@@ -25,4 +25,4 @@ pub(crate) use self::batch::read_batch_outcomes;
 pub(crate) use self::child::{ChildRun, ChildRunSpec};
 pub(crate) use self::duration::expected_duration;
 pub(crate) use self::pool::{ExitedRun, RunPool};
-pub(crate) use self::reproduce::{AttemptOutcome, Reproducer, ReproductionAttempt};
+pub(crate) use self::reproduce::{AttemptOutcome, FinishedAttempt, Reproducer};

@@ -21,8 +21,9 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 pub(crate) struct RunPool<T> {
     signals: SignalReceiver,
     running: Vec<ActiveRun<T>>,
-    /// Time limit of a run until it has written its plan.
-    planned_max: Duration,
+    /// Time limit for a run that has not written its plan file yet. Once the file exists, the limit
+    /// is computed from the plan.
+    planning_timeout: Duration,
     /// Time at which the user asked the runs to stop.
     stop_requested_at: Option<Instant>,
     longest_limit: Duration,
@@ -33,7 +34,8 @@ struct ActiveRun<T> {
     /// Directory in which the run creates its run directory.
     out: PathBuf,
     started: Instant,
-    /// The time limit from the run's plan, or `None` for a child added with [`RunPool::adopt`].
+    /// The deadline after which the run counts as hung, or `None` if it has no time limit (see
+    /// [`RunPool::add_without_time_limit`]).
     deadline: Option<ChildRunDeadline>,
     child: ChildRun,
     missed_limit: Option<Duration>,
@@ -47,7 +49,7 @@ pub(crate) struct ExitedRun<T> {
     pub(crate) status: ExitStatus,
     /// Whether the user interrupted the run.
     pub(crate) interrupted: bool,
-    /// Whether the run was killed before its verdict, but had already recorded a violation.
+    /// Whether the run had recorded a violation, but was killed before it could write its verdict.
     pub(crate) was_cut_off_with_violation: bool,
     /// The run's time limit, if the pool killed the run for exceeding it.
     pub(crate) missed_limit: Option<Duration>,
@@ -62,7 +64,7 @@ impl<T> RunPool<T> {
         Ok(RunPool {
             signals: SignalReceiver::install()?,
             running: Vec::new(),
-            planned_max: PLANNING_TIMEOUT,
+            planning_timeout: PLANNING_TIMEOUT,
             stop_requested_at: None,
             longest_limit: PLANNING_TIMEOUT,
         })
@@ -73,7 +75,8 @@ impl<T> RunPool<T> {
         &self.signals
     }
 
-    /// Hands over the signal listener, for runs that do not use a pool.
+    /// Consumes the pool and returns its signal receiver, so that later runs outside the pool can
+    /// still react to Ctrl-C.
     pub(crate) fn into_signals(self) -> SignalReceiver {
         self.signals
     }
@@ -83,47 +86,53 @@ impl<T> RunPool<T> {
         self.running.len()
     }
 
-    /// Iterates over the labels of the running children.
-    pub(crate) fn labels(&self) -> impl Iterator<Item = &T> {
+    /// Iterates over the tags of the running children.
+    pub(crate) fn running_tags(&self) -> impl Iterator<Item = &T> {
         self.running.iter().map(|run| &run.tag)
     }
 
     /// Returns the longest time limit that [`RunPool::kill_hung_runs`] has seen for any run.
-    pub(crate) fn longest_limit(&self) -> Duration {
+    pub(crate) fn longest_time_limit(&self) -> Duration {
         self.longest_limit
     }
 
-    /// Starts a run under `out`, with its output redirected to a file there.
+    /// Starts a run in `output_dir`, with its output redirected to a file there.
     ///
     /// # Errors
     /// Fails if the directory cannot be written or the process cannot be spawned.
-    pub(crate) fn start(&mut self, tag: T, out: PathBuf, order: ChildRunSpec) -> Result<()> {
-        fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
-        let output_file = File::create(out.join(OUTPUT_FILE))
+    pub(crate) fn spawn(&mut self, tag: T, output_dir: PathBuf, spec: ChildRunSpec) -> Result<()> {
+        fs::create_dir_all(&output_dir)
+            .with_context(|| format!("cannot create {}", output_dir.display()))?;
+        let output_file = File::create(output_dir.join(OUTPUT_FILE))
             .context("cannot create the output file of a run")?;
-        self.start_with_terminal(tag, out, ChildRunSpec { log_file: Some(output_file), ..order })
+        self.spawn_with_inherited_output(
+            tag,
+            output_dir,
+            ChildRunSpec { log_file: Some(output_file), ..spec },
+        )
     }
 
-    /// Starts a run that writes to this process's terminal, unless `order` names an output file.
+    /// Starts a run that writes to this process's terminal, unless `spec` names an output file.
     ///
     /// # Errors
     /// Fails if the process cannot be spawned.
-    pub(crate) fn start_with_terminal(
+    pub(crate) fn spawn_with_inherited_output(
         &mut self,
         tag: T,
-        out: PathBuf,
-        order: ChildRunSpec,
+        output_dir: PathBuf,
+        spec: ChildRunSpec,
     ) -> Result<()> {
-        let deadline = ChildRunDeadline::start(&out, self.planned_max, order.hold_time);
-        let child = ChildRun::spawn(&out, order)?;
-        self.running.push(ActiveRun::new(tag, out, child, Some(deadline)));
+        let deadline =
+            ChildRunDeadline::start(&output_dir, self.planning_timeout, spec.freeze_time);
+        let child = ChildRun::spawn(&output_dir, spec)?;
+        self.running.push(ActiveRun::new(tag, output_dir, child, Some(deadline)));
         Ok(())
     }
 
     /// Adds a child that has no plan, and therefore no time limit, such as a batch of simulations.
     /// The caller can enforce its own limit with [`RunPool::kill_if`].
-    pub(crate) fn adopt(&mut self, what: T, out: PathBuf, child: ChildRun) {
-        self.running.push(ActiveRun::new(what, out, child, None));
+    pub(crate) fn add_without_time_limit(&mut self, tag: T, output_dir: PathBuf, child: ChildRun) {
+        self.running.push(ActiveRun::new(tag, output_dir, child, None));
     }
 
     /// Waits for the next run to exit, or returns `None` if none is running.
@@ -136,7 +145,7 @@ impl<T> RunPool<T> {
     pub(crate) fn wait_next(&mut self) -> Result<Option<ExitedRun<T>>> {
         while !self.running.is_empty() {
             if let Some(done) = self.try_next()? {
-                done.log_missed_limit();
+                done.log_if_timed_out();
                 return Ok(Some(done));
             }
             self.handle_signals()?;
@@ -182,7 +191,8 @@ impl<T> RunPool<T> {
         self.running.iter_mut().for_each(|run| run.child.terminate());
     }
 
-    /// Kills each child for whose label and running time `predicate` returns true.
+    /// Kills every child for which `predicate` returns `true`. It is given the child's tag and how
+    /// long the child has been running.
     pub(crate) fn kill_if(&mut self, predicate: impl Fn(&T, Duration) -> bool) {
         let matching =
             self.running.iter_mut().filter(|run| predicate(&run.tag, run.started.elapsed()));
@@ -193,10 +203,10 @@ impl<T> RunPool<T> {
     pub(crate) fn kill_hung_runs(&mut self) -> Result<()> {
         for run in &mut self.running {
             let Some(deadline) = &mut run.deadline else { continue };
-            self.longest_limit = self.longest_limit.max(deadline.limit());
+            self.longest_limit = self.longest_limit.max(deadline.current_time_limit());
             // A run that has just exited is collected by the next poll.
             if run.child.try_wait()?.is_none() && deadline.has_passed() {
-                run.missed_limit = Some(deadline.limit());
+                run.missed_limit = Some(deadline.current_time_limit());
                 run.child.kill();
             }
         }
@@ -206,12 +216,12 @@ impl<T> RunPool<T> {
 
 impl<T> ActiveRun<T> {
     fn new(
-        what: T,
+        tag: T,
         out: PathBuf,
         child: ChildRun,
         deadline: Option<ChildRunDeadline>,
     ) -> ActiveRun<T> {
-        ActiveRun { tag: what, out, started: Instant::now(), deadline, child, missed_limit: None }
+        ActiveRun { tag, out, started: Instant::now(), deadline, child, missed_limit: None }
     }
 
     fn finish(self, status: ExitStatus, interrupted: bool) -> ExitedRun<T> {
@@ -220,7 +230,7 @@ impl<T> ActiveRun<T> {
         // Skip the check after Ctrl-C, since the user does not want to wait for it.
         let was_cut_off_with_violation = status.code().is_none()
             && !interrupted
-            && deadline.is_some_and(|deadline| deadline.save_violation());
+            && deadline.is_some_and(|deadline| deadline.save_verdict_if_invalid());
         ExitedRun {
             tag: what,
             out,
@@ -235,7 +245,7 @@ impl<T> ActiveRun<T> {
 
 impl<T> ExitedRun<T> {
     /// Appends an error to the run's output file if the run exceeded its time limit.
-    fn log_missed_limit(&self) {
+    fn log_if_timed_out(&self) {
         let Some(most) = self.missed_limit else { return };
         let says = OpenOptions::new().append(true).open(self.out.join(OUTPUT_FILE));
         // A run without an output file wrote to the terminal, where its missing verdict is
@@ -251,7 +261,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::results::saved_verdict::read_last_error;
+    use crate::results::saved_verdict::read_last_error_line;
 
     #[test]
     fn a_hung_run_is_killed_with_an_error_while_others_continue() {
@@ -263,14 +273,14 @@ mod tests {
             ChildRunSpec { squall: Some(path), ..ChildRunSpec::default() }
         };
         let mut pool = RunPool::new().unwrap();
-        pool.planned_max = Duration::from_millis(100);
-        pool.start("hangs", dir.path().join("1"), program("hangs", "exec sleep 60")).unwrap();
-        pool.start("ends", dir.path().join("2"), program("ends", "exit 3")).unwrap();
+        pool.planning_timeout = Duration::from_millis(100);
+        pool.spawn("hangs", dir.path().join("1"), program("hangs", "exec sleep 60")).unwrap();
+        pool.spawn("ends", dir.path().join("2"), program("ends", "exit 3")).unwrap();
         let mut ended = Vec::new();
         while let Some(done) = pool.wait_next().unwrap() {
             assert!(!done.interrupted);
             assert_eq!(done.missed_limit.is_some(), done.tag == "hangs");
-            ended.push((done.tag, done.status.code(), read_last_error(&done.out)));
+            ended.push((done.tag, done.status.code(), read_last_error_line(&done.out)));
         }
         ended.sort();
         let why = "error: the run did not finish within 0 s".to_owned();

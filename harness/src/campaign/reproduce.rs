@@ -14,9 +14,9 @@ use crate::checking;
 use crate::plan::Plan;
 use crate::results::group;
 use crate::results::saved_verdict::SavedVerdict;
-use crate::results::saved_verdict::read_last_error;
+use crate::results::saved_verdict::read_last_error_line;
 use crate::results::{self, LATEST, RunDirectory};
-use crate::seed::derived_seed;
+use crate::seed::seed_for_run;
 use crate::sim::explore;
 use crate::supervise::SignalReceiver;
 
@@ -37,29 +37,36 @@ pub(crate) struct Reproducer {
 /// The failure group (see [`group`]) that counts as a reproduction.
 struct TargetFailure {
     name: String,
-    /// Whether a run has reported exactly this name. Until then the name may be in the wording of an
-    /// earlier release, and only its [`group::stable_group_id`] can be compared.
-    is_current: bool,
+    /// Whether some run has reported a failure with exactly this `name`.
+    ///
+    /// Until then, failures are matched by [`group::stable_group_id`] only, because `name` may come
+    /// from an earlier release that worded it differently.
+    is_name_confirmed: bool,
 }
 
 impl TargetFailure {
     fn matches(&self, name: &str) -> bool {
         name == self.name
-            || (!self.is_current
+            || (!self.is_name_confirmed
                 && group::stable_group_id(name) == group::stable_group_id(&self.name))
     }
 
-    /// Classifies a run by its stored verdict.
-    fn classify(&mut self, stored: Option<&SavedVerdict>, system: &str) -> AttemptOutcome {
-        let Some(stored) = stored else { return AttemptOutcome::Inconclusive };
-        let groups = stored.violations().map(|it| group::group_name(system, &it.rule, &it.message));
+    /// Decides from a run's saved verdict whether the run reproduced the target failure.
+    fn classify_run(
+        &mut self,
+        verdict_file: Option<&SavedVerdict>,
+        system: &str,
+    ) -> AttemptOutcome {
+        let Some(verdict_file) = verdict_file else { return AttemptOutcome::Inconclusive };
+        let groups =
+            verdict_file.violations().map(|it| group::group_name(system, &it.rule, &it.message));
         let groups: Vec<String> = groups.collect();
-        self.is_current |= groups.contains(&self.name);
+        self.is_name_confirmed |= groups.contains(&self.name);
         if groups.iter().any(|group| self.matches(group)) {
             return AttemptOutcome::Hit;
         }
-        let root = group::classify_failure(system, stored).map(|(group, _)| group);
-        match (root, stored.verdict) {
+        let root = group::classify_failure(system, verdict_file).map(|(group, _)| group);
+        match (root, verdict_file.verdict) {
             (Some(other), _) => AttemptOutcome::Other(other),
             (None, Verdict::Valid) => AttemptOutcome::Clean,
             (None, _) => AttemptOutcome::Inconclusive,
@@ -74,7 +81,7 @@ pub(crate) enum AttemptOutcome {
     Hit,
     /// A different violation occurred, in the named failure group.
     Other(String),
-    /// The run was valid.
+    /// The run's verdict was `VALID`: it showed no violation.
     Clean,
     /// The run was inconclusive or left no verdict.
     Inconclusive,
@@ -82,7 +89,7 @@ pub(crate) enum AttemptOutcome {
 
 /// A finished reproduction attempt. Its directory is deleted when the next attempt starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ReproductionAttempt {
+pub(crate) struct FinishedAttempt {
     pub(crate) outcome: AttemptOutcome,
     pub(crate) dir: Option<RunDirectory>,
     /// The run's final error message, or an empty string.
@@ -96,7 +103,7 @@ impl Reproducer {
     /// Fails if signal handling cannot be set up.
     pub(crate) fn new(out: &Path, run_args: Vec<OsString>, target: String) -> Result<Reproducer> {
         let out = out.join("running");
-        let target = TargetFailure { name: target, is_current: false };
+        let target = TargetFailure { name: target, is_name_confirmed: false };
         Ok(Reproducer { pool: RunPool::new()?, out, run_args, simulated: false, target, runs: 0 })
     }
 
@@ -124,7 +131,7 @@ impl Reproducer {
     ///
     /// # Errors
     /// Fails if the run cannot be started.
-    pub(crate) fn run(&mut self, plan: &Plan) -> Result<Option<ReproductionAttempt>> {
+    pub(crate) fn run(&mut self, plan: &Plan) -> Result<Option<FinishedAttempt>> {
         Ok(self.run_concurrently(plan, 1)?.and_then(|mut attempts| attempts.pop()))
     }
 
@@ -137,7 +144,7 @@ impl Reproducer {
         &mut self,
         plan: &Plan,
         jobs: u32,
-    ) -> Result<Option<Vec<ReproductionAttempt>>> {
+    ) -> Result<Option<Vec<FinishedAttempt>>> {
         self.remove_run_dirs();
         let outs: Vec<PathBuf> = (0..jobs).map(|job| self.out.join(job.to_string())).collect();
         if self.simulated {
@@ -149,7 +156,7 @@ impl Reproducer {
                 plan: Some(plan.to_json()),
                 ..ChildRunSpec::default()
             };
-            self.pool.start((), out.clone(), order)?;
+            self.pool.spawn((), out.clone(), order)?;
         }
         let mut interrupted = false;
         while let Some(done) = self.pool.wait_next()? {
@@ -159,42 +166,42 @@ impl Reproducer {
             return Ok(None);
         }
         self.runs += jobs;
-        Ok(Some(outs.iter().map(|out| self.read_attempt(out, plan)).collect()))
+        Ok(Some(outs.iter().map(|out| self.load_attempt_result(out, plan)).collect()))
     }
 
     fn simulate_concurrently(
         &mut self,
         plan: &Plan,
-        outs: &[PathBuf],
-    ) -> Result<Option<Vec<ReproductionAttempt>>> {
-        if self.pool.signals().drain_stop_requests()? > 0 {
+        out_dirs: &[PathBuf],
+    ) -> Result<Option<Vec<FinishedAttempt>>> {
+        if self.pool.signals().drain_termination_signals()? > 0 {
             return Ok(None);
         }
-        let seeds = (0..).map(|index| derived_seed(plan.seed, u64::from(self.runs) + index));
-        let ended: Vec<SimulatedAttempt> = thread::scope(|scope| {
+        let seeds = (0..).map(|index| seed_for_run(plan.seed, u64::from(self.runs) + index));
+        let ended: Vec<SimulatedRunResult> = thread::scope(|scope| {
             let start = |(out, seed): (&PathBuf, u64)| {
                 let (out, plan) = (out.clone(), plan.with_seed(seed));
-                scope.spawn(move || simulate(&out, &plan))
+                scope.spawn(move || simulate_run(&out, &plan))
             };
-            let runs: Vec<_> = outs.iter().zip(seeds).map(start).collect();
+            let runs: Vec<_> = out_dirs.iter().zip(seeds).map(start).collect();
             let ended =
                 runs.into_iter().map(|run| run.join().unwrap_or_else(|it| resume_unwind(it)));
             ended.collect::<Result<_>>()
         })?;
-        self.runs += u32::try_from(outs.len()).unwrap_or(u32::MAX);
+        self.runs += u32::try_from(out_dirs.len()).unwrap_or(u32::MAX);
         let attempts = ended.into_iter().map(|(left, dir, last_error)| {
-            let outcome = self.target.classify(left.as_ref(), plan.system.name());
-            ReproductionAttempt { outcome, dir, last_error }
+            let outcome = self.target.classify_run(left.as_ref(), plan.system.name());
+            FinishedAttempt { outcome, dir, last_error }
         });
         Ok(Some(attempts.collect()))
     }
 
-    fn read_attempt(&mut self, out: &Path, plan: &Plan) -> ReproductionAttempt {
-        let run = results::open(Path::new(LATEST), out).ok();
+    fn load_attempt_result(&mut self, out_dir: &Path, plan: &Plan) -> FinishedAttempt {
+        let run = results::open(Path::new(LATEST), out_dir).ok();
         let dir = run.and_then(|run| run.run_dir().cloned());
         let stored = dir.as_ref().and_then(SavedVerdict::from_run_dir);
-        let outcome = self.target.classify(stored.as_ref(), plan.system.name());
-        ReproductionAttempt { outcome, dir, last_error: read_last_error(out) }
+        let outcome = self.target.classify_run(stored.as_ref(), plan.system.name());
+        FinishedAttempt { outcome, dir, last_error: read_last_error_line(out_dir) }
     }
 
     /// Deletes the directories of the previous attempts.
@@ -204,16 +211,16 @@ impl Reproducer {
 }
 
 /// The verdict, run directory and error message of a simulated run.
-type SimulatedAttempt = (Option<SavedVerdict>, Option<RunDirectory>, String);
+type SimulatedRunResult = (Option<SavedVerdict>, Option<RunDirectory>, String);
 
 /// Simulates a run and, if it has a violation, writes a run directory as a real run would.
-fn simulate(out: &Path, plan: &Plan) -> Result<SimulatedAttempt> {
-    let (stored, last_error) = match explore::simulate_stored_result(plan) {
+fn simulate_run(out_dir: &Path, plan: &Plan) -> Result<SimulatedRunResult> {
+    let (stored, last_error) = match explore::simulate_to_saved_verdict(plan) {
         Ok(stored) => (Some(stored), String::new()),
         Err(why) => (None, why),
     };
     let has_failed = stored.as_ref().is_some_and(|stored| stored.root_cause().is_some());
-    let dir = has_failed.then(|| checking::simulate_and_check(out, plan)).transpose()?;
+    let dir = has_failed.then(|| checking::simulate_and_check(out_dir, plan)).transpose()?;
     Ok((stored, dir, last_error))
 }
 
@@ -237,8 +244,8 @@ mod tests {
     #[test]
     fn a_hit_has_the_same_rule_and_message_shape() {
         let name = group::group_name("raft", "trace T8", "n1 committed entry 31 of term 7");
-        let mut target = TargetFailure { name, is_current: false };
-        let mut seen = |left: &SavedVerdict| target.classify(Some(left), "raft");
+        let mut target = TargetFailure { name, is_name_confirmed: false };
+        let mut seen = |left: &SavedVerdict| target.classify_run(Some(left), "raft");
         let again = stored_verdict(Verdict::Invalid, "trace T8", "n2 committed entry 4 of term 12");
         assert_eq!(seen(&again), AttemptOutcome::Hit);
         let other = stored_verdict(Verdict::Invalid, "trace T8", "n2 lost entry 4");
@@ -251,7 +258,7 @@ mod tests {
             seen(&stored_verdict(Verdict::Vacuous, "vacuity", "nothing")),
             AttemptOutcome::Inconclusive
         );
-        assert_eq!(target.classify(None, "raft"), AttemptOutcome::Inconclusive);
+        assert_eq!(target.classify_run(None, "raft"), AttemptOutcome::Inconclusive);
     }
 
     #[test]
@@ -260,9 +267,9 @@ mod tests {
             "message":"node n2 ended by itself at 1.500 s: signal 6 (SIGABRT)"}]}"#;
         let stored: SavedVerdict = crate::codec::from_json(stored).unwrap();
         let (name, _) = group::classify_failure("raft", &stored).unwrap();
-        let mut target = TargetFailure { name, is_current: false };
+        let mut target = TargetFailure { name, is_name_confirmed: false };
         let mut is_hit = |rule, message| {
-            target.classify(Some(&stored_verdict(Verdict::Invalid, rule, message)), "raft")
+            target.classify_run(Some(&stored_verdict(Verdict::Invalid, rule, message)), "raft")
                 == AttemptOutcome::Hit
         };
         for _ in 0..2 {

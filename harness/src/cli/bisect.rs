@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use anyhow::Result;
 
 use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
-use crate::campaign::replay::original::{OriginalRun, OriginalViolation};
+use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
 use crate::exit;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::report::formatting::escape_text;
 use crate::report::stdout;
 
-/// What `squall bisect` takes.
+/// Arguments of `squall bisect`.
 #[derive(Debug, clap::Args)]
 pub(super) struct BisectArgs {
     /// Run directory, run archive or history file that shows the violation; `latest` is the most
@@ -56,15 +56,15 @@ pub(super) struct BisectArgs {
 /// reproduces too rarely.
 pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
-    let violation = OriginalViolation::require_from_run(&input, &args.history)?;
-    let original = OriginalRun::load(&input, &args.history, &[])?;
+    let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
+    let original = RunToReplay::load(&input, &args.history, &[])?;
     original.omissions.iter().for_each(|what| {
         stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
     let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = BisectOptions {
-        target_group: violation.group(&original.plan),
+        target_group: violation.failure_group_name(&original.plan),
         plan: original.plan,
         repository: args.repository.clone(),
         good: args.good.clone(),
@@ -75,8 +75,10 @@ pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     };
     let (text, code) = match bisect::run_bisection(&options)? {
         BisectOutcome::Interrupted => return Ok(exit::INTERRUPTED),
-        BisectOutcome::NotBad(why) => (format!("UNKNOWN  {}\n", escape_text(&why)), exit::UNKNOWN),
-        BisectOutcome::Found { first, certainty, runs, skipped } => {
+        BisectOutcome::NotReproduced(why) => {
+            (format!("UNKNOWN  {}\n", escape_text(&why)), exit::UNKNOWN)
+        }
+        BisectOutcome::Found { candidates: first, certainty, runs, skipped } => {
             let mut text = match &first[..] {
                 [one] => format!("The violation was introduced by {}\n", escape_text(&one.label())),
                 several => {

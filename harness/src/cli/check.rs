@@ -6,26 +6,26 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use squall_checker::check::{
-    AvailableTraces, ModelSource, check_interpretations_at, check_transaction_file,
-    check_with_external_model, uses_isolation_checker,
+    ModelChoiceSource, NodeTraceAvailability, check_interpretations_at_level,
+    check_transaction_file, check_with_external_model, uses_isolation_checker,
 };
 use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
 use super::interrupt::InterruptHandler;
 use super::{page, proof};
-use crate::checking::{read_traces, serving_program_note, write_replay_plan};
+use crate::checking::{note_if_server_is_child_process, read_traces, write_replay_plan};
 use crate::exit::usage;
 use crate::memory;
 use crate::model_program::{self, ModelProgram};
 use crate::options::checking::{CheckDeadline, CheckerArgs};
 use crate::options::history_file::{self, HistoryArgs, HistoryFileContents};
-use crate::report::hints::{self, CompletedCommand};
+use crate::report::hints::{self, ReportingSubcommand};
 use crate::report::stats::RunStats;
-use crate::report::{Report, ReportExtent, WitnessLocation, stdout};
+use crate::report::{Report, ReportSections, WitnessLocation, stdout};
 use crate::results::{CheckInput, RunDirectory};
 
-/// What `squall check` takes.
+/// Arguments of `squall check`.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = [history_file::FORMATS_HELP, model_program::HELP].join("\n\n"))]
 pub(super) struct CheckArgs {
@@ -48,7 +48,12 @@ pub(super) struct CheckArgs {
     /// Verify a proof written by `--proof` instead of running the checker. The exit code is 0 if
     /// the proof shows that every key is valid, 1 if it shows that a key is invalid, and 2 if it
     /// leaves keys undecided
-    #[arg(long, value_name = "PROOF", conflicts_with_all = ["numbers", "picture", "report", "proof", "budget", "model"])]
+    #[
+        arg(
+            long, value_name = "PROOF",
+            conflicts_with_all = ["numbers", "picture", "report", "proof", "budget", "model"]
+        )
+    ]
     verify: Option<PathBuf>,
 
     #[command(flatten)]
@@ -76,7 +81,7 @@ impl CheckArgs {
     }
 }
 
-/// Files that the user wants beside the answer.
+/// Optional output files to write in addition to the verdict.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct CheckOutputArgs {
     /// Write a diagram of the violation to this file, as an HTML page; if the name ends in `.svg`,
@@ -100,28 +105,33 @@ pub(super) fn run_check(args: &CheckArgs) -> Result<u8> {
     args.judging.reject_conflicting_level()?;
     let input = history_file::resolve_input(&args.input, &args.out)?;
     if args.verify.is_some() || args.wishes.proof.is_some() {
-        history_file::require_single_file(&input.history())?;
+        history_file::require_single_file(&input.history_path())?;
     }
     if let Some(proof) = &args.verify {
-        return proof::verify_proof(proof, &input.history(), &args.history, args.judging.level);
+        return proof::verify_proof(
+            proof,
+            &input.history_path(),
+            &args.history,
+            args.judging.level,
+        );
     }
     let outputs = [&args.wishes.picture, &args.wishes.report, &args.wishes.proof];
     for path in outputs.into_iter().flatten() {
-        refuse_to_overwrite(path, &input.history())?;
+        refuse_to_overwrite(path, &input.history_path())?;
     }
-    let done = CompletedCommand::Check { numbers: args.numbers };
-    check_and_print(&input, &args.input, &args.history, &args.judging, &args.wishes, done)
+    let done = ReportingSubcommand::Check { numbers: args.numbers };
+    check_and_print_verdict(&input, &args.input, &args.history, &args.judging, &args.wishes, done)
 }
 
 /// Checks a run or history file, prints the verdict, saves it in the run directory if there is one,
 /// and returns the exit code. `display_path` is the input's path for use in suggested commands.
-pub(super) fn check_and_print(
+pub(super) fn check_and_print_verdict(
     input: &CheckInput,
     display_path: &Path,
     history_args: &HistoryArgs,
     check_args: &CheckerArgs,
     outputs: &CheckOutputArgs,
-    done: CompletedCommand,
+    command_run: ReportingSubcommand,
 ) -> Result<u8> {
     let command = check_args.model_program.as_deref();
     // Only an HTML report, a proof and a model program need the operations' full contents.
@@ -132,19 +142,21 @@ pub(super) fn check_and_print(
     let is_verbatim = command.is_some();
     let history_args =
         &HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
-    let contents = history_file::read_contents(&input.history(), history_args, |file| {
-        is_outlined && uses_isolation_checker(file, check_args.model)
-    })?;
+    let contents =
+        history_file::read_history_or_transactions(&input.history_path(), history_args, |file| {
+            is_outlined && uses_isolation_checker(file, check_args.model)
+        })?;
     if let (HistoryFileContents::History(read), Some(_)) = (&contents, &outputs.proof) {
-        history_file::require_portable(&read.main.history, "a proof")?;
+        history_file::ensure_history_is_exportable(&read.main.history, "a proof")?;
     }
     // A run handles signals itself.
-    let interrupt = (done != CompletedCommand::Run).then(InterruptHandler::install).transpose()?;
-    if let Some(interrupt) = interrupt.as_ref().filter(|_| contents.is_large()) {
-        interrupt.start();
+    let interrupt =
+        (command_run != ReportingSubcommand::Run).then(InterruptHandler::install).transpose()?;
+    if let Some(interrupt) = interrupt.as_ref().filter(|_| contents.may_be_slow_to_check()) {
+        interrupt.start_background_threads();
     }
     let interrupted = || interrupt.as_ref().is_some_and(InterruptHandler::poll_stop);
-    let deadline = check_args.start_deadline();
+    let deadline = check_args.start_timer();
     let stop = || interrupted() || deadline.has_passed();
     let limits = model_program::ResponseLimits {
         timeout: check_args.model_timeout(),
@@ -153,30 +165,33 @@ pub(super) fn check_and_print(
     };
     let mut program = command.map(|command| ModelProgram::start(command, limits)).transpose()?;
     let level = check_args.level;
-    let check_args = check_args.check_options(&stop);
+    let check_args = check_args.to_check_options(&stop);
     let is_stored = input.run_dir().is_some();
-    let extent = ReportExtent {
+    let extent = ReportSections {
         latencies: is_stored
             || outputs.report.is_some()
-            || done != (CompletedCommand::Check { numbers: false }),
+            || command_run != (ReportingSubcommand::Check { numbers: false }),
         pictures: is_stored || outputs.picture.is_some(),
     };
     let run_checker = || match contents {
         HistoryFileContents::Transactions(file) => {
             let (result, history) = check_transaction_file(*file, &check_args, level);
             let numbers = RunStats::from_history(&history, extent.latencies);
-            (Report::from_parts(&history, extent, result, numbers), history, None)
+            (Report::from_check_result(&history, extent, result, numbers), history, None)
         }
         HistoryFileContents::History(interpretations) => {
             let history = &interpretations.main.history;
             let node_traces = input.run_dir().map(|dir| read_traces(dir, history));
-            let traces =
-                node_traces.as_ref().map_or(AvailableTraces::Missing, AvailableTraces::AtHand);
+            let traces = node_traces
+                .as_ref()
+                .map_or(NodeTraceAvailability::Missing, NodeTraceAvailability::AtHand);
             let report = Report::from_check(history, extent, || match &mut program {
                 Some(model) => {
                     check_with_external_model(&interpretations, traces, model, &check_args.options)
                 }
-                None => check_interpretations_at(&interpretations, traces, &check_args, level),
+                None => {
+                    check_interpretations_at_level(&interpretations, traces, &check_args, level)
+                }
             });
             let report = report.with_ignored_fields(interpretations.ignored_fields());
             (report, interpretations.main.history, node_traces)
@@ -204,7 +219,7 @@ pub(super) fn check_and_print(
                 .into(),
         );
     }
-    report.judgement.notes.extend(input.run_dir().and_then(serving_program_note));
+    report.judgement.notes.extend(input.run_dir().and_then(note_if_server_is_child_process));
     report_inferred_model(history, &report);
     // Keep the stored verdict: it may be more complete, and it depends on no external model
     // program.
@@ -215,7 +230,7 @@ pub(super) fn check_and_print(
         save_picture(path, &report)?;
     }
     // Save the replay plan first, since the report refers to it for hitting the same nodes.
-    if let (CompletedCommand::Run, Some(dir)) = (done, input.run_dir()) {
+    if let (ReportingSubcommand::Run, Some(dir)) = (command_run, input.run_dir()) {
         write_replay_plan(dir, history);
     }
     let dir = input.run_dir().filter(|_| !is_read_only);
@@ -228,27 +243,28 @@ pub(super) fn check_and_print(
         &outputs.report,
     )?;
     if let Some(path) = &outputs.proof {
-        proof::write_proof(path, &input.history(), history, &report.judgement, &check_args)?;
+        proof::write_proof(path, &input.history_path(), history, &report.judgement, &check_args)?;
     }
     if let Some(dir) = input.run_dir().filter(|_| stdout::is_brief()) {
-        stdout::print(&report.brief_text(&witness_at, dir, &link));
+        stdout::print(&report.terminal_summary(&witness_at, dir, &link));
     } else {
         stdout::print(&report.verdict_text(&witness_at));
-        if done != (CompletedCommand::Check { numbers: false }) {
-            stdout::print(&report.numbers_text());
+        if command_run != (ReportingSubcommand::Check { numbers: false }) {
+            stdout::print(&report.statistics_text());
             // Timings go to stderr, since stdout must be identical on every machine.
             stdout::print_note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
         }
-        stdout::print(&hints::format_hints(&report, done, display_path, input.run_dir()));
+        stdout::print(&hints::format_hints(&report, command_run, display_path, input.run_dir()));
         stdout::print(&link);
     }
-    if let (CompletedCommand::Run, Some(dir)) = (done, input.run_dir()) {
+    if let (ReportingSubcommand::Run, Some(dir)) = (command_run, input.run_dir()) {
         save_binary_history(dir, history);
     }
     Ok(report.exit_code())
 }
 
-/// Adds a note if the time budget cut the check short, unless all isolation levels were decided.
+/// Adds a note to the report if the check ran out of time. The note is omitted if every isolation
+/// level got a verdict anyway.
 fn add_budget_note(report: &mut Report, deadline: &CheckDeadline) {
     let levels = report.judgement.levels.as_ref();
     if levels.is_none_or(|levels| !levels.undecided.is_empty()) {
@@ -273,7 +289,7 @@ fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
 /// Prints which model was used, if it was inferred from the operation names.
 fn report_inferred_model(history: &History, report: &Report) {
     let checked = &report.judgement.examination;
-    if checked.chosen == ModelSource::Guessed && !history.operations.is_empty() {
+    if checked.chosen == ModelChoiceSource::Guessed && !history.operations.is_empty() {
         let name = checked.model.name();
         stdout::print_note(&format!(
             "inferred the model from the operation names: checked as {name} (`--model {name}`)"

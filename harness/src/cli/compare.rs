@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use crate::campaign::compare::report;
 use crate::campaign::compare::{
-    self, CompareOptions, Recommendation, RequiredGuarantee, SettingVariant,
+    self, CompareOptions, ComparedConfiguration, Recommendation, RequiredGuarantee,
 };
 use crate::campaign::expected_duration;
 use crate::exit::{self, usage};
@@ -20,7 +20,7 @@ use crate::seed::random_seed;
 use crate::systems::SystemPlan;
 use crate::systems::quorum::VersionSchemeOption;
 
-/// What `squall compare` takes.
+/// Arguments of `squall compare`.
 #[derive(Debug, clap::Args)]
 pub(super) struct CompareArgs {
     /// Configurations to compare, each a quoted string of `squall run` arguments, such as `"raft
@@ -75,7 +75,12 @@ pub(super) struct CompareArgs {
 
     /// Also run each configuration without a rate limit at these client counts, such as
     /// `4,8,16,32,64`. With five or more counts, the report shows how throughput scales
-    #[arg(long, value_name = "NUMS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(3..=1_000))]
+    #[
+        arg(
+            long, value_name = "NUMS", value_delimiter = ',',
+            value_parser = clap::value_parser!(u32).range(3..=1_000)
+        )
+    ]
     concurrency: Vec<u32>,
 
     /// Guarantee that a configuration must provide to be recommended
@@ -88,7 +93,12 @@ pub(super) struct CompareArgs {
     time: Option<u64>,
 
     /// Number of runs of each configuration under each set of faults
-    #[arg(long, value_name = "NUM", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = 3,
+            value_parser = clap::value_parser!(u32).range(1..=1_000)
+        )
+    ]
     repetitions: u32,
 
     /// Program under test, as for `squall run`. Repeat the option to run each configuration with
@@ -110,7 +120,7 @@ pub(super) struct CompareArgs {
     out: Option<PathBuf>,
 }
 
-/// Whether something is done.
+/// The value of an option that is either `on` or `off`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OnOff {
     On,
@@ -136,9 +146,9 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));
     let mut options = CompareOptions {
-        variants: with_programs(variants_from_args(args)?, &args.program)?,
+        variants: combine_variants_with_programs(variants_from_args(args)?, &args.program)?,
         faults: args.profiles.iter().map(|profile| profile.replace('+', ",")).collect(),
-        concurrency: args.concurrency.clone(),
+        client_counts: args.concurrency.clone(),
         time_ms: args.time.unwrap_or(DEFAULT_TIME_MS),
         repetitions: args.repetitions,
         seed,
@@ -146,7 +156,7 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
         keep_runs: args.keep_runs,
     };
     if args.time.is_none() {
-        options.time_ms = options.time_ms.max(options.time_for_slow_stores_ms());
+        options.time_ms = options.time_ms.max(options.longest_default_duration_ms());
     }
     stdout::print_note(&describe_expected_duration(&options));
     let results = compare::run_comparison(&options)?;
@@ -162,7 +172,7 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
         results: &results,
         recommendation: &choice,
         comparisons: &predictions,
-        key_movement: rebalancing_cost(&options.variants),
+        key_movement: measure_quorum_key_movement(&options.variants),
         method: &how,
         out: &options.out,
     };
@@ -188,17 +198,18 @@ const DEFAULT_TIME_MS: u64 = 5_000;
 
 /// Describes the number of runs and their expected total duration.
 fn describe_expected_duration(options: &CompareOptions) -> String {
-    let n_scenarios = options.faults.len() + options.concurrency.len();
+    let n_scenarios = options.faults.len() + options.client_counts.len();
     let runs = (options.variants.len() * n_scenarios) as u64 * u64::from(options.repetitions);
     let time = expected_duration(runs, runs * options.time_ms);
     format!("{runs} runs, which will take about {time}; adjust with `--time` and `--repetitions`")
 }
 
-/// Pairs each configuration with each program, adding the program's name where it is needed.
-fn with_programs(
-    variants: Vec<SettingVariant>,
+/// Returns one configuration for each pair of variant and program under test. The program's name is
+/// added to the label if there are several programs, or if the user gave it as `NAME=PATH`.
+fn combine_variants_with_programs(
+    variants: Vec<ComparedConfiguration>,
     programs: &[String],
-) -> Result<Vec<SettingVariant>> {
+) -> Result<Vec<ComparedConfiguration>> {
     let runs: Vec<_> = variants.iter().map(|variant| variant.args.clone()).collect();
     let mut all = Vec::new();
     for program in programs {
@@ -222,9 +233,10 @@ fn with_programs(
     Ok(all)
 }
 
-/// Computes the keys moved by a membership change, for the first `quorum` configuration.
-fn rebalancing_cost(variants: &[SettingVariant]) -> Option<compare::KeyMovement> {
-    let plan = |variant: &SettingVariant| {
+/// Measures how many keys move to other nodes when the membership changes. Uses the first variant
+/// that runs the `quorum` store; returns `None` if there is none.
+fn measure_quorum_key_movement(variants: &[ComparedConfiguration]) -> Option<compare::KeyMovement> {
+    let plan = |variant: &ComparedConfiguration| {
         let run_args = [&variant.args[..], &["--seed=1".to_owned()]].concat();
         match plan_from_args(&run_args).ok()?.system {
             SystemPlan::Quorum(settings) => Some(settings),
@@ -234,7 +246,7 @@ fn rebalancing_cost(variants: &[SettingVariant]) -> Option<compare::KeyMovement>
     variants.iter().find_map(plan).and_then(|it| compare::measure_key_movement(it.nodes, it.n))
 }
 
-fn variants_from_args(args: &CompareArgs) -> Result<Vec<SettingVariant>> {
+fn variants_from_args(args: &CompareArgs) -> Result<Vec<ComparedConfiguration>> {
     if !args.settings.is_empty() && args.settings != ["quorum"] {
         if args.n.is_some() || args.r.is_some() || args.w.is_some() {
             return Err(usage(
@@ -242,7 +254,7 @@ fn variants_from_args(args: &CompareArgs) -> Result<Vec<SettingVariant>> {
                 "put these options inside a configuration, such as `\"quorum --r 1 --w 3\"`",
             ));
         }
-        let variant = |text: &String| SettingVariant {
+        let variant = |text: &String| ComparedConfiguration {
             name: text.clone(),
             args: text.split_whitespace().map(str::to_owned).collect(),
         };
@@ -277,7 +289,7 @@ fn quorum_variant(
     (n, r, w): (u32, u32, u32),
     versions: VersionSchemeOption,
     write_back: OnOff,
-) -> SettingVariant {
+) -> ComparedConfiguration {
     // Use the default of five nodes, or more if there are more replicas.
     let numbers = [("nodes", n.max(5)), ("n", n), ("r", r), ("w", w)];
     let mut run_args = vec!["quorum".to_owned()];
@@ -293,7 +305,7 @@ fn quorum_variant(
         run_args.push("--no-write-back".into());
         name.push_str(" no write-back");
     }
-    SettingVariant { name, args: run_args }
+    ComparedConfiguration { name, args: run_args }
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use std::ops::Deref;
 use clap::builder::Resettable;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 
-/// The arguments of a subcommand. The wrapper keeps the subcommand's own description in the help,
-/// instead of replacing it with the doc comment of `T`.
+/// A wrapper for a subcommand's clap arguments. It stops clap from replacing the subcommand's help
+/// text with the doc comment of `T`.
 #[derive(Debug)]
 pub(super) struct DeferredArgs<T>(T);
 
@@ -30,15 +30,15 @@ impl<T: FromArgMatches> FromArgMatches for DeferredArgs<T> {
 
 impl<T: Args> Args for DeferredArgs<T> {
     fn augment_args(command: Command) -> Command {
-        with_description_of(&command.clone(), T::augment_args(command))
+        copy_help_text(&command.clone(), T::augment_args(command))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        with_description_of(&command.clone(), T::augment_args_for_update(command))
+        copy_help_text(&command.clone(), T::augment_args_for_update(command))
     }
 }
 
-fn with_description_of(original: &Command, command: Command) -> Command {
+fn copy_help_text(original: &Command, command: Command) -> Command {
     command
         .about(Resettable::from(original.get_about().cloned()))
         .long_about(Resettable::from(original.get_long_about().cloned()))

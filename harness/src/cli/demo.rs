@@ -13,22 +13,22 @@ use anyhow::{Context, Result};
 use self::built_in::DEMOS;
 use super::check::{self, CheckOutputArgs};
 use crate::campaign::gate::{
-    DemoInfo, ExpectedVerdict, GateCheckResult, GateFile, GateOutcome, run_checks,
+    BugDemoInfo, ExpectedVerdict, GateCheckResult, GateFile, GateOutcome, run_checks,
 };
 use crate::exit::{self, UsageError, usage};
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
 use crate::parse::typo;
 use crate::report::formatting::{escape_text, plural};
-use crate::report::hints::CompletedCommand;
+use crate::report::hints::ReportingSubcommand;
 use crate::report::stdout;
 use crate::results::{self, CheckInput, LATEST};
 use crate::seed::random_seed;
 
-/// Name of the gate file in each demo directory.
+/// Name of the file in each demo directory that lists the checks to run.
 const GATE_FILE: &str = "gate.toml";
 
-/// What `squall demo` takes.
+/// Arguments of `squall demo`.
 #[derive(Debug, clap::Args)]
 pub(super) struct DemoArgs {
     /// Name of a built-in demo, or a directory that contains a demo; if omitted, the demos are
@@ -89,7 +89,7 @@ pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
     };
     stdout::print(&format!("{}\n", escape_text(&demo.about)));
     if args.recorded {
-        return check_recorded_history(&demo, None);
+        return check_bundled_history(&demo, None);
     }
     let (mut fetch_error, n_checks) = (None, gate.checks.len());
     gate.checks.retain(|check| match check.fetch_releases() {
@@ -108,7 +108,7 @@ pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
         }
     });
     match fetch_error {
-        Some(error) => check_recorded_history(&demo, Some(error)),
+        Some(error) => check_bundled_history(&demo, Some(error)),
         None => {
             let code = run_demo_checks(&gate, &demo, args.seed, &out)?;
             // Finding the bug proves little if the check of the fixed release was skipped.
@@ -121,7 +121,8 @@ pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
 fn list_demos() -> String {
     let width = DEMOS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
     let lines = DEMOS.iter().map(|(name, files)| {
-        let demo = built_in::parse_gate(files).demo.expect("each of them says what it shows");
+        let demo =
+            built_in::parse_gate_file(files).demo.expect("every built-in demo has a description");
         let indent = " ".repeat(width);
         format!(
             "{name:<width$}  {}\n{indent}  takes about {}; source: {}\n",
@@ -150,28 +151,30 @@ fn write_demo_files(files: &[built_in::DemoFile], out: &Path) -> Result<()> {
     })
 }
 
-/// Checks the history recorded when the bug was found. `why` is the error that prevented a live
-/// run.
-fn check_recorded_history(demo: &DemoInfo, why: Option<anyhow::Error>) -> Result<u8> {
+/// Checks the history that was recorded when the demo's bug was found. `live_run_error` is the
+/// error that prevented a live run, if any.
+fn check_bundled_history(demo: &BugDemoInfo, live_run_error: Option<anyhow::Error>) -> Result<u8> {
     let Some(history) = &demo.recorded else {
-        let why = why.unwrap_or_else(|| usage("this demo has no recorded history", ""));
-        return Err(why);
+        let live_run_error =
+            live_run_error.unwrap_or_else(|| usage("this demo has no recorded history", ""));
+        return Err(live_run_error);
     };
-    if let Some(why) = &why {
-        let hint = why.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
+    if let Some(live_run_error) = &live_run_error {
+        let hint =
+            live_run_error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
         let hint = if hint.is_empty() { String::new() } else { format!("\n  {hint}") };
-        stdout::print_note(&format!("{why:#}{hint}"));
+        stdout::print_note(&format!("{live_run_error:#}{hint}"));
     }
     stdout::print_note(
         "not starting a cluster: checking the history that was recorded when the bug was found",
     );
-    let code = check::check_and_print(
+    let code = check::check_and_print_verdict(
         &CheckInput::File(history.clone()),
         history,
         &HistoryArgs::default(),
         &CheckerArgs::default(),
         &CheckOutputArgs::default(),
-        CompletedCommand::Check { numbers: false },
+        ReportingSubcommand::Check { numbers: false },
     )?;
     stdout::print(&format!("\n{}", explain_bug(demo)));
     Ok(match code {
@@ -183,20 +186,25 @@ fn check_recorded_history(demo: &DemoInfo, why: Option<anyhow::Error>) -> Result
 }
 
 /// Explains what the finding means and where the bug was published.
-fn explain_bug(demo: &DemoInfo) -> String {
+fn explain_bug(demo: &BugDemoInfo) -> String {
     let meaning =
         demo.meaning.as_ref().map(|it| format!("{}\n", escape_text(it))).unwrap_or_default();
     format!("{meaning}published: {}\n", escape_text(&demo.source))
 }
 
-fn run_demo_checks(gate: &GateFile, demo: &DemoInfo, seed: Option<u64>, out: &Path) -> Result<u8> {
+fn run_demo_checks(
+    check_list: &GateFile,
+    demo: &BugDemoInfo,
+    seed: Option<u64>,
+    out: &Path,
+) -> Result<u8> {
     let seed = seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}; this demo takes about {}", escape_text(&demo.takes)));
-    let (checks, interrupted) = run_checks(gate, seed, out)?;
+    let (checks, interrupted) = run_checks(check_list, seed, out)?;
     for (index, check) in checks.iter().enumerate() {
         stdout::print(&format!(
             "\n{}\n",
-            describe_check(check, &out.join((index + 1).to_string()))
+            describe_check_result(check, &out.join((index + 1).to_string()))
         ));
     }
     stdout::print(&format!("\n{}", explain_bug(demo)));
@@ -210,7 +218,7 @@ fn run_demo_checks(gate: &GateFile, demo: &DemoInfo, seed: Option<u64>, out: &Pa
 }
 
 /// Describes the violation that a check found, with its witness, or why it found none.
-fn describe_check(check: &GateCheckResult, out: &Path) -> String {
+fn describe_check_result(check: &GateCheckResult, out: &Path) -> String {
     let name = escape_text(&check.name);
     let found = check.runs.iter().position(|run| run.violated == Some(true));
     let Some(found) = found else {

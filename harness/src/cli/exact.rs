@@ -11,11 +11,11 @@ use squall_checker::verdict::Verdict;
 
 use crate::checking;
 use crate::codec;
-use crate::exact::{self, ExactRecording, GuestJob, VmInterrupted};
+use crate::exact::{self, GuestJob, VmInterrupted, VmRecording};
 use crate::exit::{self, UsageError, usage};
 use crate::options::plan::read_plan;
 use crate::options::program;
-use crate::plan::{Injection, Plan, node_names};
+use crate::plan::{FaultInjection, Plan, node_names};
 use crate::report::formatting::escape_text;
 use crate::report::stdout;
 use crate::results::saved_verdict::SavedVerdict;
@@ -46,7 +46,7 @@ pub(super) struct RecordRequest<'a> {
     pub(super) plan: Plan,
     /// The program under test, if the user named one.
     pub(super) program: Option<TestedProgram>,
-    /// The faults that the user requested, if the plan was generated from them.
+    /// The user's fault selection, as text; `None` if the plan was not generated from one.
     pub(super) faults: Option<&'a str>,
     pub(super) out: &'a Path,
 }
@@ -55,12 +55,13 @@ pub(super) struct RecordRequest<'a> {
 pub(super) fn record_and_check(request: RecordRequest<'_>) -> Result<u8> {
     stdout::print_note(&format!("seed {}", request.plan.seed));
     let seed = request.plan.seed;
-    record(request, seed)?.map_or(Ok(exit::INTERRUPTED), super::run::check_run)
+    record_run(request, seed)?
+        .map_or(Ok(exit::INTERRUPTED), super::run::check_run_and_print_verdict)
 }
 
 /// Records one execution of a plan, or returns `None` if the user interrupted it. A different
 /// `seed` gives a different execution of the same plan.
-fn record(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirectory>> {
+fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirectory>> {
     let RecordRequest { mut plan, program, faults, out } = request;
     let nodes = plan.system.nodes() + plan.spares;
     if nodes > NODES_MAX {
@@ -90,19 +91,22 @@ fn record(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirectory>>
     };
     let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
-    let recorded = exact::record(image, &orders, &dir, out);
-    let Some(dir) = keep_if_complete(dir, recorded)? else { return Ok(None) };
+    let recorded = exact::record_run_in_vm(image, &orders, &dir, out);
+    let Some(dir) = keep_or_discard_recording(dir, recorded)? else { return Ok(None) };
     if let Some(program) = program.or_else(|| TestedProgram::default_for(&plan.system).ok()) {
-        versioned_json::write(&dir.program(), PROGRAM_FORMAT, &program)
-            .with_context(|| format!("cannot write {}", dir.program().display()))?;
+        versioned_json::write(&dir.program_info_file(), PROGRAM_FORMAT, &program)
+            .with_context(|| format!("cannot write {}", dir.program_info_file().display()))?;
     }
     Ok(Some(dir))
 }
 
 /// Returns the directory of a complete recording and discards an incomplete one. Returns `None` if
 /// the user interrupted it.
-fn keep_if_complete(dir: RunDirectory, recorded: Result<()>) -> Result<Option<RunDirectory>> {
-    if let Err(error) = recorded {
+fn keep_or_discard_recording(
+    dir: RunDirectory,
+    recording_result: Result<()>,
+) -> Result<Option<RunDirectory>> {
+    if let Err(error) = recording_result {
         dir.discard();
         if error.is::<VmInterrupted>() {
             stdout::print_note(
@@ -124,13 +128,13 @@ fn keep_if_complete(dir: RunDirectory, recorded: Result<()>) -> Result<Option<Ru
 /// history.
 pub(super) fn replay_recording(
     dir: RunDirectory,
-    recording: &ExactRecording,
+    recording: &VmRecording,
     out: &Path,
     runs: u32,
     at_ms: Option<u64>,
 ) -> Result<u8> {
     stdout::print_note(&recording.describe());
-    let at_ms = at_ms.map(|at_ms| machine_time_ms(&dir, at_ms)).transpose()?;
+    let at_ms = at_ms.map(|at_ms| to_vm_time_ms(&dir, at_ms)).transpose()?;
     for number in 1..=runs {
         let replay = match exact::replay(recording, &dir, out, at_ms) {
             Err(error) if error.is::<VmInterrupted>() => return Ok(exit::INTERRUPTED),
@@ -149,7 +153,7 @@ pub(super) fn replay_recording(
         }
     }
     let files = recording.files.len();
-    let code = super::run::check_run(dir)?;
+    let code = super::run::check_run_and_print_verdict(dir)?;
     let times = if runs > 1 { format!(" {runs} times") } else { String::new() };
     stdout::print(&format!(
         "replayed{times}: all {files} files are byte-identical to the recording\n"
@@ -158,7 +162,7 @@ pub(super) fn replay_recording(
 }
 
 /// Converts a time from the report to the clock of the emulated machine.
-fn machine_time_ms(dir: &RunDirectory, at_ms: u64) -> Result<u64> {
+fn to_vm_time_ms(dir: &RunDirectory, report_time_ms: u64) -> Result<u64> {
     let path = dir.history();
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut line = String::new();
@@ -168,30 +172,32 @@ fn machine_time_ms(dir: &RunDirectory, at_ms: u64) -> Result<u64> {
     let header: Value =
         codec::from_json(&line).context("cannot parse the first line of the history")?;
     let origin_ns = header["clock"]["origin_ns"].as_u64();
-    Ok(at_ms + origin_ns.context("the history's header has no start time")? / 1_000_000)
+    Ok(report_time_ms + origin_ns.context("the history's header has no start time")? / 1_000_000)
 }
 
 /// Records and checks `count` alternative continuations of a recorded run from `at_ms`. Returns the
 /// exit code of the worst verdict.
-pub(super) fn run_branches(
+pub(super) fn run_alternative_continuations(
     run: &RunDirectory,
-    recording: &ExactRecording,
+    recording: &VmRecording,
     out: &Path,
     at_ms: u64,
     count: u32,
 ) -> Result<u8> {
-    let clock_ms = machine_time_ms(run, at_ms)?;
+    let clock_ms = to_vm_time_ms(run, at_ms)?;
     let plan = read_plan(&run.plan())?;
     let mut n_invalid = 0;
     let mut worst = Verdict::Valid;
     for number in 1..=count {
         let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
             .map_err(results_error_to_anyhow)?;
-        let recorded = exact::record_branch(recording, run, out, clock_ms, number, &dir);
-        let Some(dir) = keep_if_complete(dir, recorded)? else { return Ok(exit::INTERRUPTED) };
+        let recorded = exact::record_divergent_run(recording, run, out, clock_ms, number, &dir);
+        let Some(dir) = keep_or_discard_recording(dir, recorded)? else {
+            return Ok(exit::INTERRUPTED);
+        };
         if let Some(program) = TestedProgram::from_run_directory(run) {
-            versioned_json::write(&dir.program(), PROGRAM_FORMAT, &program)
-                .with_context(|| format!("cannot write {}", dir.program().display()))?;
+            versioned_json::write(&dir.program_info_file(), PROGRAM_FORMAT, &program)
+                .with_context(|| format!("cannot write {}", dir.program_info_file().display()))?;
         }
         checking::check_and_store(&dir)?;
         let stored = SavedVerdict::from_run_dir(&dir).context("cannot read the verdict")?;
@@ -210,14 +216,14 @@ pub(super) fn run_branches(
 }
 
 /// Pauses a recorded run at `at_ms`, so that a debugger can attach on `port`.
-pub(super) fn hold_for_debugger(
+pub(super) fn pause_replay_for_debugger(
     run: &RunDirectory,
-    recording: &ExactRecording,
+    recording: &VmRecording,
     out: &Path,
     at_ms: u64,
     port: u16,
 ) -> Result<u8> {
-    match exact::debug_at(recording, run, out, machine_time_ms(run, at_ms)?, port) {
+    match exact::replay_and_serve_gdb(recording, run, out, to_vm_time_ms(run, at_ms)?, port) {
         Err(error) if !error.is::<VmInterrupted>() => Err(error),
         _ => Ok(exit::VALID),
     }
@@ -228,18 +234,23 @@ const LOG_TAIL_LINES: usize = 5;
 
 /// Extracts the nodes' files as of `at_ms` into the run directory, and lists them with the end of
 /// each log.
-pub(super) fn show_files_at(run: &RunDirectory, out: &Path, at_ms: u64) -> Result<u8> {
-    let Some(recording) = ExactRecording::load(run)? else {
+pub(super) fn extract_node_files_at(run: &RunDirectory, out: &Path, at_ms: u64) -> Result<u8> {
+    let Some(recording) = VmRecording::load(run)? else {
         return Err(usage(
             "`--at` requires a run that was recorded with `--exact`",
             "record the run with `squall replay RUN --exact`",
         ));
     };
-    let files = match exact::collect_files_at(&recording, run, out, machine_time_ms(run, at_ms)?) {
+    let files = match exact::replay_and_collect_files_at(
+        &recording,
+        run,
+        out,
+        to_vm_time_ms(run, at_ms)?,
+    ) {
         Err(error) if error.is::<VmInterrupted>() => return Ok(exit::INTERRUPTED),
         files => files?,
     };
-    let to = run.recording_dir().join(format!("at-{at_ms}ms"));
+    let to = run.replay_recording_dir().join(format!("at-{at_ms}ms"));
     let mut text = String::new();
     for (name, bytes) in files {
         let Ok(name) = name.strip_prefix("run/nodes") else { continue };
@@ -264,9 +275,11 @@ pub(super) fn show_files_at(run: &RunDirectory, out: &Path, at_ms: u64) -> Resul
     Ok(exit::VALID)
 }
 
-/// Records a plan with successive seeds until a run violates `target_rule`, or any rule if that is
-/// `None`. From the second attempt on, a node is repeatedly paused for a few milliseconds, since
-/// many violations need an interleaving that a single CPU rarely produces.
+/// Records runs with successive seeds until one violates `target_rule`, or any rule if that is
+/// `None`.
+///
+/// The VM has a single CPU, which rarely produces the interleavings that expose bugs. So from the
+/// second attempt on, one node is also paused repeatedly for a few milliseconds.
 pub(super) fn record_until_violation(
     request: RecordRequest<'_>,
     target_rule: Option<&str>,
@@ -276,11 +289,11 @@ pub(super) fn record_until_violation(
     for number in 0..max_attempts {
         let mut plan = request.plan.clone();
         if number > 0 {
-            plan.schedule.push(stutter_fault(&plan, number)?);
+            plan.schedule.push(build_stutter_fault(&plan, number)?);
         }
         let next = RecordRequest { plan, program: request.program.clone(), ..request };
         let seed = request.plan.seed.wrapping_add(number.into());
-        let Some(dir) = record(next, seed)? else { return Ok(exit::INTERRUPTED) };
+        let Some(dir) = record_run(next, seed)? else { return Ok(exit::INTERRUPTED) };
         checking::check_and_store(&dir)?;
         let stored = SavedVerdict::from_run_dir(&dir);
         let rules: Vec<String> = stored
@@ -298,7 +311,7 @@ pub(super) fn record_until_violation(
         ));
         if is_hit {
             let run = dir.display_path();
-            let code = super::run::check_run(dir)?;
+            let code = super::run::check_run_and_print_verdict(dir)?;
             stdout::print(&format!(
                 "reproduced the violation in attempt {}, after {took_s} s; replay it \
                  deterministically with `squall replay {} --exact`\n",
@@ -312,9 +325,9 @@ pub(super) fn record_until_violation(
     Ok(exit::UNKNOWN)
 }
 
-/// Returns a fault that repeatedly pauses one node during the whole fault phase. The node and the
-/// rhythm vary with `attempt`.
-fn stutter_fault(plan: &Plan, attempt: u32) -> Result<Injection> {
+/// Returns a fault that repeatedly pauses one node for a few milliseconds, throughout the fault
+/// phase. The node and the pause and run times vary with `attempt`.
+fn build_stutter_fault(plan: &Plan, attempt: u32) -> Result<FaultInjection> {
     let mut nodes = node_names(plan.system.nodes());
     let index = attempt as usize % nodes.len();
     nodes.rotate_left(index);
@@ -333,7 +346,7 @@ fn stutter_fault(plan: &Plan, attempt: u32) -> Result<Injection> {
 }
 
 /// Describes for `squall doctor` whether exact replay is available.
-pub(super) fn describe_availability() -> String {
+pub(super) fn describe_replay_support() -> String {
     match exact::check_prerequisites() {
         Ok(with) => format!("\nexact replay (`--exact`): available, with {with}\n"),
         Err(error) => {

@@ -13,10 +13,10 @@ use squall_checker::history::operation::Operation;
 use squall_checker::history::parts::workload_parts;
 
 use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs, InterpretationArgs, parse_edn_value};
+use crate::options::history_file::{self, HistoryArgs, HistorySemanticsArgs, parse_edn_value};
 use crate::report::stdout;
 
-/// What `squall export` takes.
+/// Arguments of `squall export`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ExportArgs {
     /// Run directory or history file to convert; `latest` is the most recent run
@@ -41,7 +41,7 @@ pub(super) struct ExportArgs {
     workload: Option<String>,
 
     #[command(flatten)]
-    meaning: InterpretationArgs,
+    meaning: HistorySemanticsArgs,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -56,8 +56,8 @@ enum ExportFormat {
 pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     let history_args = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
-    let history = history_file::read_history(&input.history(), &history_args)?;
-    history_file::require_portable(&history, "an export")?;
+    let history = history_file::read_history(&input.history_path(), &history_args)?;
+    history_file::ensure_history_is_exportable(&history, "an export")?;
     let names: Vec<String> =
         history.extra_field_names().map(|it| format!("`{}`", it.escape_debug())).collect();
     if !names.is_empty() {
@@ -70,7 +70,7 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
     let options = ExportOptions { absent: args.absent.clone() };
     let mut out = BufWriter::new(std::io::stdout().lock());
     let written = match args.format {
-        ExportFormat::Edn if mixes_transactions(&history) => {
+        ExportFormat::Edn if has_transactions_and_single_key_ops(&history) => {
             return Err(usage(
                 "this history mixes transactions and single-key operations, which the EDN format \
                  cannot distinguish",
@@ -88,7 +88,8 @@ pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
     }
 }
 
-/// Selects the workload to export. EDN gets a single one, since its readers use one model per file.
+/// Reduces a history of several workloads to the one selected with `--workload`. An EDN export
+/// defaults to the first, because other checkers apply one model per file.
 fn select_workload(history: History, args: &ExportArgs) -> Result<History> {
     let parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
     let names: Vec<&str> = parts.iter().map(|part| part.workload.as_str()).collect();
@@ -113,9 +114,9 @@ fn select_workload(history: History, args: &ExportArgs) -> Result<History> {
     Ok(History { marks: history.marks.clone(), ..part.extract_history(&history) })
 }
 
-/// Returns whether `history` has both transactions and single-key operations. EDN writes their
-/// values as lists and tuples, and a reader picks one interpretation for the whole history.
-fn mixes_transactions(history: &History) -> bool {
+/// Returns whether `history` has both transactions and single-key operations. Such a history is
+/// ambiguous in EDN, where a list of micro-operations and a `[key value]` tuple are both vectors.
+fn has_transactions_and_single_key_ops(history: &History) -> bool {
     let is_transaction = |operation: &Operation| history.function(operation) == "txn";
     let is_single_key =
         |operation: &Operation| operation.key.is_some() && !is_transaction(operation);

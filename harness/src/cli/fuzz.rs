@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::campaign::fuzz::{self, CampaignResult, CampaignShard, FuzzOptions, FuzzTuning};
+use crate::campaign::fuzz::{
+    self, AdvancedFuzzOptions, CampaignResult, CampaignShard, FuzzOptions,
+};
 use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::PriorFailures;
 use crate::codec;
 use crate::exit::{self, usage};
-use crate::options::checking::parse_bytes;
+use crate::options::checking::parse_byte_size;
 use crate::options::plan::is_cluster_file;
 use crate::options::program::{self, ProgramArgs};
 use crate::parse::database;
@@ -23,7 +25,7 @@ use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::SYSTEMS;
 
-/// What `squall fuzz` takes.
+/// Arguments of `squall fuzz`.
 #[derive(Debug, clap::Args)]
 pub(super) struct FuzzArgs {
     /// Systems to test; see `squall list systems` [default: quorum raft]
@@ -85,7 +87,7 @@ pub(super) struct FuzzArgs {
     with: Vec<String>,
 }
 
-/// What `squall merge` takes.
+/// Arguments of `squall merge`.
 #[derive(Debug, clap::Args)]
 pub(super) struct MergeArgs {
     /// Result directories of the shards
@@ -102,8 +104,8 @@ pub(super) struct MergeArgs {
     out: Option<PathBuf>,
 }
 
-/// Runs a campaign and returns the exit code of its verdict. A shard returns 0 once it is complete,
-/// whatever it found.
+/// Runs a fuzzing campaign and returns the exit code for its verdict. With `--shard`, returns 0
+/// once this machine has finished its share, even if it found violations.
 pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));
@@ -118,7 +120,7 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     };
     let systems = resolve_systems(&args.systems, args.program.program.is_some())?;
     let options = FuzzOptions {
-        with: extra_run_args(&systems, args)?,
+        with: args_shared_by_all_runs(&systems, args)?,
         systems,
         budget: args.budget.map(Duration::from_millis).or_else(default_budget),
         runs: args.runs,
@@ -127,7 +129,7 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
         share: shard.unwrap_or(CampaignShard::ALL),
         out: args.out.clone().unwrap_or_else(|| name.into()),
     };
-    let mut tuning = FuzzTuning::default();
+    let mut tuning = AdvancedFuzzOptions::default();
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
     let mut campaign = fuzz::run_campaign_tuned(&options, &tuning)?;
@@ -140,7 +142,7 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
         has_earlier_campaigns = prior.has_earlier_campaigns;
         campaign.result = campaign.result.with_new_failures_marked(|name| prior.contains(name));
     }
-    publish_result(&campaign.result, Some(&options.out))?;
+    report_campaign_result(&campaign.result, Some(&options.out))?;
     if let Some(archive_dir) = options.out.parent().filter(|_| has_earlier_campaigns) {
         let archive_dir =
             if archive_dir.as_os_str().is_empty() { Path::new(".") } else { archive_dir };
@@ -164,34 +166,35 @@ pub(super) fn run_merge(args: &MergeArgs) -> Result<u8> {
     );
     let shrinks: Vec<_> = lines.shrinks.values().cloned().collect();
     let result = result
-        .with_shrinks(&shrinks, manifests.iter().all(|manifest| manifest.complete))
-        .with_known_failures(lines.known, lines.records.values())
-        .with_damaged_lines(&lines.damaged)
-        .with_summaries();
+        .with_shrink_results(&shrinks, manifests.iter().all(|manifest| manifest.complete))
+        .with_unresolved_failures(lines.known, lines.records.values())
+        .downgrade_for_unreadable_records(&lines.damaged)
+        .fill_missing_failure_summaries();
     let result = match PriorFailures::load(&args.folders, args.out.as_deref()) {
         Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
         None => result,
     };
-    publish_result(&result, args.out.as_deref())?;
+    report_campaign_result(&result, args.out.as_deref())?;
     Ok(exit::code_for_verdict(result.verdict, false))
 }
 
-/// Prints a campaign's result, writes the summary files to `out`, and reports to GitHub Actions if
-/// running there.
-fn publish_result(result: &CampaignResult, out: Option<&Path>) -> Result<()> {
+/// Prints a campaign's result, writes the summary files to `out_dir`, and reports to GitHub Actions
+/// if running there.
+fn report_campaign_result(result: &CampaignResult, out_dir: Option<&Path>) -> Result<()> {
     let markdown = report::render_markdown(result);
-    if let Some(out) = out {
-        std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
+    if let Some(out_dir) = out_dir {
+        std::fs::create_dir_all(out_dir)
+            .with_context(|| format!("cannot create {}", out_dir.display()))?;
         let json = codec::to_pretty_json(result);
         let files = [
             ("summary.txt", anstream::adapter::strip_str(&report::render_text(result)).to_string()),
             ("summary.md", markdown.clone()),
             ("summary.json", json + "\n"),
             ("junit.xml", report::render_junit(result)?),
-            ("fuzz.html", fuzz_page::render_html(result, out)),
+            ("fuzz.html", fuzz_page::render_html(result, out_dir)),
         ];
         for (name, text) in files {
-            let path = out.join(name);
+            let path = out_dir.join(name);
             std::fs::write(&path, text)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
@@ -207,10 +210,10 @@ fn publish_result(result: &CampaignResult, out: Option<&Path>) -> Result<()> {
         stdout::print(&report::render_github_annotations(result));
     }
     stdout::print(&report::render_text(result));
-    if let Some(out) = out {
+    if let Some(out_dir) = out_dir {
         stdout::print(&format!(
             "report: {}\n",
-            escape_text(&out.join("fuzz.html").display().to_string())
+            escape_text(&out_dir.join("fuzz.html").display().to_string())
         ));
     }
     Ok(())
@@ -219,12 +222,12 @@ fn publish_result(result: &CampaignResult, out: Option<&Path>) -> Result<()> {
 fn parse_size(text: &str) -> Result<u64, String> {
     let refusal =
         || Err(format!("`{text}` is not a size; use a number and a unit, such as 500MB or 2GiB"));
-    parse_bytes(text).unwrap_or_else(refusal)
+    parse_byte_size(text).unwrap_or_else(refusal)
 }
 
-/// Returns the extra arguments for every run, including the program under test, which must suit all
-/// systems.
-fn extra_run_args(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
+/// Returns the command-line arguments to append to every run of the campaign. If they name a
+/// program under test, checks that it can be used with each of `systems`.
+fn args_shared_by_all_runs(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
     let names_program = |arg: &String| arg.split('=').next() == Some("--program");
     let mut extra = args.with.clone();
     if args.program.program.is_some() || extra.iter().any(names_program) {

@@ -18,7 +18,7 @@ use crate::report::stdout;
 use crate::results::versioned_json;
 use crate::seed::random_seed;
 
-/// What `squall gate` takes.
+/// Arguments of `squall gate`.
 #[derive(Debug, clap::Args)]
 pub(super) struct GateArgs {
     /// TOML file that defines the checks; see docs/release.md
@@ -43,7 +43,7 @@ pub(super) struct GateArgs {
 }
 
 /// Runs the gate's checks. Returns 1 if any failed, 2 if any was inconclusive, and 0 otherwise.
-pub(super) fn run_gate(args: &GateArgs) -> Result<u8> {
+pub(super) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     let named = args.file.display();
     let text = GateFile::read_source(&args.file)
         .map_err(|error| usage(format!("{named}: {error}"), ""))?;
@@ -66,7 +66,7 @@ pub(super) fn run_gate(args: &GateArgs) -> Result<u8> {
         for check in &gate.checks {
             let versions = [TestedVersion::New]
                 .into_iter()
-                .chain(check.old_program().map(|_| TestedVersion::Old));
+                .chain(check.old_version_program().map(|_| TestedVersion::Old));
             for version in versions {
                 let command = format!("squall run {}", check.run_args(seed, version).join(" "));
                 stdout::print(&format!("{:>4} x {}\n", check.n_runs(), escape_text(&command)));
@@ -79,7 +79,7 @@ pub(super) fn run_gate(args: &GateArgs) -> Result<u8> {
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
     let (checks, interrupted) = run_checks(&gate, seed, &out)?;
     let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
-    write_reports(&checks, &out, &format!("{named}, seed {seed}, {today} UTC"))?;
+    write_gate_reports(&checks, &out, &format!("{named}, seed {seed}, {today} UTC"))?;
     stdout::print(&report::render_text(&checks));
     Ok(match checks.iter().map(|check| check.outcome).max() {
         Some(GateOutcome::Failed) => exit::INVALID,
@@ -89,12 +89,13 @@ pub(super) fn run_gate(args: &GateArgs) -> Result<u8> {
     })
 }
 
-/// Describes the expected duration of all checks. Runs that only another build can plan count with
-/// the default duration.
+/// Describes how long the release gate's checks will take. If the plan for a run cannot be
+/// generated, the default run duration is assumed.
 fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
     let (mut n_runs, mut load_ms) = (0, 0);
     for check in &gate.checks {
-        let runs = u64::from(check.n_runs()) * (1 + u64::from(check.old_program().is_some()));
+        let runs =
+            u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some()));
         let plan = read_or_generate_plan(&check.run_args(seed, TestedVersion::New));
         n_runs += runs;
         load_ms += runs * plan.map(|plan| plan.timing).unwrap_or_default().total_ms();
@@ -106,26 +107,28 @@ fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
     )
 }
 
-/// Name of the field that holds each check's format version in `gate.json`.
+/// Name of the JSON field that gives the format version of each entry in `gate.json`.
 const CHECK_FORMAT_FIELD: &str = "squall_check";
 
-/// Writes the results to `out` in every output format. `subject` names what was checked.
-fn write_reports(checks: &[GateCheckResult], out: &Path, subject: &str) -> Result<()> {
+/// Writes the results to `out_dir` in every output format. `description` identifies this gate run
+/// in the HTML report, including its seed and date.
+fn write_gate_reports(checks: &[GateCheckResult], out_dir: &Path, description: &str) -> Result<()> {
     // The top level stays a list for compatibility, so each check carries its own format version.
     let versioned_checks: Vec<_> = checks
         .iter()
         .map(|check| versioned_json::versioned_fields(CHECK_FORMAT_FIELD, check))
         .collect();
     let json = codec::to_pretty_json(&versioned_checks) + "\n";
-    std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
+    std::fs::create_dir_all(out_dir)
+        .with_context(|| format!("cannot create {}", out_dir.display()))?;
     for (name, text) in [
         ("gate.txt", report::render_text(checks)),
         ("gate.md", report::render_markdown(checks)),
-        ("gate.html", report::render_html(checks, subject, out)),
+        ("gate.html", report::render_html(checks, description, out_dir)),
         ("gate.json", json),
         ("junit.xml", report::render_junit(checks)?),
     ] {
-        let path = out.join(name);
+        let path = out_dir.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())

@@ -5,11 +5,14 @@ use crate::report::stdout;
 use crate::run::freeze::FrozenCluster;
 use crate::sandbox::pids;
 
-/// Prints the command that enters each frozen node. `held` is JSON from the sandboxed process, and
-/// `sandbox_pid` is the process that started the sandbox.
-pub(super) fn print_instructions(held: &str, sandbox_pid: u32) {
-    let Ok(held) = codec::from_json::<FrozenCluster>(held) else { return };
-    for line in instruction_lines(&held, |init_pid| {
+/// Prints, for each frozen node, the command that opens a shell in it. `frozen_cluster_json` is a
+/// serialised `FrozenCluster`. `sandbox_pid` is the PID of the process that started the run's
+/// sandbox.
+pub(super) fn print_node_shell_commands(frozen_cluster_json: &str, sandbox_pid: u32) {
+    let Ok(frozen_cluster_json) = codec::from_json::<FrozenCluster>(frozen_cluster_json) else {
+        return;
+    };
+    for line in format_node_shell_instructions(&frozen_cluster_json, |init_pid| {
         pids::host_pid_of_init(init_pid, sandbox_pid).map(nsenter_command)
     }) {
         stdout::print_note(&line);
@@ -26,30 +29,30 @@ fn nsenter_command(pid: u32) -> String {
     format!("nsenter -t {pid} {} sh", pids::nsenter_options(pid).join(" "))
 }
 
-fn instruction_lines(
-    held: &FrozenCluster,
-    enter_command: impl Fn(u32) -> Option<String>,
+fn format_node_shell_instructions(
+    cluster: &FrozenCluster,
+    shell_command_for_pid: impl Fn(u32) -> Option<String>,
 ) -> Vec<String> {
     let mut lines = vec![
-        held.why.clone(),
+        cluster.why.clone(),
         "all nodes are frozen for inspection, and the current faults have not been healed; to \
          open a shell on a node, run its command below as the user who started this run:"
             .into(),
     ];
-    lines.extend(held.nodes.iter().map(|node| match enter_command(node.init_pid) {
+    lines.extend(cluster.nodes.iter().map(|node| match shell_command_for_pid(node.init_pid) {
         Some(command) => format!("  {}: {command}", node.node),
         None => format!("  {}: not running", node.node),
     }));
     lines.push(format!(
         "the nodes stay frozen for {} s; press Ctrl-C to continue to the verdict",
-        held.hold_ms.div_ceil(1_000)
+        cluster.hold_ms.div_ceil(1_000)
     ));
     lines
 }
 
 #[cfg(test)]
 mod tests {
-    use super::instruction_lines;
+    use super::format_node_shell_instructions;
     use crate::run::freeze::{FrozenCluster, FrozenNode};
 
     #[test]
@@ -60,7 +63,7 @@ mod tests {
             nodes: vec![node("n1", 8), node("n2", 9)],
             hold_ms: 600_000,
         };
-        let text = instruction_lines(&held, |init_pid| {
+        let text = format_node_shell_instructions(&held, |init_pid| {
             (init_pid == 8).then(|| "nsenter -t 4711 -m sh".to_owned())
         })
         .join("\n");

@@ -15,13 +15,13 @@ use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use crate::exit::{self, usage};
 use crate::report::stdout;
 
-/// What `squall init` takes.
+/// Arguments of `squall init`.
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {
     /// Template to start from (listed below), or a container image to write a cluster file for. An
     /// image is a name such as `mystore:dev`, or a file written by `docker save` [default: an
     /// example store with a deliberate bug, which `squall run` then finds]
-    #[arg(value_name = "KIND", value_parser = InitSourceParser)]
+    #[arg(value_name = "KIND", value_parser = TemplateOrImageParser)]
     kind: Option<InitSource>,
 
     /// Directory to write the files to
@@ -38,9 +38,9 @@ enum InitSource {
 
 /// Parses a template name or an image name.
 #[derive(Clone)]
-struct InitSourceParser;
+struct TemplateOrImageParser;
 
-impl TypedValueParser for InitSourceParser {
+impl TypedValueParser for TemplateOrImageParser {
     type Value = InitSource;
 
     fn parse_ref(
@@ -67,7 +67,7 @@ impl TypedValueParser for InitSourceParser {
     }
 }
 
-/// Which files.
+/// The template from which `squall init` creates its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum ClusterTemplate {
     /// etcd
@@ -118,7 +118,8 @@ macro_rules! file {
 /// The example store without a bug.
 const STORE: TemplateFile = file!("store.py");
 
-/// The NATS cluster file without its `disclaims` line, and with the disclaimed faults enabled.
+/// The `nats-power.toml` template, in which NATS loses acknowledged messages. It is `nats.toml`
+/// with the `all-down` fault enabled, and without the `disclaims` line that excludes this fault.
 static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
     let lines = file!("nats.toml").1.lines().filter(|line| !line.starts_with("disclaims"));
     let usual = "\n# NATS acknowledges a message before syncing it to disk, so this fault loses some \
@@ -196,7 +197,7 @@ fn write_files(
             "choose another directory with `--out DIR`",
         ));
     }
-    fs::create_dir_all(&args.out).map_err(|error| write_error(&args.out, &error))?;
+    fs::create_dir_all(&args.out).map_err(|error| cannot_write_error(&args.out, &error))?;
     for (name, text) in files {
         write_if_missing(&path(name), text)?;
     }
@@ -217,10 +218,10 @@ fn write_if_missing(path: &Path, text: &str) -> Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => return Ok(()),
         made => made.and_then(|mut file| file.write_all(text.as_bytes())),
     };
-    written.map_err(|error| write_error(path, &error))
+    written.map_err(|error| cannot_write_error(path, &error))
 }
 
-fn write_error(path: &Path, error: &std::io::Error) -> anyhow::Error {
+fn cannot_write_error(path: &Path, error: &std::io::Error) -> anyhow::Error {
     usage(
         format!("cannot write {}: {error}", path.display()),
         "choose another directory with `--out DIR`",

@@ -46,7 +46,7 @@ impl InterruptHandler {
     }
 
     /// Starts the signal thread and the memory watchdog, unless they are already running.
-    pub(super) fn start(&self) {
+    pub(super) fn start_background_threads(&self) {
         self.started.call_once(|| {
             // Even a short history can make the search use a lot of memory.
             memory::watch_cgroup_limit();
@@ -66,8 +66,8 @@ impl InterruptHandler {
         });
     }
 
-    /// Runs `check`, which a first signal stops early. It must poll
-    /// [`InterruptHandler::poll_stop`].
+    /// Runs `check`, during which the first Ctrl-C requests a stop instead of exiting. `check` must
+    /// poll [`InterruptHandler::poll_stop`] to notice the request.
     pub(super) fn run_interruptible<R>(&self, check: impl FnOnce() -> R) -> R {
         self.state.is_checking.store(true, Ordering::SeqCst);
         let result = check();
@@ -75,9 +75,10 @@ impl InterruptHandler {
         result
     }
 
-    /// Returns whether the user asked to stop the check. Starts the signal thread on first use.
+    /// Returns whether the user asked to stop the check, for example with Ctrl-C. The first call
+    /// starts the thread that listens for signals.
     pub(super) fn poll_stop(&self) -> bool {
-        self.start();
+        self.start_background_threads();
         self.was_stop_requested()
     }
 

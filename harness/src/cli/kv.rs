@@ -9,7 +9,7 @@ use crate::exit;
 use crate::report::stdout;
 use crate::systems::wire::{WireReply, WireRequest, WireSibling, request_once};
 
-/// What to ask whom.
+/// Arguments of `squall kv`.
 #[derive(Debug, clap::Args)]
 pub(super) struct KvArgs {
     #[command(subcommand)]
@@ -56,7 +56,12 @@ struct KvTargetArgs {
     #[arg(long, value_name = "HOST:PORT")]
     node: String,
     /// Time to wait for the response, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    #[
+        arg(
+            long, value_name = "MS", default_value_t = 2_000,
+            value_parser = clap::value_parser!(u64).range(1..=3_600_000)
+        )
+    ]
     timeout_ms: u64,
 }
 

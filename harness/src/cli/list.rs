@@ -11,7 +11,7 @@ use crate::plan::schedule::profiles::{FaultProfile, PROFILES};
 use crate::report::stdout;
 use crate::systems::SYSTEMS;
 
-/// What to list.
+/// Arguments of `squall list`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     /// What to list

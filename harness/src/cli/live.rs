@@ -19,10 +19,10 @@ use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
 use crate::supervise::{SignalReceiver, spawn_unblocked};
 
-/// Validates `--live`: an already running cluster requires the flag, and other systems reject it.
+/// Checks that `--live` is given if, and only if, the plan targets an already running cluster.
 pub(super) fn validate_live_flag(plan: &Plan, live: bool) -> Result<()> {
     let settings = plan.system.settings();
-    match (settings.is_external(), live) {
+    match (settings.is_existing_cluster(), live) {
         (true, false) => Err(usage(
             format!(
                 "{} is an already running cluster, which Squall does not modify by default",
@@ -52,7 +52,7 @@ pub(super) fn validate_live_flag(plan: &Plan, live: bool) -> Result<()> {
 
 fn validate_rate(plan: &Plan) -> Result<()> {
     let rate = plan.workload.options().rate;
-    match plan.system.settings().rate_max() {
+    match plan.system.settings().ops_per_second_max() {
         Some(limit) if rate == 0 || rate > limit => Err(usage(
             format!(
                 "the plan sends {rate} requests per second, but the cluster file allows at most \
@@ -65,7 +65,7 @@ fn validate_rate(plan: &Plan) -> Result<()> {
 }
 
 /// Executes a run against a live cluster and records its history, without checking it.
-pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunDirectory> {
+pub(super) fn record_live_run(plan: &Plan, out: &Path) -> Result<RunDirectory> {
     let settings = existing_cluster_settings(&plan.system)?;
     let nodes = &settings.cluster.nodes;
     let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for that run to finish");
@@ -75,9 +75,9 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunDirectory> {
     for earlier_nodes in find_unhealed_clusters(nodes)? {
         let ledger = FaultLedger::open(&earlier_nodes)?;
         let Some(leftover) = ledger.unhealed_faults() else { continue };
-        stdout::print_note(&format!("{}; healing it now", describe_open_faults(&leftover)));
-        ledger.update_commands(&plan.system)?;
-        heal_open_faults(&signals, &earlier_nodes)?;
+        stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
+        ledger.update_fault_commands(&plan.system)?;
+        heal_leftover_faults(&signals, &earlier_nodes)?;
     }
     let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
@@ -91,8 +91,8 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunDirectory> {
     drop(lifeline);
     // A worker that was killed, or failed to heal a fault, has left the fault active.
     if let Some(leftover) = FaultLedger::open(nodes)?.unhealed_faults() {
-        stdout::print_note(&format!("{}; healing it now", describe_open_faults(&leftover)));
-        if let Err(error) = heal_open_faults(&signals, nodes) {
+        stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
+        if let Err(error) = heal_leftover_faults(&signals, nodes) {
             stdout::print_note(&format!("{error:#}; the next run will try again"));
         }
     }
@@ -106,7 +106,7 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunDirectory> {
 }
 
 /// Describes the faults that an earlier run left active.
-fn describe_open_faults(leftover: &UnhealedFaults) -> String {
+fn describe_unhealed_faults(leftover: &UnhealedFaults) -> String {
     let name = leftover.run.file_name().unwrap_or_default().to_string_lossy();
     let faults =
         leftover.open.iter().map(|fault| match existing_cluster_settings(&leftover.system) {
@@ -118,7 +118,7 @@ fn describe_open_faults(leftover: &UnhealedFaults) -> String {
 }
 
 /// Heals the faults that are still active on the cluster with these nodes.
-fn heal_open_faults(signals: &SignalReceiver, nodes: &[String]) -> Result<()> {
+fn heal_leftover_faults(signals: &SignalReceiver, nodes: &[String]) -> Result<()> {
     let mut args: Vec<&std::ffi::OsStr> = vec!["__live".as_ref(), "--end".as_ref()];
     args.extend(nodes.iter().map(std::ffi::OsStr::new));
     let (mut child, _lifeline) = spawn_worker(&args)?;

@@ -7,7 +7,7 @@ use crate::exit;
 use crate::report::stdout;
 use crate::systems::maelstrom::{DEFAULT_PORT, SET_VARIABLE, bridge, client};
 
-/// What `squall maelstrom` takes.
+/// Arguments of `squall maelstrom`.
 #[derive(Debug, clap::Args)]
 pub(super) struct MaelstromArgs {
     /// TCP port of the adapter that relays messages to and from each node's stdin and stdout; must
@@ -24,7 +24,7 @@ pub(super) struct MaelstromArgs {
     /// option only in the cluster file's `client` command; Squall passes the value on to the
     /// adapter of each node
     #[arg(long, value_enum, default_value = "g-set", env = SET_VARIABLE, hide_env = true)]
-    set: client::SetKind,
+    set: client::MaelstromSetProtocol,
 
     /// Program that implements the node, followed by its arguments
     #[arg(
@@ -39,7 +39,7 @@ pub(super) struct MaelstromArgs {
 /// Runs the node adapter until the node exits or, with `--client`, the client until its input ends.
 pub(super) fn run_maelstrom(args: &MaelstromArgs) -> Result<u8> {
     if args.client {
-        client::run(args.port, args.set, stdout::print)?;
+        client::run_client(args.port, args.set, stdout::print)?;
         return Ok(exit::VALID);
     }
     let status = bridge::run(&args.program, args.port, args.set)?;

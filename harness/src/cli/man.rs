@@ -11,7 +11,8 @@ use super::Cli;
 use crate::exit::{self, usage};
 use crate::report::stdout;
 
-/// The pages name the release, not the build, so they are the same for all targets.
+/// Version shown in the man pages. It omits the build details, so that the pages are the same for
+/// all targets.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Writes `squall.1`, and `squall-COMMAND.1` for every visible command.

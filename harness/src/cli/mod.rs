@@ -144,29 +144,29 @@ enum CliCommand {
 
     #[command(name = "__enter", hide = true)]
     Enter {
-        /// Make a user namespace too
+        /// Also create a user namespace
         #[arg(long)]
         user_namespace: bool,
         #[command(flatten)]
         orders: SandboxArgs,
-        /// The run folder
+        /// The run directory
         folder: PathBuf,
     },
     #[command(name = "__inside", hide = true)]
     Inside {
         #[command(flatten)]
         orders: SandboxArgs,
-        /// The run folder
+        /// The run directory
         folder: PathBuf,
     },
     #[command(name = "__launch", hide = true)]
     Launch {
-        /// A node and its place, as JSON
+        /// The node and its sandbox, as JSON
         spec: String,
     },
     #[command(name = "__init", hide = true)]
     Init {
-        /// A node and its place, as JSON
+        /// The node and its sandbox, as JSON
         spec: String,
     },
     #[command(name = "__user", hide = true)]
@@ -176,10 +176,10 @@ enum CliCommand {
     },
     #[command(name = "__live", hide = true)]
     Live {
-        /// Ends faults that are open, instead of a run
+        /// Heal leftover faults instead of starting a run
         #[arg(long)]
         end: bool,
-        /// The folder of the run, or the nodes of the cluster
+        /// The run directory or, with `--end`, the nodes of the cluster
         place: Vec<String>,
     },
     #[command(name = "__container", hide = true)]
@@ -196,27 +196,27 @@ enum CliCommand {
     },
     #[command(name = "__burn", hide = true)]
     Burn {
-        /// Files by which to join control groups
+        /// Files to write to in order to join the cgroups
         doors: Vec<PathBuf>,
     },
     #[command(name = "__hog", hide = true)]
     Hog {
-        /// How much to take
+        /// Memory to allocate, in bytes
         bytes: u64,
-        /// Files by which to join control groups
+        /// Files to write to in order to join the cgroups
         doors: Vec<PathBuf>,
     },
     #[command(name = "__exact", hide = true)]
     Exact {
-        /// Which part of an emulated machine this is
+        /// The role of this process in the emulated machine
         what: String,
-        /// Its words
+        /// Arguments for that role
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<std::ffi::OsString>,
     },
     #[command(name = "__leashed", hide = true)]
     Leashed {
-        /// A program and its words, which dies with whoever started it
+        /// A program and its arguments; the program is killed when the parent process exits
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<std::ffi::OsString>,
     },
@@ -224,7 +224,7 @@ enum CliCommand {
     Simulate,
     #[command(name = "__probe", hide = true)]
     Probe {
-        /// The mechanism
+        /// Name of the mechanism to probe on this machine
         name: String,
     },
 }
@@ -242,7 +242,12 @@ struct DoctorArgs {
     /// Time to wait for a node restart, and for a failover, during the client self-test [default:
     /// 45s, or longer if the cluster file sets long restart or failover times (`returns`,
     /// `takes_over`)]
-    #[arg(long, value_name = "TIME", requires = "file", value_parser = crate::parse::duration::parse_time_ms)]
+    #[
+        arg(
+            long, value_name = "TIME", requires = "file",
+            value_parser = crate::parse::duration::parse_time_ms
+        )
+    ]
     wait: Option<u64>,
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
@@ -262,7 +267,7 @@ pub fn main() -> ExitCode {
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
             // If even the error cannot be printed, there is nothing left to do.
-            let _ = match short_help::summary_if_requested(&error, &argv) {
+            let _ = match short_help::short_help_if_requested(&error, &argv) {
                 Some(mut command) => command.print_help(),
                 None => usage_tips::with_tip(error, &argv).print(),
             };
@@ -273,7 +278,7 @@ pub fn main() -> ExitCode {
         stdout::print_note(&note);
     }
     image::set_progress_callback(stdout::print_note);
-    image::users::allow_reexec();
+    image::users::allow_self_reexec();
     run_and_report(|| dispatch(cli.verb))
 }
 
@@ -311,7 +316,7 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Fuzz(args) => fuzz::run_fuzz(&args),
         CliCommand::Merge(args) => fuzz::run_merge(&args),
         CliCommand::Compare(args) => compare::run_compare(&args),
-        CliCommand::Gate(args) => gate::run_gate(&args),
+        CliCommand::Gate(args) => gate::run_release_gate(&args),
         CliCommand::Demo(args) => demo::run_demo(&args),
         CliCommand::Zoo(args) => zoo::run_zoo(&args),
         CliCommand::Node(command) => run_node(&command),
@@ -326,7 +331,7 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
             forward_exit_code(crate::run::run_in_sandbox(&dir, &orders))
         }
         CliCommand::Live { end: true, place: targets } => {
-            forward_exit_code(crate::run::live::heal_leftover_faults(&targets))
+            forward_exit_code(crate::run::live::heal_faults_from_earlier_run(&targets))
         }
         CliCommand::Live { place: targets, .. } => {
             forward_exit_code(crate::run::live::run_worker(targets.concat().as_ref()))
@@ -334,27 +339,36 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Groups { run } => forward_exit_code(groups::run_keeper(&run)),
         CliCommand::Burn { doors: cgroup_files } => burn_cpu(&cgroup_files),
         CliCommand::Hog { bytes, doors: cgroup_files } => {
-            squall_nemeses::limits::load::hog(&cgroup_files, bytes)?;
+            squall_nemeses::limits::load::hog_memory(&cgroup_files, bytes)?;
             Ok(exit::VALID)
         }
-        CliCommand::Launch { spec } => forward_exit_code(crate::sandbox::launch::launch(&spec)),
-        CliCommand::Init { spec } => forward_exit_code(crate::sandbox::launch::init(&spec)),
-        CliCommand::User { task } => forward_exit_code(crate::sandbox::user::become_and_run(&task)),
+        CliCommand::Launch { spec } => {
+            forward_exit_code(crate::sandbox::launch::run_node_launcher(&spec))
+        }
+        CliCommand::Init { spec } => {
+            forward_exit_code(crate::sandbox::launch::run_node_init(&spec))
+        }
+        CliCommand::User { task } => {
+            forward_exit_code(crate::sandbox::user::exec_as_node_user(&task))
+        }
         CliCommand::Container { spec } => {
             forward_exit_code(crate::sandbox::container::exec_container(&spec))
         }
         CliCommand::Clocks => {
-            stdout::print(&crate::run::faults::mechanism::clocks::format_clock_readings());
+            stdout::print(&crate::run::faults::mechanism::clocks::read_and_format_clocks());
             Ok(exit::VALID)
         }
-        CliCommand::Exact { what, words: argv } => crate::exact::run_hidden_command(&what, &argv),
-        CliCommand::Simulate => sim::serve_batch(),
-        CliCommand::Leashed { words: argv } => Err(download::exec_tied_to_parent(&argv)),
+        CliCommand::Exact { what, words: argv } => {
+            crate::exact::run_internal_subcommand(&what, &argv)
+        }
+        CliCommand::Simulate => sim::run_batch_worker(),
+        CliCommand::Leashed { words: argv } => Err(download::exec_with_parent_death_signal(&argv)),
         CliCommand::Probe { name } => run_probe_child(&name),
     }
 }
 
-/// Forwards the exit code of the next process in the sandbox's process chain.
+/// Converts the exit code of a sandbox child process to this process's own. A code outside 0 to 255
+/// counts as a harness error.
 fn forward_exit_code(code: anyhow::Result<i32>) -> anyhow::Result<u8> {
     Ok(u8::try_from(code?).unwrap_or(exit::HARNESS_ERROR))
 }
@@ -382,7 +396,7 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         stdout::print(&format!("{text}\n"));
     } else {
         stdout::print(&doctor::render(&report));
-        stdout::print(&exact::describe_availability());
+        stdout::print(&exact::describe_replay_support());
         for group in &leftovers {
             stdout::print(&format!(
                 "removed a cgroup left behind by a killed run: {}\n",
@@ -395,7 +409,7 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
 
 /// Burns CPU time inside the given cgroups, and prints how many microseconds it got.
 fn burn_cpu(cgroup_files: &[PathBuf]) -> anyhow::Result<u8> {
-    let got_us = groups::burn(cgroup_files)?;
+    let got_us = groups::run_cpu_burner(cgroup_files)?;
     stdout::print(&format!("{got_us}\n"));
     Ok(exit::VALID)
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use squall_nemeses::NetworkKind;
-use squall_nemeses::link_control::{Shaping, ShapingCapabilities};
+use squall_nemeses::link_control::{ShapingCapabilities, ShapingMechanism};
 
 use crate::doctor;
 use crate::exit::usage;
@@ -17,10 +17,10 @@ use crate::plan::{Plan, why_links_cannot_degrade};
 use crate::report::stdout;
 
 /// Probes of the machine's networking support, evaluated only when the result matters.
-struct NetworkProbes<A, S> {
-    /// Returns the link faults that the kernel network supports.
+struct NetworkSupportChecks<A, S> {
+    /// Callback that finds out which link faults the `kernel` network back end supports.
     abilities: A,
-    /// Checks that the switch is available.
+    /// Callback that checks whether the user-space `switch` network can be used.
     switch: S,
 }
 
@@ -28,14 +28,15 @@ struct NetworkProbes<A, S> {
 #[derive(Debug, PartialEq, Eq)]
 struct NetworkSelection {
     kind: NetworkKind,
-    /// Link-shaping features in use, if the back end is the kernel network.
+    /// The traffic-shaping features, such as netem, that the `kernel` back end can use on this
+    /// host. `None` for the `switch` back end.
     abilities: Option<ShapingCapabilities>,
     /// Unsupported fault kinds, each with the reason.
     unsupported: BTreeMap<String, String>,
 }
 
 impl NetworkSelection {
-    fn switch() -> NetworkSelection {
+    fn for_switch_network() -> NetworkSelection {
         NetworkSelection {
             kind: NetworkKind::Switch,
             abilities: None,
@@ -43,11 +44,11 @@ impl NetworkSelection {
         }
     }
 
-    fn kernel(
-        abilities: Option<ShapingCapabilities>,
+    fn for_kernel_network(
+        capabilities: Option<ShapingCapabilities>,
         unsupported: BTreeMap<String, String>,
     ) -> NetworkSelection {
-        NetworkSelection { kind: NetworkKind::Kernel, abilities, unsupported }
+        NetworkSelection { kind: NetworkKind::Kernel, abilities: capabilities, unsupported }
     }
 }
 
@@ -57,13 +58,13 @@ impl NetworkSelection {
 /// Fails if the required back end is unavailable to this user, or supports none of the plan's
 /// faults.
 pub(super) fn select_network(plan: &mut Plan) -> Result<BTreeMap<String, String>> {
-    let probes = NetworkProbes {
-        abilities: || doctor::link_abilities(&doctor::Options::default()),
+    let probes = NetworkSupportChecks {
+        abilities: || doctor::probe_shaping_capabilities(&doctor::Options::default()),
         switch: || {
             squall_nemeses::switch::check_access().map_err(|error| explain_missing_switch(&error))
         },
     };
-    let selection = choose_backend(plan, probes)
+    let selection = choose_network_back_end(plan, probes)
         .map_err(|why| usage(why, "run `squall doctor` to see the commands that fix this"))?;
     let Some(NetworkSelection { kind, abilities, unsupported }) = selection else {
         return Ok(BTreeMap::new());
@@ -77,10 +78,11 @@ pub(super) fn select_network(plan: &mut Plan) -> Result<BTreeMap<String, String>
     Ok(unsupported)
 }
 
-/// Chooses a back end, or returns `None` if the plan needs only link cuts and the default suffices.
-fn choose_backend<A, S>(
+/// Chooses the network back end for `plan`. Returns `None` to keep the default, which suffices if
+/// the only network faults are partitions.
+fn choose_network_back_end<A, S>(
     plan: &Plan,
-    probes: NetworkProbes<A, S>,
+    probes: NetworkSupportChecks<A, S>,
 ) -> Result<Option<NetworkSelection>, String>
 where
     A: FnOnce() -> Result<ShapingCapabilities, String>,
@@ -89,34 +91,41 @@ where
     if plan.network_kind() == NetworkKind::Kernel && !plan.has_link_faults() {
         return Ok(None);
     }
-    let NetworkProbes { abilities, switch } = probes;
+    let NetworkSupportChecks { abilities, switch } = probes;
     if plan.pcap
         || plan.has_packet_triggers()
-        || plan.has_latency()
+        || plan.has_inter_domain_latency()
         || plan.network == Some(NetworkKind::Switch)
     {
-        return switch().map(|()| Some(NetworkSelection::switch()));
+        return switch().map(|()| Some(NetworkSelection::for_switch_network()));
     }
-    let abilities =
-        match why_links_cannot_degrade(Some(NetworkKind::Kernel), plan.site(), plan.overlay) {
-            Some(why) => Err(why),
-            None => abilities(),
-        };
+    let abilities = match why_links_cannot_degrade(
+        Some(NetworkKind::Kernel),
+        plan.deployment_features(),
+        plan.overlay,
+    ) {
+        Some(why) => Err(why),
+        None => abilities(),
+    };
     if plan.network == Some(NetworkKind::Kernel) {
         return select_kernel_network(plan, abilities, None).map(Some);
     }
     if let Ok(abilities) = &abilities
         && plan.unsupported_link_faults(&abilities.without_nfqueue()).is_empty()
     {
-        return Ok(Some(NetworkSelection::kernel(Some(abilities.clone()), BTreeMap::new())));
+        return Ok(Some(NetworkSelection::for_kernel_network(
+            Some(abilities.clone()),
+            BTreeMap::new(),
+        )));
     }
     match switch() {
-        Ok(()) => Ok(Some(NetworkSelection::switch())),
+        Ok(()) => Ok(Some(NetworkSelection::for_switch_network())),
         Err(no_switch) => select_kernel_network(plan, abilities, Some(&no_switch)).map(Some),
     }
 }
 
-/// Explains why the switch is unavailable, with the command that fixes it if one is known.
+/// Explains why the user-space `switch` network back end is unavailable. Includes the command that
+/// fixes the problem, if one is known.
 fn explain_missing_switch(error: &squall_nemeses::Error) -> String {
     match doctor::remedy_command(doctor::Feature::Tun, &doctor::Options::default()) {
         Some(command) => {
@@ -126,12 +135,15 @@ fn explain_missing_switch(error: &squall_nemeses::Error) -> String {
     }
 }
 
-/// Selects the kernel network and omits the faults that it does not support. Fails if none remain.
-/// `explain_missing_switch` explains how to enable the switch, which supports all faults.
+/// Selects the `kernel` network back end, and lists the plan's faults that it cannot inject. Fails
+/// if that is all of them.
+///
+/// The message for such a fault normally suggests the `switch` back end. If
+/// `switch_unavailable_reason` is given, it is used as the message instead.
 fn select_kernel_network(
     plan: &Plan,
     abilities: Result<ShapingCapabilities, String>,
-    no_switch: Option<&str>,
+    switch_unavailable_reason: Option<&str>,
 ) -> Result<NetworkSelection, String> {
     let mut unsupported = match &abilities {
         Ok(abilities) => plan.unsupported_link_faults(abilities),
@@ -140,8 +152,8 @@ fn select_kernel_network(
         }
     };
     for why in unsupported.values_mut() {
-        match no_switch {
-            Some(no_switch) => no_switch.clone_into(why),
+        match switch_unavailable_reason {
+            Some(switch_unavailable_reason) => switch_unavailable_reason.clone_into(why),
             None if abilities.is_ok() => why.push_str("; use `--network switch`"),
             None => {}
         }
@@ -149,14 +161,14 @@ fn select_kernel_network(
     let is_nothing_left = plan.fault_kinds().iter().all(|kind| unsupported.contains_key(*kind));
     match unsupported.first_key_value() {
         Some((kind, why)) if is_nothing_left => Err(format!("fault {kind}: {why}")),
-        _ => Ok(NetworkSelection::kernel(abilities.ok(), unsupported)),
+        _ => Ok(NetworkSelection::for_kernel_network(abilities.ok(), unsupported)),
     }
 }
 
 fn describe_kernel_backend(abilities: &ShapingCapabilities) -> String {
     let by = match abilities.shaping {
-        Shaping::Netem => "injected by netem",
-        Shaping::Emulated => abilities.shaping.describe(),
+        ShapingMechanism::Netem => "injected by netem",
+        ShapingMechanism::Emulated => abilities.shaping.describe(),
     };
     let by = format!("network back end: kernel, with link faults {by}");
     match &abilities.no_netem {
@@ -179,13 +191,13 @@ mod tests {
     }
 
     fn netem() -> ShapingCapabilities {
-        ShapingCapabilities::full(Shaping::Netem)
+        ShapingCapabilities::all_supported(ShapingMechanism::Netem)
     }
 
     fn emulated() -> ShapingCapabilities {
         ShapingCapabilities {
             no_netem: Some("none".into()),
-            ..ShapingCapabilities::full(Shaping::Emulated)
+            ..ShapingCapabilities::all_supported(ShapingMechanism::Emulated)
         }
     }
 
@@ -196,9 +208,9 @@ mod tests {
         switch: Result<(), &str>,
         expected: Result<Option<NetworkKind>, &str>,
     ) {
-        let selection = choose_backend(
+        let selection = choose_network_back_end(
             plan,
-            NetworkProbes {
+            NetworkSupportChecks {
                 abilities: || abilities.map_err(str::to_owned),
                 switch: || switch.map_err(str::to_owned),
             },
@@ -247,11 +259,11 @@ mod tests {
     fn what_no_network_can_do_here_is_left_out_of_a_plan_that_has_other_faults() {
         let plan = crate::plan::tests::plan_with_faults(&["delay", "flapping", "kill"]);
         let unsupported = |abilities: Result<ShapingCapabilities, &str>| {
-            let probes = NetworkProbes {
+            let probes = NetworkSupportChecks {
                 abilities: || abilities.map_err(str::to_owned),
                 switch: || Err("no TUN".to_owned()),
             };
-            let selection = choose_backend(&plan, probes)
+            let selection = choose_network_back_end(&plan, probes)
                 .expect("it can be had")
                 .expect("it has faults of links");
             assert_eq!(selection.kind, NetworkKind::Kernel);
@@ -269,14 +281,15 @@ mod tests {
         let shape: squall_nemeses::topology::TopologyShape = "5x1".parse().expect("a shape");
         plan.topology = Some(shape.into());
         assert_backend(&plan, Err("not asked"), Ok(()), Ok(Some(NetworkKind::Switch)));
-        let probes = NetworkProbes {
+        let probes = NetworkSupportChecks {
             abilities: || Err("not asked".to_owned()),
             switch: || Err("no TUN".to_owned()),
         };
-        let selection =
-            choose_backend(&plan, probes).expect("it can be had").expect("it has faults of links");
+        let selection = choose_network_back_end(&plan, probes)
+            .expect("it can be had")
+            .expect("it has faults of links");
         let unsupported = BTreeMap::from([("delay".to_owned(), "no TUN".to_owned())]);
-        assert_eq!(selection, NetworkSelection::kernel(None, unsupported.clone()));
+        assert_eq!(selection, NetworkSelection::for_kernel_network(None, unsupported.clone()));
         plan.remove_fault_kinds(&unsupported);
         assert_eq!(plan.network_kind(), NetworkKind::Kernel, "what is left is the kernel's");
     }
@@ -309,13 +322,13 @@ mod tests {
     fn faults_that_the_requested_network_lacks_are_omitted_with_a_reason() {
         let mut plan = crate::plan::tests::plan_with_faults(&["flapping", "kill"]);
         plan.network = Some(NetworkKind::Kernel);
-        let probes = NetworkProbes { abilities: || Ok(netem()), switch: || Ok(()) };
-        let selection = choose_backend(&plan, probes)
+        let probes = NetworkSupportChecks { abilities: || Ok(netem()), switch: || Ok(()) };
+        let selection = choose_network_back_end(&plan, probes)
             .expect("it was asked for")
             .expect("it has faults of links");
         let why = "`--network kernel` cannot inject this fault on this machine (flapping, stalled or duplicating links: not supported by netem); use `--network switch`";
         let unsupported = BTreeMap::from([("flapping".to_owned(), why.to_owned())]);
-        assert_eq!(selection, NetworkSelection::kernel(Some(netem()), unsupported));
+        assert_eq!(selection, NetworkSelection::for_kernel_network(Some(netem()), unsupported));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::pack;
 use crate::report::stdout;
 use crate::results::CheckInput;
 
-/// What `squall pack` takes.
+/// Arguments of `squall pack`.
 #[derive(Debug, clap::Args)]
 pub(super) struct PackArgs {
     /// Run directory; `latest` is the most recent run
@@ -45,7 +45,7 @@ pub(super) fn run_pack(args: &PackArgs) -> Result<u8> {
     let run = dir.display_path();
     let name = run.file_name().unwrap_or_default().display().to_string();
     let to = args.to.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
-    let bytes = exact::with_packed_snapshot(dir, &args.out, || pack::pack(dir, &to))?;
+    let bytes = exact::with_snapshot_in_run_dir(dir, &args.out, || pack::pack(dir, &to))?;
     stdout::print(&format!("{}: {} kB\n", to.display(), bytes.div_ceil(1_000)));
     stdout::print_note(&format!(
         "to replay the run on another machine, copy the archive there and run `squall replay {}`",

@@ -7,16 +7,16 @@ use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
 use crate::campaign::trends::{self, CampaignArchive};
-use crate::checking::with_run_report;
+use crate::checking::check_run_then;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self};
 use crate::report::formatting::escape_text;
-use crate::report::{PageInputs, Report, stdout};
+use crate::report::{HtmlReportInputs, Report, stdout};
 use crate::results::RenderedReport;
 use crate::results::RunDirectory;
 use crate::results::results_error_to_anyhow;
 
-/// What `squall report` takes.
+/// Arguments of `squall report`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ReportArgs {
     /// Run directory, or a directory that contains fuzzing campaigns; `latest` is the most recent
@@ -32,7 +32,7 @@ pub(super) struct ReportArgs {
 /// Rechecks a run to regenerate its HTML report, or reports the failure trends of many campaigns.
 pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
     let is_run = RunDirectory::from_path(&args.run).history().exists();
-    if args.run.is_dir() && !is_run && report_trends(&args.run)? {
+    if args.run.is_dir() && !is_run && write_failure_trends_report(&args.run)? {
         return Ok(exit::VALID);
     }
     let input = history_file::resolve_input(&args.run, &args.out)?;
@@ -42,8 +42,8 @@ pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
             "for a history file, use `squall check FILE --report OUT.html`",
         ));
     };
-    with_run_report(dir, |report, material| {
-        dir.write_page(&report.page(material)).map_err(results_error_to_anyhow)
+    check_run_then(dir, |report, material| {
+        dir.write_html_and_json_report(&report.page(material)).map_err(results_error_to_anyhow)
     })?;
     stdout::print(&report_link_line(&dir.display_path_of(&dir.report_page())));
     Ok(exit::VALID)
@@ -51,8 +51,8 @@ pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
 
 /// Prints and saves the failure trends of the campaigns in `root`. Returns `false` if there are
 /// none.
-fn report_trends(root: &Path) -> Result<bool> {
-    let Some(archive) = CampaignArchive::stale(root)? else { return Ok(false) };
+fn write_failure_trends_report(root: &Path) -> Result<bool> {
+    let Some(archive) = CampaignArchive::load(root)? else { return Ok(false) };
     let trends = trends::FailureTrends::from_campaigns(&archive.campaigns);
     stdout::print(&trends::render_text(&archive.campaigns, &trends));
     let path = root.join("nights.html");
@@ -82,10 +82,10 @@ pub(super) fn save_report(
     }
     let named = dir.map_or_else(|| display_path.to_path_buf(), RunDirectory::display_path);
     let named = named.display().to_string();
-    let page = report.page(&PageInputs { history, traces, folder: dir, named: &named });
+    let page = report.page(&HtmlReportInputs { history, traces, folder: dir, named: &named });
     let mut written = None;
     if let Some(dir) = dir {
-        match dir.write_page(&page) {
+        match dir.write_html_and_json_report(&page) {
             Ok(()) => written = Some(dir.display_path_of(&dir.report_page())),
             Err(error) => stdout::print_note(&format!("cannot save the HTML report: {error}")),
         }

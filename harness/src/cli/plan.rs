@@ -9,7 +9,7 @@ use crate::plan::Plan;
 use crate::report::stdout;
 use crate::seed::random_seed;
 
-/// What `squall plan` takes.
+/// Arguments of `squall plan`.
 #[derive(Debug, clap::Args)]
 pub(super) struct PrintPlanArgs {
     #[command(flatten)]
@@ -36,10 +36,10 @@ pub(super) fn print_plan(args: &PrintPlanArgs) -> Result<u8> {
     let (as_toml, program, args) = (args.toml, &args.program, &args.plan_args);
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     let plan = args.generate_plan(seed)?;
-    program.named_program(&plan.system)?;
+    program.program_from_flag(&plan.system)?;
     args.print_expected_duration(&plan);
     args.warn_about_short_faults(&plan);
-    args.explain_omitted_kinds(&plan);
+    args.print_omitted_faults_with_reasons(&plan);
     print_plan_warnings(&plan);
     stdout::print(&if as_toml { plan.to_toml() } else { plan.to_json() });
     Ok(exit::VALID)

@@ -12,8 +12,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use squall_checker::check::{AvailableTraces, CheckOptions, CheckResult, check_history_with};
-use squall_checker::formats::interpret::with_returned_elements;
+use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_history_with};
+use squall_checker::formats::interpret::use_add_results_as_elements;
 use squall_checker::history::History;
 use squall_checker::history::parts::{covers_all_operations, workload_parts};
 use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
@@ -24,7 +24,7 @@ use squall_checker::transactions::{
 };
 use squall_checker::verdict::Verdict;
 
-use super::proof_gaps::{coverage_gaps, transaction_gap};
+use super::proof_gaps::{coverage_gaps, describe_cas_not_covered};
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
@@ -38,10 +38,11 @@ const FORMAT: u32 = 1;
 /// Model name that marks a proof of isolation levels.
 const ISOLATION: &str = "isolation";
 
-/// Model name that marks a proof of several workloads, with one line for each.
+/// The value of the proof header's `model` field if the proof covers several workloads, one per
+/// line.
 const WORKLOADS: &str = "workloads";
 
-/// Size of the buffer for reading files.
+/// Size of the read buffer used to hash a history file.
 const READ_BYTES: usize = 1 << 20;
 
 /// The first line of a proof file.
@@ -53,8 +54,8 @@ struct ProofHeader {
     model: String,
     /// Number of lines that follow, one per object.
     n_objects: usize,
-    /// For isolation proofs, the model that the user named. It determines what increments return,
-    /// or which level is required.
+    /// The `--model` option with which the history was checked; stored only in isolation proofs.
+    /// Verification needs it to know what increments return and which level is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     named: Option<String>,
 }
@@ -99,7 +100,8 @@ impl HistoryFingerprint {
 struct WorkloadProof {
     /// Name of the model that the workload was checked against.
     model: String,
-    /// The model that the user named, as in [`ProofHeader`].
+    /// The `--model` option with which the history was checked, if any. Verification needs it to
+    /// know what increments return and which isolation level is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     named: Option<String>,
     /// One proof per object or isolation level.
@@ -107,8 +109,8 @@ struct WorkloadProof {
 }
 
 impl WorkloadProof {
-    /// Builds the proofs for every object of a checked history. Invariant models, which do not
-    /// order operations, have no proofs.
+    /// Builds the proofs for a checked history. There are none if the model only checks an
+    /// invariant, because such a check produces no order of operations.
     fn from_result(
         history: &History,
         result: &CheckResult,
@@ -128,7 +130,7 @@ impl WorkloadProof {
         if model.is_invariant() {
             return section(Vec::new());
         }
-        let returned = rewritten_history(history, model);
+        let returned = rewrite_store_assigned_elements(history, model);
         let history = returned.as_ref().unwrap_or(history);
         let prove_objects =
             |objects: &[_]| ObjectProof::from_results(history, model, objects, options);
@@ -139,7 +141,7 @@ impl WorkloadProof {
         if replay(history, model, &proofs).is_err() {
             let check_options = CheckOptions { model: Some(model), options: *options };
             proofs = prove_objects(
-                &check_history_with(history, AvailableTraces::Missing, &check_options)
+                &check_history_with(history, NodeTraceAvailability::Missing, &check_options)
                     .examination
                     .objects,
             );
@@ -149,12 +151,15 @@ impl WorkloadProof {
 }
 
 fn to_raw_json(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
-    let raw = |proof| RawValue::from_string(codec::to_json(proof)).expect("it was written as JSON");
+    let raw = |proof| {
+        RawValue::from_string(codec::to_json(proof)).expect("a serialised proof is valid JSON")
+    };
     proofs.iter().map(raw).collect()
 }
 
-/// Splits a multi-workload history into the workloads for which the store declares a guarantee.
-/// Returns `None` unless every operation belongs to a workload.
+/// Splits a history that mixes workloads into one `(workload name, history)` pair each. Skips
+/// workloads for which the store guarantees nothing. Returns `None` if some operation belongs to no
+/// workload.
 fn split_workloads(history: &History) -> Option<Vec<(String, History)>> {
     let parts = workload_parts(history.header.as_ref()?)
         .filter(|parts| covers_all_operations(parts, history))?;
@@ -178,7 +183,7 @@ pub(super) fn write_proof(
             let prove_workload = |(_, own): &(String, History)| {
                 WorkloadProof::from_result(
                     own,
-                    &check_history_with(own, AvailableTraces::Missing, &check_options),
+                    &check_history_with(own, NodeTraceAvailability::Missing, &check_options),
                     &check_options,
                 )
             };
@@ -204,15 +209,16 @@ pub(super) fn write_proof(
     )
 }
 
-fn is_counter(model: &ModelChoice) -> bool {
+fn is_counter_model(model: &ModelChoice) -> bool {
     matches!(model, ModelChoice::Counter | ModelChoice::PlainCounter)
 }
 
-/// Returns the history as the checker sees it if its elements are the values that additions
-/// returned, or `None` if it is checked unchanged.
-fn rewritten_history(history: &History, model: ModelChoice) -> Option<History> {
-    let may_be = !is_counter(&model) && ModelChoice::from_header(history).is_none();
-    may_be.then(|| with_returned_elements(history)).flatten()
+/// Returns a copy of the history in which each `add` takes its own result as the added element.
+/// This is for stores that generate the element themselves and return it; the checker does the
+/// same. Returns `None` if the history needs no rewriting.
+fn rewrite_store_assigned_elements(history: &History, model: ModelChoice) -> Option<History> {
+    let may_be = !is_counter_model(&model) && ModelChoice::from_header(history).is_none();
+    may_be.then(|| use_add_results_as_elements(history)).flatten()
 }
 
 fn write_proof_file(path: &Path, header: &ProofHeader, proofs: &[impl Serialize]) -> Result<()> {
@@ -243,9 +249,9 @@ pub(super) fn verify_proof(
     {
         return Err(invalid_proof_error(path, 1, &format!("unknown model `{}`", header.model)));
     }
-    let interpretations = history_file::read_interpretations(history_path, history_args)?;
+    let interpretations = history_file::read_history_interpretations(history_path, history_args)?;
     let history = &interpretations.main.history;
-    history_file::require_portable(history, "a proof")?;
+    history_file::ensure_history_is_exportable(history, "a proof")?;
     let name = HistoryFingerprint::compute(history_path, history)?;
     if header.history != name {
         let what = format!(
@@ -263,10 +269,10 @@ pub(super) fn verify_proof(
     }
     let begins_empty = interpretations.initial_is_known;
     let (mut verdict, mut what) = if header.model == WORKLOADS {
-        replay_workloads(path, history, level, &lines)?
+        verify_all_workload_proofs(path, history, level, &lines)?
     } else {
         let model_names = (header.model.as_str(), header.named.as_deref());
-        replay_workload(path, (history, begins_empty), model_names, level, &lines)?
+        verify_workload_proofs(path, (history, begins_empty), model_names, level, &lines)?
     };
     if verdict != Verdict::Invalid {
         let model = ModelChoice::from_name(header.named.as_ref().unwrap_or(&header.model));
@@ -284,9 +290,9 @@ pub(super) fn verify_proof(
     Ok(code)
 }
 
-/// Replays the proofs of several workloads, one per line, each against its declared isolation
-/// level.
-fn replay_workloads(
+/// Verifies a proof file that covers several workloads, one per line. Each is verified against the
+/// isolation level declared for it. Returns the verdict and its explanation.
+fn verify_all_workload_proofs(
     path: &Path,
     history: &History,
     level: Option<IsolationLevel>,
@@ -318,8 +324,11 @@ fn replay_workloads(
         let (verdict, detail) = match declared.filter(|model| model.is_invariant()) {
             // An invariant needs no search, so it is simply checked again.
             Some(model) => {
-                let result =
-                    check_history_with(own, AvailableTraces::Missing, &CheckOptions::default());
+                let result = check_history_with(
+                    own,
+                    NodeTraceAvailability::Missing,
+                    &CheckOptions::default(),
+                );
                 let verdict =
                     combine_verdicts(result.examination.objects.iter().map(|it| it.verdict()));
                 (verdict, format!("rechecked the invariant of the model {}", model.name()))
@@ -330,7 +339,13 @@ fn replay_workloads(
                 let level = level.or_else(|| guaranteed?.as_str()?.parse().ok());
                 let proofs = section.proofs.iter().map(|proof| (number, proof.get().to_owned()));
                 let detail = (section.model.as_str(), section.named.as_deref());
-                replay_workload(path, (own, true), detail, level, &proofs.collect::<Vec<_>>())?
+                verify_workload_proofs(
+                    path,
+                    (own, true),
+                    detail,
+                    level,
+                    &proofs.collect::<Vec<_>>(),
+                )?
             }
         };
         verdicts.push(verdict);
@@ -350,16 +365,17 @@ fn combine_verdicts(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     if is_valid { Verdict::Valid } else { Verdict::Unknown }
 }
 
-/// Replays the proofs of one workload against the model that they name.
-fn replay_workload(
+/// Verifies the proofs of one workload, and returns the verdict and its explanation. `proof_model`
+/// is the model named in the proof; `user_model` is the original `--model` option.
+fn verify_workload_proofs(
     path: &Path,
-    (history, begins_empty): (&History, bool),
-    (name, named): (&str, Option<&str>),
+    (history, store_starts_empty): (&History, bool),
+    (proof_model, user_model): (&str, Option<&str>),
     level: Option<IsolationLevel>,
     lines: &[(u64, String)],
 ) -> Result<(Verdict, String)> {
-    let Some(model) = ModelChoice::from_name(name) else {
-        let transactions = extract_transactions(history, begins_empty).ok_or_else(|| {
+    let Some(model) = ModelChoice::from_name(proof_model) else {
+        let transactions = extract_transactions(history, store_starts_empty).ok_or_else(|| {
             invalid_proof_error(
                 path,
                 1,
@@ -367,35 +383,36 @@ fn replay_workload(
                  operations",
             )
         })?;
-        let named = named.and_then(ModelChoice::from_name);
+        let user_model = user_model.and_then(ModelChoice::from_name);
         let of_store =
-            (named == Some(ModelChoice::Kv)).then_some(IsolationLevel::STRICT_SERIALIZABLE);
-        let transactions = match named.filter(is_counter) {
-            Some(model) => transactions.with_increment_results(model == ModelChoice::Counter),
+            (user_model == Some(ModelChoice::Kv)).then_some(IsolationLevel::STRICT_SERIALIZABLE);
+        let transactions = match user_model.filter(is_counter_model) {
+            Some(model) => transactions.interpret_increment_results(model == ModelChoice::Counter),
             None => transactions,
         };
-        let (verdict, what) = replay_levels(path, &transactions, level.or(of_store), lines)?;
-        return Ok(match transaction_gap(history, begins_empty) {
+        let (verdict, what) =
+            verify_isolation_proofs(path, &transactions, level.or(of_store), lines)?;
+        return Ok(match describe_cas_not_covered(history, store_starts_empty) {
             Some(gap) if verdict != Verdict::Invalid => {
                 (Verdict::Unknown, format!("{what}\n  not covered by the proof: {gap}"))
             }
             _ => (verdict, what),
         });
     };
-    let returned = rewritten_history(history, model);
+    let returned = rewrite_store_assigned_elements(history, model);
     let proofs: Vec<ObjectProof> = parse_proofs(path, lines)?;
     let objects = plural(proofs.len() as u64, "object");
     let (verdict, what) = match replay(returned.as_ref().unwrap_or(history), model, &proofs) {
         Ok(ProofConclusion::Valid) => (
             Verdict::Valid,
             format!(
-                "{objects} checked against the model {name}: the proof gives a valid order for \
+                "{objects} checked against the model {proof_model}: the proof gives a valid order for \
                  all operations"
             ),
         ),
         Ok(ProofConclusion::Invalid(invalid)) => (
             Verdict::Invalid,
-            format!("{invalid} of {objects} not linearizable under the model {name}"),
+            format!("{invalid} of {objects} not linearizable under the model {proof_model}"),
         ),
         Ok(ProofConclusion::Open(what)) => (Verdict::Unknown, what),
         Err(error) => {
@@ -407,8 +424,9 @@ fn replay_workload(
     Ok((verdict, escape_text(&what).to_string()))
 }
 
-/// Replays proofs of isolation levels, and derives the verdict for the required `level`.
-fn replay_levels(
+/// Verifies the proof of each isolation level, and derives from them the verdict for the required
+/// `level`.
+fn verify_isolation_proofs(
     path: &Path,
     transactions: &TxnHistory,
     level: Option<IsolationLevel>,

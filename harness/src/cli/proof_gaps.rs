@@ -1,7 +1,7 @@
 //! Finds the parts of a history that no proof covers, for which `--verify` must report `unknown`.
 
-use squall_checker::check::{AvailableTraces, CheckOptions, check_interpretations_at};
-use squall_checker::formats::InterpretationSet;
+use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations_at_level};
+use squall_checker::formats::HistoryInterpretations;
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
 use squall_checker::history::parts::workload_parts;
@@ -11,28 +11,32 @@ use squall_checker::verdict::Verdict;
 
 use crate::report::formatting::{escape_text, plural};
 
-/// Describes each part of the history that stays unverified even if the proof's orders are valid.
+/// Returns a description of each part of the history that the proof does not cover, such as change
+/// feeds. These parts stay unverified even if the proof is valid.
 pub(super) fn coverage_gaps(
-    interpretations: &InterpretationSet,
+    interpretations: &HistoryInterpretations,
     model: Option<ModelChoice>,
     level: Option<IsolationLevel>,
 ) -> Vec<String> {
     let history = &interpretations.main.history;
     let doubt = history.doubts.first().map(|doubt| escape_text(&doubt.reason).to_string());
     let gaps = [
-        change_feed_gap(history),
-        unmatched_completion_gap(history),
+        describe_change_feeds_not_covered(history),
+        describe_unmatched_completion(history),
         doubt,
-        interpretation_gap(interpretations, model, level),
+        describe_verdict_ambiguity(interpretations, model, level),
     ];
-    gaps.into_iter().flatten().chain(unguaranteed_workload_gaps(history)).collect()
+    gaps.into_iter().flatten().chain(describe_workloads_not_covered(history)).collect()
 }
 
-/// Describes the compare-and-sets that an isolation proof misses because they form no complete
-/// transaction.
-pub(super) fn transaction_gap(history: &History, begins_empty: bool) -> Option<String> {
+/// Describes the compare-and-sets that an isolation proof cannot cover, if any. It cannot cover one
+/// whose outcome is unknown, or one that failed without reporting the value it found.
+pub(super) fn describe_cas_not_covered(
+    history: &History,
+    store_starts_empty: bool,
+) -> Option<String> {
     history.operations.iter().find(|operation| operation.f == OpFunction::Cas)?;
-    let read = convert_operations(history, begins_empty).ok()?;
+    let read = convert_operations(history, store_starts_empty).ok()?;
     let refused = plural(read.n_silent as u64, "failed compare-and-set");
     read.open.or_else(|| {
         (read.n_silent > 0).then(|| {
@@ -41,19 +45,19 @@ pub(super) fn transaction_gap(history: &History, begins_empty: bool) -> Option<S
     })
 }
 
-fn change_feed_gap(history: &History) -> Option<String> {
+fn describe_change_feeds_not_covered(history: &History) -> Option<String> {
     let feeds = &history.feeds;
     let events = plural(feeds.event_count() as u64, "event");
     let openings = plural(feeds.openings.len() as u64, "subscription");
     (!feeds.openings.is_empty()).then(|| format!("change feeds ({events} in {openings})"))
 }
 
-fn unmatched_completion_gap(history: &History) -> Option<String> {
-    let first = history.marks.iter().find(|mark| mark.is_external_operation())?;
+fn describe_unmatched_completion(history: &History) -> Option<String> {
+    let first = history.marks.iter().find(|mark| mark.is_other_tools_operation())?;
     Some(format!("line {} completes an operation that was never invoked", first.line))
 }
 
-fn unguaranteed_workload_gaps(history: &History) -> impl Iterator<Item = String> {
+fn describe_workloads_not_covered(history: &History) -> impl Iterator<Item = String> {
     let all_parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
     all_parts.into_iter().filter(|part| part.unpromised).filter_map(|part| {
         let n_operations = part.extract_history(history).operations.len() as u64;
@@ -64,16 +68,21 @@ fn unguaranteed_workload_gaps(history: &History) -> impl Iterator<Item = String>
     })
 }
 
-/// Checks the alternative interpretations of a file, since a proof covers only the likeliest one.
-fn interpretation_gap(
-    interpretations: &InterpretationSet,
+/// Returns a message if the history file can be read in several ways and that makes the verdict
+/// unknown. A proof covers only the most likely reading, so this function checks the others.
+fn describe_verdict_ambiguity(
+    interpretations: &HistoryInterpretations,
     model: Option<ModelChoice>,
     level: Option<IsolationLevel>,
 ) -> Option<String> {
     interpretations.others.first()?;
     let check_options = CheckOptions { model, ..CheckOptions::default() };
-    let result =
-        check_interpretations_at(interpretations, AvailableTraces::Missing, &check_options, level);
-    let finding = result.decisive_finding().filter(|it| it.verdict == Verdict::Unknown)?;
+    let result = check_interpretations_at_level(
+        interpretations,
+        NodeTraceAvailability::Missing,
+        &check_options,
+        level,
+    );
+    let finding = result.most_severe_finding().filter(|it| it.verdict == Verdict::Unknown)?;
     Some(escape_text(&finding.message).to_string())
 }

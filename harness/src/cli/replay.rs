@@ -11,9 +11,9 @@ use squall_checker::verdict::Verdict;
 use super::exact;
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
-use crate::campaign::replay::original::{OriginalRun, OriginalViolation};
+use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
 use crate::campaign::{ChildRun, ChildRunSpec, Reproducer};
-use crate::exact::ExactRecording;
+use crate::exact::VmRecording;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
@@ -24,7 +24,7 @@ use crate::report::hints::shell_quote_path;
 use crate::report::stdout;
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
 use crate::results::{CheckInput, RunDirectory, versioned_json};
-use crate::statistics::{runs_to_refute, wilson_interval};
+use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 use crate::supervise::SignalReceiver;
 
 /// Default maximum number of attempts with `--until-fail`.
@@ -33,7 +33,7 @@ const DEFAULT_ATTEMPTS: u32 = 1_000;
 /// Default number of runs for measuring a reproduction rate.
 const DEFAULT_RUNS: u32 = 20;
 
-/// What `squall replay` takes.
+/// Arguments of `squall replay`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ReplayArgs {
     /// Run directory, run archive, history file, or plan from a fuzzing corpus; `latest` is the
@@ -80,12 +80,22 @@ pub(super) struct ReplayArgs {
 
     /// With `--at`: continue the run from that time this many times, each with slightly different
     /// timing, and record and check each continuation
-    #[arg(long, value_name = "NUM", requires = "at", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[
+        arg(
+            long, value_name = "NUM", requires = "at",
+            value_parser = clap::value_parser!(u32).range(1..=10_000)
+        )
+    ]
     branch: Option<u32>,
 
     /// With `--at`: pause the virtual machine at that time, and wait for a debugger on this port of
     /// 127.0.0.1
-    #[arg(long, value_name = "PORT", requires = "at", conflicts_with = "branch", value_parser = clap::value_parser!(u16).range(1024..))]
+    #[
+        arg(
+            long, value_name = "PORT", requires = "at", conflicts_with = "branch",
+            value_parser = clap::value_parser!(u16).range(1024..)
+        )
+    ]
     gdb: Option<u16>,
 
     /// Print the plan instead of running it
@@ -116,7 +126,8 @@ const RATE_FORMAT_FIELD: &str = "squall_rate";
 struct MeasuredRate {
     hits: u32,
     runs: u32,
-    /// Replay level at which the rate was measured.
+    /// How the faults were replayed for this measurement: for example, at their recorded times or
+    /// regenerated from the seed.
     level: Option<ReplayLevel>,
 }
 
@@ -141,7 +152,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     if args.exact
         && !args.until_fail
         && let Some(dir) = input.run_dir()
-        && let Some(recording) = ExactRecording::load(dir)?
+        && let Some(recording) = VmRecording::load(dir)?
     {
         if !args.with.is_empty() || args.program.program.is_some() {
             return Err(usage(
@@ -153,10 +164,10 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         let out = &args.out;
         return match (args.at, args.branch, args.gdb) {
             (Some(at_ms), Some(count), _) => {
-                exact::run_branches(dir, &recording, out, at_ms, count)
+                exact::run_alternative_continuations(dir, &recording, out, at_ms, count)
             }
             (Some(at_ms), _, Some(port)) => {
-                exact::hold_for_debugger(dir, &recording, out, at_ms, port)
+                exact::pause_replay_for_debugger(dir, &recording, out, at_ms, port)
             }
             (at_ms, _, _) => {
                 exact::replay_recording(dir.clone(), &recording, out, args.runs.unwrap_or(1), at_ms)
@@ -169,20 +180,20 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
             "record the run with `squall replay RUN --exact`, then use `--at` on the new run",
         ));
     }
-    let mut original = OriginalRun::load(&input, &args.history, &args.with)?;
-    original.sync_cluster_file(args.fixed.is_some())?;
+    let mut original = RunToReplay::load(&input, &args.history, &args.with)?;
+    original.choose_cluster_file_version(args.fixed.is_some())?;
     // A corpus plan belongs to a known failure from an earlier campaign.
-    let known = KnownFailureList::find_for_plan(&input.history());
+    let known = KnownFailureList::find_for_plan(&input.history_path());
     let corpus_rate = || {
         let (_, KnownFailure { hits, runs, .. }) = known.as_ref()?;
         Some(MeasuredRate { hits: *hits, runs: *runs, level: None })
     };
     let before = match args.fixed {
         Some(None) if known.is_some() => corpus_rate(),
-        rate => rate.map(|rate| rate_before_fix(rate, &input, &args.out)).transpose()?,
+        rate => rate.map(|rate| failure_rate_before_fix(rate, &input, &args.out)).transpose()?,
     };
     let level = args.level.or(before.and_then(|rate| rate.level)).unwrap_or(ReplayLevel::Recorded);
-    let plan = levels::plan_for_level(level, &original.plan, &input, &args.history)?;
+    let plan = levels::plan_for_replay_level(level, &original.plan, &input, &args.history)?;
     if args.print_plan {
         stdout::print(&plan.to_json());
         return Ok(exit::VALID);
@@ -191,7 +202,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
     if level == ReplayLevel::Simulator {
-        let target = OriginalViolation::from_run(&input, &args.history)?;
+        let target = ViolationToReproduce::from_run(&input, &args.history)?;
         return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
     }
     if args.exact {
@@ -207,20 +218,21 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
             return exact::record_and_check(request);
         }
         let target =
-            OriginalViolation::from_run(&input, &args.history)?.map(|violation| violation.rule);
+            ViolationToReproduce::from_run(&input, &args.history)?.map(|violation| violation.rule);
         let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
         return exact::record_until_violation(request, target.as_deref(), max_runs);
     }
-    let mut run_args = original.program_args(&args.program, &input)?;
+    let mut run_args = original.select_program_under_test(&args.program, &input)?;
     let upgrade = input.run_dir().map(upgrade::upgrade_args_for_replay).unwrap_or_default();
     run_args.extend(upgrade.into_iter().map(OsString::from));
     let mut replay =
         ReplaySession { args, plan, run_args, level, target_rule: None, signals: None };
     if level == ReplayLevel::Best {
-        let violation = OriginalViolation::require_from_run(&input, &args.history)?;
-        let group = violation.group(&original.plan);
+        let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
+        let group = violation.failure_group_name(&original.plan);
         let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), group)?;
-        let best = levels::find_best_level(&original.plan, &input, &args.history, &mut reproducer)?;
+        let best =
+            levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
         stdout::print_note(&format!(
             "selected `--level {level}`; starting new runs to measure how often it reproduces the \
@@ -231,7 +243,10 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     if let Some(before) = before {
         let (least, _) = wilson_interval(before.hits, before.runs);
         let needed = known.as_ref().map(|(_, known)| known.clean_runs_needed());
-        let code = replay.verify_fix(before, needed.unwrap_or_else(|| runs_to_refute(least)))?;
+        let code = replay.confirm_bug_is_fixed(
+            before,
+            needed.unwrap_or_else(|| runs_needed_to_rule_out_rate(least)),
+        )?;
         if let (exit::VALID, Some((list, known))) = (code, &known) {
             list.mark_fixed(&known.name)?;
             stdout::print_note("this failure is now marked as fixed in the corpus");
@@ -243,24 +258,25 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         return replay.run_once();
     }
     replay.target_rule =
-        OriginalViolation::from_run(&input, &args.history)?.map(|violation| violation.rule);
-    replay.measure_rate(&input, original.omissions.is_empty())
+        ViolationToReproduce::from_run(&input, &args.history)?.map(|violation| violation.rule);
+    replay.measure_reproduction_rate(&input, original.omissions.is_empty())
 }
 
 /// Returns the failure rate before a fix: the one given, or else the last one measured.
-fn rate_before_fix(
-    given: Option<MeasuredRate>,
+fn failure_rate_before_fix(
+    user_rate: Option<MeasuredRate>,
     input: &CheckInput,
-    out: &Path,
+    results_dir: &Path,
 ) -> Result<MeasuredRate> {
     let saved_rate = |run: &RunDirectory| {
-        versioned_json::read::<MeasuredRate>(&run.reproduction_rate(), RATE_FORMAT_FIELD).ok()?
+        versioned_json::read::<MeasuredRate>(&run.reproduction_rate_file(), RATE_FORMAT_FIELD)
+            .ok()?
     };
-    let rate = given.or_else(|| saved_rate(input.run_dir()?));
+    let rate = user_rate.or_else(|| saved_rate(input.run_dir()?));
     rate.filter(|rate| rate.hits > 0).ok_or_else(|| {
         // `latest` changes with every replay, so suggest the newest run that has a rate.
         let is_measured = |run: &RunDirectory| saved_rate(run).is_some_and(|rate| rate.hits > 0);
-        let hint = match RunDirectory::find_newest(out, is_measured) {
+        let hint = match RunDirectory::find_newest(results_dir, is_measured) {
             Some(run) => format!(
                 "a failure rate was measured for a different run; if you meant that run, use \
                  `squall replay {} --fixed`",
@@ -294,27 +310,33 @@ struct ReplaySession<'a> {
 impl ReplaySession<'_> {
     /// Executes one run, which prints its own verdict, and returns its exit code.
     fn run_once(&mut self) -> Result<u8> {
-        let signals = self.take_signals()?;
-        let ended = self.spawn_run(None)?.wait(&signals)?;
+        let signals = self.take_or_install_signal_receiver()?;
+        let ended = self.spawn_child_run(None)?.wait(&signals)?;
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
         Ok(code.unwrap_or(exit::HARNESS_ERROR))
     }
 
-    /// Executes many runs and prints how often the violation reproduced.
-    fn measure_rate(&mut self, input: &CheckInput, is_faithful: bool) -> Result<u8> {
+    /// Replays the run many times, prints how often the violation recurred, and returns the exit
+    /// code. Finding no violation counts as a pass only if `can_replay_whole_run` is set.
+    fn measure_reproduction_rate(
+        &mut self,
+        input: &CheckInput,
+        can_replay_whole_run: bool,
+    ) -> Result<u8> {
         let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
         let max_runs = self.args.runs.unwrap_or(default_runs);
         let target_rule = self.target_rule.clone();
-        let (signals, null_output) = (self.take_signals()?, self.open_null_output()?);
+        let (signals, null_output) =
+            (self.take_or_install_signal_receiver()?, self.create_results_dir_and_open_dev_null()?);
         let mut tally = ReplayTally::default();
         for number in 1..=max_runs {
-            if self.spawn_run(Some(&null_output))?.wait(&signals)?.interrupted {
+            if self.spawn_child_run(Some(&null_output))?.wait(&signals)?.interrupted {
                 stdout::print(&tally.describe(target_rule.as_deref()));
-                let is_found = tally.hits + tally.others > 0;
+                let is_found = tally.hits + tally.n_other_violations > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
             let is_hit = tally
-                .record_run(SavedVerdict::from_latest_run(&self.args.out), target_rule.as_deref());
+                .add_verdict(SavedVerdict::from_latest_run(&self.args.out), target_rule.as_deref());
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
@@ -326,35 +348,46 @@ impl ReplaySession<'_> {
         }
         stdout::print(&tally.describe(target_rule.as_deref()));
         if !self.args.until_fail {
-            self.save_rate(input, &tally);
+            self.save_reproduction_rate(input, &tally);
         }
-        Ok(match (tally.hits + tally.others, is_faithful && tally.decided > 0) {
-            (0, true) => exit::VALID,
-            (0, false) => exit::UNKNOWN,
-            _ => exit::INVALID,
-        })
+        Ok(
+            match (
+                tally.hits + tally.n_other_violations,
+                can_replay_whole_run && tally.n_conclusive > 0,
+            ) {
+                (0, true) => exit::VALID,
+                (0, false) => exit::UNKNOWN,
+                _ => exit::INVALID,
+            },
+        )
     }
 
     /// Saves the measured rate for a later `--fixed`.
-    fn save_rate(&self, input: &CheckInput, tally: &ReplayTally) {
+    fn save_reproduction_rate(&self, input: &CheckInput, tally: &ReplayTally) {
         let Some(dir) = input.run_dir() else { return };
-        let rate = MeasuredRate { hits: tally.hits, runs: tally.decided, level: Some(self.level) };
+        let rate =
+            MeasuredRate { hits: tally.hits, runs: tally.n_conclusive, level: Some(self.level) };
         if let Err(error) =
-            versioned_json::write(&dir.reproduction_rate(), RATE_FORMAT_FIELD, &rate)
+            versioned_json::write(&dir.reproduction_rate_file(), RATE_FORMAT_FIELD, &rate)
         {
             stdout::print_note(&format!("cannot save the failure rate: {error}"));
         }
     }
 
-    /// Runs until `needed` valid runs rule out the old failure rate, or a violation occurs. A run
-    /// is valid only if its faults took effect.
-    fn verify_fix(&mut self, before: MeasuredRate, needed: u32) -> Result<u8> {
-        let (signals, null_output) = (self.take_signals()?, self.open_null_output()?);
+    /// Replays the run until it finds a violation or `n_runs_needed` runs have passed, which is
+    /// enough to rule out the old failure rate. A run counts only if its faults took effect.
+    fn confirm_bug_is_fixed(
+        &mut self,
+        rate_before_fix: MeasuredRate,
+        n_runs_needed: u32,
+    ) -> Result<u8> {
+        let (signals, null_output) =
+            (self.take_or_install_signal_receiver()?, self.create_results_dir_and_open_dev_null()?);
         let (mut valid, mut inconclusive) = (0, 0);
-        while valid < needed && inconclusive < needed + 10 {
-            if self.spawn_run(Some(&null_output))?.wait(&signals)?.interrupted {
+        while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
+            if self.spawn_child_run(Some(&null_output))?.wait(&signals)?.interrupted {
                 stdout::print(&format!(
-                    "interrupted: no violation in {valid} of the {needed} runs needed to confirm \
+                    "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
                      the fix\n"
                 ));
                 return Ok(exit::INTERRUPTED);
@@ -373,10 +406,10 @@ impl ReplaySession<'_> {
                 Some(Verdict::Valid) => valid += 1,
                 _ => inconclusive += 1,
             }
-            stdout::print_note(&format!("{valid} of {needed} valid runs"));
+            stdout::print_note(&format!("{valid} of {n_runs_needed} valid runs"));
         }
-        let MeasuredRate { hits, runs, .. } = before;
-        if valid < needed {
+        let MeasuredRate { hits, runs, .. } = rate_before_fix;
+        if valid < n_runs_needed {
             stdout::print(&format!(
                 "cannot confirm the fix: {inconclusive} runs were inconclusive, and only {valid} were \
                  valid\n"
@@ -390,7 +423,7 @@ impl ReplaySession<'_> {
         Ok(exit::VALID)
     }
 
-    fn spawn_run(&self, output: Option<&std::fs::File>) -> Result<ChildRun> {
+    fn spawn_child_run(&self, output: Option<&std::fs::File>) -> Result<ChildRun> {
         let output = output
             .map(std::fs::File::try_clone)
             .transpose()
@@ -402,12 +435,12 @@ impl ReplaySession<'_> {
         )
     }
 
-    fn take_signals(&mut self) -> Result<SignalReceiver> {
+    fn take_or_install_signal_receiver(&mut self) -> Result<SignalReceiver> {
         self.signals.take().map_or_else(SignalReceiver::install, Ok)
     }
 
-    /// Creates the results directory, and opens `/dev/null` for discarding the runs' output.
-    fn open_null_output(&self) -> Result<std::fs::File> {
+    /// Creates the results directory. Returns `/dev/null`, to which the runs' output is redirected.
+    fn create_results_dir_and_open_dev_null(&self) -> Result<std::fs::File> {
         let out: &Path = &self.args.out;
         std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         std::fs::File::options().write(true).open("/dev/null").context("cannot open /dev/null")
@@ -418,18 +451,18 @@ impl ReplaySession<'_> {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ReplayTally {
     hits: u32,
-    /// Number of runs that violated only other rules.
-    others: u32,
-    /// Number of runs that were valid or invalid.
-    decided: u32,
+    /// Number of runs that found a violation, but not the one being reproduced.
+    n_other_violations: u32,
+    /// Number of runs whose verdict was `valid` or `invalid`, rather than `unknown` or missing.
+    n_conclusive: u32,
     undecided: u32,
 }
 
 impl ReplayTally {
-    /// Records a run's stored verdict. Returns whether it violated `target_rule`, or any rule if
-    /// `None`.
-    fn record_run(&mut self, stored: Option<SavedVerdict>, target_rule: Option<&str>) -> bool {
-        let rules: Vec<String> = stored
+    /// Counts one run's verdict. Returns whether the run violated `target_rule`; without a target
+    /// rule, any violation counts.
+    fn add_verdict(&mut self, saved: Option<SavedVerdict>, target_rule: Option<&str>) -> bool {
+        let rules: Vec<String> = saved
             .iter()
             .flat_map(SavedVerdict::violations)
             .map(|finding: &SavedFinding| finding.rule.clone())
@@ -438,24 +471,28 @@ impl ReplayTally {
             Some(target_rule) => rules.iter().any(|rule| rule == target_rule),
             None => !rules.is_empty(),
         };
-        let is_decided = stored
-            .is_some_and(|stored| matches!(stored.verdict, Verdict::Valid | Verdict::Invalid));
+        let is_decided =
+            saved.is_some_and(|saved| matches!(saved.verdict, Verdict::Valid | Verdict::Invalid));
         self.hits += u32::from(is_hit);
-        self.others += u32::from(!is_hit && !rules.is_empty());
-        self.decided += u32::from(is_decided);
+        self.n_other_violations += u32::from(!is_hit && !rules.is_empty());
+        self.n_conclusive += u32::from(is_decided);
         self.undecided += u32::from(!is_decided);
         is_hit
     }
 
     fn describe(&self, target_rule: Option<&str>) -> String {
-        let interval = confidence_interval(wilson_interval(self.hits, self.decided));
+        let interval = confidence_interval(wilson_interval(self.hits, self.n_conclusive));
         let what = match target_rule {
             Some(rule) => format!("the violation ({rule}) recurred"),
             None => "a violation occurred".to_owned(),
         };
-        let mut text = format!("{what} in {} of {} runs ({interval})\n", self.hits, self.decided);
-        if self.others > 0 {
-            text.push_str(&format!("{} other runs found a different violation\n", self.others));
+        let mut text =
+            format!("{what} in {} of {} runs ({interval})\n", self.hits, self.n_conclusive);
+        if self.n_other_violations > 0 {
+            text.push_str(&format!(
+                "{} other runs found a different violation\n",
+                self.n_other_violations
+            ));
         }
         if self.undecided > 0 {
             text.push_str(&format!("{} more runs were inconclusive\n", self.undecided));
@@ -492,23 +529,27 @@ mod tests {
     #[test]
     fn another_violation_is_not_the_one_that_is_looked_for() {
         let mut tally = ReplayTally::default();
-        assert!(tally.record_run(
+        assert!(tally.add_verdict(
             stored_verdict(Verdict::Invalid, "linearizability"),
             Some("linearizability")
         ));
         assert!(
             !tally
-                .record_run(stored_verdict(Verdict::Invalid, "trace T8"), Some("linearizability"))
+                .add_verdict(stored_verdict(Verdict::Invalid, "trace T8"), Some("linearizability"))
         );
-        assert!(!tally.record_run(
+        assert!(!tally.add_verdict(
             stored_verdict(Verdict::Valid, "linearizability"),
             Some("linearizability")
         ));
         assert!(
-            !tally.record_run(stored_verdict(Verdict::Vacuous, "vacuity"), Some("linearizability"))
+            !tally
+                .add_verdict(stored_verdict(Verdict::Vacuous, "vacuity"), Some("linearizability"))
         );
-        assert!(!tally.record_run(None, Some("linearizability")));
-        assert_eq!(tally, ReplayTally { hits: 1, others: 1, decided: 3, undecided: 2 });
+        assert!(!tally.add_verdict(None, Some("linearizability")));
+        assert_eq!(
+            tally,
+            ReplayTally { hits: 1, n_other_violations: 1, n_conclusive: 3, undecided: 2 }
+        );
         let text = tally.describe(Some("linearizability"));
         assert!(
             text.starts_with(
@@ -517,7 +558,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            ReplayTally::default().record_run(stored_verdict(Verdict::Invalid, "trace T8"), None),
+            ReplayTally::default().add_verdict(stored_verdict(Verdict::Invalid, "trace T8"), None),
             "any will do"
         );
     }

@@ -13,9 +13,9 @@ use squall_checker::history::mark::EndReason;
 use squall_checker::verdict::Verdict;
 use squall_nemeses::FaultMechanism;
 
-use super::self_test::warn_if_untested;
+use super::self_test::warn_if_self_test_not_passed;
 use super::tally::VerdictTally;
-use super::unsupported_faults::FaultRequest;
+use super::unsupported_faults::FaultRequestSource;
 use super::{check, exact, hold, live, network};
 use crate::campaign::{ChildRunSpec, RunPool};
 use crate::codec;
@@ -26,12 +26,12 @@ use crate::options::history_file::HistoryArgs;
 use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings, read_plan};
 use crate::options::program::{self, ProgramArgs};
 use crate::options::upgrade::UpgradeArgs;
-use crate::pack::{HostDescription, MACHINE_FORMAT_FIELD};
+use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD};
 use crate::parse::duration::parse_time_ms;
 use crate::plan::upgrade::UPGRADE_FORMAT;
 use crate::plan::{Plan, fault_info};
 use crate::report::formatting::inflect;
-use crate::report::hints::CompletedCommand;
+use crate::report::hints::ReportingSubcommand;
 use crate::report::stdout;
 use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
@@ -39,12 +39,12 @@ use crate::results::{CheckInput, RunDirectory};
 use crate::run::record::seal;
 use crate::sandbox::disks;
 use crate::sandbox::enter::{self, SandboxArgs, SandboxHandle};
-use crate::sandbox::groups::{CgroupKeeper, HostResources};
-use crate::seed::derived_seed;
+use crate::sandbox::groups::{CgroupManagerProcess, HostResources};
 use crate::seed::random_seed;
+use crate::seed::seed_for_run;
 use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
 
-/// What `squall run` takes.
+/// Arguments of `squall run`.
 #[derive(Debug, clap::Args)]
 pub(super) struct RunArgs {
     #[command(flatten)]
@@ -67,7 +67,12 @@ pub(super) struct RunArgs {
     out: PathBuf,
 
     /// Number of runs, each with its own seed derived from `--seed`; stops at the first violation
-    #[arg(long, value_name = "NUM", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = 1,
+            value_parser = clap::value_parser!(u32).range(1..=1_000_000)
+        )
+    ]
     runs: u32,
 
     /// Continue after a violation, and print the failure rate with its confidence interval
@@ -84,18 +89,23 @@ pub(super) struct RunArgs {
 
     /// How long to keep the frozen nodes for inspection when a terminal is attached; Ctrl-C ends
     /// the wait early
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time_ms, requires = "stop_on_violation")]
+    #[
+        arg(
+            long, value_name = "TIME", default_value = "10m", value_parser = parse_time_ms,
+            requires = "stop_on_violation"
+        )
+    ]
     hold: u64,
 
     /// Print the full report, with latencies, the effect of each fault, and node statistics
     #[arg(short, long)]
     verbose: bool,
 
-    /// Dies with the process that started it
+    /// Exit when the parent process exits
     #[arg(long, hide = true)]
     supervised: bool,
 
-    /// What `--faults` was, for a run whose plan is handed over by whoever repeats it
+    /// The original value of `--faults`, for a repeated run that is given its plan as a file
     #[arg(long, value_name = "KINDS", hide = true, requires = "plan")]
     asked: Option<String>,
 
@@ -104,20 +114,20 @@ pub(super) struct RunArgs {
     #[arg(long, conflicts_with_all = ["runs", "stop_on_violation", "upgrade_from", "pcap", "live"])]
     exact: bool,
 
-    /// Leaves to the process outside what can be done there: to judge, and to look at the program
+    /// Only record the run; the calling process checks the history and identifies the program
     #[arg(long, hide = true)]
     only_record: bool,
 
-    /// Examines the clients of a cluster file instead
+    /// Run the client self-test of a cluster file instead of testing the store
     #[arg(long, hide = true)]
     examine: bool,
 }
 
 impl RunArgs {
     /// Reads or generates the plan of the first run.
-    pub(super) fn first_plan(&self) -> Result<Plan> {
+    pub(super) fn plan_for_first_run(&self) -> Result<Plan> {
         match &self.plan {
-            Some(path) => self.plan_args.apply_system_override(read_plan(path)?),
+            Some(path) => self.plan_args.override_cluster_file(read_plan(path)?),
             None => self.plan_args.generate_plan(self.plan_args.seed.map_or_else(random_seed, Ok)?),
         }
     }
@@ -127,38 +137,40 @@ impl RunArgs {
         &self.out
     }
 
-    /// Prints the run's duration and, if the user chose the faults, which ones the generated plan
-    /// omits.
+    /// Prints notes before a run: its expected duration, and any faults that the user requested but
+    /// the generated plan leaves out.
     fn print_plan_notes(&self, plan: &Plan) {
         self.plan_args.print_expected_duration(plan);
         if self.plan.is_none() {
             self.plan_args.warn_about_short_faults(plan);
         }
         if self.plan.is_none() && !self.plan_args.has_default_faults() {
-            self.plan_args.explain_omitted_kinds(plan);
+            self.plan_args.print_omitted_faults_with_reasons(plan);
         }
     }
 
-    /// Lists the omitted faults at the end of a verbose run, if the user did not choose the faults.
-    fn print_omitted_defaults(&self, plan: &Plan) {
+    /// Prints the default faults that the plan left out. Does so only with `--verbose`, and only if
+    /// the user did not choose the faults.
+    fn print_omitted_default_faults(&self, plan: &Plan) {
         if self.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
-            self.plan_args.print_omitted_names(plan);
+            self.plan_args.print_omitted_fault_kinds(plan);
         }
     }
 
-    /// Returns how long nodes stay frozen at a violation: zero without a terminal, and `None`
-    /// without `--stop-on-violation`.
-    fn hold_ms(&self) -> Option<u64> {
+    /// Returns how long `--stop-on-violation` keeps the nodes frozen so that the user can inspect
+    /// them, or `None` without that option. The duration is 0 if stderr is not a terminal.
+    fn freeze_duration_ms(&self) -> Option<u64> {
         let has_terminal = std::io::stderr().is_terminal();
         self.stop_on_violation.then_some(if has_terminal { self.hold } else { 0 })
     }
 
-    /// Returns how the user requested the run's faults.
-    fn fault_request(&self) -> FaultRequest<'_> {
+    /// Returns the user's choice of faults: either the value of `--faults` or the path of a plan
+    /// file.
+    fn fault_selection(&self) -> FaultRequestSource<'_> {
         match (&self.plan, &self.asked) {
-            (Some(_), Some(faults)) => FaultRequest::Flag(faults),
-            (Some(path), None) => FaultRequest::Plan(path),
-            (None, _) => FaultRequest::Flag(self.plan_args.faults_spec()),
+            (Some(_), Some(faults)) => FaultRequestSource::Flag(faults),
+            (Some(path), None) => FaultRequestSource::Plan(path),
+            (None, _) => FaultRequestSource::Flag(self.plan_args.faults_spec()),
         }
     }
 }
@@ -171,7 +183,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if !args.verbose {
         stdout::enable_brief_output();
     }
-    let mut first = args.first_plan()?;
+    let mut first = args.plan_for_first_run()?;
     live::validate_live_flag(&first, args.live)?;
     let program = args.program.program_for_run(&first.system)?;
     if args.plan.is_none() {
@@ -179,14 +191,14 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     }
     if args.runs > 1 {
         args.print_plan_notes(&first);
-        let code = run_many(args, first.seed)?;
-        args.print_omitted_defaults(&first);
+        let code = run_repeatedly(args, first.seed)?;
+        args.print_omitted_default_faults(&first);
         return Ok(code);
     }
     if args.live {
         stdout::print_note(&format!("seed {}", first.seed));
         args.plan_args.print_expected_duration(&first);
-        return check_run(live::record(&first, &args.out)?);
+        return check_run_and_print_verdict(live::record_live_run(&first, &args.out)?);
     }
     if args.exact {
         args.print_plan_notes(&first);
@@ -206,14 +218,14 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     args.print_plan_notes(&first);
     print_plan_warnings(&first);
     drop(system);
-    let dir = record_run(&first, program, args, unsupported)?;
+    let dir = execute_run(&first, program, args, unsupported)?;
     if args.only_record {
         return Ok(exit::VALID);
     }
     // Print these notes before the verdict, since the output must end with the link to the report.
-    args.print_omitted_defaults(&first);
-    warn_if_untested(&args.out, &first);
-    check_run(dir)
+    args.print_omitted_default_faults(&first);
+    warn_if_self_test_not_passed(&args.out, &first);
+    check_run_and_print_verdict(dir)
 }
 
 /// Converts a failure to start the system into a usage error, since the user can fix it.
@@ -221,22 +233,22 @@ fn as_usage_error(error: anyhow::Error) -> anyhow::Error {
     if error.is::<UsageError>() { error } else { usage(format!("{error:#}"), "") }
 }
 
-pub(super) fn check_run(dir: RunDirectory) -> Result<u8> {
+pub(super) fn check_run_and_print_verdict(dir: RunDirectory) -> Result<u8> {
     let display_path = dir.display_path();
-    check::check_and_print(
+    check::check_and_print_verdict(
         &CheckInput::Folder(dir),
         &display_path,
         &HistoryArgs::default(),
         &CheckerArgs::default(),
         &check::CheckOutputArgs::default(),
-        CompletedCommand::Run,
+        ReportingSubcommand::Run,
     )
 }
 
-/// Runs the client self-test and returns its run directory. If the test did not finish, prints why
-/// and returns `None`.
-pub(super) fn record_self_test(args: &RunArgs, plan: &Plan) -> Result<Option<RunDirectory>> {
-    if plan.system.settings().is_external() {
+/// Starts a cluster, tests that its client programs work, and returns the run directory with the
+/// results. If the test does not finish, prints why and returns `None`.
+pub(super) fn run_client_self_test(args: &RunArgs, plan: &Plan) -> Result<Option<RunDirectory>> {
+    if plan.system.settings().is_existing_cluster() {
         return Err(usage(
             "the client self-test needs a cluster that Squall starts, but this one is already running",
             "write a cluster file that starts the same store (with a `run` command), and pass it \
@@ -247,11 +259,11 @@ pub(super) fn record_self_test(args: &RunArgs, plan: &Plan) -> Result<Option<Run
     let unsupported = network::select_network(&mut plan)?;
     let program = args.program.program_for_run(&plan.system)?;
     plan.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
-    let dir = record_run(&plan, program, args, unsupported)?;
-    if dir.client_check_result().is_file() {
+    let dir = execute_run(&plan, program, args, unsupported)?;
+    if dir.client_self_test_file().is_file() {
         return Ok(Some(dir));
     }
-    check_run(dir).map(|_| None)
+    check_run_and_print_verdict(dir).map(|_| None)
 }
 
 /// Maximum number of nodes per CPU. Traffic grows quadratically with the cluster size, and beyond
@@ -273,11 +285,11 @@ fn validate_cluster_size(nodes: u32) -> Result<()> {
 }
 
 /// Executes one run in a sandbox and records its history, without checking it.
-fn record_run(
+fn execute_run(
     plan: &Plan,
     program: Option<TestedProgram>,
     args: &RunArgs,
-    unsupported: BTreeMap<String, String>,
+    unsupported_faults: BTreeMap<String, String>,
 ) -> Result<RunDirectory> {
     let dir = RunDirectory::create(&args.out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
@@ -293,19 +305,20 @@ fn record_run(
         .with_context(|| format!("cannot write {}", dir.plan().display()))?;
     // The process inside the sandbox starts the program named in this file.
     program.as_ref().map_or(Ok(()), |program| save_program(&dir, program))?;
-    versioned_json::write(&dir.machine(), MACHINE_FORMAT_FIELD, &HostDescription::current())
-        .with_context(|| format!("cannot write {}", dir.machine().display()))?;
+    versioned_json::write(&dir.machine_info(), MACHINE_FORMAT_FIELD, &HostMachineInfo::current())
+        .with_context(|| format!("cannot write {}", dir.machine_info().display()))?;
     if let Some(upgrade) = args.upgrade.resolve_upgrade(&plan.system)? {
-        versioned_json::write(&dir.upgrade(), UPGRADE_FORMAT, &upgrade)
-            .with_context(|| format!("cannot write {}", dir.upgrade().display()))?;
+        versioned_json::write(&dir.upgrade_info_file(), UPGRADE_FORMAT, &upgrade)
+            .with_context(|| format!("cannot write {}", dir.upgrade_info_file().display()))?;
     }
-    let keeper = CgroupKeeper::start(&plan.fault_kinds(), &dir.name())?;
-    let mut provided = keeper.as_ref().map(|keeper| keeper.provided().clone()).unwrap_or_default();
+    let keeper = CgroupManagerProcess::start(&plan.fault_kinds(), &dir.name())?;
+    let mut provided =
+        keeper.as_ref().map(|keeper| keeper.host_resources().clone()).unwrap_or_default();
     provided.no_disks = plan.needs_disks().then(disks::unavailable_reason).flatten();
     let no_disks = unsupported_disk_faults(plan, provided.no_disks.as_deref());
-    provided.left_out.extend(no_disks.into_iter().chain(unsupported));
+    provided.left_out.extend(no_disks.into_iter().chain(unsupported_faults));
     if let Some(refusal) =
-        args.fault_request().unsupported_error(&plan.fault_kinds(), &provided.left_out)
+        args.fault_selection().unsupported_error(&plan.fault_kinds(), &provided.left_out)
     {
         // Nothing was recorded, so the directory is of no use.
         dir.discard();
@@ -313,25 +326,25 @@ fn record_run(
     }
     print_unsupported_faults(&provided.left_out);
     let orders = SandboxArgs {
-        hold_ms: args.hold_ms(),
+        hold_ms: args.freeze_duration_ms(),
         provided: (provided != HostResources::default()).then(|| codec::to_json(&provided)),
         examine: args.examine,
     };
-    let guardian = SandboxHandle::launch(&root, &orders, hold::print_instructions)?;
-    let doctor = (!args.only_record).then(|| spawn_doctor(&dir)).flatten();
+    let guardian = SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?;
+    let doctor = (!args.only_record).then(|| spawn_host_diagnostics(&dir)).flatten();
     let default_program =
-        (program.is_none() && !args.only_record).then(|| spawn_program_lookup(plan));
+        (program.is_none() && !args.only_record).then(|| identify_program_in_background(plan));
     let sandbox_exit = guardian.wait()?;
-    dir.release_space();
+    dir.free_preallocated_space();
     image::users::reclaim_ownership(&root).context("cannot take ownership of the nodes' files")?;
-    if let Some(Err(error)) = keeper.map(CgroupKeeper::end) {
+    if let Some(Err(error)) = keeper.map(CgroupManagerProcess::end) {
         stdout::print_note(&format!("{error:#}"));
     }
-    stop_doctor(doctor);
+    stop_host_diagnostics(doctor);
     let default_program =
         default_program.and_then(|default_program| default_program.join().ok()?.ok());
     if let Some(program) = program.or(default_program) {
-        save_program(&dir, &with_serving_process(program, &dir, plan))?;
+        save_program(&dir, &with_listening_process(program, &dir, plan))?;
     }
     let why = if sandbox_exit.last_words.is_empty() {
         format!("the sandbox process exited with {}", sandbox_exit.ended.status)
@@ -355,26 +368,32 @@ fn record_run(
     Ok(dir)
 }
 
-/// Identifies the system's default program on a background thread during the run.
-fn spawn_program_lookup(plan: &Plan) -> JoinHandle<Result<TestedProgram>> {
+/// Spawns a thread that identifies the database program under test, for when the user named none.
+/// The run proceeds meanwhile.
+fn identify_program_in_background(plan: &Plan) -> JoinHandle<Result<TestedProgram>> {
     let system = plan.system.clone();
     std::thread::spawn(move || TestedProgram::default_for(&system))
 }
 
-/// Adds to `program` the process that it started to serve clients, if a node recorded one.
-fn with_serving_process(program: TestedProgram, dir: &RunDirectory, plan: &Plan) -> TestedProgram {
-    let files = plan.node_names().into_iter().map(|node| dir.node(&node).serving_program());
+/// Returns `program` with details of the process that actually listened on a node's port, if a node
+/// recorded them. That process may be one that `program` started.
+fn with_listening_process(
+    program: TestedProgram,
+    dir: &RunDirectory,
+    plan: &Plan,
+) -> TestedProgram {
+    let files = plan.node_names().into_iter().map(|node| dir.node(&node).server_process_file());
     let mut found = files
         .filter_map(|file| versioned_json::read::<ListeningProcess>(&file, SERVING_FORMAT).ok()?);
     match found.next() {
-        Some(serving) => program.with_listener(serving),
+        Some(serving) => program.with_listening_process(serving),
         None => program,
     }
 }
 
 fn save_program(dir: &RunDirectory, program: &TestedProgram) -> Result<()> {
-    versioned_json::write(&dir.program(), PROGRAM_FORMAT, program)
-        .with_context(|| format!("cannot write {}", dir.program().display()))
+    versioned_json::write(&dir.program_info_file(), PROGRAM_FORMAT, program)
+        .with_context(|| format!("cannot write {}", dir.program_info_file().display()))
 }
 
 /// Prints the faults that this machine does not support, with one line per reason.
@@ -389,9 +408,10 @@ fn print_unsupported_faults(unsupported: &BTreeMap<String, String>) {
     }
 }
 
-/// Returns the plan's disk faults, each with `reason`, if Squall's file system cannot be mounted.
-fn unsupported_disk_faults(plan: &Plan, reason: Option<&str>) -> BTreeMap<String, String> {
-    let Some(why) = reason else { return BTreeMap::new() };
+/// Maps each kind of disk fault in the plan to `mount_error`, the reason why Squall's
+/// fault-injecting file system cannot be mounted. The map is empty if there is no such error.
+fn unsupported_disk_faults(plan: &Plan, mount_error: Option<&str>) -> BTreeMap<String, String> {
+    let Some(why) = mount_error else { return BTreeMap::new() };
     let need_disks =
         |kind: &&str| fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Disks);
     plan.fault_kinds()
@@ -401,10 +421,10 @@ fn unsupported_disk_faults(plan: &Plan, reason: Option<&str>) -> BTreeMap<String
         .collect()
 }
 
-/// Spawns `squall doctor` to save a machine report with the run. It takes 0.1 s, while the cluster
-/// starts.
-fn spawn_doctor(dir: &RunDirectory) -> Option<Child> {
-    let file = std::fs::File::create(dir.doctor()).ok()?;
+/// Starts `squall doctor` in the background, to save a report on this machine in the run directory.
+/// It takes 0.1 s, and overlaps with the start of the cluster.
+fn spawn_host_diagnostics(dir: &RunDirectory) -> Option<Child> {
+    let file = std::fs::File::create(dir.doctor_report()).ok()?;
     Command::new("/proc/self/exe")
         .args(["doctor", "--json", "--of-run"])
         .stdin(Stdio::null())
@@ -414,32 +434,32 @@ fn spawn_doctor(dir: &RunDirectory) -> Option<Child> {
         .ok()
 }
 
-fn stop_doctor(doctor: Option<Child>) {
-    if let Some(mut doctor) = doctor {
+fn stop_host_diagnostics(process: Option<Child>) {
+    if let Some(mut process) = process {
         // Its own timeouts are far shorter than any run, so it has normally exited by now.
-        let _ = doctor.kill();
-        let _ = doctor.wait();
+        let _ = process.kill();
+        let _ = process.wait();
     }
 }
 
-/// Executes several runs, each in its own process, and stops at the first violation unless
-/// `--keep-going` is set. Their verdicts are merged like those of rules.
-fn run_many(args: &RunArgs, first_seed: u64) -> Result<u8> {
+/// Executes several runs, each in its own process, and returns the exit code of the most severe
+/// verdict. Stops at the first violation unless `--keep-going` is set.
+fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
     let mut runs = VerdictTally::default();
     let mut pool = RunPool::new()?;
     for number in 0..args.runs {
         let plan = match &args.plan {
-            Some(path) => args.plan_args.apply_system_override(read_plan(path)?)?,
+            Some(path) => args.plan_args.override_cluster_file(read_plan(path)?)?,
             None => {
                 let mut plan =
-                    args.plan_args.generate_plan(derived_seed(first_seed, number.into()))?;
-                let program = args.program.named_program(&plan.system)?;
+                    args.plan_args.generate_plan(seed_for_run(first_seed, number.into()))?;
+                let program = args.program.program_from_flag(&plan.system)?;
                 args.upgrade.add_to_plan(&mut plan, program.as_ref())?;
                 plan
             }
         };
         stdout::print_note(&format!("run {} of {}, seed {}", number + 1, args.runs, plan.seed));
-        pool.start_with_terminal((), args.out.clone(), child_run_spec(&plan, args))?;
+        pool.spawn_with_inherited_output((), args.out.clone(), child_run_spec(&plan, args))?;
         let Some(ended) = pool.wait_next()? else { break };
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
         if ended.interrupted {
@@ -477,7 +497,8 @@ fn run_many(args: &RunArgs, first_seed: u64) -> Result<u8> {
     Ok(exit::code_for_verdict(runs.overall_verdict(), false))
 }
 
-/// Builds the arguments and plan for one child run of `--runs`.
+/// Returns the plan and command-line arguments for a child process. With `--runs`, each run has its
+/// own process.
 fn child_run_spec(plan: &Plan, args: &RunArgs) -> ChildRunSpec {
     let hold = args
         .stop_on_violation
@@ -492,7 +513,7 @@ fn child_run_spec(plan: &Plan, args: &RunArgs) -> ChildRunSpec {
     ChildRunSpec {
         args: run_args.map(Into::into).collect(),
         plan: Some(plan.to_json()),
-        hold_time: Duration::from_millis(if args.stop_on_violation { args.hold } else { 0 }),
+        freeze_time: Duration::from_millis(if args.stop_on_violation { args.hold } else { 0 }),
         ..ChildRunSpec::default()
     }
 }

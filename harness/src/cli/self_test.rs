@@ -22,17 +22,19 @@ use crate::systems::recovery_times::StoreRecoveryTimes;
 /// File in the results directory that lists the hashes of the cluster files that passed.
 const PASSED_FILE: &str = ".examined";
 
-/// An examination is a run without faults and load.
+/// Arguments of the client self-test, which is a run without faults or load.
 #[derive(Debug, clap::Parser)]
 struct SelfTestCli {
     #[command(flatten)]
     run: RunArgs,
 }
 
-/// Default time allowed for a restart or a failover, unless the store is known to be slow.
-const WAIT_MS: u64 = 45_000;
+/// How long the self-test waits by default for a restart or a failover. A store that is known to be
+/// slow gets extra time.
+const DEFAULT_RECOVERY_TIMEOUT_MS: u64 = 45_000;
 
-/// Runs the client self-test of a cluster file and prints the results. `wait_ms` is `--wait`.
+/// Tests that the client programs of a cluster file work, and prints the results. `wait_ms` is the
+/// time allowed for a restart or a failover.
 pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u8> {
     let argv = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
     let file = file
@@ -43,18 +45,18 @@ pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Re
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
     let argv = argv.into_iter().chain([file.as_str()]);
     let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
-    let mut plan = run.first_plan()?;
+    let mut plan = run.plan_for_first_run()?;
     let allowance_ms =
-        plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::step_allowance_ms);
-    let wait_ms = wait_ms.unwrap_or(WAIT_MS + allowance_ms);
+        plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms);
+    let wait_ms = wait_ms.unwrap_or(DEFAULT_RECOVERY_TIMEOUT_MS + allowance_ms);
     plan.timing.recovery_bound_ms = wait_ms;
     plan.timing.start_bound_ms = plan.timing.start_bound_ms.max(wait_ms);
     stdout::print_note(&format!(
         "expected duration: 15 s, plus a restart and a failover of at most {} s each",
         wait_ms.div_ceil(1_000)
     ));
-    let Some(dir) = run::record_self_test(&run, &plan)? else { return Ok(exit::HARNESS_ERROR) };
-    let text = fs::read_to_string(dir.client_check_result())
+    let Some(dir) = run::run_client_self_test(&run, &plan)? else { return Ok(exit::HARNESS_ERROR) };
+    let text = fs::read_to_string(dir.client_self_test_file())
         .context("cannot read the results of the client self-test")?;
     let results: Vec<SelfTestStep> =
         codec::from_json(&text).context("cannot read the results of the client self-test")?;
@@ -64,19 +66,19 @@ pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Re
         results.iter().for_each(|results| stdout::print(&format!("{results}\n")));
     }
     stdout::print_note(&format!("the nodes' logs are in {}", dir.display_path().display()));
-    if results.iter().any(SelfTestStep::is_wrong) {
+    if results.iter().any(SelfTestStep::has_failed) {
         return Ok(exit::INVALID);
     }
-    if results.iter().any(SelfTestStep::is_untested) {
+    if results.iter().any(SelfTestStep::could_not_run) {
         stdout::print_note(
             "the client self-test found no problems, but could not complete every check",
         );
         return Ok(exit::UNKNOWN);
     }
-    record_pass(run.results_dir(), &plan)
+    record_self_test_passed(run.results_dir(), &plan)
         .context("cannot record that the client self-test passed")?;
     if !json {
-        let unobserved = results.iter().filter(|results| results.is_unobserved());
+        let unobserved = results.iter().filter(|results| results.had_nothing_to_check());
         let unobserved: Vec<&str> = unobserved.map(|results| &*results.tried).collect();
         stdout::print(&match &unobserved[..] {
             [] => {
@@ -92,9 +94,9 @@ pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Re
 }
 
 /// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.
-pub(super) fn warn_if_untested(out: &Path, plan: &Plan) {
+pub(super) fn warn_if_self_test_not_passed(results_dir: &Path, plan: &Plan) {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return };
-    let passed = fs::read_to_string(out.join(PASSED_FILE)).unwrap_or_default();
+    let passed = fs::read_to_string(results_dir.join(PASSED_FILE)).unwrap_or_default();
     if !passed.lines().any(|line| line == cluster_fingerprint(plan)) {
         stdout::print_note(&format!(
             "the clients of {} have not passed the self-test yet; run it with `squall doctor FILE`",
@@ -103,14 +105,16 @@ pub(super) fn warn_if_untested(out: &Path, plan: &Plan) {
     }
 }
 
-fn record_pass(out: &Path, plan: &Plan) -> std::io::Result<()> {
-    fs::create_dir_all(out)?;
-    let mut file = fs::File::options().create(true).append(true).open(out.join(PASSED_FILE))?;
+fn record_self_test_passed(results_dir: &Path, plan: &Plan) -> std::io::Result<()> {
+    fs::create_dir_all(results_dir)?;
+    let mut file =
+        fs::File::options().create(true).append(true).open(results_dir.join(PASSED_FILE))?;
     writeln!(file, "{}", cluster_fingerprint(plan))
 }
 
-/// Hashes the cluster file and the programs that it names. Restart and failover times are excluded,
-/// since they do not affect the clients and the self-test itself suggests them.
+/// Hashes the cluster file and the programs that it names, to recognise a setup that has passed the
+/// self-test. The hash ignores the restart and failover timeouts: they do not affect the clients,
+/// and the self-test itself suggests new values for them.
 fn cluster_fingerprint(plan: &Plan) -> String {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return String::new() };
     let mut cluster = settings.cluster.clone();

@@ -10,7 +10,7 @@ use crate::exit;
 use crate::report::serve;
 use crate::report::stdout;
 
-/// What `squall serve` takes.
+/// Arguments of `squall serve`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ServeArgs {
     /// Directory that contains the saved runs

@@ -7,7 +7,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use super::Cli;
 
-/// The ids of the common arguments in the order shown, each with a description that fits one line.
+/// The arguments that `squall run -h` lists, in order, as (clap argument ID, one-line description).
 const COMMON: &[(&str, &str)] = &[
     ("system", "A cluster file, or quorum, raft or etcd [default: ./squall.toml]"),
     ("time", "Length of the run, such as 30s or 2m [default: 15s]"),
@@ -27,8 +27,8 @@ const COMMON: &[(&str, &str)] = &[
 const FOOTER: &str = "Without a cluster file, Squall tests its built-in `quorum` store.\n\
                       Use `squall run --help` to see all options.";
 
-/// Returns a command whose help is the summary, if parsing ended because of `squall run -h`.
-pub(super) fn summary_if_requested(error: &clap::Error, argv: &[String]) -> Option<Command> {
+/// If the user typed `squall run -h`, returns a clap command that prints the one-screen help.
+pub(super) fn short_help_if_requested(error: &clap::Error, argv: &[String]) -> Option<Command> {
     let flag = argv.iter().find(|arg| ["-h", "--help"].contains(&arg.as_str()))?;
     if error.kind() != ErrorKind::DisplayHelp || argv.get(1)? != "run" || flag != "-h" {
         return None;

@@ -13,7 +13,7 @@ use crate::options::history_file::{self, HistoryArgs};
 use crate::report::formatting::{escape_text, format_count};
 use crate::report::{operation_at, stdout};
 
-/// What `squall show` takes.
+/// Arguments of `squall show`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ShowArgs {
     /// Run directory or history file; `latest` is the most recent run
@@ -27,7 +27,12 @@ pub(super) struct ShowArgs {
 
     /// Instead of printing an operation, show the nodes' files and logs as they were at this time
     /// on the report's timeline, such as `5.5s`. Requires a run recorded with `--exact`
-    #[arg(long, value_name = "TIME", value_parser = exact::parse_moment_ms, conflicts_with = "number")]
+    #[
+        arg(
+            long, value_name = "TIME", value_parser = exact::parse_moment_ms,
+            conflicts_with = "number"
+        )
+    ]
     at: Option<u64>,
 
     /// Directory that contains the saved runs and `latest`
@@ -42,7 +47,7 @@ pub(super) struct ShowArgs {
 pub(super) fn run_show(args: &ShowArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     if let (Some(at_ms), Some(dir)) = (args.at, input.run_dir()) {
-        return exact::show_files_at(dir, &args.out, at_ms);
+        return exact::extract_node_files_at(dir, &args.out, at_ms);
     }
     let Some(number) = args.number else {
         return Err(usage(
@@ -50,7 +55,7 @@ pub(super) fn run_show(args: &ShowArgs) -> Result<u8> {
             "pass a run directory instead",
         ));
     };
-    let history = history_file::read_history(&input.history(), &args.history)?;
+    let history = history_file::read_history(&input.history_path(), &args.history)?;
     let Some(operation) = operation_at(&history, number) else {
         return Err(usage(
             format!("unknown operation {number}"),

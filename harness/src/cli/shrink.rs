@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::campaign::replay::levels;
-use crate::campaign::replay::original::{OriginalRun, OriginalViolation};
+use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
 use crate::campaign::shrink::report;
 use crate::campaign::shrink::{self, Options, ShrinkHint};
 use crate::exit::{self, usage};
@@ -19,7 +19,7 @@ use crate::results::saved_verdict::SavedVerdict;
 use crate::sandbox::enter::die_with_parent;
 use crate::sim;
 
-/// What `squall shrink` takes.
+/// Arguments of `squall shrink`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ShrinkArgs {
     /// Run directory, run archive or history file that shows the violation; `latest` is the most
@@ -78,13 +78,14 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         }
     }
     let input = history_file::resolve_input(&args.input, &args.out)?;
-    let violation = OriginalViolation::require_from_run(&input, &args.history)?;
-    let mut original = OriginalRun::load(&input, &args.history, &args.with)?;
+    let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
+    let mut original = RunToReplay::load(&input, &args.history, &args.with)?;
     original.omissions.iter().for_each(|what| {
         stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
     if args.simulator {
-        sim::check_supported(&original.plan).map_err(|why| usage(why, "remove `--simulator`"))?;
+        sim::ensure_plan_can_be_simulated(&original.plan)
+            .map_err(|why| usage(why, "remove `--simulator`"))?;
         let refusals = sim::unsupported_faults(&original.plan);
         refusals.iter().for_each(|(kind, why)| {
             stdout::print_note(&format!("omitted the fault {kind}: {why}"))
@@ -95,27 +96,27 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let run = run.file_name().unwrap_or_default().display().to_string();
     let n_cpus = std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
     let to = args.to.clone().unwrap_or_else(|| args.out.join(format!("shrink-{run}")));
-    let first_group = violation.group(&original.plan);
+    let first_group = violation.failure_group_name(&original.plan);
     let stored = input.run_dir().and_then(SavedVerdict::from_run_dir);
     let root_group =
         stored.and_then(|stored| group::classify_failure(original.plan.system.name(), &stored));
     let root_group = root_group.map_or_else(|| first_group.clone(), |(group, _)| group);
     let options = Options {
         // A shrink that began with the client-visible violation resumes with the same target.
-        target_group: if shrink::saved_target_group(&to).as_ref() == Some(&first_group) {
+        target_group: if shrink::read_target_failure_group(&to).as_ref() == Some(&first_group) {
             first_group
         } else {
             root_group
         },
-        triggered: match args.simulator {
+        triggered_variants: match args.simulator {
             // The simulator does not support event-triggered faults.
             true => Vec::new(),
-            false => levels::triggered_variants(&original.plan, &input, &args.history)?,
+            false => levels::event_triggered_plans(&original.plan, &input, &args.history)?,
         },
         hint: input.run_dir().map(ShrinkHint::from_run).unwrap_or_default(),
         run_args: match args.simulator {
             true => Vec::new(),
-            false => original.program_args(&args.program, &input)?,
+            false => original.select_program_under_test(&args.program, &input)?,
         },
         simulated: args.simulator,
         plan: original.plan,

@@ -7,21 +7,21 @@ use anyhow::{Context, Result};
 use squall_checker::verdict::Verdict;
 
 use super::interrupt::InterruptHandler;
-use super::unsupported_faults::FaultRequest;
+use super::unsupported_faults::FaultRequestSource;
 use crate::checking;
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::plan::{PlanArgs, parse_run_args, plan_from_args, read_plan};
 use crate::plan::Plan;
 use crate::report::stdout;
-use crate::seed::derived_seed;
 use crate::seed::random_seed;
+use crate::seed::seed_for_run;
 use crate::sim;
 use crate::sim::explore::{self, simulate_in_parallel};
 use crate::sim::report::{self as report, SimCampaignSummary};
 use crate::systems::SYSTEMS;
 
-/// What `squall sim` takes.
+/// Arguments of `squall sim`.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "SYSTEM can also be a plan file: `squall sim plan.json`.\nEach run has its own seed, and \
@@ -32,7 +32,12 @@ pub(super) struct SimArgs {
     plan_args: PlanArgs,
 
     /// Number of runs, each with its own seed derived from `--seed`
-    #[arg(long, value_name = "NUM", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = 1_000,
+            value_parser = clap::value_parser!(u64).range(1..=1_000_000_000)
+        )
+    ]
     runs: u64,
 
     /// Number of runs to execute in parallel [default: number of CPUs]
@@ -46,7 +51,8 @@ pub(super) struct SimArgs {
 
 /// The source of the plans that `squall sim` runs.
 enum SimPlanSource<'a> {
-    /// A plan file, whose schedule is rerun with different operations, delays and targets.
+    /// A plan loaded from a file. Every run uses its fault schedule, but with different operations,
+    /// delays and fault targets.
     Plan(Box<Plan>),
     /// Command-line options, from which each seed generates its own schedule.
     Generated(&'a PlanArgs),
@@ -86,11 +92,12 @@ impl SimPlanSource<'_> {
         }
     }
 
-    /// Rejects a plan that the simulator cannot run, and prints the generated faults that it omits.
-    fn validate(&self, first: &Plan) -> Result<()> {
-        sim::check_supported(first)
+    /// Checks that the simulator can run the plan. A fault that cannot be simulated is an error if
+    /// the user asked for it explicitly; otherwise a note says that it is left out.
+    fn validate(&self, first_plan: &Plan) -> Result<()> {
+        sim::ensure_plan_can_be_simulated(first_plan)
             .map_err(|why| usage(why, "use `squall run` to test on a real cluster"))?;
-        let refusals = sim::unsupported_faults(first);
+        let refusals = sim::unsupported_faults(first_plan);
         let reasons: Vec<String> =
             refusals.iter().map(|(kind, why)| format!("{kind}: {why}")).collect();
         match self {
@@ -100,8 +107,8 @@ impl SimPlanSource<'_> {
                 "run the plan on a real cluster with `squall run --plan`, or remove these faults",
             )),
             SimPlanSource::Generated(args) => {
-                if let Some(refusal) = FaultRequest::Flag(args.faults_spec())
-                    .unsupported_error(&first.fault_kinds(), &refusals)
+                if let Some(refusal) = FaultRequestSource::Flag(args.faults_spec())
+                    .unsupported_error(&first_plan.fault_kinds(), &refusals)
                 {
                     return Err(refusal);
                 }
@@ -128,14 +135,14 @@ pub(super) fn run_sim(args: &SimArgs) -> Result<u8> {
         SimCampaignSummary::new(first.system.name(), single_run_command(std::env::args().skip(1)));
     let mut error = None;
     interrupt.run_interruptible(|| {
-        let plan = |number| source.plan(derived_seed(seed, number));
+        let plan = |number| source.plan(seed_for_run(seed, number));
         simulate_in_parallel(
             0..args.runs,
             jobs,
             || interrupt.poll_stop(),
             plan,
             |number, outcome| match outcome {
-                Ok(outcome) => explored.add_run(number, derived_seed(seed, number), outcome),
+                Ok(outcome) => explored.add_run(number, seed_for_run(seed, number), outcome),
                 // This seed's fault schedule may not fit, even though the first seed's did.
                 Err(why) => error = Some(why),
             },
@@ -153,8 +160,8 @@ pub(super) fn run_sim(args: &SimArgs) -> Result<u8> {
     Ok(exit::code_for_verdict(explored.verdict(), explored.n_runs() < args.runs))
 }
 
-/// Returns the command that repeats one run, apart from its seed: `argv` without the options that
-/// apply to many runs.
+/// Returns `argv` as a shell command without `--runs`, `--jobs`, `--out` and `--seed`. Adding a
+/// seed to it repeats a single run of the batch.
 fn single_run_command(argv: impl Iterator<Item = String>) -> String {
     const BATCH_OPTIONS: [&str; 4] = ["--runs", "--jobs", "--out", "--seed"];
     let (mut args, mut is_value) = (vec!["squall".to_owned()], false);
@@ -174,7 +181,7 @@ fn single_run_command(argv: impl Iterator<Item = String>) -> String {
 /// Reads the arguments of runs from stdin, one JSON list per line, and writes each simulated
 /// outcome as a line. This runs in its own process, so that a hung state machine affects nothing
 /// else.
-pub(super) fn serve_batch() -> Result<u8> {
+pub(super) fn run_batch_worker() -> Result<u8> {
     crate::sandbox::enter::die_with_parent()?;
     // Lower the priority, so that concurrent real runs are not delayed.
     let _ = rustix::process::nice(19);

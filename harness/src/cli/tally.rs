@@ -22,12 +22,13 @@ pub(super) struct VerdictTally {
 }
 
 impl VerdictTally {
-    /// Records the verdict of the latest run in `out`.
-    pub(super) fn record_run(&mut self, verdict: Verdict, seed: u64, out: &Path) {
+    /// Records the verdict of a finished run. The `latest` link in `results_dir` must point to that
+    /// run.
+    pub(super) fn record_run(&mut self, verdict: Verdict, seed: u64, results_dir: &Path) {
         *self.counts.entry(verdict).or_default() += 1;
         if verdict != Verdict::Valid {
-            let name = std::fs::read_link(out.join(LATEST)).ok();
-            self.not_valid.push((verdict, seed, name.map(|name| out.join(name))));
+            let name = std::fs::read_link(results_dir.join(LATEST)).ok();
+            self.not_valid.push((verdict, seed, name.map(|name| results_dir.join(name))));
         }
     }
 

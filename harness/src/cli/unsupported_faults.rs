@@ -9,16 +9,16 @@ use anyhow::Error;
 
 use crate::exit::usage;
 
-/// The way in which the user requested a run's faults.
+/// The source of a run's faults: the `--faults` option or a plan file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FaultRequest<'a> {
+pub(super) enum FaultRequestSource<'a> {
     /// The value of `--faults`: a list of fault kinds or profiles.
     Flag(&'a str),
     /// The path of a plan file, where `-` is standard input.
     Plan(&'a Path),
 }
 
-impl FaultRequest<'_> {
+impl FaultRequestSource<'_> {
     /// Returns the error that prevents a run with these fault `kinds`, or `None` if it may proceed.
     /// `unsupported` maps each kind that the machine lacks to the reason.
     pub(super) fn unsupported_error(
@@ -26,8 +26,9 @@ impl FaultRequest<'_> {
         kinds: &BTreeSet<&str>,
         unsupported: &BTreeMap<String, String>,
     ) -> Option<Error> {
-        if let FaultRequest::Flag(faults) = self
-            && let Some((kind, why)) = unsupported.iter().find(|(kind, _)| is_named(faults, kind))
+        if let FaultRequestSource::Flag(faults) = self
+            && let Some((kind, why)) =
+                unsupported.iter().find(|(kind, _)| lists_fault_kind(faults, kind))
         {
             return Some(usage(format!("--faults {kind}: {why}"), ""));
         }
@@ -35,9 +36,9 @@ impl FaultRequest<'_> {
             return None;
         }
         let source = match self {
-            FaultRequest::Flag(faults) => format!("--faults {faults}"),
-            FaultRequest::Plan(path) if *path == Path::new("-") => "the plan".into(),
-            FaultRequest::Plan(path) => format!("the plan `{}`", path.display()),
+            FaultRequestSource::Flag(faults) => format!("--faults {faults}"),
+            FaultRequestSource::Plan(path) if *path == Path::new("-") => "the plan".into(),
+            FaultRequestSource::Plan(path) => format!("the plan `{}`", path.display()),
         };
         Some(usage(
             format!(
@@ -50,8 +51,8 @@ impl FaultRequest<'_> {
 }
 
 /// Returns whether the value of `--faults` names `kind` explicitly.
-fn is_named(faults: &str, kind: &str) -> bool {
-    faults.split(',').any(|name| name.trim() == kind)
+fn lists_fault_kind(faults_arg: &str, kind: &str) -> bool {
+    faults_arg.split(',').any(|name| name.trim() == kind)
 }
 
 /// Lists the fault kinds grouped by reason, as in `cpu: why; eio, fsync: why`.
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     fn assert_error(
-        request: FaultRequest<'_>,
+        request: FaultRequestSource<'_>,
         kinds: &[&str],
         unsupported: &[(&str, &str)],
         expected: Option<&str>,
@@ -86,13 +87,13 @@ mod tests {
     fn a_run_that_would_lose_every_fault_is_refused_with_the_reasons() {
         let no_disk = [("eio", "no disk"), ("torn", "no disk"), ("cpu", "no group")];
         assert_error(
-            FaultRequest::Flag("disk"),
+            FaultRequestSource::Flag("disk"),
             &["torn", "eio"],
             &no_disk,
             Some("--faults disk: this machine supports none of these faults: eio, torn: no disk"),
         );
         assert_error(
-            FaultRequest::Plan(Path::new("p.toml")),
+            FaultRequestSource::Plan(Path::new("p.toml")),
             &["torn", "cpu", "eio"],
             &no_disk,
             Some(
@@ -103,21 +104,26 @@ mod tests {
 
     #[test]
     fn a_run_that_keeps_some_faults_or_requests_none_proceeds() {
-        assert_error(FaultRequest::Flag("all"), &["cpu", "kill"], &[("cpu", "no group")], None);
         assert_error(
-            FaultRequest::Plan(Path::new("-")),
+            FaultRequestSource::Flag("all"),
             &["cpu", "kill"],
             &[("cpu", "no group")],
             None,
         );
-        assert_error(FaultRequest::Flag("none"), &[], &[], None);
-        assert_error(FaultRequest::Flag("storm"), &["kill"], &[], None);
+        assert_error(
+            FaultRequestSource::Plan(Path::new("-")),
+            &["cpu", "kill"],
+            &[("cpu", "no group")],
+            None,
+        );
+        assert_error(FaultRequestSource::Flag("none"), &[], &[], None);
+        assert_error(FaultRequestSource::Flag("storm"), &["kill"], &[], None);
     }
 
     #[test]
     fn a_kind_that_was_named_is_not_left_out() {
         assert_error(
-            FaultRequest::Flag("kill, cpu"),
+            FaultRequestSource::Flag("kill, cpu"),
             &["cpu", "kill"],
             &[("cpu", "no group")],
             Some("--faults cpu: no group"),

@@ -6,7 +6,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::Cli;
 use crate::parse::database;
 
-/// Options borrowed from other commands or tools, as `(command, option, tip)`.
+/// Tips for options that users pass to a command that does not have them, such as `--budget` to
+/// `run`. Each entry is `(command, option, tip)`.
 const MISPLACED_OPTIONS: [(&str, &str, &str); 5] = [
     (
         "compare",

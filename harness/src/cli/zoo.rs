@@ -13,7 +13,7 @@ use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
 use crate::seed::random_seed;
 
-/// What `squall zoo` takes.
+/// Arguments of `squall zoo`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ZooArgs {
     /// Comma-separated planted bugs to look for; see `squall list bugs` [default: all]
@@ -82,7 +82,7 @@ pub(super) fn run_zoo(args: &ZooArgs) -> Result<u8> {
         jobs: args.jobs.map_or(cores * 3, usize::from),
         folder: dir.clone(),
     };
-    let result = zoo::run_zoo_with_hints(&options, args.hints)
+    let result = zoo::run_zoo_session(&options, args.hints)
         // Remove the empty directory if the session never started.
         .inspect_err(|_| drop(std::fs::remove_dir(&dir)))?;
     stdout::print(if args.json { &result.json } else { &result.text });
@@ -95,7 +95,8 @@ pub(super) fn run_zoo(args: &ZooArgs) -> Result<u8> {
     })
 }
 
-/// Creates the session's results directory, named after the time and the seed.
+/// Creates the results directory for one invocation of `squall zoo`, named after the time and the
+/// seed.
 fn create_results_dir(out: &Path, seed: u64) -> Result<PathBuf> {
     let dir = out.join(format!("zoo-{}-seed{seed}", Utc::now().format("%Y%m%dT%H%M%SZ")));
     std::fs::create_dir_all(out).and_then(|()| std::fs::create_dir(&dir)).map_err(|error| {

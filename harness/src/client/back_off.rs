@@ -37,7 +37,7 @@ impl BackOff {
     }
 
     /// Returns a random pause before the next attempt, or `None` if the last one reached its node.
-    pub fn pause(&mut self) -> Option<Duration> {
+    pub fn next_delay(&mut self) -> Option<Duration> {
         let doublings = self.misses.checked_sub(1)?;
         let bound_ms = BACK_OFF_MS_FIRST
             .checked_shl(doublings.min(16))
@@ -61,10 +61,10 @@ mod tests {
         let pauses = |client_index: u32| {
             let mut back_off = BackOff::new(7, client_index);
             back_off.record_attempt(true);
-            assert_eq!(back_off.pause(), None, "nothing was missed yet");
+            assert_eq!(back_off.next_delay(), None, "nothing was missed yet");
             let mut miss = || {
                 back_off.record_attempt(false);
-                back_off.pause().expect("a node was missed")
+                back_off.next_delay().expect("a node was missed")
             };
             (0..100).map(|_| miss()).collect::<Vec<_>>()
         };

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Bind {
+#[schemars(rename = "Bind")]
+pub enum NodeBinding {
     /// Stay on the same node, even after an error, so that both sides of a partition get requests.
     /// Exception: if Squall cannot query the store for its leader, clients follow redirects.
     #[default]

@@ -3,10 +3,11 @@
 
 use squall_workloads::{CONFLICT, ClientOutcome, MISMATCH, OVERDRAWN};
 
-use super::Bind;
+use super::NodeBinding;
 
-/// One in this many leader-following clients stays pinned to its node. Otherwise all clients would
-/// be on the old leader when it is partitioned, and none would write to the new one meanwhile.
+/// One in this many clients stays on its initial node instead of following the leader. If all
+/// clients followed, a partition could trap them all on the old leader, and nothing would be
+/// written to the new one.
 const CLIENTS_PER_PINNED: u32 = 5;
 
 /// Error kinds that are normal responses from a healthy store.
@@ -15,8 +16,9 @@ pub(crate) const EXPECTED_ERRORS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
 /// Tracks a client's current node, and whether its last attempt calls for switching to another.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeSelector {
-    bind: Bind,
-    /// Whether the client stays on its node after a timeout, as half do with [`Bind::Follow`].
+    bind: NodeBinding,
+    /// Whether the client keeps using its node after a request times out. This is true for half of
+    /// the clients under [`NodeBinding::Follow`], and false otherwise.
     stays_on_timeout: bool,
     n_members: usize,
     current: usize,
@@ -24,8 +26,8 @@ pub(crate) struct NodeSelector {
     failed: bool,
     /// Name of the node that the last error redirected to.
     redirect: Option<String>,
-    /// Whether a redirect, which shows that the store has a leader, switches the client to
-    /// [`Bind::Follow`].
+    /// Whether this client, which is pinned to one node, switches to [`NodeBinding::Follow`] when
+    /// it first receives a redirect. A redirect shows that the store has a leader to follow.
     follows_redirects: bool,
 }
 
@@ -34,29 +36,29 @@ pub(crate) struct NodeSelector {
 pub(crate) enum NextNode {
     /// The node with this index.
     Node(usize),
-    /// The leader if one is found, or else the node with this index.
+    /// The current leader. If no leader is found, the node with this index is used instead.
     LeaderOr(usize),
 }
 
 impl NodeSelector {
-    /// Creates the selector of client `number`, which starts on node `number % n_members`.
-    pub(crate) fn new(bind: Bind, number: u32, n_members: usize) -> NodeSelector {
-        let stays = bind == Bind::Follow && number % CLIENTS_PER_PINNED == 2;
+    /// Creates the selector of a client, which starts on node `client_index % n_members`.
+    pub(crate) fn new(bind: NodeBinding, client_index: u32, n_members: usize) -> NodeSelector {
+        let stays = bind == NodeBinding::Follow && client_index % CLIENTS_PER_PINNED == 2;
         NodeSelector {
-            bind: if stays { Bind::Node } else { bind },
-            stays_on_timeout: bind == Bind::Follow && number % 2 == 1,
+            bind: if stays { NodeBinding::Node } else { bind },
+            stays_on_timeout: bind == NodeBinding::Follow && client_index % 2 == 1,
             n_members,
-            current: number as usize % n_members,
-            failed: bind == Bind::Leader,
+            current: client_index as usize % n_members,
+            failed: bind == NodeBinding::Leader,
             redirect: None,
             follows_redirects: false,
         }
     }
 
-    /// Makes a node-bound client follow redirects, for stores whose leader is known only from
-    /// those.
+    /// Lets a client that is pinned to one node follow redirects. This is needed for stores that
+    /// reveal their leader only through redirects.
     pub(crate) fn with_redirects(self) -> NodeSelector {
-        NodeSelector { follows_redirects: self.bind == Bind::Node, ..self }
+        NodeSelector { follows_redirects: self.bind == NodeBinding::Node, ..self }
     }
 
     /// Returns the index of the current node.
@@ -70,7 +72,7 @@ impl NodeSelector {
         &mut self,
         index_of: impl Fn(&str) -> Option<usize>,
     ) -> Option<NextNode> {
-        if !self.failed || self.bind == Bind::Node {
+        if !self.failed || self.bind == NodeBinding::Node {
             return None;
         }
         self.failed = false;
@@ -78,7 +80,7 @@ impl NodeSelector {
         let next = (self.current + 1) % self.n_members;
         Some(match (redirect, self.bind) {
             (Some(index), _) => NextNode::Node(index),
-            (None, Bind::Leader) => NextNode::LeaderOr(next),
+            (None, NodeBinding::Leader) => NextNode::LeaderOr(next),
             (None, _) => NextNode::Node(next),
         })
     }
@@ -88,20 +90,21 @@ impl NodeSelector {
         self.current = index;
     }
 
-    /// Records the outcome of an attempt. `was_prepared` is false if the operation was never sent.
-    pub(crate) fn record_outcome(&mut self, outcome: &ClientOutcome, was_prepared: bool) {
+    /// Records the outcome of an attempt, which determines whether the client switches nodes.
+    /// `was_sent` is false if the request never left the client.
+    pub(crate) fn record_outcome(&mut self, outcome: &ClientOutcome, was_sent: bool) {
         self.failed |= match outcome {
             ClientOutcome::Ok(_) => false,
             // The node responded normally, even though the operation failed.
             ClientOutcome::Failed(note) if EXPECTED_ERRORS.contains(&&*note.kind) => false,
             ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) => {
-                !(was_prepared && self.stays_on_timeout && note.kind == "timeout")
+                !(was_sent && self.stays_on_timeout && note.kind == "timeout")
             }
         };
         if let ClientOutcome::Failed(note) = outcome {
             self.redirect.clone_from(&note.leader);
             if self.follows_redirects && note.leader.is_some() {
-                self.bind = Bind::Follow;
+                self.bind = NodeBinding::Follow;
             }
         }
     }
@@ -128,7 +131,11 @@ mod tests {
     }
 
     /// Returns where client `number` goes after `outcome`, in a cluster of five nodes.
-    fn next_node_after(bind: Bind, number: u32, outcome: &ClientOutcome) -> Option<NextNode> {
+    fn next_node_after(
+        bind: NodeBinding,
+        number: u32,
+        outcome: &ClientOutcome,
+    ) -> Option<NextNode> {
         let mut choice = NodeSelector::new(bind, number, 5);
         choice.failed = false;
         choice.record_outcome(outcome, true);
@@ -140,14 +147,14 @@ mod tests {
         for outcome in
             [failed("not-leader", Some("n4")), unknown("timeout"), unknown("connection-lost")]
         {
-            assert_eq!(next_node_after(Bind::Node, 2, &outcome), None);
+            assert_eq!(next_node_after(NodeBinding::Node, 2, &outcome), None);
         }
     }
 
     #[test]
     fn a_client_that_is_sent_elsewhere_follows_from_then_on() {
         let index_of = |name: &str| name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1);
-        let mut choice = NodeSelector::new(Bind::Node, 2, 5).with_redirects();
+        let mut choice = NodeSelector::new(NodeBinding::Node, 2, 5).with_redirects();
         choice.record_outcome(&unknown("connection-lost"), true);
         assert_eq!(choice.next_node(index_of), None, "nobody has said that another node leads");
         choice.record_outcome(&failed("refused", Some("n4")), true);
@@ -161,14 +168,14 @@ mod tests {
     fn one_of_five_followers_stays_at_its_node() {
         let lost = unknown("connection-lost");
         let staying =
-            (0..10).filter(|number| next_node_after(Bind::Follow, *number, &lost).is_none());
+            (0..10).filter(|number| next_node_after(NodeBinding::Follow, *number, &lost).is_none());
         assert_eq!(staying.collect::<Vec<_>>(), [2, 7]);
-        assert!((0..10).all(|number| next_node_after(Bind::Any, number, &lost).is_some()));
+        assert!((0..10).all(|number| next_node_after(NodeBinding::Any, number, &lost).is_some()));
     }
 
     #[test]
     fn others_follow_a_refusal_and_else_take_the_next_node() {
-        for bind in [Bind::Any, Bind::Follow, Bind::Leader] {
+        for bind in [NodeBinding::Any, NodeBinding::Follow, NodeBinding::Leader] {
             assert_eq!(
                 next_node_after(bind, 4, &failed("not-leader", Some("n1"))),
                 Some(NextNode::Node(0))
@@ -181,21 +188,24 @@ mod tests {
             );
         }
         assert_eq!(
-            next_node_after(Bind::Any, 4, &failed("no-quorum", None)),
+            next_node_after(NodeBinding::Any, 4, &failed("no-quorum", None)),
             Some(NextNode::Node(0))
         );
         assert_eq!(
-            next_node_after(Bind::Leader, 4, &failed("no-quorum", None)),
+            next_node_after(NodeBinding::Leader, 4, &failed("no-quorum", None)),
             Some(NextNode::LeaderOr(0))
         );
     }
 
     #[test]
     fn every_other_follower_stays_through_a_timeout_and_nothing_else() {
-        assert_eq!(next_node_after(Bind::Follow, 1, &unknown("timeout")), None);
-        assert_eq!(next_node_after(Bind::Follow, 4, &unknown("timeout")), Some(NextNode::Node(0)));
+        assert_eq!(next_node_after(NodeBinding::Follow, 1, &unknown("timeout")), None);
         assert_eq!(
-            next_node_after(Bind::Follow, 1, &unknown("connection-lost")),
+            next_node_after(NodeBinding::Follow, 4, &unknown("timeout")),
+            Some(NextNode::Node(0))
+        );
+        assert_eq!(
+            next_node_after(NodeBinding::Follow, 1, &unknown("connection-lost")),
             Some(NextNode::Node(2))
         );
     }

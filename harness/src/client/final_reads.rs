@@ -16,37 +16,40 @@ use squall_workloads::{
     StoreRequest, final_reads,
 };
 
-/// Time allowed for the optional reads. At 1 ms per operation, it covers all keys on all nodes.
+/// Time allowed at the end of a run for the reads beyond the required ones. At 1 ms per operation,
+/// it suffices to read every key on every node.
 pub(crate) const OPTIONAL_READS_BUDGET: Duration = Duration::from_millis(1_500);
 
 /// The final reads assigned to one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct NodeReads {
+pub(crate) struct NodeFinalReads {
     pub(crate) node: String,
     /// Reads that must succeed.
     pub(crate) required: Vec<StoreRequest>,
-    /// Whether a single successful read of `required` is sufficient.
+    /// Whether only one of the `required` requests has to succeed, rather than all. The lock
+    /// workload uses this, as it needs to acquire only one lock.
     pub(crate) one_is_enough: bool,
-    /// Reads of the remaining keys, most recently written first.
+    /// Best-effort reads of further keys, most recently written first. They run after the
+    /// `required` reads, and only while time remains.
     pub(crate) optional: Vec<StoreRequest>,
 }
 
-impl NodeReads {
+impl NodeFinalReads {
     /// Splits the reads among up to `max_readers` readers, each with at least `min_reads` required
     /// reads. Optional reads keep their order.
-    pub(crate) fn split(self, max_readers: usize, min_reads: usize) -> Vec<NodeReads> {
+    pub(crate) fn split(self, max_readers: usize, min_reads: usize) -> Vec<NodeFinalReads> {
         let n = if self.one_is_enough {
             1
         } else {
             (self.required.len() / min_reads).clamp(1, max_readers.max(1))
         };
-        let empty = || NodeReads {
+        let empty = || NodeFinalReads {
             node: self.node.clone(),
             required: vec![],
             one_is_enough: false,
             optional: vec![],
         };
-        let mut parts: Vec<NodeReads> = (0..n).map(|_| empty()).collect();
+        let mut parts: Vec<NodeFinalReads> = (0..n).map(|_| empty()).collect();
         parts[0].one_is_enough = self.one_is_enough;
         for (index, request) in self.required.into_iter().enumerate() {
             parts[index % n].required.push(request);
@@ -63,7 +66,7 @@ pub(crate) fn assign_reads(
     read: ClientFunction,
     keys: &BTreeSet<Arc<str>>,
     live: &[String],
-) -> Vec<NodeReads> {
+) -> Vec<NodeFinalReads> {
     let reads = final_reads(read, keys.iter().cloned(), live);
     let share = |node: &String| {
         let own: Vec<&ClientOperation> =
@@ -77,13 +80,16 @@ pub(crate) fn assign_reads(
             .into_iter()
             .map(|key| ClientOperation::new(read, Arc::clone(key), OperationArgument::None).into())
             .collect();
-        NodeReads { node: node.clone(), required, one_is_enough: false, optional }
+        NodeFinalReads { node: node.clone(), required, one_is_enough: false, optional }
     };
     live.iter().map(share).filter(|share| !share.required.is_empty()).collect()
 }
 
 /// Distributes the transactions that read the whole state over the `live` nodes.
-pub(crate) fn assign_transactions(reads: &[ClientTransaction], live: &[String]) -> Vec<NodeReads> {
+pub(crate) fn assign_transactions(
+    reads: &[ClientTransaction],
+    live: &[String],
+) -> Vec<NodeFinalReads> {
     if reads.is_empty() {
         return Vec::new();
     }
@@ -96,7 +102,7 @@ pub(crate) fn assign_transactions(reads: &[ClientTransaction], live: &[String]) 
         let (mut required, mut optional) = (of(&is_own), of(&|read| !is_own(read)));
         if reads.iter().any(acquires_lock) {
             // One lock shows that a node is serving. A lock whose response was lost stays held.
-            return NodeReads {
+            return NodeFinalReads {
                 node: node.clone(),
                 required,
                 one_is_enough: true,
@@ -105,14 +111,15 @@ pub(crate) fn assign_transactions(reads: &[ClientTransaction], live: &[String]) 
         }
         // With more nodes than reads, every node must still serve one.
         required.extend(required.is_empty().then(|| optional.remove(index % reads.len())));
-        NodeReads { node: node.clone(), required, one_is_enough: false, optional }
+        NodeFinalReads { node: node.clone(), required, one_is_enough: false, optional }
     };
     live.iter().enumerate().map(share).collect()
 }
 
-/// Returns the requests that test in turn whether each node accepts work: one read for all nodes,
-/// or a separate lock for each.
-pub(crate) fn probe_requests(reads: Vec<ClientTransaction>) -> Vec<StoreRequest> {
+/// Picks from the final `reads` the requests that test whether the nodes are serving. Usually that
+/// is only the first read, which every node can run. The lock workload keeps all of its requests,
+/// because each node must acquire a different lock.
+pub(crate) fn readiness_requests(reads: Vec<ClientTransaction>) -> Vec<StoreRequest> {
     let limit = if reads.iter().any(acquires_lock) { reads.len() } else { 1 };
     reads.into_iter().take(limit).map(StoreRequest::from).collect()
 }
@@ -152,7 +159,7 @@ mod tests {
     #[test]
     fn many_reads_are_split_among_readers_and_few_are_not() {
         let read = |key: i32| StoreRequest::from(ClientOperation::read(key.to_string()));
-        let share = |required, optional| NodeReads {
+        let share = |required, optional| NodeFinalReads {
             node: "n1".into(),
             required: (0..required).map(read).collect(),
             one_is_enough: false,
@@ -168,11 +175,11 @@ mod tests {
             (&[read(100), read(102)][..], &[read(101)][..])
         );
         assert_eq!(share(500, 0).split(3, 10).len(), 3);
-        let locks = NodeReads { one_is_enough: true, ..share(500, 0) };
+        let locks = NodeFinalReads { one_is_enough: true, ..share(500, 0) };
         assert_eq!(locks.clone().split(3, 10), [locks]);
     }
 
-    fn assign_no_keys() -> Vec<NodeReads> {
+    fn assign_no_keys() -> Vec<NodeFinalReads> {
         assign_reads(ClientFunction::Read, &BTreeSet::new(), &["n1".to_owned()])
     }
 
@@ -188,7 +195,7 @@ mod tests {
         let shares = assign_transactions(&[acquire("a"), acquire("b"), acquire("c")], &live);
         let asked: Vec<_> = shares.iter().map(|it| (&it.required[..], it.one_is_enough)).collect();
         assert_eq!(asked, [(&asked_for(&["a", "c"])[..], true), (&asked_for(&["b"])[..], true)]);
-        assert_eq!(probe_requests(vec![acquire("a"), acquire("b")]), asked_for(&["a", "b"]));
+        assert_eq!(readiness_requests(vec![acquire("a"), acquire("b")]), asked_for(&["a", "b"]));
     }
 
     #[test]

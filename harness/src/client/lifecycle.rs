@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_workloads::{
-    self as workloads, ClientOutcome, IdempotencyKey, RetryPolicy, RetryState, StoreRequest,
+    self as workloads, ClientOutcome, IdempotencyKey, RetryPolicy, RetryTracker, StoreRequest,
 };
 
 use super::BackOff;
@@ -26,16 +26,16 @@ use super::BackOff;
 /// A client's index among all clients of a run, including the final readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientIndex {
-    /// Index of the client, less than `of`. Also its first process ID.
+    /// The client's zero-based index, which is also its first process ID.
     pub number: u32,
-    /// Total number of clients. As in Jepsen, a client's process ID grows by this step, so that no
-    /// ID is reused.
+    /// Total number of clients. As in Jepsen, a client adds this number to its process ID after an
+    /// indeterminate operation, so that no ID is reused.
     pub of: u32,
 }
 
 /// Operation and connection statistics of one client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ClientReport {
+pub struct ClientStats {
     /// Number of operations that succeeded.
     pub ok: u64,
     /// Number of operations that definitely had no effect.
@@ -52,14 +52,14 @@ pub struct ClientReport {
     pub written: BTreeSet<Arc<str>>,
 }
 
-impl ClientReport {
+impl ClientStats {
     /// Returns the total number of operations, whatever their outcome.
-    pub fn operations(&self) -> u64 {
+    pub fn n_operations(&self) -> u64 {
         self.ok + self.failed + self.unknown
     }
 
     /// Adds the counts and written keys of another client to this report.
-    pub fn add(&mut self, other: ClientReport) {
+    pub fn add(&mut self, other: ClientStats) {
         self.ok += other.ok;
         self.failed += other.failed;
         self.unknown += other.unknown;
@@ -77,7 +77,8 @@ pub(crate) enum AttemptDecision {
     Retry {
         /// Pause before the retry.
         pause_ns: u64,
-        /// Completion to record for this attempt, if the retry counts as a separate operation.
+        /// The outcome to write to the history for the attempt that just ended. It is `None` unless
+        /// each attempt is recorded as an operation of its own.
         recorded: Option<ClientOutcome>,
     },
     /// The operation is complete.
@@ -91,7 +92,7 @@ pub(crate) enum AttemptDecision {
 
 /// The state that a client keeps across operations: process ID, retries, back-off and statistics.
 #[derive(Debug, Clone)]
-pub(crate) struct ClientLifecycle {
+pub(crate) struct ClientOperationTracker {
     index: ClientIndex,
     process: u64,
     retry: RetryPolicy,
@@ -99,44 +100,44 @@ pub(crate) struct ClientLifecycle {
     retry_budget_ns: u64,
     /// The most recently used idempotency key.
     stamp: IdempotencyKey,
-    attempts: RetryState,
+    attempts: RetryTracker,
     back_off: BackOff,
     /// Whether the connection was lost since it was last used.
     connection_lost: bool,
-    report: ClientReport,
+    report: ClientStats,
 }
 
-impl ClientLifecycle {
+impl ClientOperationTracker {
     /// Creates the state of a client that has not invoked any operation yet.
     pub(crate) fn new(
         index: ClientIndex,
         retry: RetryPolicy,
         retry_budget_ns: u64,
         seed: u64,
-    ) -> ClientLifecycle {
+    ) -> ClientOperationTracker {
         assert!(
             index.number < index.of,
             "client index {} is out of range for {} clients",
             index.number,
             index.of
         );
-        ClientLifecycle {
+        ClientOperationTracker {
             index,
             process: u64::from(index.number),
             retry,
             retry_budget_ns,
             stamp: IdempotencyKey(0),
-            attempts: RetryState::new(retry, retry_budget_ns),
+            attempts: RetryTracker::new(retry, retry_budget_ns),
             back_off: BackOff::new(seed, index.number),
             connection_lost: false,
-            report: ClientReport::default(),
+            report: ClientStats::default(),
         }
     }
 
     /// Starts a new operation, with a fresh idempotency key.
     pub(crate) fn begin_operation(&mut self) {
         self.stamp = IdempotencyKey(self.stamp.0 + 1);
-        self.attempts = RetryState::new(self.retry, self.retry_budget_ns);
+        self.attempts = RetryTracker::new(self.retry, self.retry_budget_ns);
     }
 
     /// Returns the idempotency key of the next attempt.
@@ -150,23 +151,25 @@ impl ClientLifecycle {
     }
 
     /// Returns the client's statistics so far.
-    pub(crate) fn report(&self) -> &ClientReport {
+    pub(crate) fn report(&self) -> &ClientStats {
         &self.report
     }
 
-    /// Records the outcome of an attempt, `elapsed_ns` after the operation's first invocation, and
-    /// decides whether to retry. `was_prepared` is false if nothing was sent.
+    /// Records the outcome of one attempt at an operation, and decides whether to retry. `was_sent`
+    /// is false if the request never left the client. `elapsed_ns` is the time since the first
+    /// attempt began.
     pub(crate) fn record_attempt(
         &mut self,
         request: &StoreRequest,
         outcome: ClientOutcome,
-        was_prepared: bool,
+        was_sent: bool,
         elapsed_ns: u64,
     ) -> AttemptDecision {
-        self.count_connection(was_prepared);
+        self.record_connection_attempt(was_sent);
         self.connection_lost |= matches!(outcome, ClientOutcome::Unknown(_));
         let attempt = fail_indeterminate_read(request, outcome);
-        let is_separate = self.retry == RetryPolicy::Blind && request.records_attempts_separately();
+        let is_separate =
+            self.retry == RetryPolicy::Blind && request.are_retries_recorded_separately();
         match self.attempts.record_attempt(attempt.clone(), elapsed_ns) {
             workloads::RetryDecision::Again { pause_ns_max } => {
                 if self.retry == RetryPolicy::Blind {
@@ -174,12 +177,12 @@ impl ClientLifecycle {
                 }
                 let pause_ns = self.back_off.jitter_ns(pause_ns_max);
                 let recorded = is_separate.then_some(attempt);
-                recorded.iter().for_each(|outcome| self.retire_process_if_unknown(outcome));
+                recorded.iter().for_each(|outcome| self.new_process_if_indeterminate(outcome));
                 AttemptDecision::Retry { pause_ns, recorded }
             }
             workloads::RetryDecision::End(outcome) => {
                 let recorded = if is_separate { attempt } else { outcome.clone() };
-                self.retire_process_if_unknown(&recorded);
+                self.new_process_if_indeterminate(&recorded);
                 self.count_outcome(request, &outcome);
                 AttemptDecision::Complete { recorded, outcome }
             }
@@ -187,26 +190,26 @@ impl ClientLifecycle {
     }
 
     /// Returns the pause before the next operation, or `None` if the node was reachable.
-    pub(crate) fn pause(&mut self) -> Option<Duration> {
-        self.back_off.pause()
+    pub(crate) fn back_off_delay(&mut self) -> Option<Duration> {
+        self.back_off.next_delay()
     }
 
-    /// Moves to a new process ID after an indeterminate outcome, since the old process must not
-    /// continue.
-    fn retire_process_if_unknown(&mut self, recorded: &ClientOutcome) {
-        if matches!(recorded, ClientOutcome::Unknown(_)) {
+    /// Gives the client a new process ID if `outcome` is indeterminate. As in Jepsen, that
+    /// operation stays pending forever, so its process cannot invoke another.
+    fn new_process_if_indeterminate(&mut self, outcome: &ClientOutcome) {
+        if matches!(outcome, ClientOutcome::Unknown(_)) {
             self.process += u64::from(self.index.of);
         }
     }
 
-    fn count_connection(&mut self, was_reached: bool) {
-        self.back_off.record_attempt(was_reached);
-        if was_reached {
+    fn record_connection_attempt(&mut self, node_was_reached: bool) {
+        self.back_off.record_attempt(node_was_reached);
+        if node_was_reached {
             self.report.reconnects += u64::from(self.connection_lost);
         } else {
             self.report.unreachable += 1;
         }
-        self.connection_lost = !was_reached;
+        self.connection_lost = !node_was_reached;
     }
 
     fn count_outcome(&mut self, request: &StoreRequest, outcome: &ClientOutcome) {

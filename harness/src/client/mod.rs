@@ -12,12 +12,15 @@ mod lifecycle;
 mod session;
 
 pub use self::back_off::BackOff;
-pub use self::bind::Bind;
+pub use self::bind::NodeBinding;
 pub(crate) use self::choice::{EXPECTED_ERRORS, NextNode, NodeSelector};
-pub(crate) use self::lifecycle::{AttemptDecision, ClientLifecycle};
-pub use self::lifecycle::{ClientIndex, ClientReport, fail_indeterminate_read};
+pub(crate) use self::lifecycle::{AttemptDecision, ClientOperationTracker};
+pub use self::lifecycle::{ClientIndex, ClientStats, fail_indeterminate_read};
 pub(crate) use self::session::StoreSession;
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{ClientIndex as Seat, fail_indeterminate_read as settle};
+pub use self::{
+    ClientIndex as Seat, ClientStats as ClientReport, NodeBinding as Bind,
+    fail_indeterminate_read as settle,
+};

@@ -7,9 +7,9 @@ use squall_workloads::{IdempotencyKey, OperationError};
 pub(crate) struct StoreSession {
     /// Session ID assigned by the store. `None` before a session opens and after it expires.
     id: Option<u64>,
-    /// The last command and the session in which it was first sent. A retry in another session
-    /// could apply the command twice.
-    last: Option<(IdempotencyKey, u64)>,
+    /// The idempotency key of the last command, and the ID of the session in which it was first
+    /// sent. Retries must use the same session, or the store could apply the command twice.
+    last_command: Option<(IdempotencyKey, u64)>,
 }
 
 impl StoreSession {
@@ -28,22 +28,25 @@ impl StoreSession {
         self.id = None;
     }
 
-    /// Returns the session in which to send the command `stamp`, or `None` if no session is open.
+    /// Returns the ID of the session in which to send the command with this `idempotency_key`, or
+    /// `None` if no session is open.
     ///
     /// # Errors
     /// Fails if the command's first attempt was sent in a session that has since ended.
-    pub(crate) fn session_for_command(
+    pub(crate) fn session_id_for(
         &mut self,
-        stamp: IdempotencyKey,
+        idempotency_key: IdempotencyKey,
     ) -> Result<Option<u64>, OperationError> {
         let Some(id) = self.id else { return Ok(None) };
-        match self.last {
-            Some((same, first_id)) if same == stamp && first_id != id => Err(OperationError::new(
-                "session-lost",
-                "the session of the first attempt has ended; a retry in a new session could apply the command twice",
-            )),
+        match self.last_command {
+            Some((same, first_id)) if same == idempotency_key && first_id != id => {
+                Err(OperationError::new(
+                    "session-lost",
+                    "the session of the first attempt has ended; a retry in a new session could apply the command twice",
+                ))
+            }
             _ => {
-                self.last = Some((stamp, id));
+                self.last_command = Some((idempotency_key, id));
                 Ok(Some(id))
             }
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 /// Size limit for stored files that are read whole, such as a plan or a list of known failures.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Like [`std::fs::read_to_string`], but fails if the file exceeds `FILE_BYTES_MAX`.
+/// Reads a whole UTF-8 file into a string. Fails if the file exceeds `FILE_BYTES_MAX`.
 pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;

@@ -41,7 +41,7 @@ impl<'a> SourceDocument<'a> {
     /// Parses TOML text.
     ///
     /// # Errors
-    /// Fails like [`SourceDocument::from_json`].
+    /// Returns a one-line message with the line and column of the error.
     pub(crate) fn from_toml(text: &'a str) -> Result<SourceDocument<'a>, String> {
         let value = toml::from_str(text).map_err(|error: toml::de::Error| {
             let message = error.message().trim().replace('\n', ", ");
@@ -58,15 +58,16 @@ impl<'a> SourceDocument<'a> {
         &self.value
     }
 
-    /// Removes top-level metadata fields, which describe the file rather than its contents.
+    /// Removes the top-level fields in `names`. Use it for metadata such as `$schema`, which is not
+    /// part of the value to deserialise.
     ///
     /// # Errors
-    /// Fails if `$schema` is among them and is not a string.
+    /// Fails if `$schema` is to be removed but is not a string.
     pub(crate) fn without_fields(mut self, names: &[&str]) -> Result<SourceDocument<'a>, String> {
         let schema = self.value.get(SCHEMA).filter(|_| names.contains(&SCHEMA));
         if let Some(schema) = schema {
             tree::deserialise::<String>(schema)
-                .map_err(|error| self.format_error(error.within_field(SCHEMA)))?;
+                .map_err(|error| self.format_error(error.prepend_field_to_path(SCHEMA)))?;
         }
         if let Some(fields) = self.value.as_object_mut() {
             fields.retain(|name, _| !names.contains(&name.as_str()));
@@ -95,8 +96,8 @@ impl<'a> SourceDocument<'a> {
         }
     }
 
-    /// Returns the error's message. For a variant that lacks its value, shows how to write it in
-    /// this syntax.
+    /// Returns the message for `error`. If an enum variant was written without its value, the
+    /// message shows the correct form in JSON or TOML.
     fn error_message(&self, error: &TreeError) -> String {
         let message = error.message();
         let lacks_value = ["newtype variant", "struct variant"]
@@ -118,17 +119,18 @@ impl<'a> SourceDocument<'a> {
         )
     }
 
-    /// Prefixes the message of a later validation error with its location, if that can be found.
-    pub(crate) fn with_location(&self, error: &str) -> String {
-        match self.find_mentioned_item(error) {
+    /// Prefixes `error`, a message from validating the parsed value, with the line and column of
+    /// the item that it mentions, if that can be found.
+    pub(crate) fn prefix_error_with_location(&self, error: &str) -> String {
+        match self.find_item_named_in_error(error) {
             Some(offset) => prefix_location(line_and_column(self.text, offset), error),
             None => error.to_owned(),
         }
     }
 
-    /// Finds the offset of the item that an error message mentions: an injection ID, the first
-    /// backticked name that occurs in the text, or the setting behind a flag.
-    fn find_mentioned_item(&self, error: &str) -> Option<usize> {
+    /// Returns the byte offset in the document of the item that `error` mentions. It looks for an
+    /// injection ID, a name in backticks, or the setting that corresponds to a `--flag`.
+    fn find_item_named_in_error(&self, error: &str) -> Option<usize> {
         let key = |name: &str| match self.syntax {
             DocumentSyntax::Json => format!("\"{name}\""),
             // Match the key only at the start of a line.

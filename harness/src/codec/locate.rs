@@ -34,7 +34,7 @@ pub(super) fn offset_in_toml(text: &str, error: &TreeError) -> Option<usize> {
         };
     }
     offset = match key {
-        Some(key) if error.is_about_key() => key,
+        Some(key) if error.is_in_field_name() => key,
         _ => value.span().start,
     };
     Some(offset)
@@ -66,7 +66,7 @@ pub(super) fn offset_in_json(text: &str, error: &TreeError) -> Option<usize> {
         }
     }
     let end = match key {
-        Some(key) if error.is_about_key() => key,
+        Some(key) if error.is_in_field_name() => key,
         _ => skip_value(text, at)?,
     };
     end.checked_sub(1)

@@ -7,23 +7,26 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 /// Converts JSON text to TOML. Null fields are omitted, since TOML has no null.
 pub(super) fn json_to_toml(json: &str) -> String {
-    let tree: OrderedValue = serde_json::from_str(json).expect("what was written is JSON");
-    toml::to_string_pretty(&tree).expect("the types that people edit are tables")
+    let tree: OrderPreservingValue =
+        serde_json::from_str(json).expect("the serialiser's output is valid JSON");
+    toml::to_string_pretty(&tree).expect("user-editable types serialise to TOML tables")
 }
 
-enum OrderedValue {
+enum OrderPreservingValue {
     Null,
     Bool(bool),
     Signed(i64),
     Unsigned(u64),
     Float(f64),
     Text(String),
-    List(Vec<OrderedValue>),
-    Table(Vec<(String, OrderedValue)>),
+    List(Vec<OrderPreservingValue>),
+    Table(Vec<(String, OrderPreservingValue)>),
 }
 
-impl<'de> Deserialize<'de> for OrderedValue {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<OrderedValue, D::Error> {
+impl<'de> Deserialize<'de> for OrderPreservingValue {
+    fn deserialize<D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<OrderPreservingValue, D::Error> {
         deserializer.deserialize_any(OrderedValueVisitor)
     }
 }
@@ -31,67 +34,67 @@ impl<'de> Deserialize<'de> for OrderedValue {
 struct OrderedValueVisitor;
 
 impl<'de> Visitor<'de> for OrderedValueVisitor {
-    type Value = OrderedValue;
+    type Value = OrderPreservingValue;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<OrderedValue, E> {
-        Ok(OrderedValue::Null)
+    fn visit_unit<E>(self) -> Result<OrderPreservingValue, E> {
+        Ok(OrderPreservingValue::Null)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<OrderedValue, E> {
-        Ok(OrderedValue::Bool(value))
+    fn visit_bool<E>(self, value: bool) -> Result<OrderPreservingValue, E> {
+        Ok(OrderPreservingValue::Bool(value))
     }
 
-    fn visit_i64<E>(self, value: i64) -> Result<OrderedValue, E> {
-        Ok(OrderedValue::Signed(value))
+    fn visit_i64<E>(self, value: i64) -> Result<OrderPreservingValue, E> {
+        Ok(OrderPreservingValue::Signed(value))
     }
 
-    fn visit_u64<E>(self, value: u64) -> Result<OrderedValue, E> {
-        Ok(OrderedValue::Unsigned(value))
+    fn visit_u64<E>(self, value: u64) -> Result<OrderPreservingValue, E> {
+        Ok(OrderPreservingValue::Unsigned(value))
     }
 
-    fn visit_f64<E>(self, value: f64) -> Result<OrderedValue, E> {
-        Ok(OrderedValue::Float(value))
+    fn visit_f64<E>(self, value: f64) -> Result<OrderPreservingValue, E> {
+        Ok(OrderPreservingValue::Float(value))
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<OrderedValue, E> {
-        Ok(OrderedValue::Text(value.into()))
+    fn visit_str<E>(self, value: &str) -> Result<OrderPreservingValue, E> {
+        Ok(OrderPreservingValue::Text(value.into()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<OrderedValue, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<OrderPreservingValue, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element()? {
             list.push(item);
         }
-        Ok(OrderedValue::List(list))
+        Ok(OrderPreservingValue::List(list))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<OrderedValue, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<OrderPreservingValue, A::Error> {
         let mut table = Vec::new();
         while let Some(field) = fields.next_entry()? {
             table.push(field);
         }
-        Ok(OrderedValue::Table(table))
+        Ok(OrderPreservingValue::Table(table))
     }
 }
 
-impl Serialize for OrderedValue {
+impl Serialize for OrderPreservingValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            OrderedValue::Null => serializer.serialize_none(),
-            OrderedValue::Bool(value) => serializer.serialize_bool(*value),
-            OrderedValue::Signed(value) => serializer.serialize_i64(*value),
-            OrderedValue::Unsigned(value) => serializer.serialize_u64(*value),
-            OrderedValue::Float(value) => serializer.serialize_f64(*value),
-            OrderedValue::Text(value) => serializer.serialize_str(value),
-            OrderedValue::List(list) => serializer.collect_seq(list),
-            OrderedValue::Table(table) => {
+            OrderPreservingValue::Null => serializer.serialize_none(),
+            OrderPreservingValue::Bool(value) => serializer.serialize_bool(*value),
+            OrderPreservingValue::Signed(value) => serializer.serialize_i64(*value),
+            OrderPreservingValue::Unsigned(value) => serializer.serialize_u64(*value),
+            OrderPreservingValue::Float(value) => serializer.serialize_f64(*value),
+            OrderPreservingValue::Text(value) => serializer.serialize_str(value),
+            OrderPreservingValue::List(list) => serializer.collect_seq(list),
+            OrderPreservingValue::Table(table) => {
                 let mut map = serializer.serialize_map(Some(table.len()))?;
                 for (key, value) in table {
-                    if !matches!(value, OrderedValue::Null) {
+                    if !matches!(value, OrderPreservingValue::Null) {
                         map.serialize_entry(key, value)?;
                     }
                 }

@@ -20,8 +20,8 @@ pub(crate) fn to_pretty_json<T: Serialize + ?Sized>(value: &T) -> String {
     serialise(value, JsonLayout::Pretty(PrettyFormatter::new()))
 }
 
-/// Converts `value` to a JSON tree directly, without going through text, from which `serde_json`
-/// may parse the last digit of a float wrongly.
+/// Converts `value` to a JSON tree. It avoids a round trip through text, because `serde_json` can
+/// get the last digit of a float wrong when parsing.
 pub(crate) fn to_value<T: Serialize + ?Sized>(value: &T) -> Value {
     serde_json::to_value(value).expect("types of the program have keys that are texts")
 }

@@ -24,7 +24,8 @@ pub(super) enum ValuePathSegment {
     Item(usize),
 }
 
-/// A deserialisation error with its path. Boxed, since every function of every type returns it.
+/// A deserialisation error with the path to the offending value. It is boxed to keep the `Result`
+/// of every deserialiser function small.
 #[derive(Debug)]
 pub(super) struct TreeError(Box<TreeErrorDetails>);
 
@@ -33,8 +34,8 @@ struct TreeErrorDetails {
     message: String,
     /// Path to the offending value, outermost segment first.
     path: Vec<ValuePathSegment>,
-    /// Whether the error is in the key of the last segment rather than in its value.
-    is_about_key: bool,
+    /// Whether the error is in the name of the field at `path`, rather than in its value.
+    is_in_field_name: bool,
 }
 
 impl TreeError {
@@ -46,23 +47,23 @@ impl TreeError {
         &self.0.path
     }
 
-    pub(super) fn is_about_key(&self) -> bool {
-        self.0.is_about_key
+    pub(super) fn is_in_field_name(&self) -> bool {
+        self.0.is_in_field_name
     }
 
     /// Prepends `field` to the error's path.
-    pub(super) fn within_field(self, field: &str) -> TreeError {
-        self.prepend_segment(ValuePathSegment::Field(field.into()))
+    pub(super) fn prepend_field_to_path(self, field: &str) -> TreeError {
+        self.prepend_to_path(ValuePathSegment::Field(field.into()))
     }
 
-    fn prepend_segment(mut self, segment: ValuePathSegment) -> TreeError {
+    fn prepend_to_path(mut self, segment: ValuePathSegment) -> TreeError {
         self.0.path.insert(0, segment);
         self
     }
 
     fn at_key(mut self, key: &str) -> TreeError {
-        self.0.is_about_key = true;
-        self.within_field(key)
+        self.0.is_in_field_name = true;
+        self.prepend_field_to_path(key)
     }
 }
 
@@ -241,7 +242,8 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'_> {
     }
 }
 
-/// Returns the error message for an enum object that does not have exactly one field.
+/// Returns the error message for a JSON object that should encode an enum variant. Such an object
+/// needs exactly one field, but has `n_fields`.
 fn field_count_message(n_fields: usize) -> String {
     let found = if n_fields == 0 { "none" } else { "several" };
     format!(
@@ -286,7 +288,7 @@ impl<'de> SeqAccess<'de> for &mut JsonSeqAccess<'_> {
         self.index += 1;
         seed.deserialize(ValueDeserializer(item))
             .map(Some)
-            .map_err(|error| error.prepend_segment(ValuePathSegment::Item(at)))
+            .map_err(|error| error.prepend_to_path(ValuePathSegment::Item(at)))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -319,8 +321,8 @@ impl<'de> MapAccess<'de> for JsonMapAccess<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, TreeError> {
-        let (key, value) = self.current.expect("its key was read");
-        seed.deserialize(ValueDeserializer(value)).map_err(|error| error.within_field(key))
+        let (key, value) = self.current.expect("a map key is read before its value");
+        seed.deserialize(ValueDeserializer(value)).map_err(|error| error.prepend_field_to_path(key))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -425,15 +427,15 @@ impl<'de> VariantAccess<'de> for EnumVariantAccess<'_> {
     fn unit_variant(self) -> Result<(), TreeError> {
         match self.value {
             None | Some(Value::Null) => Ok(()),
-            Some(value) => {
-                Err(ValueDeserializer(value).type_mismatch(&"unit variant").within_field(self.name))
-            }
+            Some(value) => Err(ValueDeserializer(value)
+                .type_mismatch(&"unit variant")
+                .prepend_field_to_path(self.name)),
         }
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, TreeError> {
         seed.deserialize(self.payload("newtype variant")?)
-            .map_err(|error| error.within_field(self.name))
+            .map_err(|error| error.prepend_field_to_path(self.name))
     }
 
     fn tuple_variant<V: Visitor<'de>>(
@@ -442,7 +444,7 @@ impl<'de> VariantAccess<'de> for EnumVariantAccess<'_> {
         visitor: V,
     ) -> Result<V::Value, TreeError> {
         let payload = self.payload("tuple variant")?;
-        payload.deserialize_seq(visitor).map_err(|error| error.within_field(self.name))
+        payload.deserialize_seq(visitor).map_err(|error| error.prepend_field_to_path(self.name))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -451,6 +453,6 @@ impl<'de> VariantAccess<'de> for EnumVariantAccess<'_> {
         visitor: V,
     ) -> Result<V::Value, TreeError> {
         let payload = self.payload("struct variant")?;
-        payload.deserialize_map(visitor).map_err(|error| error.within_field(self.name))
+        payload.deserialize_map(visitor).map_err(|error| error.prepend_field_to_path(self.name))
     }
 }

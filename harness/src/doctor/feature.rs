@@ -8,31 +8,34 @@ use serde::{Deserialize, Serialize};
 /// Whether a basic run (partitions, kills and pauses) requires a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum FeatureNeed {
+pub enum FeatureRequirement {
     /// A basic run is impossible without the feature.
     Required,
-    /// One of the isolation methods is required: a user namespace or, for root, plain namespaces.
+    /// The feature is one way to isolate nodes, and a run needs at least one. The choices are a
+    /// user namespace or, as root, namespaces without one.
     OneForIsolation,
-    /// One of the methods of partitioning the network is required.
+    /// The feature is one way to partition the network, and a run needs at least one.
     OneForPartitions,
     /// The feature enables extra capabilities; a basic run works without it.
     Optional,
 }
 
-impl FeatureNeed {
+impl FeatureRequirement {
     /// Returns the label shown in the report.
     pub fn label(self) -> &'static str {
         match self {
-            FeatureNeed::Required => "required",
-            FeatureNeed::OneForIsolation => "one of these (isolation)",
-            FeatureNeed::OneForPartitions => "one of these (partitions)",
-            FeatureNeed::Optional => "optional",
+            FeatureRequirement::Required => "required",
+            FeatureRequirement::OneForIsolation => "one of these (isolation)",
+            FeatureRequirement::OneForPartitions => "one of these (partitions)",
+            FeatureRequirement::Optional => "optional",
         }
     }
 }
 
 macro_rules! catalogue {
-    ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $need:ident, $purpose:literal;)+) => {
+    (
+        $($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $need:ident, $purpose:literal;)+
+    ) => {
         /// A kernel feature or installed program that runs depend on.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Feature { $($(#[doc = $doc])+ $variant,)+ }
@@ -47,8 +50,8 @@ macro_rules! catalogue {
             }
 
             /// Returns whether a basic run requires this feature.
-            pub fn need(self) -> FeatureNeed {
-                match self { $(Feature::$variant => FeatureNeed::$need,)+ }
+            pub fn need(self) -> FeatureRequirement {
+                match self { $(Feature::$variant => FeatureRequirement::$need,)+ }
             }
 
             /// Returns a short description of what the feature is used for.
@@ -61,9 +64,11 @@ macro_rules! catalogue {
 
 catalogue! {
     /// unshare(NEWUSER), ID maps and a mount; AppArmor or seccomp may refuse any of these steps.
-    UserNamespace = "user-namespace", OneForIsolation, "run in a sandbox, without changing the host";
+    UserNamespace = "user-namespace", OneForIsolation,
+    "run in a sandbox, without changing the host";
     /// Namespaces without a user namespace, the fallback for root.
-    PlainNamespaces = "plain-namespaces", OneForIsolation, "a sandbox for the root user, without user namespaces";
+    PlainNamespaces = "plain-namespaces", OneForIsolation,
+    "a sandbox for the root user, without user namespaces";
     /// Mount, UTS and IPC namespaces, tested with a bind mount.
     PrivateMounts = "private-mounts", Required, "mounts that only the run can see";
     /// Recursive read-only mounts: mount_setattr(AT_RECURSIVE, RDONLY), since Linux 5.12.
@@ -87,7 +92,8 @@ catalogue! {
     /// Creating an nftables table, forward chain and drop rule in one netlink batch.
     Nftables = "nftables", OneForPartitions, "partitions by nftables, without external tools";
     /// Policy routing: a `blackhole` rule and a `goto` rule that skips it.
-    PolicyRules = "policy-rules", OneForPartitions, "partitions without netfilter or external tools";
+    PolicyRules = "policy-rules", OneForPartitions,
+    "partitions without netfilter or external tools";
     /// Load-balancing rules in the nat table, and flushing the conntrack table.
     Nat = "nat", Optional, "a load balancer in front of the nodes";
     /// A VXLAN device with a peer, in a private network namespace.
@@ -114,11 +120,11 @@ catalogue! {
     OtherUsers = "other-users", Optional, "images that start as root and switch to another user";
     /// Creating, joining and removing a version 1 cgroup.
     CgroupV1 = "cgroup-v1", Optional, "CPU and memory limits, freezer (v1)";
-    /// Creating, joining and removing a version 2 cgroup.
+    /// Support for creating, joining and removing a version 2 cgroup.
     CgroupV2 = "cgroup-v2", Optional, "CPU and memory limits, freezer (v2)";
-    /// The `linux.uml` binary.
+    /// User Mode Linux is installed (the `linux.uml` binary).
     UserModeLinux = "user-mode-linux", Optional, "testing netem links in a User Mode Linux kernel";
-    /// The `etcd` binary.
+    /// etcd is installed (the `etcd` binary).
     Etcd = "etcd", Optional, "running tests against etcd";
 }
 

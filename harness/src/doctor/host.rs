@@ -73,7 +73,7 @@ impl HostSettings {
             has_modules: ["/lib/modules", "/usr/lib/modules"]
                 .iter()
                 .any(|dir| Path::new(dir).join(&kernel).join("kernel").exists()),
-            covered_proc: mounts.into_iter().filter(|point| masks_proc(point)).collect(),
+            covered_proc: mounts.into_iter().filter(|point| is_mount_over_proc(point)).collect(),
             apparmor_restricts_userns: read_sysctl(
                 "/proc/sys/kernel/apparmor_restrict_unprivileged_userns",
             ),
@@ -104,10 +104,10 @@ fn parse_mount_points(mountinfo: &str) -> Vec<String> {
     mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(str::to_owned).collect()
 }
 
-/// Returns true if a mount at `point` masks part of /proc. binfmt_misc is exempt, because the
+/// Returns true if a mount at `mount_point` hides part of /proc. binfmt_misc is exempt, because the
 /// kernel allows mounts over that empty directory.
-fn masks_proc(point: &str) -> bool {
-    point.starts_with("/proc/") && point != "/proc/sys/fs/binfmt_misc"
+fn is_mount_over_proc(mount_point: &str) -> bool {
+    mount_point.starts_with("/proc/") && mount_point != "/proc/sys/fs/binfmt_misc"
 }
 
 fn parse_distribution(os_release: &str) -> LinuxDistribution {
@@ -187,6 +187,6 @@ mod tests {
         let mountinfo = "22 1 8:1 / / rw - ext4 /dev/vda rw\n23 22 0:5 / /proc rw - proc proc rw\n24 23 0:6 /null /proc/kcore rw - devtmpfs d rw";
         let points = parse_mount_points(mountinfo);
         assert_eq!(points, ["/", "/proc", "/proc/kcore"]);
-        assert_eq!(points.iter().filter(|point| masks_proc(point)).count(), 1);
+        assert_eq!(points.iter().filter(|point| is_mount_over_proc(point)).count(), 1);
     }
 }

@@ -27,7 +27,7 @@ mod render;
 mod report;
 mod supervise;
 
-pub use feature::{Feature, FeatureNeed};
+pub use feature::{Feature, FeatureRequirement};
 pub use host::{HostSettings, LinuxDistribution};
 pub use probe::{ProbeFailure, ProbeFailureKind, ProbeOutcome, run_probe};
 pub use render::render;
@@ -40,13 +40,16 @@ use squall_nemeses::link_control::ShapingCapabilities;
 
 use crate::codec;
 
-/// Probes every mechanism in the catalogue and explains the failures. Takes well under a second on
-/// an idle machine, and at most the time limit times the number of mechanisms divided by
-/// `options.n_parallel`.
+/// Tests which features this machine supports by trying each one, and explains the failures.
 ///
-/// Starts no thread, so it may be called before the sandbox is entered. Inside the sandbox, it
-/// would describe the sandbox instead. Leaves nothing behind: each probe's namespaces end with its
-/// process, and its cgroup is removed even if it had to be killed.
+/// Takes well under a second on an idle machine. In the worst case every probe runs until its time
+/// limit, `options.n_parallel` at a time.
+///
+/// Call it before entering the sandbox, or it describes the sandbox instead. That is safe because
+/// it starts no thread.
+///
+/// Leaves nothing behind: a probe's namespaces end with its process, and its cgroup is removed even
+/// if the probe was killed.
 pub fn probe_machine(options: &Options) -> DoctorReport {
     let started = Instant::now();
     let host = HostSettings::read();
@@ -59,13 +62,13 @@ pub fn probe_machine(options: &Options) -> DoctorReport {
     report::build_report(host, findings, started.elapsed())
 }
 
-/// Returns the command that would enable `mechanism` on this machine, or `None` if it already works
+/// Returns the command that would enable `feature` on this machine, or `None` if it already works
 /// or no remedy is known.
-pub fn remedy_command(mechanism: Feature, options: &Options) -> Option<String> {
-    match supervise::run_named_probe(mechanism.name(), options) {
+pub fn remedy_command(feature: Feature, options: &Options) -> Option<String> {
+    match supervise::run_named_probe(feature.name(), options) {
         ProbeOutcome::Works { .. } => None,
         ProbeOutcome::Fails(failure) => {
-            let remedies = remedy::diagnose(mechanism, &failure, &HostSettings::read()).remedies;
+            let remedies = remedy::diagnose(feature, &failure, &HostSettings::read()).remedies;
             remedies.into_iter().next().map(|remedy| remedy.command)
         }
     }
@@ -75,7 +78,7 @@ pub fn remedy_command(mechanism: Feature, options: &Options) -> Option<String> {
 ///
 /// # Errors
 /// Returns the reason if links cannot even be cut.
-pub fn link_abilities(options: &Options) -> Result<ShapingCapabilities, String> {
+pub fn probe_shaping_capabilities(options: &Options) -> Result<ShapingCapabilities, String> {
     match supervise::run_named_probe(probe::LINKS_PROBE, options) {
         ProbeOutcome::Works { detail } => codec::from_json(&detail).map_err(|error| {
             format!("cannot probe which link faults this machine supports: {error}")
@@ -87,7 +90,8 @@ pub fn link_abilities(options: &Options) -> Result<ShapingCapabilities, String> 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    DoctorReport as Report, FeatureFinding as Finding, FeatureNeed as Need, HostSettings as Host,
-    LinuxDistribution as Distribution, ProbeFailure as Failure, ProbeFailureKind as Stage,
-    Remedy as Mend, probe_machine as examine, remedy_command as command_for,
+    DoctorReport as Report, FeatureFinding as Finding, FeatureRequirement as Need,
+    HostSettings as Host, LinuxDistribution as Distribution, ProbeFailure as Failure,
+    ProbeFailureKind as Stage, Remedy as Mend, probe_machine as examine,
+    probe_shaping_capabilities as link_abilities, remedy_command as command_for,
 };

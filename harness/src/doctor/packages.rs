@@ -122,7 +122,8 @@ pub(super) fn suggest_newer_kernel(feature: &str, since: &str, host: &HostSettin
     )]
 }
 
-/// Suggests loading kernel modules that every distribution ships with its base kernel.
+/// Suggests running `modprobe` for the modules `names`, which need no extra package. If the host
+/// has no loadable modules, suggests a kernel built with `config_option`.
 pub(super) fn suggest_modprobe(
     config_option: &str,
     names: &[&str],
@@ -143,8 +144,9 @@ pub(super) fn suggest_modprobe(
     )]
 }
 
-/// Suggests loading a kernel module that may be in a separate package (actions/runner-images #7587,
-/// chaos-mesh #1389).
+/// Suggests loading a kernel module that some distributions ship in a separate package, such as
+/// Ubuntu's `linux-modules-extra`. See the GitHub issues actions/runner-images#7587 and
+/// chaos-mesh#1389.
 pub(super) fn suggest_extra_module(
     config_option: &str,
     name: &str,

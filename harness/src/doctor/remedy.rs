@@ -18,7 +18,8 @@ use super::report::Remedy;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct FailureDiagnosis {
     pub(super) reason: String,
-    /// The failed feature that prevented testing this one. Remedies are listed only there.
+    /// A prerequisite feature whose failure kept this feature from being tested. The remedies are
+    /// then listed under the prerequisite.
     pub(super) blocked_by: Option<Feature>,
     /// Suggested fixes; empty if none is known.
     pub(super) remedies: Vec<Remedy>,
@@ -31,7 +32,7 @@ pub(super) fn diagnose(
     failure: &ProbeFailure,
     host: &HostSettings,
 ) -> FailureDiagnosis {
-    if let Some(blocker) = blocking_feature(feature, failure) {
+    if let Some(blocker) = failed_prerequisite(feature, failure) {
         return FailureDiagnosis {
             reason: format!("not tested: needs {}", blocker.name()),
             blocked_by: Some(blocker),
@@ -47,13 +48,13 @@ pub(super) fn diagnose(
             (format!("{} is missing", failure.step), packages::suggest_install(feature, host))
         }
         ProbeFailureKind::Enter | ProbeFailureKind::Refused => {
-            (describe_failure(failure), remedies_for_refusal(feature, failure, host))
+            (describe_failure(failure), remedies_for_rejected_feature(feature, failure, host))
         }
     };
     FailureDiagnosis { reason, blocked_by: None, remedies }
 }
 
-fn blocking_feature(feature: Feature, failure: &ProbeFailure) -> Option<Feature> {
+fn failed_prerequisite(feature: Feature, failure: &ProbeFailure) -> Option<Feature> {
     if failure.stage == ProbeFailureKind::Enter {
         return Some(Feature::UserNamespace);
     }
@@ -74,14 +75,14 @@ fn describe_failure(failure: &ProbeFailure) -> String {
     text
 }
 
-fn remedies_for_refusal(
+fn remedies_for_rejected_feature(
     feature: Feature,
     failure: &ProbeFailure,
     host: &HostSettings,
 ) -> Vec<Remedy> {
     let errno = failure.errno.map(Errno::from_raw);
     if let (Some(Errno::ENOSPC | Errno::EUSERS), Some(kind)) =
-        (errno, namespace_kind(&failure.step))
+        (errno, namespace_type_of_unshare(&failure.step))
     {
         let mut remedies = vec![namespace_limit_remedy(kind, host)];
         if feature == Feature::UserNamespace {
@@ -175,8 +176,8 @@ fn remedies_for_refusal(
 }
 
 /// Returns the namespace type that an `unshare` step creates: `net` for `unshare(NEWNET)`.
-fn namespace_kind(step: &str) -> Option<&'static str> {
-    match step {
+fn namespace_type_of_unshare(failed_step: &str) -> Option<&'static str> {
+    match failed_step {
         "unshare(NEWUSER)" => Some("user"),
         "unshare(NEWNS)" => Some("mnt"),
         "unshare(NEWNET)" => Some("net"),
@@ -188,8 +189,8 @@ fn namespace_kind(step: &str) -> Option<&'static str> {
     }
 }
 
-/// Suggests raising the namespace limit to 15 000, a value that distributions use. A run needs a
-/// few dozen namespaces.
+/// Suggests raising the sysctl `user.max_<kind>_namespaces` to 15 000, a value that Linux
+/// distributions use. A run needs a few dozen namespaces.
 fn namespace_limit_remedy(kind: &str, host: &HostSettings) -> Remedy {
     let setting = format!("user.max_{kind}_namespaces");
     let why = match host.max_user_namespaces {
@@ -242,8 +243,8 @@ fn user_namespace_remedies(host: &HostSettings) -> Vec<Remedy> {
     remedies
 }
 
-/// Suggests an AppArmor profile that lifts the restriction for this executable only. Returns `None`
-/// if the executable's path would need quoting.
+/// Suggests an AppArmor profile that allows Squall, and no other program, to create user
+/// namespaces. Returns `None` if Squall's path would need shell quoting.
 fn apparmor_profile_remedy(host: &HostSettings) -> Option<Remedy> {
     let is_shell_safe = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
     if host.exe.is_empty() || !host.exe.chars().all(is_shell_safe) {
@@ -282,7 +283,7 @@ fn suggest_container_flags(why: &str, host: &HostSettings) -> Vec<Remedy> {
     let capabilities = "--cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt seccomp=unconfined --security-opt apparmor=unconfined";
     let rest = format!(
         "--security-opt {} --device /dev/fuse --device /dev/net/tun",
-        unmask_proc_option(host)
+        security_opt_for_unmasked_proc(host)
     );
     vec![
         new_remedy(format!("{why}{condition}"), format!("{engine} run --privileged …")),
@@ -298,7 +299,7 @@ fn container_engine(host: &HostSettings) -> &'static str {
 }
 
 /// Returns the `--security-opt` value that stops the container engine from masking /proc.
-fn unmask_proc_option(host: &HostSettings) -> &'static str {
+fn security_opt_for_unmasked_proc(host: &HostSettings) -> &'static str {
     if container_engine(host) == "podman" { "unmask=ALL" } else { "systempaths=unconfined" }
 }
 
@@ -310,7 +311,11 @@ fn masked_proc_remedies(host: &HostSettings) -> Vec<Remedy> {
             "the container masks parts of /proc, so the kernel does not allow mounting a new /proc";
         return vec![new_remedy(
             why,
-            format!("{} run --security-opt {} …", container_engine(host), unmask_proc_option(host)),
+            format!(
+                "{} run --security-opt {} …",
+                container_engine(host),
+                security_opt_for_unmasked_proc(host)
+            ),
         )];
     }
     if host.covered_proc.is_empty() {

@@ -87,11 +87,11 @@ fn write_remedies(text: &mut String, findings: &[FeatureFinding]) -> std::fmt::R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::{FeatureNeed, HostSettings};
+    use crate::doctor::{FeatureRequirement, HostSettings};
 
     fn finding(
         feature: &str,
-        need: FeatureNeed,
+        need: FeatureRequirement,
         detail: &str,
         remedies: &[(&str, &str)],
     ) -> FeatureFinding {
@@ -126,16 +126,21 @@ mod tests {
                 ..HostSettings::default()
             },
             findings: vec![
-                finding("user-namespace", FeatureNeed::OneForIsolation, "own id mapped", &[]),
+                finding(
+                    "user-namespace",
+                    FeatureRequirement::OneForIsolation,
+                    "own id mapped",
+                    &[],
+                ),
                 finding(
                     "iptables-legacy",
-                    FeatureNeed::OneForPartitions,
+                    FeatureRequirement::OneForPartitions,
                     "iptables-legacy-restore is missing",
                     &install,
                 ),
                 finding(
                     "iptables-nft",
-                    FeatureNeed::OneForPartitions,
+                    FeatureRequirement::OneForPartitions,
                     "iptables-nft-restore is missing",
                     &install,
                 ),

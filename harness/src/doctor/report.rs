@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::feature::{Feature, FeatureNeed};
+use super::feature::{Feature, FeatureRequirement};
 use super::host::HostSettings;
 use super::probe::ProbeOutcome;
 use super::remedy::{self, FailureDiagnosis};
-use super::supervise::TimedOutcome;
+use super::supervise::ProbeOutcomeWithDuration;
 
 /// The host's capabilities, as printed by `squall doctor --json` and stored with every run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DoctorReport {
-    /// Version of the report format.
+    /// Version number of the report's JSON format. The field's name identifies the file as a
+    /// `squall doctor` report.
     pub squall_doctor: u32,
     /// True if this host supports a run with partitions, kills and pauses.
     pub can_run: bool,
@@ -34,15 +35,17 @@ pub struct DoctorReport {
 /// The probe result for one feature, shown as one line of the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureFinding {
-    /// Name of the feature.
+    /// Name of the probed host feature, such as `user-namespace`.
     pub mechanism: String,
     /// True if the probe succeeded.
     pub works: bool,
-    /// Whether a basic run requires the feature.
-    pub need: FeatureNeed,
+    /// Whether the feature is required for a run with partitions, kills and pauses, is one of
+    /// several alternatives, or is optional.
+    pub need: FeatureRequirement,
     /// Short description of what the feature is used for.
     pub purpose: String,
-    /// The variant, controllers or version found, or else the reason for the failure.
+    /// If the feature works, what the probe found, such as a version or the cgroup controllers.
+    /// Otherwise, the reason for the failure.
     pub detail: String,
     /// The failed feature that prevented testing this one.
     pub blocked_by: Option<String>,
@@ -81,10 +84,10 @@ impl DoctorReport {
 
 pub(super) fn build_finding(
     feature: Feature,
-    probe_run: TimedOutcome,
+    timed_outcome: ProbeOutcomeWithDuration,
     host: &HostSettings,
 ) -> FeatureFinding {
-    let (works, diagnosis) = match probe_run.outcome {
+    let (works, diagnosis) = match timed_outcome.outcome {
         ProbeOutcome::Works { detail } => {
             (true, FailureDiagnosis { reason: detail, blocked_by: None, remedies: Vec::new() })
         }
@@ -98,7 +101,7 @@ pub(super) fn build_finding(
         detail: diagnosis.reason,
         blocked_by: diagnosis.blocked_by.map(|blocker| blocker.name().to_owned()),
         mends: diagnosis.remedies,
-        took_ms: saturating_millis(probe_run.took),
+        took_ms: saturating_millis(timed_outcome.took),
     }
 }
 
@@ -107,12 +110,13 @@ pub(super) fn build_report(
     findings: Vec<FeatureFinding>,
     took: Duration,
 ) -> DoctorReport {
-    let all_missing = missing_features(&findings, |_| false);
+    let all_missing = missing_required_features(&findings, |_| false);
     // Omit features that went untested because of another failure; report only that root cause.
     let fails =
         |name: &str| findings.iter().any(|finding| finding.mechanism == name && !finding.works);
-    let root_causes =
-        missing_features(&findings, |finding| finding.blocked_by.as_deref().is_some_and(fails));
+    let root_causes = missing_required_features(&findings, |finding| {
+        finding.blocked_by.as_deref().is_some_and(fails)
+    });
     DoctorReport {
         squall_doctor: 1,
         can_run: all_missing.is_empty(),
@@ -123,16 +127,18 @@ pub(super) fn build_report(
     }
 }
 
-/// Returns the failed required features, and the groups of alternatives in which none works.
-/// Findings for which `excused` is true count as working.
-fn missing_features(
+/// Returns the names of the required features that do not work. If any one of several features
+/// would do and none works, they form one entry, `a or b`.
+///
+/// A feature for which `counts_as_working` returns `true` is never missing.
+fn missing_required_features(
     findings: &[FeatureFinding],
-    excused: impl Fn(&FeatureFinding) -> bool,
+    counts_as_working: impl Fn(&FeatureFinding) -> bool,
 ) -> Vec<String> {
     let mut missing = Vec::new();
-    for group in [FeatureNeed::OneForIsolation, FeatureNeed::OneForPartitions] {
+    for group in [FeatureRequirement::OneForIsolation, FeatureRequirement::OneForPartitions] {
         let members: Vec<_> = findings.iter().filter(|finding| finding.need == group).collect();
-        if !members.iter().any(|finding| finding.works || excused(finding)) {
+        if !members.iter().any(|finding| finding.works || counts_as_working(finding)) {
             missing.push(
                 members
                     .iter()
@@ -143,7 +149,9 @@ fn missing_features(
         }
     }
     let required = findings.iter().filter(|finding| {
-        finding.need == FeatureNeed::Required && !finding.works && !excused(finding)
+        finding.need == FeatureRequirement::Required
+            && !finding.works
+            && !counts_as_working(finding)
     });
     missing.extend(required.map(|finding| finding.mechanism.clone()));
     missing
@@ -189,7 +197,7 @@ mod tests {
         let optional: Vec<_> = Feature::ALL
             .iter()
             .copied()
-            .filter(|feature| feature.need() == FeatureNeed::Optional)
+            .filter(|feature| feature.need() == FeatureRequirement::Optional)
             .collect();
         assert_missing(&optional, &[]);
     }

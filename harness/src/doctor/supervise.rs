@@ -24,7 +24,7 @@ use crate::codec;
 pub struct Options {
     /// Program that, when run with `<args> <probe name>`, prints a [`ProbeOutcome`] as JSON.
     pub exe: PathBuf,
-    /// The arguments before the probe's name.
+    /// Command-line arguments for `exe`. The name of the probe to run is appended to them.
     pub args: Vec<String>,
     /// Time limit for each probe.
     pub limit: Duration,
@@ -46,7 +46,7 @@ impl Default for Options {
 }
 
 /// Outcome and duration of one probe process.
-pub(super) struct TimedOutcome {
+pub(super) struct ProbeOutcomeWithDuration {
     pub(super) outcome: ProbeOutcome,
     pub(super) took: Duration,
 }
@@ -54,15 +54,17 @@ pub(super) struct TimedOutcome {
 /// Limit on the captured stdout and stderr, each. A normal result has a few hundred bytes.
 const CAPTURE_BYTES_MAX: usize = 64 * 1024;
 
-/// Time to wait for a killed child. One that takes longer is stuck in the kernel and is abandoned.
+/// Time to wait for a killed child to exit. A child that takes longer is stuck in the kernel, and
+/// is abandoned.
 const REAP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs the probe of every feature and returns the results in the order of `Feature::ALL`.
-pub(super) fn run_all_probes(options: &Options) -> Vec<TimedOutcome> {
+pub(super) fn run_all_probes(options: &Options) -> Vec<ProbeOutcomeWithDuration> {
     let mut waiting: VecDeque<(usize, Feature)> =
         Feature::ALL.iter().copied().enumerate().collect();
     let mut running: Vec<RunningProbe> = Vec::new();
-    let mut results: Vec<Option<TimedOutcome>> = Feature::ALL.iter().map(|_| None).collect();
+    let mut results: Vec<Option<ProbeOutcomeWithDuration>> =
+        Feature::ALL.iter().map(|_| None).collect();
     while !waiting.is_empty() || !running.is_empty() {
         while running.len() < options.n_parallel.max(1) {
             let Some((index, feature)) = waiting.pop_front() else { break };
@@ -99,7 +101,8 @@ pub(super) fn run_named_probe(name: &'static str, options: &Options) -> ProbeOut
     child.finish().outcome
 }
 
-/// Waits for output from any child and reads it, or returns at the earliest deadline.
+/// Blocks until a probe process has output, and reads it. Also returns when any probe reaches its
+/// time limit.
 fn poll_children(running: &mut [RunningProbe]) {
     let Some(nearest) = running.iter().map(|child| child.deadline).min() else {
         return;
@@ -148,7 +151,7 @@ impl RunningProbe {
         index: usize,
         name: &'static str,
         options: &Options,
-    ) -> Result<RunningProbe, TimedOutcome> {
+    ) -> Result<RunningProbe, ProbeOutcomeWithDuration> {
         let started = Instant::now();
         let spawned = Command::new(&options.exe)
             .args(&options.args)
@@ -159,8 +162,8 @@ impl RunningProbe {
             // Use a new process group, so that a timeout also kills the probe's descendants.
             .process_group(0)
             .spawn();
-        let mut child = spawned.map_err(|error| TimedOutcome {
-            outcome: no_result_outcome(ProbeFailure::from_io(
+        let mut child = spawned.map_err(|error| ProbeOutcomeWithDuration {
+            outcome: outcome_for_unresponsive_probe(ProbeFailure::from_io(
                 format!("cannot start {}", options.exe.display()),
                 &error,
             )),
@@ -183,7 +186,7 @@ impl RunningProbe {
         self.streams.iter().all(|stream| stream.pipe.is_none())
     }
 
-    fn finish(mut self) -> TimedOutcome {
+    fn finish(mut self) -> ProbeOutcomeWithDuration {
         let in_time = self.is_done();
         let took = self.started.elapsed();
         let exit_status = self.kill_and_reap();
@@ -198,12 +201,15 @@ impl RunningProbe {
         }
         let outcome = reported.unwrap_or_else(|| {
             if in_time {
-                no_result_outcome(ProbeFailure::from_message(exit_status, last_line(&stderr.bytes)))
+                outcome_for_unresponsive_probe(ProbeFailure::from_message(
+                    exit_status,
+                    last_line(&stderr.bytes),
+                ))
             } else {
                 timeout_outcome(self.deadline - self.started)
             }
         });
-        TimedOutcome { outcome, took }
+        ProbeOutcomeWithDuration { outcome, took }
     }
 
     /// Kills the process group, reaps the child and describes its exit status. A child that is
@@ -263,7 +269,7 @@ fn timeout_outcome(limit: Duration) -> ProbeOutcome {
     })
 }
 
-fn no_result_outcome(mut failure: ProbeFailure) -> ProbeOutcome {
+fn outcome_for_unresponsive_probe(mut failure: ProbeFailure) -> ProbeOutcome {
     failure.stage = ProbeFailureKind::NoAnswer;
     ProbeOutcome::Fails(failure)
 }
@@ -280,7 +286,7 @@ mod tests {
     use super::*;
 
     /// Runs `script` in place of every probe, all concurrently.
-    fn run_script(script: &str, limit_ms: u64) -> Vec<TimedOutcome> {
+    fn run_script(script: &str, limit_ms: u64) -> Vec<ProbeOutcomeWithDuration> {
         run_all_probes(&Options {
             exe: PathBuf::from("/bin/sh"),
             args: vec!["-c".to_owned(), script.to_owned()],
@@ -289,7 +295,7 @@ mod tests {
         })
     }
 
-    fn unwrap_failures(results: Vec<TimedOutcome>) -> Vec<ProbeFailure> {
+    fn unwrap_failures(results: Vec<ProbeOutcomeWithDuration>) -> Vec<ProbeFailure> {
         let outcomes = results.into_iter().map(|result| result.outcome);
         outcomes
             .map(|outcome| {

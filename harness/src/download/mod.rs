@@ -24,7 +24,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use self::spec::{PackageSource, ReleaseSpec};
-pub(crate) use self::subprocess::exec_tied_to_parent;
+pub(crate) use self::subprocess::exec_with_parent_death_signal;
 use crate::codec;
 use crate::exit::{UsageError, usage};
 use crate::image::cache::{ArtifactCache, CachedImage, to_hex};
@@ -39,7 +39,8 @@ const PROGRAM_DIRS: [&str; 5] = ["bin", "usr/bin", "sbin", "usr/sbin", "usr/loca
 /// Maximum number of programs listed in an error message.
 const PROGRAMS_MAX: usize = 30;
 
-/// Maximum search depth for programs in other directories; `usr/lib/postgresql/15/bin` has depth 5.
+/// Maximum directory depth when searching a release for a program outside the standard `bin`
+/// directories. For example, `usr/lib/postgresql/15/bin` has depth 5.
 const DEPTH_MAX: usize = 6;
 
 /// Returns true if `arg` names a published release rather than a file.
@@ -65,7 +66,7 @@ pub(crate) struct CachedRelease {
 /// A usage error with the cause and a suggested command.
 pub(crate) fn open_release(arg: &str) -> Result<CachedRelease> {
     let spec = ReleaseSpec::parse(arg)?;
-    let cache = ArtifactCache::open(CACHE_CATEGORY)?.in_place();
+    let cache = ArtifactCache::open(CACHE_CATEGORY)?.build_entries_in_place();
     let opened = cache.get_or_create(&spec.cache_key(), 0, |dir, quota| {
         let bytes = fetch::fetch_release(&spec, dir, quota.bytes)?;
         let id = to_hex(&Sha256::digest(spec.to_string()));
@@ -84,8 +85,8 @@ impl CachedRelease {
         self.spec.to_string()
     }
 
-    /// Returns the path of the first of `names` that the release contains. Programs in the same
-    /// directory belong to the same version.
+    /// Returns the path of the first program in `names` that the release contains. Other programs
+    /// in its directory have the same version.
     ///
     /// # Errors
     /// A usage error that lists the release's programs.
@@ -120,8 +121,8 @@ impl CachedRelease {
         Ok(program)
     }
 
-    /// Returns some program names to suggest, limited to the package's own files if those are
-    /// known.
+    /// Returns names of the release's programs, to suggest in an error message. Programs of its
+    /// dependencies are left out if the package metadata identifies them.
     fn list_programs(&self) -> Vec<String> {
         let metadata_files =
             fs::read_dir(self.root.join("conda-meta")).into_iter().flatten().flatten();
@@ -199,8 +200,8 @@ fn search_recursively(dir: &Path, name: &str, depth: usize, found: &mut Vec<Path
     dirs.iter().for_each(|dir| search_recursively(dir, name, deeper, found));
 }
 
-/// Returns true for an ELF file, as opposed to a `pip` wrapper script, which cannot find its
-/// module.
+/// Returns whether `path` is an ELF binary. A binary is preferred to a script of the same name,
+/// because the wrapper scripts that `pip` installs cannot find their Python module here.
 fn is_elf(path: &Path) -> bool {
     let mut magic = [0; 4];
     let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic));

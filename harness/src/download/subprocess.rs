@@ -32,15 +32,15 @@ pub(super) enum FetchOutcome {
     Failed(String),
 }
 
-/// Runs `program` in `work_dir`, and kills it if `watched_dir` grows beyond `bytes_max`.
+/// Runs `program` in `work_dir`, and kills it if `size_limited_dir` grows beyond `bytes_max`.
 ///
 /// # Errors
 /// If the program cannot be started, or exceeds the time or size limit.
-pub(super) fn run_with_limits(
+pub(super) fn run_with_time_and_disk_limits(
     program: &str,
     args: &[OsString],
     environment: &[(&str, PathBuf)],
-    (work_dir, watched_dir): (&Path, &Path),
+    (work_dir, size_limited_dir): (&Path, &Path),
     bytes_max: u64,
 ) -> Result<FetchOutcome> {
     let log = work_dir.join("said");
@@ -75,7 +75,7 @@ pub(super) fn run_with_limits(
         }
         if last_size_check.elapsed() > SIZE_CHECK_INTERVAL {
             last_size_check = Instant::now();
-            if disk_usage(watched_dir) > bytes_max {
+            if disk_usage(size_limited_dir) > bytes_max {
                 break ImageTooLarge.into();
             }
         }
@@ -89,7 +89,7 @@ pub(super) fn run_with_limits(
 
 /// Executes `args` in place of this process, to be killed when the parent dies. Returns only on
 /// error.
-pub(crate) fn exec_tied_to_parent(args: &[OsString]) -> anyhow::Error {
+pub(crate) fn exec_with_parent_death_signal(args: &[OsString]) -> anyhow::Error {
     let tied =
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let Some((program, args)) = args.split_first().filter(|_| tied.is_ok()) else {

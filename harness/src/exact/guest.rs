@@ -21,14 +21,18 @@ use crate::supervise::spawn_unblocked;
 /// Name of the `fw_cfg` file that holds the [`GuestJob`].
 pub(super) const JOB_FILE: &str = "opt/squall/orders";
 
-/// Name of the `fw_cfg` file that holds the branch number; 0 is the original recording.
+/// Name of the QEMU `fw_cfg` file through which the host passes the divergence seed, also called
+/// the branch number. Each non-zero seed makes the run diverge from its recording in a different
+/// way; 0 leaves it unchanged.
 pub(super) const BRANCH_FILE: &str = "opt/squall/branch";
 
-/// Special branch number that ends the run at once and collects all of its files.
+/// Value in [`BRANCH_FILE`] that tells the guest to end the run at once and send all of its files
+/// to the host.
 pub(super) const COLLECT_BRANCH: u32 = u32::MAX;
 
-/// Interval at which the guest reports its time and polls the branch number.
-const TICK: Duration = Duration::from_millis(100);
+/// How often the guest reports its time to the host, and checks whether the host wants the run to
+/// diverge or end.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Directory of the kernel modules to load, in file name order.
 pub(super) const MODULES_DIR: &str = "/squall/modules";
@@ -36,7 +40,7 @@ pub(super) const MODULES_DIR: &str = "/squall/modules";
 /// Working directory of the run inside the guest.
 const WORK_DIR: &str = "/job";
 
-/// Prefixes of the status lines that the guest sends to the host.
+/// Status line with which the guest tells the host that it is set up.
 pub(super) const STATUS_READY: &str = "ready";
 pub(super) const STATUS_TIME: &str = "at ";
 pub(super) const STATUS_DONE: &str = "left ";
@@ -51,7 +55,7 @@ pub(super) const OUTPUT_FILE: &str = "said.txt";
 /// The Squall command to run inside the VM, with its inputs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GuestJob {
-    /// Command-line arguments after `squall`.
+    /// Arguments of the `squall` command to run in the VM, without the program name.
     pub(crate) words: Vec<String>,
     /// The plan, passed on standard input.
     pub(crate) plan: String,
@@ -67,12 +71,15 @@ pub(crate) fn run_init(is_second_stage: bool) -> Result<u8> {
         return remount_root_and_reexec();
     }
     let done = set_up_guest().and_then(|()| {
-        port::send_status(STATUS_READY);
+        port::send_status_to_host(STATUS_READY);
         port::stop_vm();
         run_job()
     });
     if let Err(error) = done {
-        port::send_status(&format!("{STATUS_FAILED}{}", format!("{error:#}").replace('\n', " ")));
+        port::send_status_to_host(&format!(
+            "{STATUS_FAILED}{}",
+            format!("{error:#}").replace('\n', " ")
+        ));
     }
     loop {
         port::stop_vm();
@@ -119,7 +126,7 @@ fn set_up_guest() -> Result<()> {
         let file =
             File::open(&module).with_context(|| format!("cannot open {}", module.display()))?;
         if let Err(error) = port::load_kernel_module(&file) {
-            port::send_status(&format!(
+            port::send_status_to_host(&format!(
                 "cannot load the kernel module {}: {error}",
                 module.display()
             ));
@@ -127,7 +134,7 @@ fn set_up_guest() -> Result<()> {
         fs::remove_file(&module).with_context(|| format!("cannot remove {}", module.display()))?;
     }
     let mut netlink = NetlinkSocket::open().context("cannot open a netlink socket")?;
-    let loopback = netlink.index("lo").context("cannot find the loopback interface")?;
+    let loopback = netlink.interface_index("lo").context("cannot find the loopback interface")?;
     netlink.set_link(loopback, true).context("cannot bring up the loopback interface")?;
     // Run the program once, so that the cost of its first start is paid before the snapshot.
     Command::new("/init")
@@ -138,7 +145,8 @@ fn set_up_guest() -> Result<()> {
     Ok(())
 }
 
-/// Runs the job and sends its results to the host. Executes after the snapshot, once per run.
+/// Runs the Squall command that the host passed to the VM, and sends back its results. The VM
+/// snapshot is taken just before this call, so every run starts here.
 fn run_job() -> Result<()> {
     let job =
         port::read_fw_cfg_file(JOB_FILE).context("the VM was started without run parameters")?;
@@ -163,33 +171,33 @@ fn run_job() -> Result<()> {
     let started = Instant::now();
     let mut n_perturbations = 0;
     while run.try_wait().context("cannot wait for the run to finish")?.is_none() {
-        port::send_status(&format!("{STATUS_TIME}{}", now_ms()));
-        match read_branch_number() {
+        port::send_status_to_host(&format!("{STATUS_TIME}{}", now_ms()));
+        match read_divergence_seed() {
             0 => {}
-            COLLECT_BRANCH => return send_results(started, &[]),
-            number => perturb_schedule(number, &mut n_perturbations),
+            COLLECT_BRANCH => return send_results_to_host(started, &[]),
+            number => perturb_thread_schedule(number, &mut n_perturbations),
         }
-        std::thread::sleep(TICK);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    send_results(started, &EXCLUDED_DIRS)
+    send_results_to_host(started, &EXCLUDED_DIRS)
 }
 
-fn read_branch_number() -> u32 {
+fn read_divergence_seed() -> u32 {
     let number = port::read_fw_cfg_file(BRANCH_FILE)
         .and_then(|number| String::from_utf8(number).ok()?.parse().ok());
     number.unwrap_or_default()
 }
 
-/// Spins for up to 15 ms, depending on the branch and the call count, so that each branch is
-/// scheduled differently.
-fn perturb_schedule(branch: u32, n_perturbations: &mut u32) {
+/// Busy-waits for a pseudo-random time of up to 15 ms, so that threads are scheduled differently
+/// than in the recorded run. The time depends on `divergence_seed` and the number of calls so far.
+fn perturb_thread_schedule(divergence_seed: u32, n_perturbations: &mut u32) {
     if *n_perturbations == 0 {
         // Ignore errors: the branch diverges even without reseeding.
-        let _ = port::reseed_kernel_rng(branch.into());
+        let _ = port::reseed_kernel_rng(divergence_seed.into());
     }
     *n_perturbations += 1;
-    let hash =
-        (u64::from(branch) << 32 | u64::from(*n_perturbations)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let hash = (u64::from(divergence_seed) << 32 | u64::from(*n_perturbations))
+        .wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let until = Instant::now() + Duration::from_micros((hash >> 32) % 15_000);
     while Instant::now() < until {
         std::hint::spin_loop();
@@ -202,12 +210,13 @@ fn now_ms() -> i64 {
     now.tv_sec * 1_000 + now.tv_nsec / 1_000_000
 }
 
-/// Sends the run's result files to the host, omitting directories named in `excluded`.
-fn send_results(started: Instant, excluded: &[&str]) -> Result<()> {
-    let results = archive_results(excluded).context("cannot collect the run's result files")?;
-    let took_ms = started.elapsed().as_millis();
+/// Sends the run's result files to the host, omitting the directories named in `excluded_dirs`.
+fn send_results_to_host(run_started: Instant, excluded_dirs: &[&str]) -> Result<()> {
+    let results =
+        archive_results(excluded_dirs).context("cannot collect the run's result files")?;
+    let took_ms = run_started.elapsed().as_millis();
     // The host reads the archive from guest memory once the VM has stopped.
-    port::send_status(&format!(
+    port::send_status_to_host(&format!(
         "{STATUS_DONE}{took_ms} {} {}",
         results.as_ptr().addr(),
         results.len()

@@ -64,11 +64,11 @@ pub(crate) fn build_initramfs(plan: &Plan, program: Option<&TestedProgram>) -> R
     let _ = initramfs.add_tree(Path::new("/usr/lib/locale/C.utf8"), &|_| true);
     let squall_exe =
         std::env::current_exe().context("cannot find the path of the Squall executable")?;
-    add_resolving_shims(&mut initramfs, &squall_exe)?;
+    add_program_to_initramfs(&mut initramfs, &squall_exe)?;
     initramfs.add_symlink("/init", &squall_exe);
     let tools = SHELL_UTILITIES.iter().filter_map(|name| find_program(name));
     for tool in tools.chain([PathBuf::from("/bin/sh")]) {
-        add_resolving_shims(&mut initramfs, &tool)?;
+        add_program_to_initramfs(&mut initramfs, &tool)?;
     }
     let under_test = match program {
         Some(program) => Some(program.path.clone()),
@@ -77,43 +77,45 @@ pub(crate) fn build_initramfs(plan: &Plan, program: Option<&TestedProgram>) -> R
     match under_test.as_deref().and_then(CachedImage::from_dir) {
         Some(unpacked) => {
             initramfs.add_rootfs(&unpacked.root())?;
-            let (path, text) = cache::portable_metadata_file(&unpacked);
+            let (path, text) = cache::image_metadata_for_vm(&unpacked);
             initramfs.add_generated_file(&path.display().to_string(), text.into_bytes(), 0o644);
         }
         None => under_test
             .iter()
-            .try_for_each(|program| add_resolving_shims(&mut initramfs, program))?,
+            .try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?,
     }
     if let SystemPlan::ClusterFile(settings) = &plan.system {
         settings
             .programs
             .keys()
-            .try_for_each(|program| add_resolving_shims(&mut initramfs, program))?;
+            .try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?;
         // Omit the image archive, since nodes run from its unpacked copy.
         let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
-        let is_needed = |path: &Path| is_cluster_input(path) && archive.as_deref() != Some(path);
+        let is_needed =
+            |path: &Path| should_copy_to_guest(path) && archive.as_deref() != Some(path);
         let files = initramfs.add_tree(&settings.files, &is_needed)?;
         let scripts = files.iter().filter_map(|file| read_shell_script(file));
         let called = scripts.chain(json_strings(&codec::to_value(&settings.cluster)));
         let called: Vec<PathBuf> =
-            called.flat_map(|text| called_programs(&text, &settings.files)).collect();
+            called.flat_map(|text| programs_called_by_script(&text, &settings.files)).collect();
         let modules = settings.files.join("node_modules");
         if modules.is_dir() && called.iter().any(|program| program.ends_with("node")) {
             initramfs.add_tree(&modules, &|_| true)?;
         }
-        called.iter().try_for_each(|program| add_resolving_shims(&mut initramfs, program))?;
+        called.iter().try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?;
         initramfs.add_python_imports(&files)?;
         if settings.cluster.tls {
             find_program("openssl")
                 .iter()
-                .try_for_each(|program| add_resolving_shims(&mut initramfs, program))?;
+                .try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?;
         }
     }
     Ok(initramfs)
 }
 
-/// Adds a program. A Python version manager's shim is replaced by the interpreter that it selects.
-fn add_resolving_shims(initramfs: &mut Initramfs, program: &Path) -> Result<()> {
+/// Adds a program to the VM's files. If it is a shim of a Python version manager such as pyenv,
+/// adds the real interpreter instead.
+fn add_program_to_initramfs(initramfs: &mut Initramfs, program: &Path) -> Result<()> {
     if !program.iter().any(|part| part == "shims") {
         return initramfs.add_program(program);
     }
@@ -129,8 +131,9 @@ fn add_resolving_shims(initramfs: &mut Initramfs, program: &Path) -> Result<()> 
     Ok(())
 }
 
-/// Returns false for results, build output and hidden files in a cluster file's directory.
-fn is_cluster_input(path: &Path) -> bool {
+/// Returns whether an entry of the cluster file's directory belongs in the VM. Results, build
+/// output and hidden files do not.
+fn should_copy_to_guest(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     !name.starts_with('.') && !["results", "target", "node_modules"].contains(&&*name)
 }
@@ -154,9 +157,9 @@ fn json_strings(value: &serde_json::Value) -> Vec<String> {
     }
 }
 
-/// Returns the installed programs that a shell script calls. Relative paths start at `files_dir`.
-fn called_programs(text: &str, files_dir: &Path) -> Vec<PathBuf> {
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+/// Returns the installed programs that a shell script calls. Relative paths start at `base_dir`.
+fn programs_called_by_script(script: &str, base_dir: &Path) -> Vec<PathBuf> {
+    let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
     let commands =
         lines.flat_map(|line| line.split([';', '|', '&', '(', ')', '{', '}', '`', '"', '\'']));
     let first = commands.filter_map(|command| {
@@ -165,7 +168,7 @@ fn called_programs(text: &str, files_dir: &Path) -> Vec<PathBuf> {
     });
     let named = first.filter_map(|word| match word.contains('/') {
         true => {
-            Some(files_dir.join(word.trim_start_matches("$FILES/"))).filter(|path| path.is_file())
+            Some(base_dir.join(word.trim_start_matches("$FILES/"))).filter(|path| path.is_file())
         }
         false => find_program(word),
     });
@@ -183,7 +186,7 @@ mod tests {
     fn the_first_word_of_a_command_is_the_called_program() {
         let text = "#!/bin/sh\n# cat is not called\nif ! LANG=C grep -q x \"$(ls /)\"; then sort x | wc; fi\n";
         let names = |text| -> Vec<String> {
-            let names = called_programs(text, Path::new("/usr"));
+            let names = programs_called_by_script(text, Path::new("/usr"));
             names.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()
         };
         assert_eq!(names(text), ["grep", "ls", "sort", "wc"]);

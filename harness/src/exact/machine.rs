@@ -28,11 +28,12 @@ pub(super) const MEMORY_MIB: u32 = 1536;
 /// Name of the saved VM state at which every replay log begins.
 pub(super) const START_STATE: &str = "start";
 
-/// Name of the saved VM state in the middle of a replay log.
+/// Name of the VM snapshot that is saved partway through a replay, to resume from that point in
+/// time.
 pub(super) const SEEK_STATE: &str = "place";
 
-/// Disables fast string instructions, so that the kernel copies memory by words: a bytewise
-/// `rep movsb` counts as one instruction per byte.
+/// QEMU's `-cpu` value, with fast string instructions disabled. With them, the kernel would copy
+/// memory with `rep movsb`, which QEMU counts as one instruction per byte rather than per word.
 const CPU_MODEL: &str = "max,-erms,-fsrm";
 const KERNEL_CMDLINE: &str = "console=ttyS0 quiet panic=-1 mitigations=off rdinit=/init \
                             clearcpuid=rep_good,erms,fsrm -- __exact first";
@@ -59,12 +60,13 @@ pub(super) struct VmConfig<'a> {
     /// Initramfs for the first boot; `None` when starting from a snapshot.
     pub(super) initramfs: Option<&'a Path>,
     pub(super) seed: u64,
-    /// Number of the alternative continuation; 0 for the original run.
-    pub(super) branch: u32,
+    /// Selects a variation of a recorded run. Each non-zero value changes the guest's thread
+    /// scheduling in a different way; 0 leaves it unchanged.
+    pub(super) schedule_variant: u32,
     /// Loopback port on which QEMU serves gdb.
     pub(super) gdb_port: Option<u16>,
     pub(super) mode: ReplayMode,
-    /// True if the VM modifies the snapshot in place.
+    /// Whether QEMU writes to the files in `snapshot_dir`, rather than leaving them unchanged.
     pub(super) writes_snapshot: bool,
 }
 
@@ -97,7 +99,8 @@ impl VmConfig<'_> {
         let image =
             self.initramfs.map_or_else(|| self.snapshot_dir.join("nothing"), Path::to_owned);
         let log = path(self.log_file())?;
-        let (memory, disk) = (path(self.snapshot_dir.join("ram"))?, path(self.devices_file())?);
+        let (memory, disk) =
+            (path(self.snapshot_dir.join("ram"))?, path(self.device_state_file())?);
         let args = [
             ("-accel", "tcg,thread=single".into()),
             ("-icount", format!("shift=0,sleep=off,rr={mode},rrfile={log}")),
@@ -122,7 +125,7 @@ impl VmConfig<'_> {
             ("-seed", self.seed.to_string()),
             ("-rtc", "base=2026-01-01T00:00:00,clock=vm".into()),
             ("-fw_cfg", format!("name={JOB_FILE},file={}", path(self.work_dir.join("orders"))?)),
-            ("-fw_cfg", format!("name={BRANCH_FILE},string={}", self.branch)),
+            ("-fw_cfg", format!("name={BRANCH_FILE},string={}", self.schedule_variant)),
             ("-chardev", format!("file,id=console,path={}", path(self.console_file())?)),
             ("-serial", "chardev:console".into()),
             ("-chardev", format!("file,id=said,path={}", path(self.status_file())?)),
@@ -140,8 +143,9 @@ impl VmConfig<'_> {
         Ok(args.filter(|arg| !arg.is_empty()).collect())
     }
 
-    /// Returns the device state file. QEMU writes to it, so a run gets a private copy.
-    fn devices_file(&self) -> PathBuf {
+    /// Returns the path of the file that holds the state of the VM's devices. QEMU writes to it, so
+    /// this is a copy in `work_dir` unless the snapshot itself is to be updated.
+    fn device_state_file(&self) -> PathBuf {
         if self.writes_snapshot {
             self.snapshot_dir.join("devices")
         } else {
@@ -151,10 +155,11 @@ impl VmConfig<'_> {
 }
 
 /// The guest's final status: the run's duration and the location of its result archive.
-pub(super) struct GuestCompletion {
+pub(super) struct GuestFinalStatus {
     pub(super) took: Duration,
-    /// Address of the result archive in guest memory; `bytes` is its length.
+    /// Address of the result archive in guest memory.
     address: u64,
+    /// Length of the result archive.
     bytes: u64,
 }
 
@@ -173,7 +178,7 @@ impl<'a> QemuVm<'a> {
     /// A usage error if QEMU is missing.
     pub(super) fn start(config: &'a VmConfig<'a>) -> Result<QemuVm<'a>> {
         if !config.writes_snapshot {
-            fs::copy(config.snapshot_dir.join("devices"), config.devices_file())
+            fs::copy(config.snapshot_dir.join("devices"), config.device_state_file())
                 .context("cannot copy the device state of the VM snapshot")?;
         }
         let errors = File::create(config.work_dir.join("errors"))
@@ -252,7 +257,8 @@ impl<'a> QemuVm<'a> {
         }
     }
 
-    /// Runs `savevm` or `loadvm` for the device state only; the RAM stays in its backing file.
+    /// Runs QEMU's `savevm` or `loadvm` command on the snapshot `name`. Only device state is saved
+    /// or loaded, because the VM's RAM is already kept in a file on the host.
     fn run_snapshot_command(&mut self, command: &str, name: &str) -> Result<()> {
         let ignored =
             json!({ "capabilities": [{ "capability": "x-ignore-shared", "state": true }] });
@@ -297,7 +303,7 @@ impl<'a> QemuVm<'a> {
         signals: &SignalReceiver,
         label: &str,
         until_ms: Option<u64>,
-    ) -> Result<Option<GuestCompletion>> {
+    ) -> Result<Option<GuestFinalStatus>> {
         self.execute_qmp("cont", json!({}))?;
         let started = Instant::now();
         let mut watchdog = VmWatchdog::new(self.child.id());
@@ -308,7 +314,7 @@ impl<'a> QemuVm<'a> {
                 Ok(_) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Err(self.exit_error()),
             }
-            if signals.drain_stop_requests()? > 0 {
+            if signals.drain_termination_signals()? > 0 {
                 return Err(anyhow::Error::new(VmInterrupted));
             }
             let status_lines = self.read_status_lines();
@@ -343,7 +349,7 @@ impl<'a> QemuVm<'a> {
         }
         Ok(status_lines.iter().find_map(|line| {
             let mut fields = line.strip_prefix(STATUS_DONE)?.split(' ');
-            Some(GuestCompletion {
+            Some(GuestFinalStatus {
                 took: Duration::from_millis(fields.next()?.parse().ok()?),
                 address: fields.next()?.parse().ok()?,
                 bytes: fields.next()?.parse().ok()?,
@@ -378,7 +384,7 @@ impl<'a> QemuVm<'a> {
     }
 
     /// Reads the result archive from the memory of a stopped VM.
-    pub(super) fn read_results(&mut self, completion: &GuestCompletion) -> Result<Vec<u8>> {
+    pub(super) fn read_results(&mut self, completion: &GuestFinalStatus) -> Result<Vec<u8>> {
         let file = self.config.work_dir.join("left");
         let arguments =
             json!({ "val": completion.address, "size": completion.bytes, "filename": file });

@@ -38,7 +38,7 @@ pub(crate) use self::guest_files::build_initramfs;
 use self::initramfs::Initramfs;
 pub(crate) use self::machine::VmInterrupted;
 use self::machine::{QemuVm, ReplayMode, SEEK_STATE, START_STATE, VmConfig};
-pub(crate) use self::recording::{ExactRecording, guest_output};
+pub(crate) use self::recording::{VmRecording, guest_output};
 use self::recording::{hash_result_files, unpack_log};
 use self::snapshot::VmSnapshot;
 use crate::codec;
@@ -51,33 +51,33 @@ use crate::supervise::SignalReceiver;
 ///
 /// # Errors
 /// A usage error if a prerequisite is missing; [`VmInterrupted`] if the user interrupted the run.
-pub(crate) fn record(
+pub(crate) fn record_run_in_vm(
     image: Initramfs,
     job: &GuestJob,
     run_dir: &RunDirectory,
-    out: &Path,
+    out_dir: &Path,
 ) -> Result<()> {
     let signals = SignalReceiver::install()?;
-    let snapshot = VmSnapshot::find_or_create(image, out, &signals)?;
+    let snapshot = VmSnapshot::find_or_create(image, out_dir, &signals)?;
     record_from_snapshot(&snapshot, job, 0, run_dir, &signals)
 }
 
-/// Records an alternative continuation of a recorded run, starting at VM time `at_ms`. Each
-/// `branch` number gives a different continuation.
+/// Replays a recorded run up to VM time `at_ms`, and then lets it continue differently. The new run
+/// is recorded into `new_run_dir`. Each `divergence_seed` gives a different continuation.
 ///
 /// # Errors
-/// Those of [`record`] and of a replay.
-pub(crate) fn record_branch(
-    recording: &ExactRecording,
-    run: &RunDirectory,
-    out: &Path,
+/// If the replay or the new recording fails or is interrupted.
+pub(crate) fn record_divergent_run(
+    recording: &VmRecording,
+    original_run: &RunDirectory,
+    out_dir: &Path,
     at_ms: u64,
-    branch: u32,
-    run_dir: &RunDirectory,
+    divergence_seed: u32,
+    new_run_dir: &RunDirectory,
 ) -> Result<()> {
     let signals = SignalReceiver::install()?;
-    let snapshot = VmSnapshot::at_time(recording, run, out, at_ms, &signals)?;
-    record_from_snapshot(&snapshot, &recording.orders, branch, run_dir, &signals)
+    let snapshot = VmSnapshot::at_time(recording, original_run, out_dir, at_ms, &signals)?;
+    record_from_snapshot(&snapshot, &recording.orders, divergence_seed, new_run_dir, &signals)
 }
 
 fn record_from_snapshot(
@@ -87,10 +87,10 @@ fn record_from_snapshot(
     run_dir: &RunDirectory,
     signals: &SignalReceiver,
 ) -> Result<()> {
-    let work_dir = run_dir.recording_dir();
+    let work_dir = run_dir.replay_recording_dir();
     fs::create_dir(&work_dir).with_context(|| format!("cannot create {}", work_dir.display()))?;
     let output = execute_in_vm(
-        VmExecution {
+        VmRunParams {
             snapshot,
             work_dir: &work_dir,
             job,
@@ -102,7 +102,7 @@ fn record_from_snapshot(
     )?;
     let files = hash_result_files(&output.archive)?;
     recording::extract_results(&output.archive, run_dir.root())?;
-    let recording = ExactRecording {
+    let recording = VmRecording {
         machine: snapshot.info.clone(),
         orders: job.clone(),
         branch,
@@ -115,18 +115,18 @@ fn record_from_snapshot(
 /// Returns all files of a recorded run, including the nodes' data, as they were at VM time `at_ms`.
 ///
 /// # Errors
-/// Those of [`record_branch`].
-pub(crate) fn collect_files_at(
-    recording: &ExactRecording,
+/// If the replay fails or is interrupted.
+pub(crate) fn replay_and_collect_files_at(
+    recording: &VmRecording,
     run: &RunDirectory,
-    out: &Path,
+    out_dir: &Path,
     at_ms: u64,
 ) -> Result<Vec<(PathBuf, Vec<u8>)>> {
     let signals = SignalReceiver::install()?;
-    let snapshot = VmSnapshot::at_time(recording, run, out, at_ms, &signals)?;
+    let snapshot = VmSnapshot::at_time(recording, run, out_dir, at_ms, &signals)?;
     let work_dir = create_work_dir(run)?;
     let job = &recording.orders;
-    let execution = VmExecution {
+    let execution = VmRunParams {
         snapshot: &snapshot,
         work_dir: &work_dir,
         job,
@@ -139,43 +139,45 @@ pub(crate) fn collect_files_at(
     recording::read_result_files(&output?.archive)
 }
 
-/// Calls `pack` with the VM snapshot temporarily archived into the run directory. If the run was
-/// not recorded or its snapshot is missing, calls `pack` without the snapshot.
+/// Puts a copy of the run's VM snapshot into `run_dir`, calls `archive_run`, and removes the copy.
+/// The run's archive then has everything needed for a replay. If the run has no VM recording or its
+/// snapshot is missing, only calls `archive_run`.
 ///
 /// # Errors
-/// If the snapshot cannot be archived, or `pack` fails.
-pub(crate) fn with_packed_snapshot<R>(
+/// If the snapshot cannot be archived, or `archive_run` fails.
+pub(crate) fn with_snapshot_in_run_dir<R>(
     run_dir: &RunDirectory,
-    out: &Path,
-    pack: impl FnOnce() -> Result<R>,
+    out_dir: &Path,
+    archive_run: impl FnOnce() -> Result<R>,
 ) -> Result<R> {
-    let Some(recording) = ExactRecording::load(run_dir)? else { return pack() };
-    let snapshot = match VmSnapshot::for_recording(&recording, run_dir, out) {
+    let Some(recording) = VmRecording::load(run_dir)? else { return archive_run() };
+    let snapshot = match VmSnapshot::find_for_recorded_run(&recording, run_dir, out_dir) {
         Ok(snapshot) => snapshot,
         Err(why) => {
             stdout::print_note(&format!("the archive will not support exact replay: {why:#}"));
-            return pack();
+            return archive_run();
         }
     };
     let snapshot_archive = snapshot::snapshot_archive_path(run_dir);
-    let packed =
-        snapshot_archive::pack_snapshot(&snapshot.dir, &snapshot_archive).and_then(|()| pack());
+    let packed = snapshot_archive::pack_snapshot(&snapshot.dir, &snapshot_archive)
+        .and_then(|()| archive_run());
     // The snapshot is as large as the rest of the run, and the archive has a copy.
     let _ = fs::remove_file(&snapshot_archive);
     packed
 }
 
-/// Checks that this host can record runs, and returns the QEMU and kernel versions.
+/// Checks that QEMU and a guest kernel are available, as deterministic recording needs both.
+/// Returns their versions as text.
 ///
 /// # Errors
-/// A usage error whose hint is the command that installs the missing part.
+/// If either is missing. The error's hint is the command that installs it.
 pub(crate) fn check_prerequisites() -> Result<String> {
     Ok(format!("QEMU {}, Linux {}", machine::qemu_version()?, kernel::GuestKernel::find()?.release))
 }
 
 /// Result of comparing an exact replay with its recording.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ReplayComparison {
+pub(crate) struct ReplayFileDiff {
     /// Number of files that the replay produced.
     pub(crate) n_files: usize,
     /// Names of the files that differ from the recording.
@@ -187,24 +189,24 @@ pub(crate) struct ReplayComparison {
 /// # Errors
 /// A usage error if the QEMU version or the snapshot differs from the recording.
 pub(crate) fn replay(
-    recording: &ExactRecording,
+    recording: &VmRecording,
     run_dir: &RunDirectory,
     out: &Path,
     at_ms: Option<u64>,
-) -> Result<ReplayComparison> {
+) -> Result<ReplayFileDiff> {
     let signals = SignalReceiver::install()?;
     let (snapshot, from) = match at_ms {
         Some(at_ms) => (VmSnapshot::at_time(recording, run_dir, out, at_ms, &signals)?, SEEK_STATE),
-        None => (VmSnapshot::for_recording(recording, run_dir, out)?, START_STATE),
+        None => (VmSnapshot::find_for_recorded_run(recording, run_dir, out)?, START_STATE),
     };
     if at_ms.is_none() {
         recording.check_compatible(&machine::qemu_version()?, &snapshot.info)?;
     }
     let work_dir = create_work_dir(run_dir)?;
     let comparison = (|| {
-        unpack_log(&run_dir.recording_dir(), &work_dir.join("log"))?;
+        unpack_log(&run_dir.replay_recording_dir(), &work_dir.join("log"))?;
         let (job, branch) = (&recording.orders, recording.branch);
-        let execution = VmExecution {
+        let execution = VmRunParams {
             snapshot: &snapshot,
             work_dir: &work_dir,
             job,
@@ -213,7 +215,7 @@ pub(crate) fn replay(
             start_state: from,
         };
         let files = hash_result_files(&execute_in_vm(execution, &signals)?.archive)?;
-        Ok(ReplayComparison { n_files: files.len(), differing: recording.differing_files(&files) })
+        Ok(ReplayFileDiff { n_files: files.len(), differing: recording.differing_files(&files) })
     })();
     // The work directory holds nothing beyond the returned result.
     let _ = fs::remove_dir_all(&work_dir);
@@ -224,20 +226,20 @@ pub(crate) fn replay(
 ///
 /// # Errors
 /// Those of [`replay`].
-pub(crate) fn debug_at(
-    recording: &ExactRecording,
+pub(crate) fn replay_and_serve_gdb(
+    recording: &VmRecording,
     run_dir: &RunDirectory,
-    out: &Path,
+    out_dir: &Path,
     at_ms: u64,
     port: u16,
 ) -> Result<()> {
     let signals = SignalReceiver::install()?;
-    let snapshot = VmSnapshot::at_time(recording, run_dir, out, at_ms, &signals)?;
+    let snapshot = VmSnapshot::at_time(recording, run_dir, out_dir, at_ms, &signals)?;
     let work_dir = create_work_dir(run_dir)?;
     let result = (|| {
-        unpack_log(&run_dir.recording_dir(), &work_dir.join("log"))?;
+        unpack_log(&run_dir.replay_recording_dir(), &work_dir.join("log"))?;
         let (job, branch) = (&recording.orders, recording.branch);
-        let execution = VmExecution {
+        let execution = VmRunParams {
             snapshot: &snapshot,
             work_dir: &work_dir,
             job,
@@ -264,14 +266,14 @@ pub(crate) fn debug_at(
 }
 
 fn create_work_dir(run_dir: &RunDirectory) -> Result<PathBuf> {
-    let work_dir = run_dir.recording_dir().join(format!("play-{}", std::process::id()));
+    let work_dir = run_dir.replay_recording_dir().join(format!("play-{}", std::process::id()));
     fs::create_dir(&work_dir).with_context(|| format!("cannot create {}", work_dir.display()))?;
     Ok(work_dir)
 }
 
 /// Parameters for one recording or replay that starts from a VM snapshot.
 #[derive(Clone, Copy)]
-struct VmExecution<'a> {
+struct VmRunParams<'a> {
     snapshot: &'a VmSnapshot,
     /// Directory for the files that QEMU writes.
     work_dir: &'a Path,
@@ -282,9 +284,9 @@ struct VmExecution<'a> {
     start_state: &'static str,
 }
 
-impl<'a> VmExecution<'a> {
+impl<'a> VmRunParams<'a> {
     fn prepare_config(&self) -> Result<VmConfig<'a>> {
-        let VmExecution { snapshot, work_dir, job, branch, mode: log, .. } = *self;
+        let VmRunParams { snapshot, work_dir, job, branch, mode: log, .. } = *self;
         fs::write(work_dir.join("orders"), codec::to_json(job))
             .context("cannot write the run parameters")?;
         let (snapshot, seed) = (&*snapshot.dir, job.seed);
@@ -293,7 +295,7 @@ impl<'a> VmExecution<'a> {
             work_dir,
             initramfs: None,
             seed,
-            branch,
+            schedule_variant: branch,
             gdb_port: None,
             mode: log,
             writes_snapshot: false,
@@ -306,7 +308,7 @@ struct VmOutput {
     archive: Vec<u8>,
 }
 
-fn execute_in_vm(execution: VmExecution<'_>, signals: &SignalReceiver) -> Result<VmOutput> {
+fn execute_in_vm(execution: VmRunParams<'_>, signals: &SignalReceiver) -> Result<VmOutput> {
     let setup = execution.prepare_config()?;
     let label = if execution.mode == ReplayMode::Replay { "played" } else { "recorded" };
     let mut machine = QemuVm::start(&setup)?;
@@ -329,7 +331,7 @@ fn execute_in_vm(execution: VmExecution<'_>, signals: &SignalReceiver) -> Result
 ///
 /// # Errors
 /// If `role` is unknown or a step fails.
-pub(crate) fn run_hidden_command(role: &str, args: &[OsString]) -> Result<u8> {
+pub(crate) fn run_internal_subcommand(role: &str, args: &[OsString]) -> Result<u8> {
     match role {
         "first" | "second" => guest::run_init(role == "second"),
         "emulate" => {

@@ -7,10 +7,11 @@
 
 use std::io;
 
-/// Port that appends a byte to the status file on the host (`isa-debugcon`).
+/// I/O port of QEMU's debug console (`isa-debugcon`). Each byte written to it is appended to a
+/// status file on the host.
 pub(super) const DEBUGCON_PORT: u16 = 0xe9;
 
-/// Port that stops the VM at the writing instruction (`pvpanic`).
+/// I/O port of QEMU's `pvpanic` device. Writing to it stops the VM immediately.
 const PVPANIC_PORT: u16 = 0x505;
 
 /// Selector port of `fw_cfg`, through which QEMU passes files to the guest.
@@ -46,7 +47,9 @@ fn write(port: u16, byte: u8) {
     // SAFETY: without port access, the kernel kills the process. QEMU may read guest memory at this
     // point, so `nomem` is omitted to make the compiler complete earlier writes.
     unsafe {
-        std::arch::asm!("out dx, al", in("dx") port, in("al") byte, options(nostack, preserves_flags));
+        std::arch::asm!(
+            "out dx, al", in("dx") port, in("al") byte, options(nostack, preserves_flags)
+        );
     }
 }
 
@@ -55,16 +58,22 @@ fn read(port: u16) -> u8 {
     let byte: u8;
     // SAFETY: without port access, the kernel kills the process. The read changes no memory.
     unsafe {
-        std::arch::asm!("in al, dx", in("dx") port, out("al") byte, options(nomem, nostack, preserves_flags));
+        std::arch::asm!(
+            "in al, dx", in("dx") port, out("al") byte, options(nomem, nostack, preserves_flags)
+        );
     }
     byte
 }
 
+/// Selects the `fw_cfg` item that subsequent reads return.
 #[cfg(target_arch = "x86_64")]
-fn choose(file: u16) {
+fn select_fw_cfg_item(selector_key: u16) {
     // SAFETY: as in `write`; the selector port takes a 16-bit value.
     unsafe {
-        std::arch::asm!("out dx, ax", in("dx") FW_CFG_SELECTOR, in("ax") file, options(nomem, nostack, preserves_flags));
+        std::arch::asm!(
+            "out dx, ax", in("dx") FW_CFG_SELECTOR, in("ax") selector_key,
+            options(nomem, nostack, preserves_flags)
+        );
     }
 }
 
@@ -76,23 +85,26 @@ fn read(_port: u16) -> u8 {
     0
 }
 #[cfg(not(target_arch = "x86_64"))]
-fn choose(_file: u16) {}
+fn select_fw_cfg_item(_selector_key: u16) {}
 
-/// Sends a status line to the host.
-pub(super) fn send_status(line: &str) {
+/// Writes a line to the host's status file through QEMU's debug console port.
+pub(super) fn send_status_to_host(line: &str) {
     line.bytes().chain([b'\n']).for_each(|byte| write(DEBUGCON_PORT, byte));
 }
 
-/// Stops the VM. Execution continues only after a snapshot has been loaded.
+/// Stops the VM from inside the guest. The call returns only if the host takes a snapshot of the
+/// stopped VM and later resumes it.
 pub(super) fn stop_vm() {
     write(PVPANIC_PORT, 1);
 }
 
-/// Reads a `fw_cfg` file given to the current QEMU process, even after a snapshot was loaded.
+/// Reads a file that the host passed in through QEMU's `fw_cfg` device. After a snapshot is
+/// restored, this returns the new QEMU process's file, not the one from when the snapshot was
+/// taken.
 pub(super) fn read_fw_cfg_file(name: &str) -> Option<Vec<u8>> {
     let read_be =
         |bytes: usize| (0..bytes).fold(0u32, |sum, _| sum << 8 | u32::from(read(FW_CFG_DATA)));
-    choose(FW_CFG_FILE_DIR);
+    select_fw_cfg_item(FW_CFG_FILE_DIR);
     let mut found = None;
     for _ in 0..read_be(4) {
         let (size, key, _) = (read_be(4), read_be(2), read_be(2));
@@ -102,7 +114,7 @@ pub(super) fn read_fw_cfg_file(name: &str) -> Option<Vec<u8>> {
         }
     }
     let (size, key) = found?;
-    choose(u16::try_from(key).ok()?);
+    select_fw_cfg_item(u16::try_from(key).ok()?);
     Some((0..size).map(|_| read(FW_CFG_DATA)).collect())
 }
 

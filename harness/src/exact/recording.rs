@@ -26,25 +26,26 @@ const LOG_FILE: &str = "log.gz";
 
 /// Metadata of a run that was recorded with `--exact`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExactRecording {
+pub(crate) struct VmRecording {
     pub(crate) machine: VmSnapshotInfo,
     pub(crate) orders: GuestJob,
-    /// Number of the alternative continuation; 0 for a run recorded from the start.
+    /// If this run is a variation of an earlier recording, the number that selected its change in
+    /// thread scheduling; otherwise 0.
     #[serde(default)]
     pub(crate) branch: u32,
-    /// Emulated time from the first command to the end.
+    /// Duration of the run on the VM's emulated clock.
     pub(crate) took_ms: u64,
     /// SHA-256 of each result file, by name.
     pub(crate) files: BTreeMap<String, String>,
 }
 
-impl ExactRecording {
+impl VmRecording {
     /// Loads the recording in `run_dir`, or returns `None` if the run was not recorded.
     ///
     /// # Errors
     /// A usage error if the recording cannot be read.
-    pub(crate) fn load(run_dir: &RunDirectory) -> Result<Option<ExactRecording>> {
-        let path = run_dir.recording_dir().join(RECORDING_FILE);
+    pub(crate) fn load(run_dir: &RunDirectory) -> Result<Option<VmRecording>> {
+        let path = run_dir.replay_recording_dir().join(RECORDING_FILE);
         versioned_json::read(&path, FORMAT_FIELD)
             .map_err(|error| usage(format!("{}: {error}", path.display()), "record the run again"))
     }
@@ -182,5 +183,5 @@ fn for_each_result_file(
 
 /// Returns the stdout and stderr of the run inside the VM.
 pub(crate) fn guest_output(run_dir: &RunDirectory) -> String {
-    fs::read_to_string(run_dir.recording_dir().join(OUTPUT_FILE)).unwrap_or_default()
+    fs::read_to_string(run_dir.replay_recording_dir().join(OUTPUT_FILE)).unwrap_or_default()
 }

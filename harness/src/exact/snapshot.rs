@@ -16,7 +16,7 @@ use super::machine::{
     MEMORY_MIB, QemuVm, ReplayMode, SEEK_STATE, START_STATE, VmConfig, qemu_version,
 };
 use super::recording::unpack_log;
-use super::{ExactRecording, disk, guest, snapshot_archive};
+use super::{VmRecording, disk, guest, snapshot_archive};
 use crate::codec;
 use crate::exit::usage;
 use crate::report::stdout;
@@ -32,7 +32,8 @@ const SNAPSHOTS_DIR: &str = ".exact";
 /// Free disk space required to create a snapshot, mostly for the VM's RAM.
 const REQUIRED_SPACE_MIB: u64 = 2048;
 
-/// Identity of a VM snapshot, as stored in `machine.json`.
+/// The name of a VM snapshot and the software versions that it was made with, as stored in
+/// `machine.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VmSnapshotInfo {
     /// Hash of all inputs from which the snapshot was built.
@@ -41,7 +42,7 @@ pub(crate) struct VmSnapshotInfo {
     pub(super) qemu: String,
     /// Release of the guest kernel.
     pub(super) kernel: String,
-    /// Build ID of the Squall executable in the guest.
+    /// Build ID of the Squall executable inside the VM.
     pub(super) squall: String,
 }
 
@@ -60,13 +61,14 @@ impl VmSnapshot {
         Some(VmSnapshot { info, dir })
     }
 
-    /// Returns the snapshot of a recorded run: from `out`, from next to the run, or unpacked from
-    /// the run directory.
+    /// Finds the VM snapshot from which a recorded run started. Looks in the results directory
+    /// `out`, then in the run's parent directory, and finally unpacks the archive that
+    /// `squall pack` stored with the run.
     ///
     /// # Errors
     /// A usage error if the snapshot is missing or corrupt.
-    pub(super) fn for_recording(
-        recording: &ExactRecording,
+    pub(super) fn find_for_recorded_run(
+        recording: &VmRecording,
         run: &RunDirectory,
         out: &Path,
     ) -> Result<VmSnapshot> {
@@ -103,13 +105,13 @@ impl VmSnapshot {
     /// # Errors
     /// If the replay fails.
     pub(super) fn at_time(
-        recording: &ExactRecording,
+        recording: &VmRecording,
         run: &RunDirectory,
         out: &Path,
         at_ms: u64,
         signals: &SignalReceiver,
     ) -> Result<VmSnapshot> {
-        let base = VmSnapshot::for_recording(recording, run, out)?;
+        let base = VmSnapshot::find_for_recorded_run(recording, run, out)?;
         recording.check_compatible(&qemu_version()?, &base.info)?;
         let hash = Sha256::digest(format!("{}\n{:?}\n{at_ms}", base.info.name, recording.files));
         let name: String = hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
@@ -133,8 +135,8 @@ impl VmSnapshot {
         made.map(|()| VmSnapshot { info, dir: final_dir })
     }
 
-    /// Returns the snapshot of a VM with this initramfs, booting and saving one unless it is
-    /// cached.
+    /// Returns the snapshot of a freshly booted VM with this initramfs. If none is cached, boots
+    /// the VM and saves one.
     ///
     /// # Errors
     /// A usage error if QEMU, a kernel or disk space is missing.
@@ -179,9 +181,9 @@ impl VmSnapshot {
     }
 }
 
-/// Returns the path of the snapshot archive inside a packed run.
+/// Returns the path at which `squall pack` stores the VM snapshot within a run directory.
 pub(super) fn snapshot_archive_path(run: &RunDirectory) -> PathBuf {
-    run.recording_dir().join("machine.tar.gz")
+    run.replay_recording_dir().join("machine.tar.gz")
 }
 
 /// Moves a finished snapshot into place, or discards it if another process created it first.
@@ -230,7 +232,7 @@ fn boot_and_snapshot(
         work_dir: dir,
         initramfs: Some(&files),
         seed: 0,
-        branch: 0,
+        schedule_variant: 0,
         gdb_port: None,
         mode: ReplayMode::Record,
         writes_snapshot: true,
@@ -251,19 +253,19 @@ fn boot_and_snapshot(
     versioned_json::write(&dir.join("machine.json"), FORMAT_FIELD, info).with_context(cannot_write)
 }
 
-/// Replays a run up to `at_ms` and saves two states: one to resume its replay log, and one to start
-/// new logs.
+/// Replays a recorded run up to VM time `at_ms` and saves the VM's state in `dir`. Two copies are
+/// saved: one to resume the replay from, and one from which new, diverging runs can be recorded.
 fn replay_and_snapshot(
     dir: &Path,
     base: &VmSnapshot,
-    recording: &ExactRecording,
+    recording: &VmRecording,
     run: &RunDirectory,
     at_ms: u64,
     signals: &SignalReceiver,
 ) -> Result<()> {
     fs::create_dir(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     snapshot_archive::copy_snapshot(&base.dir, dir)?;
-    unpack_log(&run.recording_dir(), &dir.join("log"))?;
+    unpack_log(&run.replay_recording_dir(), &dir.join("log"))?;
     fs::write(dir.join("orders"), codec::to_json(&recording.orders))
         .context("cannot write the run parameters")?;
     let replay = VmConfig {
@@ -271,7 +273,7 @@ fn replay_and_snapshot(
         work_dir: dir,
         initramfs: None,
         seed: recording.orders.seed,
-        branch: recording.branch,
+        schedule_variant: recording.branch,
         gdb_port: None,
         mode: ReplayMode::Replay,
         writes_snapshot: true,
@@ -302,15 +304,19 @@ fn replay_and_snapshot(
     Ok(())
 }
 
-/// Clears the flag for an event already read, which is set in a state saved during a replay, in the
-/// state that starts new logs (qemu/replay/replay-snapshot.c, `vmstate_replay`).
-fn clear_pending_replay_event(devices: &Path) -> Result<()> {
-    /// Length-prefixed section name, which is followed by the instance number and the version.
+/// Edits a VM state that was saved during a replay, so that QEMU can start a new recording from it.
+///
+/// QEMU has a flag for "an event was read from the replay log but not yet processed", which must be
+/// cleared (qemu/replay/replay-snapshot.c, `vmstate_replay`).
+fn clear_pending_replay_event(device_state_file: &Path) -> Result<()> {
+    /// The bytes that start QEMU's `replay` section: the name's length, then the name. The
+    /// section's instance number and version follow.
     const SECTION: &[u8] = b"\x06replay";
     const VERSION_OFFSET: usize = SECTION.len() + 4;
-    /// Offset of the flag, after two clocks, two instruction counts and the event kind.
+    /// Byte offset, within QEMU's `replay` section, of the flag that marks an unprocessed event.
+    /// The fields before it are two clocks, two instruction counts and the event kind.
     const PENDING_FLAG_OFFSET: usize = VERSION_OFFSET + 4 + 16 + 8 + 4 + 4;
-    let mut bytes = fs::read(devices)?;
+    let mut bytes = fs::read(device_state_file)?;
     let sections = bytes.windows(SECTION.len()).enumerate().filter(|(_, part)| *part == SECTION);
     let flags = sections.filter_map(|(start, _)| {
         let version = bytes.get(start + VERSION_OFFSET..start + VERSION_OFFSET + 4)?;
@@ -326,6 +332,6 @@ fn clear_pending_replay_event(devices: &Path) -> Result<()> {
         .min_by_key(|(offset, _)| *offset)
         .context("cannot find the replay log offset in the VM snapshot")?;
     bytes[first].fill(0);
-    fs::write(devices, bytes)?;
+    fs::write(device_state_file, bytes)?;
     Ok(())
 }

@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 /// slow CPU emulates 20 million per second.
 const CPU_PER_VM_SECOND_MAX: Duration = Duration::from_secs(120);
 
-/// Time that QEMU may stay idle. With a mismatched replay log, it waits for an event forever.
+/// The VM counts as hung once QEMU has been idle for this long. If a replay diverges from its log,
+/// QEMU waits for ever for an event that never comes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Detector of VM hangs. It measures CPU time, because a busy host may give QEMU little CPU.
 pub(super) struct VmWatchdog {
     pid: u32,
     at_s: Option<u64>,
-    /// QEMU's CPU time at the start of the current VM second.
-    cpu_at_second_start: Duration,
-    /// QEMU's CPU usage when it was last seen active, and the time of that observation.
+    /// The CPU time that QEMU had used when the VM's clock last advanced to a new second.
+    cpu_at_last_progress: Duration,
+    /// The last sample in which QEMU was busy: its CPU times, and when the sample was taken.
     last_active: (ProcessCpuTimes, Instant),
 }
 
@@ -34,24 +35,24 @@ impl VmWatchdog {
         VmWatchdog {
             pid,
             at_s: None,
-            cpu_at_second_start: times.used,
+            cpu_at_last_progress: times.used,
             last_active: (times, Instant::now()),
         }
     }
 
-    pub(super) fn detect_hang(&mut self, at_s: Option<u64>) -> Option<String> {
-        self.detect_hang_from_sample(at_s, ProcessCpuTimes::from_pid(self.pid), Instant::now())
+    pub(super) fn detect_hang(&mut self, vm_time_s: Option<u64>) -> Option<String> {
+        self.detect_hang_from_sample(vm_time_s, ProcessCpuTimes::from_pid(self.pid), Instant::now())
     }
 
     fn detect_hang_from_sample(
         &mut self,
-        at_s: Option<u64>,
+        vm_time_s: Option<u64>,
         times: ProcessCpuTimes,
         now: Instant,
     ) -> Option<String> {
         let ProcessCpuTimes { used, waited } = times;
-        if at_s != self.at_s {
-            (self.at_s, self.cpu_at_second_start) = (at_s, used);
+        if vm_time_s != self.at_s {
+            (self.at_s, self.cpu_at_last_progress) = (vm_time_s, used);
         }
         // An idle process still wakes briefly and may wait for a CPU then, so ignore small
         // increases.
@@ -60,12 +61,13 @@ impl VmWatchdog {
         {
             self.last_active = (times, now);
         }
-        let phase =
-            at_s.map_or("before the run began".into(), |at_s| format!("after {at_s} s of VM time"));
+        let phase = vm_time_s.map_or("before the run began".into(), |vm_time_s| {
+            format!("after {vm_time_s} s of VM time")
+        });
         if now.duration_since(self.last_active.1) > IDLE_TIMEOUT {
             return Some(format!("the VM hung (idle and making no progress) {phase}"));
         }
-        let is_stuck = used.saturating_sub(self.cpu_at_second_start) > CPU_PER_VM_SECOND_MAX;
+        let is_stuck = used.saturating_sub(self.cpu_at_last_progress) > CPU_PER_VM_SECOND_MAX;
         is_stuck.then(|| format!("the VM's clock stopped advancing {phase}"))
     }
 }
@@ -83,8 +85,8 @@ impl ProcessCpuTimes {
     }
 }
 
-/// Returns the total run-queue wait time of a process's threads
-/// (Documentation/scheduler/sched-stats), or zero if the kernel does not record it.
+/// Returns the total time that the threads of `pid` have spent waiting for a CPU, or zero if the
+/// kernel does not record it (Documentation/scheduler/sched-stats).
 fn run_queue_wait(pid: u32) -> Duration {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let waited_ns = threads.filter_map(|thread| {
@@ -105,7 +107,7 @@ mod tests {
         let new = || VmWatchdog {
             pid: 0,
             at_s: None,
-            cpu_at_second_start: s(0),
+            cpu_at_last_progress: s(0),
             last_active: (cpu_times(0, 0), start),
         };
         let mut starved = new();

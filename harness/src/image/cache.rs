@@ -29,7 +29,7 @@ pub(crate) use super::CachedImage;
 pub(crate) use super::layer::ImageTooLarge;
 use super::layer::UnpackQuota;
 pub(crate) use super::manifest::to_hex;
-use super::{ImageInfo, has_other_users};
+use super::{ImageInfo, is_root_with_multiple_uids};
 use crate::codec;
 use crate::exit::usage;
 
@@ -37,7 +37,7 @@ use crate::exit::usage;
 pub(crate) const ROOTFS_DIR: &str = "root";
 const METADATA_FILE: &str = "image.json";
 
-/// Environment variables that set the cache's location and size limit.
+/// Environment variable that sets the cache's directory.
 const DIR_VARIABLE: &str = "SQUALL_CACHE";
 const SIZE_VARIABLE: &str = "SQUALL_CACHE_GB";
 const DEFAULT_SIZE_GB: u64 = 10;
@@ -89,8 +89,9 @@ impl ArtifactCache {
         ArtifactCache { dir, bytes_max, in_place: false }
     }
 
-    /// Makes the cache create entries at their final path, for files that embed their own path.
-    pub(crate) fn in_place(self) -> ArtifactCache {
+    /// Makes the cache build each entry directly at its final path instead of moving it there. This
+    /// is needed for files that embed their own path.
+    pub(crate) fn build_entries_in_place(self) -> ArtifactCache {
         ArtifactCache { in_place: true, ..self }
     }
 
@@ -114,7 +115,7 @@ impl ArtifactCache {
         let lock =
             self.lock_entry(key, FlockOperation::LockShared)?.context("cannot lock the cache")?;
         if let Some(unpacked) = CachedImage::from_dir(&dir) {
-            return Ok(pin_entry(lock, unpacked));
+            return Ok(protect_entry_from_eviction(lock, unpacked));
         }
         drop(lock);
         let lock = self
@@ -129,7 +130,7 @@ impl ArtifactCache {
         flock(&lock, FlockOperation::LockShared)
             .context("cannot take a shared lock on the cached image")?;
         let unpacked = CachedImage::from_dir(&dir).context("cannot find the unpacked image")?;
-        let unpacked = pin_entry(lock, unpacked);
+        let unpacked = protect_entry_from_eviction(lock, unpacked);
         self.evict_to_fit(0)?;
         Ok(unpacked)
     }
@@ -158,8 +159,11 @@ impl ArtifactCache {
                 let metadata = CacheEntryMetadata { boot: String::new(), has_owners: true, image };
                 return mark_complete(&build_dir, &metadata);
             }
-            let metadata =
-                CacheEntryMetadata { boot: boot_id(), has_owners: has_other_users(), image };
+            let metadata = CacheEntryMetadata {
+                boot: boot_id(),
+                has_owners: is_root_with_multiple_uids(),
+                image,
+            };
             fs::write(build_dir.join(METADATA_FILE), codec::to_pretty_json(&metadata))
                 .context("cannot write the image's metadata")?;
             fs::rename(&build_dir, &final_dir).context("cannot move the unpacked image into place")
@@ -279,38 +283,44 @@ impl ArtifactCache {
 }
 
 /// Updates the entry's last-use time and holds its lock until this process exits.
-fn pin_entry(lock: File, unpacked: CachedImage) -> CachedImage {
+fn protect_entry_from_eviction(lock: File, image: CachedImage) -> CachedImage {
     // Ignore errors: the entry would only be evicted sooner.
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
     let _ = futimens(&lock, &Timestamps { last_access: now, last_modification: now });
     IN_USE.lock().expect("no holder of this lock panics").push(lock);
-    unpacked
+    image
 }
 
 /// Content of a cache entry's `image.json`.
 #[derive(Serialize, Deserialize)]
 struct CacheEntryMetadata {
-    /// Boot ID at the time of unpacking, or empty if the files were synced to disk. Unsynced files
-    /// are not trusted after a reboot, as a power failure may have lost their data.
+    /// The kernel's boot ID when the image was unpacked. After a reboot the entry is discarded,
+    /// because a power failure may have lost unsynced data. Empty if the files were synced and so
+    /// stay valid.
     boot: String,
     /// True if the files have the owners that the image specifies.
     has_owners: bool,
     image: ImageInfo,
 }
 
-/// Returns the image in a cache entry, unless the entry is incomplete, stale or lacks needed
-/// owners.
+/// Reads the metadata of the cached image in `dir`. Returns `None` if the image must be unpacked
+/// again, because:
+///
+/// - the entry is incomplete
+/// - the machine has rebooted and the files were never synced
+/// - the files lack their proper owners, and this process could set them
 pub(super) fn read_usable_entry(dir: &Path) -> Option<ImageInfo> {
     let is_current =
         |metadata: &CacheEntryMetadata| metadata.boot.is_empty() || metadata.boot == boot_id();
     let is_usable = |metadata: &CacheEntryMetadata| {
-        is_current(metadata) && (metadata.has_owners || !has_other_users())
+        is_current(metadata) && (metadata.has_owners || !is_root_with_multiple_uids())
     };
     read_metadata(dir).filter(is_usable).map(|metadata| metadata.image)
 }
 
-/// Returns the path and content of an `image.json` that marks the image as complete inside a VM.
-pub(crate) fn portable_metadata_file(unpacked: &CachedImage) -> (PathBuf, String) {
+/// Returns the path and content of the `image.json` to put into a VM along with a cached image. The
+/// host's boot ID is left out, since the VM has a different one and would reject the entry.
+pub(crate) fn image_metadata_for_vm(unpacked: &CachedImage) -> (PathBuf, String) {
     let metadata =
         CacheEntryMetadata { boot: String::new(), has_owners: true, image: unpacked.image.clone() };
     (unpacked.dir.join(METADATA_FILE), codec::to_pretty_json(&metadata))

@@ -19,8 +19,8 @@ use super::rootfs::{ImageRootfs, LayerFileAttributes, sanitize_layer_path};
 
 /// Prefix of a whiteout, which deletes a file of a lower layer.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
-/// The opaque whiteout, which empties its directory, and the prefix of other special whiteouts,
-/// which are ignored.
+/// Name of the "opaque whiteout" file, which hides everything that lower layers have in its
+/// directory. Other special whiteouts start with this name too, and are ignored.
 const OPAQUE_WHITEOUT: &[u8] = b".wh..wh..opq";
 const WHITEOUT_META_PREFIX: &[u8] = b".wh..wh.";
 

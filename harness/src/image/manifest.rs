@@ -137,8 +137,10 @@ fn read_oci_index(archive: &ImageArchive) -> Result<(String, Vec<String>)> {
     bail!("cannot find an image manifest by following the references in `index.json`")
 }
 
-/// Returns the blob path for an OCI descriptor. Its digest is not verified here: the configuration
-/// is checked against its own hash, and the layers against the configuration.
+/// Returns the path of the blob that an OCI descriptor refers to.
+///
+/// The descriptor's digest is not verified here. The image configuration is checked against its own
+/// hash later, and each layer against the hash that the configuration lists.
 fn blob_path(descriptor: &Value) -> Result<String> {
     let digest = descriptor["digest"].as_str().unwrap_or_default();
     match digest.split_once(':') {

@@ -26,7 +26,7 @@ use std::sync::OnceLock;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::source::{is_image_reference, open_image};
-pub(crate) use self::users::has_other_users;
+pub(crate) use self::users::is_root_with_multiple_uids;
 
 /// Callback that tells the user about slow steps, so that this module does not depend on the output
 /// code.

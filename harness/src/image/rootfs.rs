@@ -21,7 +21,8 @@ const NOBODY: u32 = 65_534;
 /// Handle to the root file system of an image.
 pub(crate) struct ImageRootfs {
     root: OwnedFd,
-    /// True if files get the owners that the image specifies, which requires root.
+    /// Whether unpacked files get the owners that the image specifies. Setting owners requires root
+    /// privileges.
     keeps_owners: bool,
     /// Cached descriptor of the directory in which the previous file was created.
     last_parent: Option<(PathBuf, OwnedFd)>,
@@ -60,10 +61,10 @@ impl ImageRootfs {
     }
 
     fn open_dir(&self, path: &Path) -> rustix::io::Result<OwnedFd> {
-        self.open_dir_with(path, OFlags::empty())
+        self.open_dir_with_flags(path, OFlags::empty())
     }
 
-    fn open_dir_with(&self, path: &Path, extra_flags: OFlags) -> rustix::io::Result<OwnedFd> {
+    fn open_dir_with_flags(&self, path: &Path, extra_flags: OFlags) -> rustix::io::Result<OwnedFd> {
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         rustix::fs::openat2(
             &self.root,
@@ -145,7 +146,7 @@ impl ImageRootfs {
 
     /// Returns the file names in a directory; empty if `path` is missing or is a symlink.
     pub(super) fn list_dir(&self, path: &Path) -> Result<Vec<OsString>> {
-        let dir = match self.open_dir_with(path, OFlags::NOFOLLOW) {
+        let dir = match self.open_dir_with_flags(path, OFlags::NOFOLLOW) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Vec::new()),
             found => found.context("cannot open a directory")?,
         };

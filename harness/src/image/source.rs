@@ -15,7 +15,7 @@ use super::cache::ArtifactCache;
 use super::layer::{self, UnpackQuota, decompress};
 use super::manifest::{ImageManifest, to_hex};
 use super::rootfs::ImageRootfs;
-use super::{CachedImage, ImageInfo, cache, has_other_users, report_progress, users};
+use super::{CachedImage, ImageInfo, cache, is_root_with_multiple_uids, report_progress, users};
 use crate::exit::{UsageError, usage};
 
 /// Container engines that can export an image, in the order in which they are tried.
@@ -58,7 +58,7 @@ fn resolve_image(cache: &ArtifactCache, reference: &str, base_dir: &Path) -> Res
     let opened = if path.exists() {
         load_from_path(cache, reference, &path)
     } else if is_image_name(reference) && !reference.ends_with(".tar") {
-        load_from_engine(cache, reference)
+        load_from_container_engine(cache, reference)
     } else {
         Err(usage(
             "the file does not exist",
@@ -132,10 +132,11 @@ fn load_from_path(cache: &ArtifactCache, name: &str, path: &Path) -> Result<Cach
     })
 }
 
-fn load_from_engine(cache: &ArtifactCache, name: &str) -> Result<CachedImage> {
+fn load_from_container_engine(cache: &ArtifactCache, name: &str) -> Result<CachedImage> {
     let (mut first_installed, mut errors) = (None, Vec::new());
     for engine in ENGINES {
-        let inspected = run_engine(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
+        let inspected =
+            run_container_engine(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
         let id = match inspected {
             Ok(output) => output,
             // Another engine may have the image.
@@ -156,9 +157,11 @@ fn load_from_engine(cache: &ArtifactCache, name: &str) -> Result<CachedImage> {
             let to = temp_archive
                 .to_str()
                 .context("the path of the cache directory is not valid UTF-8")?;
-            run_engine(engine, &["save", "--output", to, name]).map_err(|error| match error {
-                EngineError::NotInstalled => anyhow!("`{engine}` is no longer available"),
-                EngineError::Failed(why) => anyhow!("`{engine} save` failed: {why}"),
+            run_container_engine(engine, &["save", "--output", to, name]).map_err(|error| {
+                match error {
+                    EngineError::NotInstalled => anyhow!("`{engine}` is no longer available"),
+                    EngineError::Failed(why) => anyhow!("`{engine} save` failed: {why}"),
+                }
             })?;
             unpack_temp_archive(name, &temp_archive, dir, quota)
         });
@@ -188,7 +191,7 @@ enum EngineError {
     Failed(String),
 }
 
-fn run_engine(engine: &str, args: &[&str]) -> Result<String, EngineError> {
+fn run_container_engine(engine: &str, args: &[&str]) -> Result<String, EngineError> {
     let output = Command::new(engine).args(args).stdin(Stdio::null()).output();
     match output {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -226,7 +229,7 @@ fn unpack_layers(
     dir: &Path,
     quota: &mut UnpackQuota,
 ) -> Result<ImageInfo> {
-    let mut rootfs = ImageRootfs::open(&dir.join(cache::ROOTFS_DIR), has_other_users())?;
+    let mut rootfs = ImageRootfs::open(&dir.join(cache::ROOTFS_DIR), is_root_with_multiple_uids())?;
     let before = quota.bytes;
     for layer in &manifest.layers {
         layer::apply_layer(archive.open_blob(&layer.blob)?.0, &layer.sha256, &mut rootfs, quota)?;

@@ -157,7 +157,7 @@ fn the_cache_evicts_only_its_own_entries_and_only_for_an_image_that_fits() {
     assert!(fixture.path("cache/holiday").is_dir() && fixture.path("cache/draft.new").is_dir());
 }
 
-/// Maps every path below `root` to its content, its link target or `dir`.
+/// Maps every path below `root` to its content, its link target or `folder`.
 fn list_files(root: &Path) -> BTreeMap<String, String> {
     let (mut found, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
     while let Some(dir) = pending.pop() {

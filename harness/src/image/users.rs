@@ -24,7 +24,8 @@ const N_SUBORDINATE_IDS: u64 = 65_535;
 /// Directories of system programs, which are searched even if PATH omits them.
 const SYSTEM_DIRS: [&str; 3] = ["/usr/bin", "/usr/sbin", "/usr/local/bin"];
 
-/// Environment variable that tells the re-executed Squall that its root is an unprivileged user.
+/// Environment variable that Squall sets when it re-executes itself in a user namespace. It shows
+/// that the process, although root in that namespace, was started by an unprivileged user.
 const ROOTLESS_VARIABLE: &str = "SQUALL_ORDINARY_USER";
 
 /// Name of the `squall doctor` probe that tests [`enter_user_namespace`].
@@ -33,26 +34,28 @@ pub(crate) const PROBE_NAME: &str = "other-users";
 /// The reason why mapping subordinate IDs failed, once it has been attempted.
 static FAILURE_REASON: OnceLock<Option<String>> = OnceLock::new();
 
-/// Set if this process may re-execute itself, as the binary may and a test may not.
+/// Set once this process is allowed to re-execute itself. The `squall` binary sets it; tests do
+/// not.
 static MAY_REEXEC: OnceLock<()> = OnceLock::new();
 
 /// Allows this process to re-execute itself with the same arguments. Call this before any side
 /// effects.
-pub(crate) fn allow_reexec() {
+pub(crate) fn allow_self_reexec() {
     // Repeated calls are harmless.
     let _ = MAY_REEXEC.set(());
 }
 
 /// Returns true if this process is root in a user namespace that maps more than one user.
-pub(crate) fn has_other_users() -> bool {
+pub(crate) fn is_root_with_multiple_uids() -> bool {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     let count = |line: &str| line.split_whitespace().nth(2)?.parse::<u64>().ok();
     geteuid().is_root() && map.lines().filter_map(count).sum::<u64>() > 1
 }
 
-/// Returns why no other users are mapped (possibly an empty text), or `None` if they are.
-pub(crate) fn unavailable_reason() -> Option<String> {
-    if has_other_users() {
+/// Returns the reason why only root is mapped in the user namespace, or `None` if other user IDs
+/// are mapped too. An unknown reason is an empty string.
+pub(crate) fn id_mapping_failure() -> Option<String> {
+    if is_root_with_multiple_uids() {
         None
     } else {
         FAILURE_REASON.get().cloned().flatten().or(Some(String::new()))
@@ -115,7 +118,8 @@ fn probe_id_mapping() -> Result<(), String> {
 pub(crate) enum IdMapError {
     /// The named program is not installed.
     MissingProgram(&'static str),
-    /// The named file has no ID range for the named user.
+    /// The file (`/etc/subuid` or `/etc/subgid`) has no ID range for the user. Holds the file's
+    /// path and the user's name.
     NoRange(&'static str, String),
     /// The kernel or a program failed with this message.
     Failed(String),
@@ -163,7 +167,7 @@ pub(crate) fn enter_user_namespace() -> Result<(), IdMapError> {
         .spawn()
         .map_err(failed("cannot start /bin/sh"))?;
     let entered = nix::sched::unshare(CloneFlags::CLONE_NEWUSER);
-    let mut go = mapper.stdin.take().expect("stdin was asked to be a pipe");
+    let mut go = mapper.stdin.take().expect("stdin is piped");
     if entered.is_ok() {
         go.write_all(b"go\n")
             .map_err(failed("cannot notify the process that writes the ID maps"))?;
@@ -207,7 +211,7 @@ pub(crate) fn find_system_program(program: &str) -> Option<PathBuf> {
 /// # Errors
 /// If a file's owner cannot be changed.
 pub(crate) fn reclaim_ownership(dir: &Path) -> std::io::Result<()> {
-    if std::env::var_os(ROOTLESS_VARIABLE).is_none() || !has_other_users() {
+    if std::env::var_os(ROOTLESS_VARIABLE).is_none() || !is_root_with_multiple_uids() {
         return Ok(());
     }
     let metadata = match dir.symlink_metadata() {

@@ -14,7 +14,8 @@ use nix::sys::signal::SigSet;
 /// Interval between polls. In this time, a program can touch a few tens of MiB.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Required headroom: the limit divided by this number, but at least `HEADROOM_BYTES_MIN`.
+/// Determines how close to the memory limit the process may get. It exits when less than 1/32 of
+/// the limit is left, or less than `HEADROOM_BYTES_MIN`.
 const HEADROOM_DIVISOR: u64 = 32;
 const HEADROOM_BYTES_MIN: u64 = 16 << 20;
 
@@ -29,12 +30,14 @@ struct LimitedCgroup {
     usage_key: &'static str,
 }
 
-/// Starts a thread that exits the process shortly before its cgroup's memory limit, if it has one.
+/// Starts a thread that watches memory use, and exits the process just before it would hit its
+/// cgroup's memory limit. Does nothing if there is no limit.
 pub(crate) fn watch_cgroup_limit() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
         let Ok(groups) = fs::read_to_string("/proc/self/cgroup") else { return };
-        let Some(group) = LimitedCgroup::with_lowest_limit(Path::new(CGROUP_ROOT), &groups) else {
+        let Some(group) = LimitedCgroup::find_most_restrictive(Path::new(CGROUP_ROOT), &groups)
+        else {
             return;
         };
         let watch = move || {
@@ -51,16 +54,16 @@ pub(crate) fn watch_cgroup_limit() {
 }
 
 impl LimitedCgroup {
-    /// Returns the cgroup with the lowest limit among this process's cgroups and their ancestors.
-    /// `groups` is the content of /proc/self/cgroup (cgroups(7)).
-    fn with_lowest_limit(root: &Path, groups: &str) -> Option<LimitedCgroup> {
+    /// Returns the cgroup with the lowest memory limit among this process's cgroups and their
+    /// ancestors. `groups` is the content of /proc/self/cgroup (cgroups(7)).
+    fn find_most_restrictive(cgroup_root: &Path, groups: &str) -> Option<LimitedCgroup> {
         let parse_line = |line: &str| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
             // Cgroup v2 has a single hierarchy; v1 has one per controller.
             let (tree, limit, usage_key) = match controllers {
-                "" => (root.to_owned(), "memory.max", "anon "),
+                "" => (cgroup_root.to_owned(), "memory.max", "anon "),
                 _ if controllers.split(',').any(|name| name == "memory") => {
-                    (root.join("memory"), "memory.limit_in_bytes", "total_rss ")
+                    (cgroup_root.join("memory"), "memory.limit_in_bytes", "total_rss ")
                 }
                 _ => return None,
             };
@@ -105,7 +108,8 @@ mod tests {
         write(root, "a/memory.max", "104857600\n");
         write(root, "a/b/memory.max", "max\n");
         write(root, "a/memory.stat", "anon 1000\nfile 900000000\n");
-        let group = LimitedCgroup::with_lowest_limit(root, "3:cpu:/x\n0::/a/b\n").expect("a limit");
+        let group =
+            LimitedCgroup::find_most_restrictive(root, "3:cpu:/x\n0::/a/b\n").expect("a limit");
         assert_eq!((group.limit, group.dir.as_path()), (100 << 20, root.join("a").as_path()));
         // The page cache is reclaimable, so it does not count.
         assert!(!group.is_near_limit());
@@ -117,11 +121,11 @@ mod tests {
     fn limits_are_found_in_cgroup_v1_and_at_a_containers_root() {
         let root = tempfile::tempdir().expect("a folder");
         let root = root.path();
-        assert_eq!(LimitedCgroup::with_lowest_limit(root, "0::/\n4:memory:/\n"), None);
+        assert_eq!(LimitedCgroup::find_most_restrictive(root, "0::/\n4:memory:/\n"), None);
         write(root, "memory/memory.limit_in_bytes", "9223372036854771712\n");
-        assert_eq!(LimitedCgroup::with_lowest_limit(root, "4:memory:/docker/f00\n"), None);
+        assert_eq!(LimitedCgroup::find_most_restrictive(root, "4:memory:/docker/f00\n"), None);
         write(root, "memory/memory.limit_in_bytes", "536870912\n");
-        let group = LimitedCgroup::with_lowest_limit(root, "4:memory:/docker/f00\n0::/\n")
+        let group = LimitedCgroup::find_most_restrictive(root, "4:memory:/docker/f00\n0::/\n")
             .expect("a limit");
         assert_eq!((group.limit, group.usage_key), (512 << 20, "total_rss "));
     }

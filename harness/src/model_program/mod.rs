@@ -41,7 +41,8 @@ const PROTOCOL_HINT: &str = "respond to each request with one line of JSON on st
 pub(crate) struct ModelProgram<'a> {
     command: &'a str,
     process: ModelProcess<'a>,
-    /// Whether the program returns partition keys; `None` until its first `partition` response.
+    /// Whether the program splits the history into partitions that can be checked independently.
+    /// `None` until it has answered its first `partition` request.
     is_partitioned: Option<bool>,
     /// The first failure and the unanswered request. Once set, no more requests are sent.
     failure: Option<(ModelProgramFailure, String)>,
@@ -122,7 +123,7 @@ impl<'a> ModelProgram<'a> {
             return None;
         }
         let mut responses = Vec::with_capacity(requests.len());
-        let exchanged = self.process.exchange(requests, |line| {
+        let exchanged = self.process.send_and_receive_lines(requests, |line| {
             let object: BTreeMap<String, &RawValue> = serde_json::from_slice(line)
                 .map_err(|error| format!("that is not a JSON object ({error})"))?;
             let only = object.first_key_value().filter(|_| object.len() == 1);

@@ -20,7 +20,7 @@ use crate::supervise::spawn_unblocked;
 /// Maximum length of one response, in bytes.
 pub(super) const LINE_MAX: usize = 16 << 20;
 
-/// Limits on the tail of stderr that is shown to the user.
+/// Maximum number of bytes from the end of the program's stderr that are shown to the user.
 const STDERR_BYTES_MAX: usize = 8 << 10;
 const STDERR_LINES_MAX: usize = 20;
 
@@ -33,7 +33,8 @@ const POLL_MS: u8 = 20;
 /// Time that the program is given to exit.
 const EXIT_GRACE: Duration = Duration::from_millis(500);
 
-/// Response timeout that applies once the time budget is exhausted.
+/// The shorter response timeout that applies once the check has used up its time budget
+/// (`--budget`).
 const TIMEOUT_AFTER_BUDGET: Duration = Duration::from_secs(2);
 
 /// Conditions that end the wait for a model program's response.
@@ -66,7 +67,8 @@ pub(super) enum ModelProgramFailure {
     Io(io::Error),
 }
 
-/// Leader of a process group, which it kills when it is dropped or when Squall dies.
+/// A child process that leads the model program's process group. It kills the whole group when this
+/// guard is dropped or when Squall dies.
 struct ProcessGroupGuard(Child);
 
 impl ProcessGroupGuard {
@@ -99,7 +101,7 @@ pub(super) struct ModelProcess<'a> {
     watchdog: ProcessGroupGuard,
     child: Child,
     limits: ResponseLimits<'a>,
-    /// Each pipe becomes `None` once it is closed.
+    /// The pipe to the program's stdin; `None` once it is closed.
     stdin: Option<ChildStdin>,
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
@@ -139,26 +141,26 @@ impl<'a> ModelProcess<'a> {
         })
     }
 
-    /// Sends each request as a line and passes each response line to `accept`, which may reject it
-    /// with a reason.
-    pub(super) fn exchange(
+    /// Sends each request as a line and passes each response line to `on_response`, which may
+    /// reject it with a reason.
+    pub(super) fn send_and_receive_lines(
         &mut self,
         requests: &[String],
-        mut accept: impl FnMut(&[u8]) -> Result<(), String>,
+        mut on_response: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Result<(), ModelProgramFailure> {
         let text: String = requests.iter().flat_map(|request| [request, "\n"]).collect();
         let (mut unsent, mut n_pending) = (text.as_bytes(), requests.len());
         let (mut last_response, mut is_waiting) = (Instant::now(), false);
         while n_pending > 0 {
-            self.check_limits(last_response.elapsed(), is_waiting)?;
+            self.check_timeouts(last_response.elapsed(), is_waiting)?;
             let (mut start, mut scanned) = (0, self.output.len());
-            self.transfer(&mut unsent).map_err(ModelProgramFailure::Io)?;
+            self.pump_pipes(&mut unsent).map_err(ModelProgramFailure::Io)?;
             is_waiting = true;
             while n_pending > 0
                 && let Some(offset) = self.output[scanned..].iter().position(|&it| it == b'\n')
             {
                 let line = &self.output[start..scanned + offset];
-                accept(line).map_err(|why| ModelProgramFailure::Malformed {
+                on_response(line).map_err(|why| ModelProgramFailure::Malformed {
                     response: to_lossy_string(line),
                     why,
                 })?;
@@ -186,7 +188,7 @@ impl<'a> ModelProcess<'a> {
         self.stdin = None;
         let started = Instant::now();
         while self.stdout.is_some() && self.output.is_empty() && started.elapsed() < EXIT_GRACE {
-            if let Err(error) = self.transfer(&mut &[][..]) {
+            if let Err(error) = self.pump_pipes(&mut &[][..]) {
                 return Some(ModelProgramFailure::Io(error));
             }
         }
@@ -205,15 +207,22 @@ impl<'a> ModelProcess<'a> {
         text.lines().skip(skipped).map(str::to_owned).collect()
     }
 
-    /// Fails on an interruption, a timeout or an exhausted budget. The budget only shortens a
-    /// pending wait, so that a hung program gives an error rather than an unknown verdict.
-    fn check_limits(&self, silence: Duration, is_waiting: bool) -> Result<(), ModelProgramFailure> {
+    /// Returns an error if the user pressed Ctrl-C, the program has been silent for too long, or
+    /// the check has used up its time budget.
+    ///
+    /// If the budget runs out while a response is pending, the program still gets a short timeout.
+    /// This way, a hung program is reported as an error instead of as an unknown verdict.
+    fn check_timeouts(
+        &self,
+        silent_for: Duration,
+        is_response_pending: bool,
+    ) -> Result<(), ModelProgramFailure> {
         let ResponseLimits { timeout, is_interrupted, is_over_budget } = self.limits;
         let is_over_budget = is_over_budget();
         let timeout = if is_over_budget { timeout.min(TIMEOUT_AFTER_BUDGET) } else { timeout };
-        if is_interrupted() || is_over_budget && !is_waiting {
+        if is_interrupted() || is_over_budget && !is_response_pending {
             Err(ModelProgramFailure::Stopped)
-        } else if is_waiting && silence > timeout {
+        } else if is_response_pending && silent_for > timeout {
             Err(ModelProgramFailure::TimedOut(timeout))
         } else {
             Ok(())
@@ -221,7 +230,7 @@ impl<'a> ModelProcess<'a> {
     }
 
     /// Writes as much of `unsent` as fits, polls briefly, and reads any available output.
-    fn transfer(&mut self, unsent: &mut &[u8]) -> io::Result<()> {
+    fn pump_pipes(&mut self, unsent: &mut &[u8]) -> io::Result<()> {
         if let Some(stdin) = self.stdin.as_mut().filter(|_| !unsent.is_empty()) {
             match stdin.write(unsent) {
                 Ok(count) => *unsent = &unsent[count..],
@@ -258,7 +267,7 @@ impl<'a> ModelProcess<'a> {
     fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         let started = Instant::now();
         while self.child.try_wait().ok()?.is_none() && started.elapsed() < EXIT_GRACE {
-            self.transfer(&mut &[][..]).ok()?;
+            self.pump_pipes(&mut &[][..]).ok()?;
         }
         self.child.try_wait().ok()?
     }

@@ -20,7 +20,7 @@ use squall_checker::transactions::IsolationLevel;
 use crate::exit::usage;
 use crate::parse::duration::{format_time_ms, parse_time_ms};
 
-/// How to judge.
+/// Options that control how a history is checked.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct CheckerArgs {
     /// Data type that the history is checked against [default: inferred from the operation names]
@@ -30,7 +30,12 @@ pub(crate) struct CheckerArgs {
     /// Shell command that starts a custom model: a program that tells the checker the initial state
     /// and the possible states after each operation. The end of `squall check --help` describes its
     /// JSON protocol
-    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["model", "level", "init", "values", "proof", "verify"])]
+    #[
+        arg(
+            long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(),
+            conflicts_with_all = ["model", "level", "init", "values", "proof", "verify"]
+        )
+    ]
     pub(crate) model_program: Option<String>,
 
     /// Time to wait for each response from the model program [default: 10s]
@@ -47,12 +52,17 @@ pub(crate) struct CheckerArgs {
 
     /// Time limit, memory limit, or both, for the checker. Keys that are undecided when a limit is
     /// reached get the verdict unknown
-    #[arg(long, value_name = "TIME,SIZE", default_value = BudgetArg::DEFAULT_TEXT, value_parser = BudgetArg::parse)]
+    #[
+        arg(
+            long, value_name = "TIME,SIZE", default_value = BudgetArg::DEFAULT_TEXT,
+            value_parser = BudgetArg::parse
+        )
+    ]
     budget: BudgetArg,
 }
 
-/// Parses model names and lists them in the help. Their 300 aliases are not listed, because that
-/// would take a tenth of the time of a small check.
+/// Parses the model name given to `--model`, and lists the names in the help. The 300 aliases are
+/// left out of that list, because building it would add a tenth to the run time of a small check.
 #[derive(Clone)]
 struct ModelNameParser;
 
@@ -75,14 +85,15 @@ impl TypedValueParser for ModelNameParser {
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        let value = |model: ModelChoice| PossibleValue::new(model.name()).help(model.functions());
+        let value =
+            |model: ModelChoice| PossibleValue::new(model.name()).help(model.describe_operations());
         Some(Box::new(ModelChoice::ALL.into_iter().map(value)))
     }
 }
 
 impl CheckerArgs {
     /// Starts the time budget of a check and returns its deadline.
-    pub(crate) fn start_deadline(&self) -> CheckDeadline {
+    pub(crate) fn start_timer(&self) -> CheckDeadline {
         CheckDeadline {
             time_ms: self.budget.time_ms,
             started: Instant::now(),
@@ -95,8 +106,12 @@ impl CheckerArgs {
         self.model_timeout.map_or(Duration::from_secs(10), Duration::from_millis)
     }
 
-    /// Rejects `--level` with a model that has no isolation levels. Counter models only say what
-    /// increments return, and the level overrides the guarantees of registers and lists.
+    /// Returns a usage error if `--level` is combined with a `--model` that has no isolation
+    /// levels.
+    ///
+    /// Two kinds of model may be combined with `--level`. Counter models only define what an
+    /// increment returns. For register and key-value models, `--level` replaces the default
+    /// guarantee.
     pub(crate) fn reject_conflicting_level(&self) -> Result<()> {
         match self.model {
             Some(ModelChoice::Counter | ModelChoice::PlainCounter) | None => Ok(()),
@@ -112,17 +127,17 @@ impl CheckerArgs {
         }
     }
 
-    /// Returns the options for the checker, which polls `stop` to learn when to give up.
-    pub(crate) fn check_options<'a>(
+    /// Returns the options for the checker, which polls `should_stop` to learn when to give up.
+    pub(crate) fn to_check_options<'a>(
         &self,
-        stop: &'a (dyn Fn() -> bool + Sync),
+        should_stop: &'a (dyn Fn() -> bool + Sync),
     ) -> CheckOptions<'a> {
         CheckOptions {
             model: self.model,
             options: Options {
                 budget: Budget { bytes: self.budget.bytes, ..Budget::default() },
                 threads: thread_count(),
-                stop: Some(stop),
+                stop: Some(should_stop),
             },
         }
     }
@@ -144,8 +159,8 @@ pub(crate) struct CheckDeadline {
 }
 
 impl CheckDeadline {
-    /// Returns true if the deadline has passed. The result is latched, so that all keys stop
-    /// together.
+    /// Returns whether the deadline has passed. The first `true` is remembered, so that the checks
+    /// of all keys stop together.
     pub(crate) fn has_passed(&self) -> bool {
         if self.fired.load(Ordering::Relaxed) {
             return true;
@@ -190,7 +205,7 @@ impl Default for BudgetArg {
 }
 
 impl BudgetArg {
-    /// [`BudgetArg::default`] in command-line syntax.
+    /// The default budget, as it would be written on the command line.
     const DEFAULT_TEXT: &'static str = "2m,2GiB";
 
     /// Parses `60s`, `2GiB`, `60s,2GiB` or `2GiB,60s`. An omitted limit keeps its default.
@@ -203,7 +218,7 @@ impl BudgetArg {
                      of each, such as 60s,2GiB"
                 )
             };
-            match parse_bytes(part) {
+            match parse_byte_size(part) {
                 Some(size) => {
                     if bytes.replace(size?).is_some() {
                         return Err(twice());
@@ -239,7 +254,7 @@ const SIZE_UNITS: [(&str, u64); 7] = [
 ];
 
 /// Parses a size such as `2GiB`. Returns `None` if `text` does not end in a size unit.
-pub(crate) fn parse_bytes(text: &str) -> Option<Result<u64, String>> {
+pub(crate) fn parse_byte_size(text: &str) -> Option<Result<u64, String>> {
     let (number, factor) =
         SIZE_UNITS.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)))?;
     let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));

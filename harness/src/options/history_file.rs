@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::Result;
 use squall_checker::formats::{
-    self, ChunkOptions, EdnValue, EventOrder, FieldMapping, HistoryFormat, IndependentKeys,
-    InterpretationSet, ReadOptions, TransactionFile, ValueEquality,
+    self, ChunkOptions, EdnValue, EventOrder, FieldMapping, HistoryFormat, HistoryInterpretations,
+    IndependentKeyMode, ReadOptions, TransactionFile, ValueEquality,
 };
 use squall_checker::history::History;
 use squall_checker::model::ModelChoice;
@@ -50,11 +50,18 @@ The same read with one object per operation:
 pub(crate) struct HistoryArgs {
     /// Format of the history file; the end of `squall check --help` describes each format [default:
     /// detected from the file's contents, which also works for other formats, such as CSV]
-    #[arg(long, value_name = "FORMAT", value_parser = clap::builder::PossibleValuesParser::new(HistoryFormat::ALL.map(HistoryFormat::name)), help_heading = "History file")]
+    #[
+        arg(
+            long, value_name = "FORMAT",
+            value_parser = clap::builder::PossibleValuesParser::new(
+                HistoryFormat::ALL.map(HistoryFormat::name)
+            ), help_heading = "History file"
+        )
+    ]
     pub(crate) format: Option<String>,
 
     #[command(flatten)]
-    pub(crate) meaning: InterpretationArgs,
+    pub(crate) meaning: HistorySemanticsArgs,
 
     /// The model that the user named, which decides what ambiguous names mean.
     #[arg(skip)]
@@ -65,9 +72,9 @@ pub(crate) struct HistoryArgs {
     pub(crate) is_verbatim: bool,
 }
 
-/// What a foreign history cannot say about itself.
+/// Options for interpreting another tool's history, where the file itself is ambiguous.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct InterpretationArgs {
+pub(crate) struct HistorySemanticsArgs {
     /// Whether each value in the history is a `[key value]` tuple, as with `jepsen.independent`
     #[arg(
         long,
@@ -76,17 +83,22 @@ pub(crate) struct InterpretationArgs {
         default_value = "auto",
         help_heading = "History file"
     )]
-    independent: IndependentArg,
+    independent: IndependentKeysArg,
 
     /// Initial value of every register, in EDN: 0, nil, '"a"'
-    #[arg(long, value_name = "VALUE", value_parser = parse_edn_value, help_heading = "History file")]
+    #[
+        arg(
+            long, value_name = "VALUE", value_parser = parse_edn_value,
+            help_heading = "History file"
+        )
+    ]
     init: Option<EdnValue>,
 
     /// Whether to order events by their timestamps or by their position in the file [default:
     /// whichever the file provides; if the two orders disagree, Squall checks both, and reports
     /// unknown if the verdicts differ]
     #[arg(long, value_name = "time|lines", value_enum, help_heading = "History file")]
-    order: Option<OrderArg>,
+    order: Option<EventOrderArg>,
 
     /// Names of fields and operations that Squall does not recognize, as comma-separated pairs of
     /// Squall's name and the file's name, such as `time=t_ns,process=worker,write=set`.
@@ -114,7 +126,7 @@ enum ValueEqualityArg {
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum OrderArg {
+enum EventOrderArg {
     /// Use the timestamps
     Time,
     /// Use the order of the lines, or their index fields
@@ -122,7 +134,7 @@ enum OrderArg {
 }
 
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
-enum IndependentArg {
+enum IndependentKeysArg {
     /// Values are tuples, and each key is checked separately
     Yes,
     /// All operations act on one object
@@ -135,28 +147,30 @@ enum IndependentArg {
 impl HistoryArgs {
     /// Returns true if all options have their defaults; `--init nil` also counts as a default.
     pub(crate) fn is_default(&self) -> bool {
-        let InterpretationArgs { independent, init, order, fields, values, strict } = &self.meaning;
+        let HistorySemanticsArgs { independent, init, order, fields, values, strict } =
+            &self.meaning;
         self.format.is_none()
             && !strict
             && fields.iter().all(FieldMapping::is_empty)
             && values.is_none()
             && order.is_none()
-            && matches!(independent, IndependentArg::Auto)
-            && (init.is_none() || self.is_init_nil())
+            && matches!(independent, IndependentKeysArg::Auto)
+            && (init.is_none() || self.is_initial_value_nil())
     }
 
-    /// Returns the field name mapping from all `--fields` options, the model and the strictness.
-    fn field_names(&self) -> FieldMapping {
+    /// Returns the mapping from the file's field names to Squall's. It merges all `--fields`
+    /// options, and also reflects `--model` and `--strict`.
+    fn field_mapping(&self) -> FieldMapping {
         // Merge repeated options, since a user may append a suggested `--fields` to earlier ones.
         let names =
-            self.meaning.fields.iter().cloned().fold(FieldMapping::default(), FieldMapping::and);
+            self.meaning.fields.iter().cloned().fold(FieldMapping::default(), FieldMapping::merge);
         let names = self.model.into_iter().fold(names, FieldMapping::for_model);
         let names = if self.is_verbatim { names.verbatim() } else { names };
         if self.meaning.strict { names.strict() } else { names }
     }
 
     /// Returns true if the user passed `--init nil`.
-    pub(crate) fn is_init_nil(&self) -> bool {
+    pub(crate) fn is_initial_value_nil(&self) -> bool {
         self.meaning.init.is_some() && self.meaning.init == EdnValue::parse("nil")
     }
 }
@@ -167,8 +181,9 @@ pub(crate) fn parse_edn_value(text: &str) -> Result<EdnValue, String> {
         .ok_or_else(|| "expected one EDN value: nil, 0, \"a\", :empty, …".to_owned())
 }
 
-/// Resolves `location` to a run directory or a history file, unpacking a packed run. If it is
-/// another tool's directory, prints which file is used.
+/// Finds the run directory or history file that `location` refers to. A run archive is first
+/// unpacked into `out_dir`. For a results directory of another tool, prints which history file was
+/// chosen.
 pub(crate) fn resolve_input(location: &Path, out_dir: &Path) -> Result<CheckInput> {
     let input = results::open(location, out_dir).map_err(results_error_to_anyhow)?;
     if let CheckInput::File(path) = &input
@@ -187,12 +202,13 @@ pub(crate) fn resolve_input(location: &Path, out_dir: &Path) -> Result<CheckInpu
     Ok(input)
 }
 
-/// Unpacks a packed run, and prints which parts are missing and what remains possible.
+/// Unpacks a run archive into `out_dir`. If it lacks the history or the plan, prints how that
+/// limits checking or replaying.
 fn unpack_run(file: &Path, out_dir: &Path) -> Result<CheckInput> {
     let UnpackedRun { run_dir: folder, problems } = pack::unpack(file, out_dir)?;
     stdout::print_note(&format!("unpacked to {}", folder.root().display()));
     problems.iter().for_each(|problem| stdout::print_note(problem));
-    let has_plan = [folder.replay(), folder.plan()].iter().any(|path| path.is_file());
+    let has_plan = [folder.replay_plan_file(), folder.plan()].iter().any(|path| path.is_file());
     if !folder.history().is_file() {
         stdout::print_note(
             "the archive has no history, so the run can be replayed but not checked",
@@ -205,7 +221,8 @@ fn unpack_run(file: &Path, out_dir: &Path) -> Result<CheckInput> {
     Ok(CheckInput::Folder(folder))
 }
 
-/// Rejects standard input and directories, because a proof must read the history twice.
+/// Fails if `path` is standard input or a directory. `--proof` and `--verify` need a single file,
+/// because they read the history twice.
 pub(crate) fn require_single_file(path: &Path) -> Result<()> {
     if path == Path::new(STANDARD_INPUT) || path.is_dir() {
         return Err(usage(
@@ -219,15 +236,16 @@ pub(crate) fn require_single_file(path: &Path) -> Result<()> {
 
 /// Reads the history at `path` in its most likely interpretation.
 pub(crate) fn read_history(path: &Path, args: &HistoryArgs) -> Result<History> {
-    Ok(read_interpretations(path, args)?.main.history)
+    Ok(read_history_interpretations(path, args)?.main.history)
 }
 
-/// Rejects a history with a field that `output_kind` (an export or a proof) cannot represent.
-pub(crate) fn require_portable(history: &History, output_kind: &str) -> Result<()> {
-    history.unportable_field().map_or(Ok(()), |field| {
+/// Fails if the history has a field that an export or a proof file cannot represent. `output_name`
+/// names that output in the error message.
+pub(crate) fn ensure_history_is_exportable(history: &History, output_name: &str) -> Result<()> {
+    history.unexportable_field().map_or(Ok(()), |field| {
         Err(usage(
             format!(
-                "{output_kind} cannot represent the field `{}` of this history",
+                "{output_name} cannot represent the field `{}` of this history",
                 field.escape_debug()
             ),
             "run `squall check` on the original file, without `--proof` or `--verify`",
@@ -242,10 +260,11 @@ pub(crate) fn detected_format_note(format: HistoryFormat) -> String {
 
 /// The parsed content of a history file.
 pub(crate) enum HistoryFileContents {
-    /// Transactions that are checked directly, without building a general history.
+    /// A file of transactions only. It is checked as it is, which avoids converting it to a
+    /// [`History`].
     Transactions(Box<TransactionFile>),
-    /// A general history, in each of its possible interpretations.
-    History(Box<InterpretationSet>),
+    /// A parsed history. If the file can be read in several ways, this holds one history for each.
+    History(Box<HistoryInterpretations>),
 }
 
 /// Up to this many operations, a check is practically instant unless it needs a search.
@@ -253,7 +272,7 @@ const SMALL_HISTORY_OPERATIONS: usize = 10_000;
 
 impl HistoryFileContents {
     /// Returns true if the input is so large that even an easy check may take a while.
-    pub(crate) fn is_large(&self) -> bool {
+    pub(crate) fn may_be_slow_to_check(&self) -> bool {
         let n_operations = match self {
             HistoryFileContents::Transactions(file) => file.len(),
             HistoryFileContents::History(history) => history.main.history.operations.len(),
@@ -262,23 +281,25 @@ impl HistoryFileContents {
     }
 }
 
-/// Reads the file at `path` and prints its format unless it is Squall's. `can_check_directly`
-/// decides whether a file of transactions can be checked without building a history.
-pub(crate) fn read_contents(
+/// Reads the history file at `path`, and prints the detected format if it is another tool's.
+///
+/// A file of transactions is not converted to a history if `can_check_directly` returns true for
+/// it.
+pub(crate) fn read_history_or_transactions(
     path: &Path,
     args: &HistoryArgs,
     can_check_directly: impl FnOnce(&TransactionFile) -> bool,
 ) -> Result<HistoryFileContents> {
     let mut source = RewindableReader::open(path).map_err(|error| read_error(path, &error))?;
     if args.is_default()
-        && let Some(file) =
-            formats::read_transactions(&mut source, args.is_init_nil()).filter(can_check_directly)
+        && let Some(file) = formats::read_transactions(&mut source, args.is_initial_value_nil())
+            .filter(can_check_directly)
     {
         print_import_notes(file.format, &file.notes);
         return Ok(HistoryFileContents::Transactions(Box::new(file)));
     }
     let source = source.rewind().map_err(|error| read_error(path, &error))?;
-    Ok(HistoryFileContents::History(Box::new(parse_interpretations(source, path, args)?)))
+    Ok(HistoryFileContents::History(Box::new(parse_history_interpretations(source, path, args)?)))
 }
 
 fn read_error(path: &Path, error: &io::Error) -> anyhow::Error {
@@ -292,31 +313,34 @@ fn print_import_notes(format: HistoryFormat, notes: &[String]) {
     notes.iter().for_each(|note| stdout::print_note(note));
 }
 
-/// Reads the history at `path` in every plausible interpretation, and prints its format unless it
-/// is Squall's.
-pub(crate) fn read_interpretations(path: &Path, args: &HistoryArgs) -> Result<InterpretationSet> {
+/// Reads the history at `path`. If the file is ambiguous, returns one history for each plausible
+/// reading. Prints the detected format if it is another tool's.
+pub(crate) fn read_history_interpretations(
+    path: &Path,
+    args: &HistoryArgs,
+) -> Result<HistoryInterpretations> {
     let source = RewindableReader::open(path).and_then(RewindableReader::rewind);
-    parse_interpretations(source.map_err(|error| read_error(path, &error))?, path, args)
+    parse_history_interpretations(source.map_err(|error| read_error(path, &error))?, path, args)
 }
 
-fn parse_interpretations(
+fn parse_history_interpretations(
     source: BoxedReader,
     path: &Path,
     args: &HistoryArgs,
-) -> Result<InterpretationSet> {
+) -> Result<HistoryInterpretations> {
     let options = ReadOptions {
         format: HistoryFormat::ALL
             .into_iter()
             .find(|format| Some(format.name()) == args.format.as_deref()),
         independent: match args.meaning.independent {
-            IndependentArg::Yes => IndependentKeys::Yes,
-            IndependentArg::No => IndependentKeys::No,
+            IndependentKeysArg::Yes => IndependentKeyMode::Yes,
+            IndependentKeysArg::No => IndependentKeyMode::No,
             // A model program is written for one shape of values.
-            IndependentArg::Auto if args.is_verbatim => IndependentKeys::No,
-            IndependentArg::Auto => IndependentKeys::Auto,
+            IndependentKeysArg::Auto if args.is_verbatim => IndependentKeyMode::No,
+            IndependentKeysArg::Auto => IndependentKeyMode::Auto,
         },
         initial: args.meaning.init.clone(),
-        fields: args.field_names(),
+        fields: args.field_mapping(),
         values: args.meaning.values.map(|values| match values {
             ValueEqualityArg::Exact => ValueEquality::Exact,
             ValueEqualityArg::Alike => ValueEquality::Alike,
@@ -324,8 +348,8 @@ fn parse_interpretations(
         chunking: ChunkOptions::with_threads(thread_count()),
     };
     let order = args.meaning.order.map(|by| match by {
-        OrderArg::Time => EventOrder::Time,
-        OrderArg::Lines => EventOrder::Lines,
+        EventOrderArg::Time => EventOrder::Time,
+        EventOrderArg::Lines => EventOrder::Lines,
     });
     let import = formats::read_interpretations(source, &options, order).map_err(|error| {
         // An error that already suggests an option needs no further hint.

@@ -32,17 +32,17 @@ use super::upgrade::UpgradeArgs;
 use crate::exit::usage;
 use crate::parse::duration::parse_time_ms;
 use crate::plan::feeds;
-use crate::plan::schedule::outage::without_majority_ms;
+use crate::plan::schedule::outage::excessive_quorum_loss_ms;
 use crate::plan::schedule::profiles;
-use crate::plan::{Bind, LASTING_KEYS_DEFAULT, Options, Plan, RunTiming, SPARES_MAX};
+use crate::plan::{LASTING_KEYS_DEFAULT, NodeBinding, Plan, PlanOptions, RunTiming, SPARES_MAX};
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::cluster_file::START_TIMEOUT_MS;
-use crate::systems::quorum_extras::QuorumExtras;
+use crate::systems::quorum_extras::QuorumAdvancedOptions;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::{SystemPlan, quorum, raft};
 
-/// Options that decide a plan.
+/// Options that determine a plan.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct PlanArgs {
     /// Store to test: the path of a cluster file, or a name from `squall list systems` [default:
@@ -80,14 +80,19 @@ pub(crate) struct PlanArgs {
     fault_for: Option<DurationRange>,
 
     /// Severity of the faults, from 0 (mildest) to 100 (harshest): 50, or a range such as 20..80
-    #[arg(long, value_name = "PERCENTS", value_parser = parse_percent_range, help_heading = "Faults")]
+    #[
+        arg(
+            long, value_name = "PERCENTS", value_parser = parse_percent_range,
+            help_heading = "Faults"
+        )
+    ]
     fault_intensity: Option<PercentRange>,
 
     /// For disk faults: which file system behavior to emulate. The rules decide what an fsync makes
     /// durable, and therefore which data survives a power failure [default: `posix-strict` for the
     /// built-in stores; `ext4-ordered` for etcd and cluster files]
     #[arg(long, value_name = "RULES", value_enum, help_heading = "Faults")]
-    disk_rules: Option<DiskRulesArg>,
+    disk_rules: Option<DurabilityRulesArg>,
 
     /// For disk faults with a cluster file: sync all disks once after the `setup` command, so that
     /// a power failure cannot lose data that the store wrote during start-up
@@ -114,26 +119,52 @@ pub(crate) struct PlanArgs {
 
     /// Number of change feeds (watches) to subscribe to while the workload runs [default: 3 with
     /// `--workload feed`, otherwise 0]
-    #[arg(long, value_name = "NUM", help_heading = "Clients", value_parser = clap::value_parser!(u32).range(..=i64::from(feeds::FEEDS_MAX)))]
+    #[
+        arg(
+            long, value_name = "NUM", help_heading = "Clients",
+            value_parser = clap::value_parser!(u32).range(..=i64::from(feeds::FEEDS_MAX))
+        )
+    ]
     feeds: Option<u32>,
 
     /// Number of clients
-    #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = workloads::Options::default().clients,
+            help_heading = "Clients"
+        )
+    ]
     clients: u32,
 
     /// Number of clients that use the same key concurrently. With many clients on a key, a lost
     /// write is often overwritten before a read can detect the loss, so the maximum is 10 (except
     /// for transactional workloads)
-    #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients_per_key, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "NUM",
+            default_value_t = workloads::Options::default().clients_per_key,
+            help_heading = "Clients"
+        )
+    ]
     clients_per_key: u32,
 
     /// Total operations per second across all clients; 0 means no limit: each client sends its next
     /// operation as soon as it gets a response
-    #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().rate, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = workloads::Options::default().rate,
+            help_heading = "Clients"
+        )
+    ]
     rate: u32,
 
     /// Number of keys that each group of clients (see `--clients-per-key`) uses at the same time
-    #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().keys_at_once, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = workloads::Options::default().keys_at_once,
+            help_heading = "Clients"
+        )
+    ]
     keys_at_once: u32,
 
     /// Number of operations on a key before its clients move to a new key [default: 200; 30 with
@@ -143,11 +174,21 @@ pub(crate) struct PlanArgs {
 
     /// Number of long-lived keys per group of clients. These keys are used throughout the fault
     /// phase, to detect data loss that only becomes visible seconds after a fault
-    #[arg(long, value_name = "NUM", default_value_t = LASTING_KEYS_DEFAULT, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "NUM", default_value_t = LASTING_KEYS_DEFAULT,
+            help_heading = "Clients"
+        )
+    ]
     lasting_keys: u32,
 
     /// Percentage of operations that are reads
-    #[arg(long, value_name = "PERCENT", default_value_t = workloads::Options::default().reads_percent, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "PERCENT",
+            default_value_t = workloads::Options::default().reads_percent, help_heading = "Clients"
+        )
+    ]
     reads: u32,
 
     /// For the `register` workload: percentage of updates that are compare-and-set operations
@@ -163,11 +204,21 @@ pub(crate) struct PlanArgs {
     /// Whether and how a client retries an operation that failed or has an unknown outcome. A
     /// client stops retrying once three times `--operation-timeout` has passed, and never retries a
     /// compare-and-set that found a different value. Transactional workloads do not support retries
-    #[arg(long, value_name = "MODE", value_enum, default_value_t = RetryArg::None, help_heading = "Clients")]
-    retry: RetryArg,
+    #[
+        arg(
+            long, value_name = "MODE", value_enum, default_value_t = RetryPolicyArg::None,
+            help_heading = "Clients"
+        )
+    ]
+    retry: RetryPolicyArg,
 
     /// Timeout for each operation; an operation that times out is recorded with an unknown outcome
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_time_ms, help_heading = "Clients")]
+    #[
+        arg(
+            long, value_name = "TIME", default_value = "1s", value_parser = parse_time_ms,
+            help_heading = "Clients"
+        )
+    ]
     operation_timeout: u64,
 
     /// How each client chooses the node for its operations. Clients start evenly spread over the
@@ -175,7 +226,7 @@ pub(crate) struct PlanArgs {
     /// compare-and-set mismatch or a transaction conflict [default: `follow` for the `raft` store
     /// and for cluster files that set `leader`, otherwise `node`]
     #[arg(long, value_name = "POLICY", value_enum, help_heading = "Clients")]
-    bind: Option<Bind>,
+    bind: Option<NodeBinding>,
 
     /// Number of nodes in the cluster [default: 5 for quorum; 3 for raft, etcd and cluster files]
     #[arg(long, value_name = "NUM", help_heading = "System")]
@@ -184,7 +235,12 @@ pub(crate) struct PlanArgs {
     /// For the `raft` and `etcd` stores: number of spare nodes that membership faults can add to
     /// the cluster. Spares are numbered after the initial members and start when first needed
     /// [default: as many as the planned membership faults need, up to 4]
-    #[arg(long, value_name = "NUM", help_heading = "System", value_parser = clap::value_parser!(u32).range(..=i64::from(SPARES_MAX)))]
+    #[
+        arg(
+            long, value_name = "NUM", help_heading = "System",
+            value_parser = clap::value_parser!(u32).range(..=i64::from(SPARES_MAX))
+        )
+    ]
     spares: Option<u32>,
 
     /// For the `quorum` store: number of replicas of each key [default: 3, or all nodes if there
@@ -215,7 +271,7 @@ pub(crate) struct PlanArgs {
     clock_offset: Vec<(String, i64)>,
 
     #[command(flatten)]
-    extras: QuorumExtras,
+    extras: QuorumAdvancedOptions,
 
     /// For the `raft` store: how reads are served [default: read-index]
     #[arg(long, value_name = "MODE", value_enum, help_heading = "System")]
@@ -239,9 +295,9 @@ pub(crate) struct PlanArgs {
     topology: TopologyArgs,
 }
 
-/// [`Retry`], as it is typed.
+/// The command-line form of [`RetryPolicy`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum RetryArg {
+enum RetryPolicyArg {
     /// Never retry, so an operation takes effect at most once
     None,
     /// Make up to 5 attempts, each as a new request. The store cannot recognize a retry, so an
@@ -253,19 +309,19 @@ enum RetryArg {
     Idempotent,
 }
 
-impl From<RetryArg> for RetryPolicy {
-    fn from(retry: RetryArg) -> RetryPolicy {
+impl From<RetryPolicyArg> for RetryPolicy {
+    fn from(retry: RetryPolicyArg) -> RetryPolicy {
         match retry {
-            RetryArg::None => RetryPolicy::None,
-            RetryArg::Blind => RetryPolicy::Blind,
-            RetryArg::Idempotent => RetryPolicy::Idempotent,
+            RetryPolicyArg::None => RetryPolicy::None,
+            RetryPolicyArg::Blind => RetryPolicy::Blind,
+            RetryPolicyArg::Idempotent => RetryPolicy::Idempotent,
         }
     }
 }
 
-/// [`Rules`], as they are typed.
+/// The command-line form of `DurabilityRules`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum DiskRulesArg {
+enum DurabilityRulesArg {
     /// Only what POSIX guarantees. A file's contents are durable after an fsync of the file.
     /// Creating, renaming or deleting a file is durable only after an fsync of its directory
     PosixStrict,
@@ -275,11 +331,11 @@ enum DiskRulesArg {
     Ext4Ordered,
 }
 
-impl From<DiskRulesArg> for DurabilityRules {
-    fn from(rules: DiskRulesArg) -> DurabilityRules {
+impl From<DurabilityRulesArg> for DurabilityRules {
+    fn from(rules: DurabilityRulesArg) -> DurabilityRules {
         match rules {
-            DiskRulesArg::PosixStrict => DurabilityRules::PosixStrict,
-            DiskRulesArg::Ext4Ordered => DurabilityRules::Ext4Ordered,
+            DurabilityRulesArg::PosixStrict => DurabilityRules::PosixStrict,
+            DurabilityRulesArg::Ext4Ordered => DurabilityRules::Ext4Ordered,
         }
     }
 }
@@ -287,8 +343,10 @@ impl From<DiskRulesArg> for DurabilityRules {
 /// Size limit for a plan file, enough for 100,000 injections.
 const PLAN_BYTES_MAX: u64 = 32 << 20;
 
-/// Argument IDs of [`PlanArgs`]. All conflict with `--plan` except the first, because a cluster
-/// file may have changed since the plan was made.
+/// The clap IDs of all options in [`PlanArgs`].
+///
+/// All but the first conflict with `--plan`. The first, `system`, is allowed so that the user can
+/// run a saved plan with an updated cluster file.
 pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENT_IDS.len()] = [
     "system",
     "seed",
@@ -347,24 +405,24 @@ pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENT_IDS.len()] = [
 /// # Errors
 /// The usage error that `squall run` would report.
 pub(crate) fn plan_from_args(args: &[String]) -> Result<Plan> {
-    plan_and_program_from_args(args).map(|(plan, _)| plan)
+    plan_and_program_path_from_args(args).map(|(plan, _)| plan)
 }
 
 /// Returns the plan for `args`, and the program under test if `args` names one.
 ///
 /// # Errors
 /// Those of [`plan_from_args`].
-pub(crate) fn plan_and_program_from_args(args: &[String]) -> Result<(Plan, Option<PathBuf>)> {
+pub(crate) fn plan_and_program_path_from_args(args: &[String]) -> Result<(Plan, Option<PathBuf>)> {
     let ParsedRunArgs { plan, program, upgrade } = parse_run_args(args)?;
     let mut plan = plan.generate_plan(plan.seed.map_or_else(random_seed, Ok)?)?;
     if upgrade.upgrade_from.is_some() {
-        let program = program.named_program(&plan.system)?;
+        let program = program.program_from_flag(&plan.system)?;
         upgrade.add_to_plan(&mut plan, program.as_ref())?;
     }
     Ok((plan, program.program))
 }
 
-/// What the words after `squall run` say that decide what is run.
+/// The arguments of `squall run` that determine the plan and the program.
 #[derive(clap::Parser)]
 pub(crate) struct ParsedRunArgs {
     #[command(flatten)]
@@ -416,7 +474,7 @@ pub(crate) fn read_plan(path: &Path) -> Result<Plan> {
     plan.map_err(|error| {
         match InputFileKind::detect(&text).filter(|kind| *kind != InputFileKind::Plan) {
             Some(kind) => {
-                let (what, hint) = kind.describe(path);
+                let (what, hint) = kind.description_and_hint(path);
                 file_error(what, &hint)
             }
             None => file_error(&error, "run `squall plan` to see an example of a valid plan"),
@@ -481,7 +539,7 @@ pub(crate) fn print_plan_warnings(plan: &Plan) {
             plan.system.name()
         ));
     }
-    if let Some(without_ms) = without_majority_ms(plan) {
+    if let Some(without_ms) = excessive_quorum_loss_ms(plan) {
         stdout::print_note(&format!(
             "for {without_ms} ms of the {} ms fault phase, the faults leave no majority of nodes \
              up and connected, so this run may be inconclusive",
@@ -499,17 +557,19 @@ impl PlanArgs {
         let topology = self.topology.load_topology()?;
         let system = self.system_plan(topology.as_ref())?;
         let (workload, feeds) = self.workload_plan(&system, seed)?;
-        let default_bind = Bind::default_for(&system);
-        let faults = self.fault_recipe(&system, self.fault_site(topology.as_ref()), seed)?;
+        let default_bind = NodeBinding::default_for(&system);
+        let faults =
+            self.schedule_recipe(&system, self.deployment_features(topology.as_ref()), seed)?;
         let mut timing =
             RunTiming::from_total(self.run_duration_ms(&system, &faults), self.operation_timeout);
         if matches!(system, SystemPlan::ClusterFile(_)) {
             let rhythm = system.settings().recovery_times();
             timing.start_bound_ms =
-                START_TIMEOUT_MS + rhythm.map_or(0, StoreRecoveryTimes::step_allowance_ms);
-            timing.recovery_bound_ms += rhythm.map_or(0, StoreRecoveryTimes::recovery_allowance_ms);
+                START_TIMEOUT_MS + rhythm.map_or(0, StoreRecoveryTimes::timeout_extension_ms);
+            timing.recovery_bound_ms +=
+                rhythm.map_or(0, StoreRecoveryTimes::final_recovery_allowance_ms);
         }
-        let mut plan = Plan::generate(Options {
+        let mut plan = Plan::generate(PlanOptions {
             seed,
             faults,
             network: self.network,
@@ -523,7 +583,7 @@ impl PlanArgs {
         })
         .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help`"))?;
         if let Some(profile) = profiles::FaultProfile::named(self.faults_spec()) {
-            profile.align_pairs(seed, &mut plan.schedule);
+            profile.align_fault_pairs(seed, &mut plan.schedule);
         }
         plan.lasting_keys = self.lasting_keys;
         plan.feeds = feeds;
@@ -546,17 +606,17 @@ impl PlanArgs {
         Ok(plan)
     }
 
-    /// Describes the nodes' surroundings: topology, load balancer and spares. Spares are available
-    /// unless `--spares 0` is given.
-    fn fault_site<'a>(&self, topology: Option<&'a Topology>) -> DeploymentFeatures<'a> {
+    /// Returns the parts of the deployment that some faults need: a topology, a load balancer and
+    /// spare nodes. Spare nodes are available unless `--spares 0` is given.
+    fn deployment_features<'a>(&self, topology: Option<&'a Topology>) -> DeploymentFeatures<'a> {
         DeploymentFeatures { topology, balancer: self.topology.lb, spares: self.spares != Some(0) }
     }
 
-    /// Applies the cluster file named on the command line, if any, to an existing plan.
+    /// If the command line names a cluster file, replaces the copy stored in `plan` with it.
     ///
     /// # Errors
     /// A usage error if the named system is not a cluster file or is incompatible with the plan.
-    pub(crate) fn apply_system_override(&self, plan: Plan) -> Result<Plan> {
+    pub(crate) fn override_cluster_file(&self, plan: Plan) -> Result<Plan> {
         match self.system.as_deref() {
             Some(file) if is_cluster_file(file) => with_cluster_file(plan, Path::new(file)),
             Some(system) => Err(usage(

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::plan::plan_and_program_from_args;
+use super::plan::plan_and_program_path_from_args;
 use crate::image::{CachedImage, users};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
-use crate::systems::program::{ProgramCandidate, TestedProgram};
+use crate::systems::program::{TestedProgram, UnvalidatedProgram};
 
-/// The option, as each command takes it.
+/// The `--program` option, shared by several commands.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct ProgramArgs {
     /// Program under test. For a cluster file, this sets the variable `$PROGRAM` in its commands,
@@ -26,24 +26,24 @@ impl ProgramArgs {
     ///
     /// # Errors
     /// A usage error if the program cannot be tested as `system`.
-    pub(crate) fn named_program(&self, system: &SystemPlan) -> Result<Option<TestedProgram>> {
+    pub(crate) fn program_from_flag(&self, system: &SystemPlan) -> Result<Option<TestedProgram>> {
         self.program.as_deref().map(|path| TestedProgram::from_user_path(path, system)).transpose()
     }
 
-    /// Returns the program to pass to a run: `--program`, or else the cluster file's unpacked
-    /// image.
+    /// Returns the program under test: the one given by `--program`, or else the unpacked container
+    /// image that the cluster file names.
     ///
     /// # Errors
     /// A usage error if the program is unavailable or cannot be tested.
     pub(crate) fn program_for_run(&self, system: &SystemPlan) -> Result<Option<TestedProgram>> {
-        let program = match self.named_program(system)? {
+        let program = match self.program_from_flag(system)? {
             None if system.has_image() => TestedProgram::default_for(system).map(Some),
             named => Ok(named),
         }?;
         let image = program.as_ref().and_then(|program| CachedImage::from_dir(&program.path));
         if let Some(CachedImage { image, .. }) = image
             && image.config.starts_as_root()
-            && let Some(why) = users::unavailable_reason()
+            && let Some(why) = users::id_mapping_failure()
         {
             let why = if why.is_empty() { why } else { format!(": {why}") };
             stdout::print_note(&format!(
@@ -56,29 +56,33 @@ impl ProgramArgs {
         Ok(program)
     }
 
-    /// Returns the program to add to each run, given as `squall run` arguments. A run that names
-    /// its own program or tests another system gets `None`.
+    /// Decides which of several runs get this `--program`. Returns one entry per run: the program's
+    /// path, or `None` if the run names its own program or tests a different system.
     ///
     /// # Errors
     /// A usage error if a program cannot be tested or no run can use it.
-    pub(crate) fn programs_for_runs(&self, runs: &[Vec<String>]) -> Result<Vec<Option<PathBuf>>> {
-        let candidate = self.program.as_deref().map(ProgramCandidate::from_path).transpose()?;
+    pub(crate) fn programs_for_runs(
+        &self,
+        args_per_run: &[Vec<String>],
+    ) -> Result<Vec<Option<PathBuf>>> {
+        let candidate = self.program.as_deref().map(UnvalidatedProgram::from_path).transpose()?;
         let mut first_error = None;
         let mut programs = Vec::new();
-        for args in runs {
-            let (plan, own) = plan_and_program_from_args(args)?;
+        for args in args_per_run {
+            let (plan, own) = plan_and_program_path_from_args(args)?;
             if let Some(own) = &own {
                 TestedProgram::from_user_path(own, &plan.system)?;
             }
             let candidate = candidate.as_ref().filter(|_| own.is_none());
-            let program = match candidate.map(|candidate| candidate.for_system(&plan.system)) {
-                Some(Ok(program)) => Some(program.path),
-                Some(Err(error)) => {
-                    first_error.get_or_insert(error);
-                    None
-                }
-                None => None,
-            };
+            let program =
+                match candidate.map(|candidate| candidate.validate_for_system(&plan.system)) {
+                    Some(Ok(program)) => Some(program.path),
+                    Some(Err(error)) => {
+                        first_error.get_or_insert(error);
+                        None
+                    }
+                    None => None,
+                };
             programs.push(program);
         }
         match first_error {

@@ -6,12 +6,12 @@ use anyhow::Result;
 
 use crate::exit::usage;
 use crate::plan::Plan;
-use crate::plan::upgrade::{RollingUpgrade, add_restarts};
+use crate::plan::upgrade::{RollingUpgrade, add_rolling_restarts};
 use crate::results::RunDirectory;
 use crate::systems::SystemPlan;
 use crate::systems::program::TestedProgram;
 
-/// The options, as each command takes them whose runs have them.
+/// Rolling-upgrade options, shared by the commands that support upgrades.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct UpgradeArgs {
     /// Test a rolling upgrade from this older program. The nodes start with it, and during the
@@ -48,7 +48,8 @@ impl UpgradeArgs {
         Ok(Some(RollingUpgrade { from, schema_bug: self.schema_bug }))
     }
 
-    /// Adds the rolling restarts of the upgrade to a generated plan.
+    /// Adds a rolling upgrade to `plan`, as a series of node restarts. Does nothing without
+    /// `--upgrade-from`.
     ///
     /// # Errors
     /// A usage error if the run is too short or the two versions are incompatible.
@@ -63,19 +64,20 @@ impl UpgradeArgs {
             // A store described by a cluster file may have no program, and hence no version.
             None => plan.system.settings().default_program().map(|it| it.1).unwrap_or_default(),
         };
-        let can_downgrade = plan.system.settings().check_upgrade(&upgrade.from.version, &new);
+        let can_downgrade =
+            plan.system.settings().check_upgrade_and_rollback_support(&upgrade.from.version, &new);
         let can_downgrade = can_downgrade.map_err(|why| usage(why, ""))?;
-        add_restarts(plan, can_downgrade).map_err(|why| usage(why, ""))
+        add_rolling_restarts(plan, can_downgrade).map_err(|why| usage(why, ""))
     }
 
     /// Returns these options as arguments for `squall run`.
     pub(crate) fn to_run_args(&self) -> Vec<String> {
-        let from = self.upgrade_from.as_deref().map(upgrade_from_arg);
+        let from = self.upgrade_from.as_deref().map(format_upgrade_from_flag);
         from.into_iter().chain(self.schema_bug.then(|| "--schema-bug".to_owned())).collect()
     }
 }
 
-fn upgrade_from_arg(program: &Path) -> String {
+fn format_upgrade_from_flag(program: &Path) -> String {
     format!("--upgrade-from={}", program.display())
 }
 

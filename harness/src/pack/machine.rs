@@ -9,7 +9,7 @@ pub(crate) const MACHINE_FORMAT_FIELD: &str = "squall_machine";
 
 /// Description of the host of a run, as stored in its `machine.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HostDescription {
+pub(crate) struct HostMachineInfo {
     /// Build ID of the Squall executable that performed the run.
     pub(crate) squall: String,
     /// Kernel release, as printed by `uname -r`.
@@ -19,11 +19,11 @@ pub(crate) struct HostDescription {
     pub(crate) processors: usize,
 }
 
-impl HostDescription {
+impl HostMachineInfo {
     /// Describes the host on which this process runs.
-    pub(crate) fn current() -> HostDescription {
+    pub(crate) fn current() -> HostMachineInfo {
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        HostDescription {
+        HostMachineInfo {
             squall: crate::build::ID.into(),
             kernel: kernel.trim().into(),
             architecture: std::env::consts::ARCH.into(),
@@ -32,17 +32,18 @@ impl HostDescription {
     }
 
     /// Reads the host description from a run directory, if it has a valid one.
-    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<HostDescription> {
-        versioned_json::read(&run_dir.machine(), MACHINE_FORMAT_FIELD).ok()?
+    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<HostMachineInfo> {
+        versioned_json::read(&run_dir.machine_info(), MACHINE_FORMAT_FIELD).ok()?
     }
 
-    /// Returns one phrase for each property in which this host differs from the host of `run`.
-    pub(crate) fn differences(&self, run: &HostDescription) -> Vec<String> {
+    /// Returns one phrase for each property in which this host differs from `original`, the host of
+    /// an earlier run.
+    pub(crate) fn describe_differences(&self, original: &HostMachineInfo) -> Vec<String> {
         let facts = [
-            ("Squall", &self.squall, &run.squall),
-            ("kernel", &self.kernel, &run.kernel),
-            ("architecture", &self.architecture, &run.architecture),
-            ("CPUs", &self.processors.to_string(), &run.processors.to_string()),
+            ("Squall", &self.squall, &original.squall),
+            ("kernel", &self.kernel, &original.kernel),
+            ("architecture", &self.architecture, &original.architecture),
+            ("CPUs", &self.processors.to_string(), &original.processors.to_string()),
         ];
         let differ = facts.into_iter().filter(|(_, here, there)| here != there);
         differ

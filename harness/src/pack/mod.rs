@@ -12,7 +12,7 @@ mod write;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::machine::{HostDescription, MACHINE_FORMAT_FIELD};
+pub(crate) use self::machine::{HostMachineInfo, MACHINE_FORMAT_FIELD};
 pub(crate) use self::read::{UnpackedRun, is_packed, unpack};
 pub(crate) use self::write::pack;
 

@@ -16,7 +16,7 @@ use crate::exit::usage;
 use crate::results::RunDirectory;
 use crate::systems::program::sha256;
 
-/// Limits on the unpacked bytes and files, as protection against decompression bombs.
+/// Maximum total size of the unpacked files, as protection against decompression bombs.
 const BYTES_MAX: u64 = 8 << 30;
 const FILES_MAX: usize = 10_000;
 
@@ -75,7 +75,10 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<UnpackedRun> {
         extractor.problems.push(format!("the archive is truncated or corrupt: {error:#}"));
     }
     extractor.verify_files(&run_dir);
-    if ![run_dir.plan(), run_dir.replay(), run_dir.history()].iter().any(|path| path.is_file()) {
+    if ![run_dir.plan(), run_dir.replay_plan_file(), run_dir.history()]
+        .iter()
+        .any(|path| path.is_file())
+    {
         extractor.discard();
         return Err(archive_error("the archive contains neither a plan nor a history".into()));
     }
@@ -124,7 +127,7 @@ impl RunExtractor {
                     self.manifest = Some(manifest);
                     return Ok(());
                 }
-                if let Some(existing) = find_earlier_copy(&out.join(&run), &text) {
+                if let Some(existing) = reuse_unpacked_run(&out.join(&run), &text) {
                     self.existing_dir = Some(existing);
                     return Ok(());
                 }
@@ -146,9 +149,9 @@ impl RunExtractor {
         from: &mut dyn Read,
     ) -> Result<()> {
         if self.run_dir.is_none() {
-            self.run_dir = Some(RunDirectory::create_named(out, run)?);
+            self.run_dir = Some(RunDirectory::create_for_import(out, run)?);
         }
-        let root = self.run_dir.as_ref().expect("it was made above").root();
+        let root = self.run_dir.as_ref().expect("the run directory was created above").root();
         self.n_files += 1;
         anyhow::ensure!(self.n_files <= FILES_MAX, "the archive has more than {FILES_MAX} files");
         let to = root.join(name);
@@ -220,8 +223,9 @@ fn split_entry_path(path: &Path) -> Option<(String, PathBuf)> {
     Some((run, parts[1..].iter().collect()))
 }
 
-/// Returns `dir` as a run if it has the same manifest, and its plans and history are complete.
-fn find_earlier_copy(dir: &Path, manifest: &str) -> Option<RunDirectory> {
+/// Returns `dir` as a run directory if this archive was already unpacked there. Its manifest must
+/// equal `manifest`, and its plan and history files must have their full size.
+fn reuse_unpacked_run(dir: &Path, manifest: &str) -> Option<RunDirectory> {
     let existing = codec::read_file(dir.join(MANIFEST_FILE)).ok()?;
     let files: PackManifest = codec::from_json(manifest).ok()?;
     let is_complete = |entry: &super::PackedFile| {

@@ -15,7 +15,8 @@ use crate::codec;
 use crate::results::RunDirectory;
 use crate::systems::program::sha256;
 
-/// Files needed to replay and check a run. They come first in the archive, in this order.
+/// The files needed to replay and check a run. They are written first, in this order, so that a
+/// truncated archive is still useful.
 const ESSENTIAL_FILES: [&str; 8] = [
     "plan.json",
     "replay.json",
@@ -27,8 +28,8 @@ const ESSENTIAL_FILES: [&str; 8] = [
     "history.jsonl",
 ];
 
-/// Omitted names: node data and packet captures are large and rarely useful, and the binary history
-/// duplicates the JSON one.
+/// Files and directories that are left out of the archive. Node data and packet captures are large
+/// and rarely useful, and the binary history duplicates the JSON one.
 const EXCLUDED_NAMES: [&str; 4] = ["data", "disks", "pcap", "history.sqh"];
 
 /// Archives a run into the file `to`, replacing it atomically, and returns its size in bytes.

@@ -25,8 +25,8 @@ const FAULT_SYNONYMS: [(&str, &[&str]); 9] = [
 /// Default maximum edit distance between a typo and its suggestion.
 const DISTANCE_MAX: usize = 3;
 
-/// Replaces the list of allowed words in `error` with the most likely one. Candidates are the fault
-/// kinds, the words quoted in `error`, and `candidates`.
+/// Replaces the list of allowed words in an error message with a "did you mean" suggestion. The
+/// suggestion is chosen from `candidates`, the fault kinds, and the words that `error` quotes.
 pub(crate) fn with_suggestion<'a>(
     error: &str,
     candidates: impl IntoIterator<Item = &'a str>,
@@ -34,9 +34,10 @@ pub(crate) fn with_suggestion<'a>(
     with_suggestion_within(DISTANCE_MAX, error, candidates)
 }
 
-/// Like `with_suggestion`, but with a given maximum edit distance.
+/// Replaces the list of allowed words in `error` with a "did you mean" suggestion that is at most
+/// `max_edit_distance` edits from the misspelt word.
 pub(crate) fn with_suggestion_within<'a>(
-    distance_max: usize,
+    max_edit_distance: usize,
     error: &str,
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> String {
@@ -51,45 +52,46 @@ pub(crate) fn with_suggestion_within<'a>(
         synonyms.contains(wrong) && quoted[1..].contains(word)
     };
     if let Some((word, _)) = VERDICT_SYNONYMS.iter().find(is_meant) {
-        return head(error, wrong, word);
+        return format_did_you_mean(error, wrong, word);
     }
     let is_named = |(_, synonyms): &&(&str, &[&str])| synonyms.contains(wrong);
     let is_fault = error.contains("unknown fault");
     if let Some((word, _)) = FAULT_SYNONYMS.iter().find(is_named).filter(|_| is_fault) {
-        return head(error, wrong, word);
+        return format_did_you_mean(error, wrong, word);
     }
     let names = FAULTS.iter().map(|info| info.name);
     let names = names.chain(candidates);
     // If more than two thirds of the letters differ, it is a different word rather than a typo.
     let near = |word: &'_ str| {
         let edits = levenshtein(wrong, word);
-        (1..=distance_max).contains(&edits) && 3 * edits <= 2 * word.len().min(wrong.len())
+        (1..=max_edit_distance).contains(&edits) && 3 * edits <= 2 * word.len().min(wrong.len())
     };
     // Prefer the words that the error lists, since they are known to be valid there.
     let listed = quoted[1..].iter().copied().filter(|word| near(word));
     let nearest = listed.min_by_key(|word| levenshtein(wrong, word));
     let named = names.filter(|word| near(word)).min_by_key(|word| levenshtein(wrong, word));
     let Some(meant) = nearest.or(named) else { return error.to_owned() };
-    head(error, wrong, meant)
+    format_did_you_mean(error, wrong, meant)
 }
 
-/// Cuts `error` after the word `wrong`, dropping its list of allowed words, and suggests
-/// `suggestion`.
-fn head(error: &str, wrong: &str, suggestion: &str) -> String {
-    let end = error.find(wrong).map_or(error.len(), |at| at + wrong.len() + 1);
+/// Keeps `error` up to the word `misspelt`, and replaces the rest (the list of allowed words) with
+/// "did you mean `suggestion`?".
+fn format_did_you_mean(error: &str, misspelt: &str, suggestion: &str) -> String {
+    let end = error.find(misspelt).map_or(error.len(), |at| at + misspelt.len() + 1);
     let said = error.get(..end).unwrap_or(error).trim_end_matches([',', ';', ' ']);
     format!("{said}; did you mean `{suggestion}`?")
 }
 
-/// Prefixes the error of the check named `check` with the line and column of the word that it
-/// quotes, and adds a suggestion as [`with_suggestion`] does.
-pub(crate) fn with_position<'a>(
+/// Adds a line and column, and a "did you mean" suggestion, to an error in the `[[check]]` table
+/// named `check_name` of the gate file `text`. The position is that of the first word that `error`
+/// quotes.
+pub(crate) fn add_position_and_suggestion<'a>(
     text: &str,
-    check: &str,
+    check_name: &str,
     error: &str,
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> String {
-    let begin = text.find(check).unwrap_or(0);
+    let begin = text.find(check_name).unwrap_or(0);
     let what = error.rsplit("`run`: ").next().unwrap_or(error);
     let word = quoted_words(what).first().map(|word| (*word).to_owned());
     let at = word.and_then(|word| text[begin..].find(&word)).map_or(begin, |at| begin + at);
@@ -135,7 +137,7 @@ mod tests {
     fn the_name_of_a_check_is_not_corrected() {
         let error = "check `one`: `runs` is 0";
         assert_eq!(
-            with_position("name = 'one'", "one", error, ["none"]),
+            add_position_and_suggestion("name = 'one'", "one", error, ["none"]),
             format!("line 1, column 9: {error}")
         );
     }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::{Bind, LASTING_KEYS_DEFAULT, Plan, RunTiming, WorkloadPlan};
+use super::{LASTING_KEYS_DEFAULT, NodeBinding, Plan, RunTiming, WorkloadPlan};
 use crate::systems::{SystemPlan, quorum};
 
 /// Default of `--time`.
@@ -21,11 +21,11 @@ impl Default for WorkloadPlan {
     }
 }
 
-impl Bind {
-    /// Returns the default node selection policy for `system`. If it has a leader, a client that
-    /// stayed with one node would mostly be rejected.
-    pub(crate) fn default_for(system: &SystemPlan) -> Bind {
-        system.settings().default_bind()
+impl NodeBinding {
+    /// Returns the default rule for which node a client sends its requests to. If `system` has a
+    /// leader, clients use the leader, because other nodes would reject most requests.
+    pub(crate) fn default_for(system: &SystemPlan) -> NodeBinding {
+        system.settings().default_client_node_binding()
     }
 }
 
@@ -34,7 +34,7 @@ impl Plan {
     pub(super) fn fill_defaults(&mut self, document: &Value) {
         let is_omitted = |field: &str| document.get(field).is_none_or(Value::is_null);
         if is_omitted("bind") {
-            self.bind = Bind::default_for(&self.system);
+            self.bind = NodeBinding::default_for(&self.system);
         }
         if is_omitted("disk_rules") {
             self.disk_rules = self.system.disk_rules();
@@ -134,7 +134,7 @@ fault = { kill = { target = "majority" } }
             Plan::from_toml(&MINIMAL_PLAN.replace("[system.raft]", explicit)).expect("a plan");
         assert_eq!(
             (plan.bind, plan.requested.len(), plan.workload.options().seed),
-            (Bind::Any, 0, 0)
+            (NodeBinding::Any, 0, 0)
         );
         assert_eq!((plan.workload.name(), plan.timing.storm_ms), ("set", 9_000));
         assert_eq!(plan.timing.warm_up_ms, RunTiming::default().warm_up_ms);

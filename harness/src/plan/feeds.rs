@@ -9,11 +9,13 @@ use crate::systems::SystemPlan;
 /// Maximum number of change feeds; each runs in its own process.
 pub(crate) const FEEDS_MAX: u32 = 100;
 
-/// Default number of change feeds. There are several, because one feed shows only some keys.
+/// Default number of change feeds. Every third feed watches only some of the keys, so three feeds
+/// cover both kinds.
 const FEEDS_DEFAULT: u32 = 3;
 
-/// History header field that lists the guarantees that the feeds do not give.
-const DISCLAIMERS_FIELD: &str = "feeds";
+/// Name of the history header field that says how change feeds may deviate from exactly-once
+/// delivery.
+const FEED_DEVIATIONS_FIELD: &str = "feeds";
 
 /// The entry for the `feed` workload in `squall list workloads`.
 pub(crate) const FEED_WORKLOAD: WorkloadInfo = WorkloadInfo {
@@ -23,28 +25,34 @@ pub(crate) const FEED_WORKLOAD: WorkloadInfo = WorkloadInfo {
     model: "register; feeds must not lose, duplicate, invent or reorder events",
 };
 
-/// Returns the clients' actual workload and the number of feeds. A store that declares feed
-/// guarantees gets feeds in its default workload and in `mixed`.
+/// Translates `--workload name` into the workload that the clients run and the number of change
+/// feeds.
+///
+/// The name `feed` means the register workload plus change feeds. The default workload and `mixed`
+/// also get feeds if the store claims guarantees for them. `feeds`, if given, overrides the number.
 pub(crate) fn resolve_workload_and_feeds<'a>(
     name: &'a str,
     feeds: Option<u32>,
     system: &SystemPlan,
-    is_default: bool,
+    is_default_workload: bool,
 ) -> (&'a str, u32) {
     if name == FEED_WORKLOAD.name {
         return ("register", feeds.unwrap_or(FEEDS_DEFAULT));
     }
     let declares = matches!(system, SystemPlan::ClusterFile(settings)
-        if settings.cluster.promises.has_feeds() && !settings.cluster.is_existing_cluster());
-    let has_feeds = declares && (is_default || name == MIXED);
+        if settings.cluster.promises.has_change_feed_entry()
+            && !settings.cluster.describes_existing_cluster());
+    let has_feeds = declares && (is_default_workload || name == MIXED);
     (name, feeds.unwrap_or(if has_feeds { FEEDS_DEFAULT } else { 0 }))
 }
 
-/// Returns the history header field for the feed guarantees that the cluster file disclaims.
-pub(super) fn disclaimers_header_field(plan: &Plan) -> Option<(String, Value)> {
+/// Returns the history header field that says how change feeds may deviate from exactly-once
+/// delivery, according to the cluster file. Returns `None` if they may not, or if the plan has no
+/// feeds.
+pub(super) fn feed_deviations_header_field(plan: &Plan) -> Option<(String, Value)> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
     let disclaimers = settings.cluster.promises.feed_relaxations().filter(|_| plan.feeds > 0)?;
-    Some((DISCLAIMERS_FIELD.to_owned(), disclaimers.into()))
+    Some((FEED_DEVIATIONS_FIELD.to_owned(), disclaimers.into()))
 }
 
 /// Checks that the system supports the plan's number of change feeds.
@@ -60,7 +68,7 @@ pub(super) fn validate_feeds(plan: &Plan) -> Result<(), String> {
     }
     let has_client = match &plan.system {
         SystemPlan::ClusterFile(settings) => {
-            settings.cluster.client.is_some() && !settings.cluster.is_existing_cluster()
+            settings.cluster.client.is_some() && !settings.cluster.describes_existing_cluster()
         }
         _ => false,
     };

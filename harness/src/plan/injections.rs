@@ -1,30 +1,32 @@
 //! Validates the injections of a hand-written plan, so that one that could only be skipped is
 //! rejected before the run starts.
 
-use squall_nemeses::{Capability, ClusterLayout, RoleQuery};
+use squall_nemeses::{Capability, ClusterLayout, NodeRoleQuery};
 
 use super::kinds::unsupported_reason;
-use super::{Injection, Plan};
+use super::{FaultInjection, Plan};
 use crate::plan::schedule::trigger::FaultTrigger;
 
-impl Injection {
+impl FaultInjection {
     /// Returns the information, such as the leader, that must be looked up to choose this
     /// injection's targets.
-    pub fn required_lookups(&self) -> RoleQuery {
+    pub fn roles_to_look_up(&self) -> NodeRoleQuery {
         match self.struck {
             None => self.fault.role_query(),
-            Some(_) => self.fault.replay_role_query(),
+            Some(_) => self.fault.role_query_for_replay(),
         }
     }
 
     /// Checks this injection's fault, targets, trigger and timing against the plan.
-    pub(super) fn validate(&self, plan: &Plan, ground: ClusterLayout<'_>) -> Result<(), String> {
+    pub(super) fn validate(&self, plan: &Plan, layout: ClusterLayout<'_>) -> Result<(), String> {
         let kind = self.fault.kind();
-        if let Some(why) = unsupported_reason(self.fault.info(), &plan.system, plan.site()) {
+        if let Some(why) =
+            unsupported_reason(self.fault.info(), &plan.system, plan.deployment_features())
+        {
             return Err(format!("{kind}: {why}"));
         }
         self.check_roles(plan).map_err(|error| format!("{kind}: {error}"))?;
-        self.fault.validate(ground)?;
+        self.fault.validate(layout)?;
         if let Some(targets) = &self.struck {
             let all = plan.node_names();
             let unknown =
@@ -42,7 +44,7 @@ impl Injection {
             }
         }
         if let Some(when) = &self.when {
-            when.validate(&plan.system, ground.nodes)?;
+            when.validate(&plan.system, layout.nodes)?;
         }
         let (from_ms, to_ms) =
             (plan.timing.warm_up_ms, plan.timing.warm_up_ms + plan.timing.storm_ms);
@@ -66,7 +68,7 @@ impl Injection {
 
     /// Checks that the targeted role, such as the leader, can exist in this system.
     fn check_roles(&self, plan: &Plan) -> Result<(), String> {
-        let lookups = self.required_lookups();
+        let lookups = self.roles_to_look_up();
         let (capabilities, system) = (plan.system.capabilities(), plan.system.name());
         match lookups.required_capabilities().into_iter().find(|need| !capabilities.contains(need))
         {

@@ -4,12 +4,12 @@ use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
 
 use crate::systems::SystemPlan;
 
-/// Returns why a fault is omitted unless it is named explicitly: it is impossible on the system, or
-/// the system does not claim to tolerate it.
+/// Returns why a fault is not injected by default, or `None` if it is. Either the fault is
+/// impossible on this system, or the system does not claim to tolerate it.
 pub fn omission_reason(
     info: &FaultInfo,
     system: &SystemPlan,
-    site: DeploymentFeatures<'_>,
+    deployment: DeploymentFeatures<'_>,
 ) -> Option<String> {
     let disclaimed = || {
         let why = system.settings().unsupported_fault_reason(info)?;
@@ -24,17 +24,18 @@ pub fn omission_reason(
              anyway";
         info.is_outside_fault_model().then(|| why.to_owned())
     };
-    unsupported_reason(info, system, site).or_else(disclaimed).or_else(never_tolerated)
+    unsupported_reason(info, system, deployment).or_else(disclaimed).or_else(never_tolerated)
 }
 
 /// Returns why a fault cannot be injected into `system`, or `None` if it can.
 pub fn unsupported_reason(
     info: &FaultInfo,
     system: &SystemPlan,
-    site: DeploymentFeatures<'_>,
+    deployment: DeploymentFeatures<'_>,
 ) -> Option<String> {
     if info.mechanism == FaultMechanism::Commands {
-        let is_own = system.settings().custom_fault_kinds().iter().any(|own| own.name == info.name);
+        let is_own =
+            system.settings().user_defined_fault_kinds().iter().any(|own| own.name == info.name);
         return (!is_own).then(|| {
             format!(
                 "this is a custom fault, and {} has no `[fault.NAME]` table that defines it",
@@ -42,7 +43,7 @@ pub fn unsupported_reason(
             )
         });
     }
-    if system.settings().is_external() {
+    if system.settings().is_existing_cluster() {
         return Some(
             "built-in faults work only on nodes that Squall starts in its sandbox, and this \
              cluster runs outside it; define your own faults with `[fault.NAME]` in the cluster \
@@ -58,14 +59,15 @@ pub fn unsupported_reason(
         .map(ToString::to_string)
         .collect();
     if !missing.is_empty() {
-        let field =
-            match system.settings().is_cluster_file() && info.needs.contains(&Capability::Leader) {
-                true => "; set `leader` in the cluster file so that Squall can find the leader",
-                false => "",
-            };
+        let field = match system.settings().is_from_cluster_file()
+            && info.needs.contains(&Capability::Leader)
+        {
+            true => "; set `leader` in the cluster file so that Squall can find the leader",
+            false => "",
+        };
         return Some(format!("{} cannot {}{field}", system.name(), missing.join(" or ")));
     }
-    if let Some(why) = info.unsupported_reason(site) {
+    if let Some(why) = info.unsupported_reason(deployment) {
         return Some(why);
     }
     if info.mechanism == FaultMechanism::Clocks

@@ -14,7 +14,7 @@ impl Plan {
         }
         let nodes = node_names(self.system.nodes());
         for injection in &mut self.schedule {
-            let Some(order) = injection.fault.unset_order_mut() else { continue };
+            let Some(order) = injection.fault.unset_target_order_mut() else { continue };
             let mut rng = generator(self.seed, &format!("order.{}", injection.id));
             order.clone_from(&nodes);
             shuffle(order, &mut rng);
@@ -74,7 +74,7 @@ mod tests {
     fn an_explicit_order_is_kept() {
         let explicit = json!({"pause": {"target": {"minority": {"order": ["n5", "n4", "n3", "n2", "n1"], "leader": false}}}});
         let mut plan = read(7, &[json!({"pause": {"target": "minority"}})]);
-        assert!(plan.schedule[0].fault.unset_order_mut().is_none());
+        assert!(plan.schedule[0].fault.unset_target_order_mut().is_none());
         let system = serde_json::from_value(json!({"raft": {"nodes": 5}})).expect("a system");
         plan.system = system;
         plan.schedule[0].fault = serde_json::from_value(explicit.clone()).expect("a fault");

@@ -10,30 +10,31 @@ use std::collections::BTreeMap;
 use squall_checker::check::timeline::{self, Timeline};
 use squall_checker::history::History;
 use squall_checker::sorting::{self, LightSort as _};
-use squall_nemeses::{Receipt, RecordedTargets};
+use squall_nemeses::{FaultReceipt, RecordedTargets};
 
-use super::{Injection, Plan};
+use super::{FaultInjection, Plan};
 use crate::codec;
 
 const NS_PER_MS: u64 = 1_000_000;
 
 impl Plan {
-    /// Returns a plan that injects the faults in `history` into the same nodes, at the same times
-    /// or triggers and in the same order. Faults that were not injected are omitted.
+    /// Returns a plan that repeats the faults recorded in `history`: on the same nodes, at the same
+    /// times or triggers, and in the same order. Faults that were never injected are omitted.
     pub fn replay(&self, history: &History) -> Plan {
         let timeline = Timeline::from_history(history);
         let began_ns = timeline.phase_began_ns("warm-up").unwrap_or(0);
-        let by_id: BTreeMap<u64, &Injection> =
+        let by_id: BTreeMap<u64, &FaultInjection> =
             sorting::collect_map(self.schedule.iter().map(|planned| (planned.id, planned)));
         let to_replayed = |injected: &timeline::InjectionRecord| {
             let planned = by_id.get(&injected.id)?;
-            let receipt: Receipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
+            let receipt: FaultReceipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
             let requested_ms = injected.asked_ns?.saturating_sub(began_ns) / NS_PER_MS;
-            Some(self.replayed_injection(planned, receipt, requested_ms))
+            Some(self.injection_for_replay(planned, receipt, requested_ms))
         };
-        let mut schedule: Vec<Injection> = timeline.injected().filter_map(to_replayed).collect();
+        let mut schedule: Vec<FaultInjection> =
+            timeline.injected().filter_map(to_replayed).collect();
         schedule.light_sort_by_key(|injection| injection.at_ms);
-        self.separate_start_times(&mut schedule);
+        self.make_start_times_distinct(&mut schedule);
         let mut plan = Plan { schedule, ..self.clone() };
         let is_scheduled =
             |kind: &String| plan.schedule.iter().any(|injection| injection.fault.kind() == kind);
@@ -41,20 +42,21 @@ impl Plan {
         plan
     }
 
-    fn replayed_injection(
+    /// Returns a copy of `planned` with the start time and targets that it had in the recorded run.
+    fn injection_for_replay(
         &self,
-        planned: &Injection,
-        receipt: Receipt,
-        requested_ms: u64,
-    ) -> Injection {
+        planned: &FaultInjection,
+        receipt: FaultReceipt,
+        requested_at_ms: u64,
+    ) -> FaultInjection {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let at_ms = match planned.when {
             Some(_) => planned.at_ms,
-            None => (requested_ms + receipt.waited_ms)
+            None => (requested_at_ms + receipt.waited_ms)
                 .clamp(self.timing.warm_up_ms, end_ms.saturating_sub(1)),
         };
         let resolved = receipt.resolved;
-        Injection {
+        FaultInjection {
             at_ms,
             for_ms: planned.for_ms.min(end_ms - at_ms),
             struck: Some(RecordedTargets {
@@ -66,8 +68,9 @@ impl Plan {
         }
     }
 
-    /// Spaces out injections that fell into the same millisecond, so that their order is preserved.
-    fn separate_start_times(&self, schedule: &mut [Injection]) {
+    /// Moves apart injections that start in the same millisecond, so that a replay keeps their
+    /// order.
+    fn make_start_times_distinct(&self, schedule: &mut [FaultInjection]) {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let mut next_ms = 0;
         for injection in schedule.iter_mut().filter(|injection| injection.when.is_none()) {

@@ -10,7 +10,7 @@ use squall_workloads::{
     RequestStep, WorkloadKind,
 };
 
-use super::{OpenWorkload, Plan};
+use super::{Plan, WorkloadInstance};
 
 /// A single operation of one client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -53,7 +53,7 @@ pub enum ScriptedFunction {
 impl ScriptedOperation {
     fn to_operation(&self, kind: WorkloadKind) -> ClientOperation {
         let (f, argument) = match (self.f, kind) {
-            (ScriptedFunction::Read, kind) => (kind.read(), OperationArgument::None),
+            (ScriptedFunction::Read, kind) => (kind.read_function(), OperationArgument::None),
             (ScriptedFunction::Write, _) => (
                 ClientFunction::Write,
                 self.value.map_or(OperationArgument::None, OperationArgument::Value),
@@ -76,18 +76,18 @@ impl ScriptedOperation {
 
 impl Plan {
     /// Returns the request generator of `client`, which follows the plan's script if there is one.
-    pub(crate) fn requests(
+    pub(crate) fn request_generator(
         &self,
-        workload: &OpenWorkload,
+        workload: &WorkloadInstance,
         client: u32,
     ) -> Box<dyn RequestGenerator> {
         match workload {
-            OpenWorkload::Mixed(parts) => self.mixed_requests(parts, client),
-            OpenWorkload::Transactions(workload) => Box::new(workload.stream(client)),
-            OpenWorkload::Objects(workload) if self.script.is_empty() => {
+            WorkloadInstance::Mixed(parts) => self.request_generator_in_mix(parts, client),
+            WorkloadInstance::Transactions(workload) => Box::new(workload.stream(client)),
+            WorkloadInstance::Objects(workload) if self.script.is_empty() => {
                 Box::new(workload.generator(client))
             }
-            OpenWorkload::Objects(workload) => {
+            WorkloadInstance::Objects(workload) => {
                 let own = self.script.iter().filter(|scripted| scripted.client == client);
                 let kind = workload.kind();
                 let timed = |it: &ScriptedOperation| (it.at_us * 1_000, it.to_operation(kind));

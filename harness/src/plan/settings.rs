@@ -11,8 +11,8 @@ use crate::exit::usage;
 /// the faults.
 pub(crate) const PLAN_FIELD: &str = "plan";
 
-/// Name of the format field in the header. It is renamed because a file that contains `squall_plan`
-/// is detected as a plan.
+/// Field that holds the plan's format version inside a history header. A plan file calls this field
+/// `squall_plan`, but a history that contained that name would be mistaken for a plan file.
 const HEADER_FORMAT_FIELD: &str = "format";
 const PLAN_FORMAT_FIELD: &str = "squall_plan";
 

@@ -9,21 +9,21 @@ use squall_nemeses::{Capability, DeploymentFeatures, FaultMechanism, NetworkKind
 use super::{Plan, SPARES_MAX, node_names};
 use crate::sandbox::overlay::{OVERLAY, Overlay};
 
-/// Returns why links can only be cut, not degraded, with this network setup on any host. Returns
-/// `None` if that depends on the host.
+/// Returns a message if this network setup supports only cutting links, not degrading them with
+/// delay or loss. `None` means that the setup allows it, though the host may not.
 pub fn why_links_cannot_degrade(
     network: Option<NetworkKind>,
-    site: DeploymentFeatures<'_>,
+    deployment: DeploymentFeatures<'_>,
     overlay: Option<Overlay>,
 ) -> Option<String> {
     let is_kernel = network == Some(NetworkKind::Kernel);
     let has = [
         (
-            site.topology.is_some() && is_kernel,
+            deployment.topology.is_some() && is_kernel,
             "topology",
             ", on `--network kernel`; use `--network switch`",
         ),
-        (site.balancer, "balancer", ""),
+        (deployment.balancer, "balancer", ""),
         (overlay.is_some(), "overlay", ""),
     ];
     let (_, what, advice) = has.iter().find(|(has, ..)| *has)?;
@@ -31,8 +31,9 @@ pub fn why_links_cannot_degrade(
 }
 
 impl Plan {
-    /// Returns the nodes' surroundings: topology, load balancer and whether there are spares.
-    pub fn site(&self) -> DeploymentFeatures<'_> {
+    /// Returns the deployment features of the plan: its topology, and whether it has a load
+    /// balancer and spare nodes.
+    pub fn deployment_features(&self) -> DeploymentFeatures<'_> {
         DeploymentFeatures {
             topology: self.topology.as_ref(),
             balancer: self.balancer,
@@ -65,9 +66,10 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns true if there is latency between failure domains, which needs the `switch` network.
-    pub fn has_latency(&self) -> bool {
-        self.topology.as_ref().is_some_and(|topology| !topology.latency.is_none())
+    /// Returns whether the topology adds latency between failure domains, such as racks. Only the
+    /// `switch` network back end supports that.
+    pub fn has_inter_domain_latency(&self) -> bool {
+        self.topology.as_ref().is_some_and(|topology| !topology.latency.is_zero())
     }
 
     /// Checks that topology, load balancer, overlay and network back end are compatible.
@@ -75,7 +77,7 @@ impl Plan {
         if let Some(topology) = &self.topology {
             topology.check()?;
             topology.check_cluster(nodes)?;
-            if self.has_latency() && self.network_kind() == NetworkKind::Kernel {
+            if self.has_inter_domain_latency() && self.network_kind() == NetworkKind::Kernel {
                 return Err(
                     "`latency_us`: the network back end `kernel` cannot add latency between \
                      failure domains; use `--network switch`"
@@ -96,12 +98,13 @@ impl Plan {
                 ));
             }
             if self.network_kind() == NetworkKind::Kernel
-                && let Some(why) = why_links_cannot_degrade(self.network, self.site(), self.overlay)
+                && let Some(why) =
+                    why_links_cannot_degrade(self.network, self.deployment_features(), self.overlay)
             {
                 return Err(why);
             }
         }
-        if let Some(why) = self.setting_requiring_switch() {
+        if let Some(why) = self.reason_for_switch_network() {
             if self.balancer {
                 return Err(format!(
                     "`balancer`: the load balancer needs kernel NAT, which the network back end \
@@ -133,7 +136,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the sorted names of the scheduled link faults other than partitions.
+    /// Returns the sorted names of the scheduled faults that degrade network links, for example by
+    /// delay or loss. Partitions are not included.
     fn link_fault_names(&self) -> Vec<&'static str> {
         let bad = self.schedule.iter().map(|injection| injection.fault.info());
         let kinds: BTreeSet<&str> = sorting::collect_set(
@@ -142,9 +146,9 @@ impl Plan {
         kinds.into_iter().collect()
     }
 
-    /// Returns the setting to blame for using the `switch` network, or `None` for the `kernel`
-    /// network.
-    fn setting_requiring_switch(&self) -> Option<&'static str> {
+    /// Returns the name of the plan setting that selects the `switch` network, for error messages.
+    /// `None` if the plan uses the `kernel` network.
+    fn reason_for_switch_network(&self) -> Option<&'static str> {
         match self.network {
             Some(NetworkKind::Switch) => Some("`network`"),
             _ if self.network_kind() == NetworkKind::Kernel => None,

@@ -22,14 +22,14 @@ pub(crate) fn plan_with_faults(kinds: &[&str]) -> Plan {
         clock_offset_ms: Default::default(),
         bug: None,
     });
-    Plan::generate(Options {
+    Plan::generate(PlanOptions {
         seed: 7,
         system,
         workload: WorkloadPlan::Register(squall_workloads::Options {
             seed: 7,
             ..Default::default()
         }),
-        bind: Bind::Node,
+        bind: NodeBinding::Node,
         timing: RunTiming::from_total(15_000, 1_000),
         faults: ScheduleRecipe::from(kinds.iter().map(ToString::to_string).collect::<Vec<_>>()),
         network: None,
@@ -40,7 +40,7 @@ pub(crate) fn plan_with_faults(kinds: &[&str]) -> Plan {
     .expect("every kind finds a place")
 }
 
-fn generate_schedule(seed: u64, plan: &Plan) -> Vec<Injection> {
+fn generate_schedule(seed: u64, plan: &Plan) -> Vec<FaultInjection> {
     schedule::generate(
         seed,
         (&plan.system, plan.topology.as_ref()),

@@ -19,7 +19,7 @@ impl Plan {
     /// Parses and validates a plan in TOML.
     ///
     /// # Errors
-    /// Those of [`Plan::from_json`].
+    /// A message that locates the syntax error or invalid value.
     pub fn from_toml(text: &str) -> Result<Plan, String> {
         Plan::from_document(SourceDocument::from_toml(text)?)
     }
@@ -31,10 +31,10 @@ impl Plan {
         for name in ["bind", "disk_rules"] {
             let property =
                 schema.pointer_mut(&format!("/properties/{name}")).and_then(Value::as_object_mut);
-            property.expect("a field of a plan").remove("default");
+            property.expect("the plan schema has this property").remove("default");
         }
         let properties = schema.pointer_mut("/properties").and_then(Value::as_object_mut);
-        properties.expect("the fields of a plan").insert(
+        properties.expect("the plan schema has properties").insert(
             SCHEMA.into(),
             json!({ "description": "Path of this schema, for use by editors. Squall ignores this field.", "type": "string" }),
         );
@@ -53,7 +53,7 @@ impl Plan {
         let document = document.without_fields(&[SCHEMA])?;
         let mut plan: Plan = document.deserialise()?;
         plan.fill_defaults(document.value());
-        plan.validate().map_err(|error| document.with_location(&error))?;
+        plan.validate().map_err(|error| document.prefix_error_with_location(&error))?;
         Ok(plan)
     }
 }

@@ -35,8 +35,8 @@ fn default_start_bound_ms() -> u64 {
     15_000
 }
 
-/// Returns the default recovery limit, which allows for TCP's retransmission backoff and a busy
-/// host.
+/// Returns the default time that the store is given to recover after the faults are healed. It is
+/// long enough for TCP's retransmission backoff and a busy host.
 fn default_recovery_bound_ms() -> u64 {
     20_000
 }
@@ -67,8 +67,9 @@ impl RunTiming {
         }
     }
 
-    /// Returns the maximum extension of the warm-up for a store that completes too few operations.
-    pub(crate) fn warm_up_extension_max_ms(&self) -> u64 {
+    /// Returns how much longer than planned the warm-up may last if the store has completed too few
+    /// operations.
+    pub(crate) fn extra_warm_up_max_ms(&self) -> u64 {
         self.recovery_bound_ms / 2
     }
 
@@ -77,7 +78,7 @@ impl RunTiming {
     pub(crate) fn worst_case_ms(&self) -> u64 {
         let bounds = [
             self.start_bound_ms.saturating_mul(2),
-            self.warm_up_extension_max_ms(),
+            self.extra_warm_up_max_ms(),
             self.recovery_bound_ms.saturating_mul(2),
             self.operation_timeout_ms.saturating_mul(4),
         ];

@@ -14,7 +14,7 @@ use squall_checker::sorting::LightSort as _;
 use squall_nemeses::fault::process::KillFault;
 use squall_nemeses::{Fault, TargetChoice};
 
-use crate::plan::{Injection, Plan, node_names};
+use crate::plan::{FaultInjection, Plan, node_names};
 use crate::results::{RunDirectory, versioned_json};
 use crate::systems::program::TestedProgram;
 use crate::systems::{System, SystemPlan};
@@ -25,21 +25,23 @@ pub(crate) const UPGRADE_FIELD: &str = "upgrade";
 /// Name of the format version field in `upgrade.json`.
 pub(crate) const UPGRADE_FORMAT: &str = "squall_upgrade";
 
-/// Minimum time between two restarts. A node is down for a third of it, and must then serve.
+/// Minimum time between two restarts of a rolling upgrade. The node is down for a third of this
+/// time, and has the rest to start serving again.
 const RESTART_INTERVAL_MS_MIN: u64 = 600;
 
 /// Maximum time for which a node is down during its restart.
 const DOWNTIME_MS_MAX: u64 = 500;
 
-/// Environment variable that makes a node with planted bugs write a newer data format
-/// (node/src/driver/schema.rs).
+/// Environment variable that enables a planted upgrade bug: the node imitates a later version with
+/// an incompatible message format (node/src/driver/schema.rs).
 const NEXT_SCHEMA_VARIABLE: &str = "SQUALL_NEXT_SCHEMA";
 
 /// Settings of a rolling upgrade, including the old program that the nodes start with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RollingUpgrade {
     pub(crate) from: TestedProgram,
-    /// True if the new version writes values to a field that the old version drops.
+    /// Enables a planted upgrade bug: the new version writes values to a field that the old version
+    /// drops.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) schema_bug: bool,
 }
@@ -50,15 +52,16 @@ impl RollingUpgrade {
     /// # Errors
     /// If `upgrade.json` cannot be read.
     pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Result<Option<RollingUpgrade>> {
-        versioned_json::read(&run_dir.upgrade(), UPGRADE_FORMAT)
+        versioned_json::read(&run_dir.upgrade_info_file(), UPGRADE_FORMAT)
             .context("cannot read the run's upgrade settings")
     }
 
-    /// Instantiates the old version of the system, with all nodes initially running it.
+    /// Sets up the old version of the system, and returns a tracker in which every node runs that
+    /// version.
     ///
     /// # Errors
-    /// Those of [`Plan::open_system_with_program`].
-    pub(crate) fn open(self, plan: &Plan) -> Result<NodeVersions> {
+    /// If the system cannot be opened with the old program.
+    pub(crate) fn initial_node_versions(self, plan: &Plan) -> Result<NodeVersions> {
         let mut old_plan = plan.clone();
         // A planted bug applies only to the version under test.
         match &mut old_plan.system {
@@ -91,17 +94,20 @@ pub(crate) struct UpgradeGuard<'a> {
 
 impl NodeVersions {
     /// Returns true if `node` would run the old program if it started now.
-    pub(crate) fn is_old(&self, node: &str) -> bool {
-        !self.lock_upgraded().contains(node)
+    pub(crate) fn runs_old_version(&self, node: &str) -> bool {
+        !self.lock_upgraded_nodes().contains(node)
     }
 
-    fn lock_upgraded(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    fn lock_upgraded_nodes(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.upgraded.lock().expect("no holder of this lock panics")
     }
 
     /// If `fault` switches a node's program, waits for the previous switch to finish and returns a
     /// guard.
-    pub(crate) async fn begin_switch<'a>(&'a self, fault: &'a Fault) -> Option<UpgradeGuard<'a>> {
+    pub(crate) async fn begin_version_switch<'a>(
+        &'a self,
+        fault: &'a Fault,
+    ) -> Option<UpgradeGuard<'a>> {
         let Fault::Kill(KillFault { target: TargetChoice::Node(node) }) = fault else {
             return None;
         };
@@ -116,23 +122,23 @@ impl NodeVersions {
 
 impl UpgradeGuard<'_> {
     /// Makes the node, which is down, restart with the other program.
-    pub(crate) fn change_program(&self) {
-        let mut upgraded = self.versions.lock_upgraded();
+    pub(crate) fn switch_node_version(&self) {
+        let mut upgraded = self.versions.lock_upgraded_nodes();
         if !upgraded.remove(self.node) {
             upgraded.insert(self.node.to_owned());
         }
     }
 }
 
-/// Adds a restart of each member to the plan, spread over the fault phase. If `and_back` is set,
-/// adds a second round for the downgrade.
+/// Adds a restart of each member to the plan, spread over the fault phase. If `with_downgrade` is
+/// set, adds a second round for the downgrade.
 ///
 /// # Errors
 /// If the fault phase is too short.
-pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String> {
+pub(crate) fn add_rolling_restarts(plan: &mut Plan, with_downgrade: bool) -> Result<(), String> {
     let nodes = node_names(plan.system.nodes());
     let restarts: Vec<&String> =
-        if and_back { nodes.iter().chain(&nodes).collect() } else { nodes.iter().collect() };
+        if with_downgrade { nodes.iter().chain(&nodes).collect() } else { nodes.iter().collect() };
     let count = restarts.len() as u64;
     let interval_ms = plan.timing.storm_ms / count;
     if interval_ms < RESTART_INTERVAL_MS_MIN {
@@ -145,7 +151,7 @@ pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String
     }
     let first_id = plan.schedule.iter().map(|injection| injection.id + 1).max().unwrap_or(0);
     for (index, node) in (0..).zip(restarts) {
-        plan.schedule.push(Injection {
+        plan.schedule.push(FaultInjection {
             id: first_id + index,
             at_ms: plan.timing.warm_up_ms + index * interval_ms + interval_ms / 10,
             for_ms: (interval_ms / 3).min(DOWNTIME_MS_MAX),
@@ -176,7 +182,7 @@ mod tests {
     #[test]
     fn each_member_changes_its_program_and_back() {
         let mut plan = plan(&["raft", "--seed=7", "--faults=none", "--time=10s"]);
-        add_restarts(&mut plan, true).unwrap();
+        add_rolling_restarts(&mut plan, true).unwrap();
         plan.validate().unwrap();
         assert_eq!((plan.schedule.len(), plan.requested.as_slice()), (6, &["kill".to_owned()][..]));
         let from = TestedProgram {
@@ -187,14 +193,16 @@ mod tests {
             release: None,
             starts: None,
         };
-        let versions = RollingUpgrade { from, schema_bug: false }.open(&plan).unwrap();
+        let versions =
+            RollingUpgrade { from, schema_bug: false }.initial_node_versions(&plan).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let mut is_old = vec![versions.is_old("n1")];
+        let mut is_old = vec![versions.runs_old_version("n1")];
         for injection in &plan.schedule {
-            let turn =
-                runtime.block_on(versions.begin_switch(&injection.fault)).expect("each is one");
-            turn.change_program();
-            is_old.push(versions.is_old("n1"));
+            let turn = runtime
+                .block_on(versions.begin_version_switch(&injection.fault))
+                .expect("each is one");
+            turn.switch_node_version();
+            is_old.push(versions.runs_old_version("n1"));
         }
         assert_eq!(is_old, [true, false, false, false, true, true, true]);
     }
@@ -202,8 +210,8 @@ mod tests {
     #[test]
     fn a_run_that_is_too_short_says_how_long_it_must_be() {
         let mut short = plan(&["quorum", "--seed=7", "--time=3s"]);
-        let why = add_restarts(&mut short, true).unwrap_err();
+        let why = add_rolling_restarts(&mut short, true).unwrap_err();
         assert!(why.contains("--time 10s"), "{why}");
-        add_restarts(&mut plan(&["quorum", "--seed=7", "--time=10s"]), true).unwrap();
+        add_rolling_restarts(&mut plan(&["quorum", "--seed=7", "--time=10s"]), true).unwrap();
     }
 }

@@ -11,8 +11,10 @@ use squall_workloads::{
     TransactionWorkloadKind, Workload, WorkloadKind,
 };
 
-use super::mixed::{MIXED, MixedWorkload, OpenWorkloadPart};
-use crate::client::final_reads::{NodeReads, assign_reads, assign_transactions, probe_requests};
+use super::mixed::{MIXED, MixedWorkload, WorkloadInMix};
+use crate::client::final_reads::{
+    NodeFinalReads, assign_reads, assign_transactions, readiness_requests,
+};
 use crate::systems::SystemPlan;
 
 /// The workload that clients run.
@@ -45,39 +47,55 @@ pub enum WorkloadPlan {
 
 /// An instantiated workload, which generates the clients' requests.
 #[derive(Debug, Clone)]
-pub enum OpenWorkload {
+pub enum WorkloadInstance {
     /// Operations on individual objects, such as registers.
     Objects(Workload),
-    /// Transactions, or operations on queues or locks.
+    /// A transactional workload. The queue and lock workloads also belong here.
     Transactions(TransactionWorkload),
     /// Several workloads that run side by side.
-    Mixed(Vec<OpenWorkloadPart>),
+    Mixed(Vec<WorkloadInMix>),
 }
 
-impl OpenWorkload {
+impl WorkloadInstance {
     /// Returns the final reads for each live node, given the keys that may have been written.
-    pub(crate) fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<NodeReads> {
+    pub(crate) fn plan_final_reads(
+        &self,
+        written_keys: &BTreeSet<Arc<str>>,
+        live_nodes: &[String],
+    ) -> Vec<NodeFinalReads> {
         match self {
-            OpenWorkload::Objects(workload) => assign_reads(workload.kind().read(), keys, live),
-            OpenWorkload::Transactions(workload) => {
-                assign_transactions(&workload.final_reads(keys), live)
+            WorkloadInstance::Objects(workload) => {
+                assign_reads(workload.kind().read_function(), written_keys, live_nodes)
             }
-            // Each part has its own final readers; see `final_read_parts`.
-            OpenWorkload::Mixed(_) => Vec::new(),
+            WorkloadInstance::Transactions(workload) => {
+                assign_transactions(&workload.final_reads(written_keys), live_nodes)
+            }
+            // Each part has its own final readers; see `final_read_generators`.
+            WorkloadInstance::Mixed(_) => Vec::new(),
         }
     }
 
-    /// Returns the requests that test whether a node rejects operations.
-    pub(crate) fn probes(&self, keys: &BTreeSet<Arc<str>>) -> Vec<StoreRequest> {
+    /// Returns requests, usually a single read, that are sent to a node to see whether it serves or
+    /// rejects operations.
+    pub(crate) fn availability_probe_requests(
+        &self,
+        keys: &BTreeSet<Arc<str>>,
+    ) -> Vec<StoreRequest> {
         match self {
-            OpenWorkload::Objects(workload) => {
+            WorkloadInstance::Objects(workload) => {
                 let read = |key| {
-                    ClientOperation::new(workload.kind().read(), key, OperationArgument::None)
+                    ClientOperation::new(
+                        workload.kind().read_function(),
+                        key,
+                        OperationArgument::None,
+                    )
                 };
                 keys.first().cloned().map(read).map(StoreRequest::from).into_iter().collect()
             }
-            OpenWorkload::Transactions(workload) => probe_requests(workload.final_reads(keys)),
-            OpenWorkload::Mixed(_) => Vec::new(),
+            WorkloadInstance::Transactions(workload) => {
+                readiness_requests(workload.final_reads(keys))
+            }
+            WorkloadInstance::Mixed(_) => Vec::new(),
         }
     }
 }
@@ -93,7 +111,7 @@ impl WorkloadPlan {
     }
 
     /// Returns the workload called `name`, or `None` if the name is unknown or `mixed`.
-    pub fn named(name: &str, options: Options) -> Option<WorkloadPlan> {
+    pub fn from_name(name: &str, options: Options) -> Option<WorkloadPlan> {
         if let Some(kind) = WorkloadKind::from_name(name) {
             return Some(WorkloadPlan::from_kind(kind, options));
         }
@@ -109,8 +127,8 @@ impl WorkloadPlan {
         })
     }
 
-    /// Returns the kind of object for a single-object workload, or `None` for any other.
-    pub fn objects(&self) -> Option<WorkloadKind> {
+    /// Returns the kind of a register, counter or set workload, or `None` for any other workload.
+    pub fn object_workload_kind(&self) -> Option<WorkloadKind> {
         match self {
             WorkloadPlan::Register(_) => Some(WorkloadKind::Register),
             WorkloadPlan::Counter(_) => Some(WorkloadKind::Counter),
@@ -120,7 +138,7 @@ impl WorkloadPlan {
     }
 
     /// Returns the kind of transactions for a transactional workload, or `None` for any other.
-    pub fn transactions(&self) -> Option<TransactionWorkloadKind> {
+    pub fn transaction_workload_kind(&self) -> Option<TransactionWorkloadKind> {
         match self {
             WorkloadPlan::ListAppend(_) => Some(TransactionWorkloadKind::ListAppend),
             WorkloadPlan::RwRegister(_) => Some(TransactionWorkloadKind::RwRegister),
@@ -136,9 +154,10 @@ impl WorkloadPlan {
         }
     }
 
-    /// Returns the kind of objects, which determines the final reads that a valid run needs. `None`
-    /// for a mixed workload, whose parts each have their own.
-    pub(crate) fn object_kind(&self) -> Option<ObjectKind> {
+    /// Returns what must be read back at the end of a run for it to be valid, such as keys,
+    /// accounts or queues. Returns `None` for a mixed workload, whose component workloads each have
+    /// their own.
+    pub(crate) fn object_kind_for_final_reads(&self) -> Option<ObjectKind> {
         // No catch-all arm, so that each new workload must declare how its writes are confirmed.
         match self {
             WorkloadPlan::Register(_)
@@ -156,16 +175,16 @@ impl WorkloadPlan {
     }
 
     /// Returns the parts of a mixed workload, or else just this workload.
-    pub(crate) fn parts(&self) -> Vec<&WorkloadPlan> {
+    pub(crate) fn component_workloads(&self) -> Vec<&WorkloadPlan> {
         match self {
-            WorkloadPlan::Mixed(mixed) => mixed.parts().collect(),
+            WorkloadPlan::Mixed(mixed) => mixed.workloads().collect(),
             single => vec![single],
         }
     }
 
     /// Returns true for transactional and mixed workloads.
     pub(crate) fn is_transactional_or_mixed(&self) -> bool {
-        self.objects().is_none()
+        self.object_workload_kind().is_none()
     }
 
     /// Sets the seed from which the clients' operations are generated.
@@ -197,7 +216,7 @@ impl WorkloadPlan {
             | WorkloadPlan::WriteSkew(options)
             | WorkloadPlan::Queue(options)
             | WorkloadPlan::Lock(options) => options,
-            WorkloadPlan::Mixed(mixed) => mixed.first().options(),
+            WorkloadPlan::Mixed(mixed) => mixed.first_workload().options(),
         }
     }
 
@@ -213,46 +232,48 @@ impl WorkloadPlan {
             | WorkloadPlan::WriteSkew(options)
             | WorkloadPlan::Queue(options)
             | WorkloadPlan::Lock(options) => options,
-            WorkloadPlan::Mixed(mixed) => mixed.first_mut().options_mut(),
+            WorkloadPlan::Mixed(mixed) => mixed.first_workload_mut().options_mut(),
         }
     }
 
     /// Returns the workload's name, as used in `--workload`.
     pub fn name(&self) -> &'static str {
-        let transaction_name = || self.transactions().map(TransactionWorkloadKind::name);
-        let name = self.objects().map(WorkloadKind::name).or_else(transaction_name);
+        let transaction_name =
+            || self.transaction_workload_kind().map(TransactionWorkloadKind::name);
+        let name = self.object_workload_kind().map(WorkloadKind::name).or_else(transaction_name);
         name.unwrap_or(MIXED)
     }
 
     /// Returns the total number of clients in all parts.
     pub fn clients(&self) -> u32 {
-        self.parts().into_iter().map(|part| part.options().clients).sum()
+        self.component_workloads().into_iter().map(|part| part.options().clients).sum()
     }
 
-    /// Instantiates the workload, with `lasting_keys` long-lived keys per client group.
+    /// Creates the request generator for this workload. Each group of clients gets
+    /// `n_long_lived_keys` extra keys that stay in use for a whole fault phase.
     ///
     /// # Errors
     /// A message that names the invalid option.
-    pub fn open(&self, lasting_keys: u32) -> Result<OpenWorkload, String> {
+    pub fn instantiate(&self, n_long_lived_keys: u32) -> Result<WorkloadInstance, String> {
         if let WorkloadPlan::Mixed(mixed) = self {
-            return mixed.open(lasting_keys);
+            return mixed.instantiate(n_long_lived_keys);
         }
         let options = self.options().clone();
-        Ok(match (self.objects(), self.transactions()) {
-            (_, Some(kind)) => OpenWorkload::Transactions(
-                TransactionWorkload::new(kind, options)?.with_lasting_keys(lasting_keys)?,
+        Ok(match (self.object_workload_kind(), self.transaction_workload_kind()) {
+            (_, Some(kind)) => WorkloadInstance::Transactions(
+                TransactionWorkload::new(kind, options)?.with_long_lived_keys(n_long_lived_keys)?,
             ),
             (kind, None) => {
                 let workload = Workload::new(kind.unwrap_or(WorkloadKind::Register), options)?;
-                OpenWorkload::Objects(workload.with_lasting_keys(lasting_keys)?)
+                WorkloadInstance::Objects(workload.with_long_lived_keys(n_long_lived_keys)?)
             }
         })
     }
 
     /// Returns the functions that clients will invoke; empty unless this is a single-object
     /// workload.
-    pub(crate) fn functions(&self) -> Vec<ClientFunction> {
-        self.objects().map(|kind| kind.functions(self.options())).unwrap_or_default()
+    pub(crate) fn client_functions(&self) -> Vec<ClientFunction> {
+        self.object_workload_kind().map(|kind| kind.functions(self.options())).unwrap_or_default()
     }
 
     /// Checks that `system` supports all operations of this workload.
@@ -261,20 +282,20 @@ impl WorkloadPlan {
     /// A message that names the unsupported operation.
     pub(super) fn check_supported_by(&self, system: &SystemPlan) -> Result<(), String> {
         if let WorkloadPlan::Mixed(mixed) = self {
-            return mixed.parts().try_for_each(|part| part.check_supported_by(system));
+            return mixed.workloads().try_for_each(|part| part.check_supported_by(system));
         }
         let (name, workload) = (system.name(), self.name());
-        if self.transactions().is_some_and(TransactionWorkloadKind::is_single_op) {
+        if self.transaction_workload_kind().is_some_and(TransactionWorkloadKind::is_single_op) {
             let support = system.settings().check_queue_and_lock_support();
             return support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"));
         }
-        if self.transactions().is_some() {
+        if self.transaction_workload_kind().is_some() {
             let support = system.settings().check_transaction_support();
             return support
                 .map_err(|why| format!("the workload `{workload}` needs transactions: {why}"));
         }
         let supported = system.functions();
-        match self.functions().into_iter().find(|f| !supported.contains(f)) {
+        match self.client_functions().into_iter().find(|f| !supported.contains(f)) {
             None => Ok(()),
             Some(missing) => Err(format!(
                 "`{name}` does not support the operation {missing:?}, which the workload \

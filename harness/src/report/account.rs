@@ -1,28 +1,28 @@
 //! Summarises in one sentence the evidence that a run's verdict rests on.
 
-use squall_checker::check::evidence::{ObjectKind, RunEvidence, WorkloadEvidence};
+use squall_checker::check::evidence::{ObjectKind, RunEvidence, WorkloadWriteCoverage};
 
 use super::formatting::{format_count, percent, plural};
 
 /// Returns a summary such as `4 812 acknowledged writes on 126 keys, all keys covered by the final
 /// reads; 3 leader changes; 61 % of operations were concurrent`.
-pub(super) fn evidence_summary(account: &RunEvidence) -> String {
-    let mut facts = vec![describe_writes(&account.workloads)];
+pub(super) fn summarize_run_evidence(evidence: &RunEvidence) -> String {
+    let mut facts = vec![describe_writes(&evidence.workloads)];
     facts.extend(
-        account
+        evidence
             .writes_after_last_heal
             .map(|it| format!("{} after the last heal", plural(it, "write"))),
     );
-    facts.extend(account.leader_changes.map(|changes| plural(changes, "leader change")));
-    if account.answered_operations > 0 {
-        let share = percent(account.overlapping_operations, account.answered_operations);
+    facts.extend(evidence.leader_changes.map(|changes| plural(changes, "leader change")));
+    if evidence.answered_operations > 0 {
+        let share = percent(evidence.overlapping_operations, evidence.answered_operations);
         facts.push(format!("{share} of operations were concurrent"));
     }
     facts.join("; ")
 }
 
-fn describe_writes(workloads: &[WorkloadEvidence]) -> String {
-    let sum = |figure: fn(&WorkloadEvidence) -> u64| workloads.iter().map(figure).sum::<u64>();
+fn describe_writes(workloads: &[WorkloadWriteCoverage]) -> String {
+    let sum = |figure: fn(&WorkloadWriteCoverage) -> u64| workloads.iter().map(figure).sum::<u64>();
     let are_all = |kind: ObjectKind| workloads.iter().all(|workload| workload.objects == kind);
     let noun =
         [(ObjectKind::Keys, "key"), (ObjectKind::Queues, "queue"), (ObjectKind::Accounts, "bank")]

@@ -15,9 +15,10 @@ pub(super) enum ParagraphImportance {
     Note,
     OtherFinding,
     Evidence,
-    /// A known bug or a lost file that could explain the violation.
+    /// A paragraph that suggests why the violation happened, such as a known bug or a file lost in
+    /// a power failure.
     LikelyCause,
-    /// What was run.
+    /// The paragraph summarises the run: the system, the operations' outcomes and the faults.
     Context,
     KeyEvidence,
     Verdict,

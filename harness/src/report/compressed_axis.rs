@@ -25,17 +25,20 @@ pub(super) struct CompressedAxis {
     xs: Vec<f64>,
 }
 
-/// Minimum and maximum step between two times of the witness: box edges stay distinguishable, and
-/// no pause fills the diagram.
+/// Minimum and maximum distance, in pixels, between two consecutive times of witness operations.
+/// The minimum keeps box edges apart, and the maximum stops a pause from filling the diagram.
 const STEP_PX: (f64, f64) = (26.0, 96.0);
-/// Minimum and maximum step next to a time of a context operation, where only order matters.
+/// Minimum and maximum distance, in pixels, between two neighbouring points on the axis if either
+/// belongs to an operation outside the counterexample. Such operations need little room, as only
+/// their order matters.
 const CONTEXT_STEP_PX: (f64, f64) = (9.0, 36.0);
 
-/// Builds an axis for `times_ns`, whose values say whether each time belongs to the witness.
+/// Builds a time axis on which long gaps are shortened. `times_ns` has the times to place, each
+/// marked true if it belongs to an operation of the counterexample.
 ///
-/// The step between neighbours is 18 px plus 22 px per decade above 0.1 ms, within bounds. Then
-/// each span that is too narrow widens its steps evenly, starting with the span that has the fewest
-/// steps.
+/// The distance between neighbouring times grows logarithmically, within bounds: 18 px, plus 22 px
+/// for each factor of ten above 0.1 ms. Each of `spans` is then stretched evenly to its minimum
+/// width, starting with the span that covers the fewest times.
 pub(super) fn compress_times(
     times_ns: &BTreeMap<u64, bool>,
     spans: &[MinWidthSpan],
@@ -43,9 +46,9 @@ pub(super) fn compress_times(
     let times: Vec<(u64, bool)> =
         times_ns.iter().map(|(&time_ns, &in_witness)| (time_ns, in_witness)).collect();
     let mut steps: Vec<f64> =
-        times.windows(2).map(|pair| step_width_px(pair[0], pair[1])).collect();
+        times.windows(2).map(|pair| distance_between_times_px(pair[0], pair[1])).collect();
     let index_of = |time_ns: u64| {
-        times.partition_point(|(other_ns, _)| *other_ns < time_ns).min(last_index(&times))
+        times.partition_point(|(other_ns, _)| *other_ns < time_ns).min(index_of_last_time(&times))
     };
     let mut spans: Vec<(usize, usize, f64)> = spans
         .iter()
@@ -67,11 +70,11 @@ pub(super) fn compress_times(
     CompressedAxis { times_ns: times.into_iter().map(|(time_ns, _)| time_ns).collect(), xs }
 }
 
-fn last_index(times: &[(u64, bool)]) -> usize {
+fn index_of_last_time(times: &[(u64, bool)]) -> usize {
     times.len().saturating_sub(1)
 }
 
-fn step_width_px(
+fn distance_between_times_px(
     (from_ns, from_in_witness): (u64, bool),
     (to_ns, to_in_witness): (u64, bool),
 ) -> f64 {

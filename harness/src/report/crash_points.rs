@@ -13,8 +13,9 @@ use super::formatting::{escape_text, format_count, truncate_chars};
 use super::stats::FaultStats;
 use super::table::TextTable;
 
-/// Prefixes of the trigger events that identify a crash point.
-const EVENT_PREFIXES: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "];
+/// How the description of a file operation begins. A fault that was triggered by such an operation
+/// is listed as a crash point.
+const FILE_EVENT_PREFIXES: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "];
 
 /// Maximum length of a crash point's name, in characters.
 const POINT_CHARS_MAX: usize = 90;
@@ -27,8 +28,8 @@ pub(super) fn table_rows(faults: &[FaultStats]) -> Vec<[String; 4]> {
     let mut points: BTreeMap<&str, (u64, u64, u64)> = BTreeMap::new();
     for fault in faults.iter().filter(|fault| fault.skipped.is_none()) {
         let event = fault.resolved.as_ref().and_then(|it| it["trigger"]["event"].as_str());
-        let Some(event) =
-            event.filter(|event| EVENT_PREFIXES.iter().any(|prefix| event.starts_with(prefix)))
+        let Some(event) = event
+            .filter(|event| FILE_EVENT_PREFIXES.iter().any(|prefix| event.starts_with(prefix)))
         else {
             continue;
         };
@@ -63,33 +64,36 @@ pub(super) fn table_lines(faults: &[FaultStats]) -> Vec<String> {
 
 /// Counts of the unsynced data that power failures removed from the nodes' disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct LossCounts {
+pub struct UnsyncedDataLoss {
     /// Number of sectors that were written but not durable.
     pub sectors: u64,
-    /// Number of directory entries whose creation, change or removal was not durable.
+    /// Number of unsynced directory changes that were lost: entries that had been created, changed
+    /// or removed.
     pub names: u64,
 }
 
-impl LossCounts {
+impl UnsyncedDataLoss {
     pub(super) fn is_zero(&self) -> bool {
-        *self == LossCounts::default()
+        *self == UnsyncedDataLoss::default()
     }
 
-    /// Sums all `lost` objects in a probe result, at any depth: a fault can target several nodes.
-    pub(super) fn from_probe(probe: &Value) -> LossCounts {
+    /// Adds up the data that one power failure destroyed on all affected nodes. `probe` is the JSON
+    /// report that confirmed the fault; every object named `lost` in it is counted, however deeply
+    /// nested.
+    pub(super) fn from_probe(probe: &Value) -> UnsyncedDataLoss {
         let number = |lost: &Value, name: &str| lost[name].as_u64().unwrap_or(0);
         let mut total = match probe.get("lost") {
             Some(lost) => {
-                LossCounts { sectors: number(lost, "sectors"), names: number(lost, "names") }
+                UnsyncedDataLoss { sectors: number(lost, "sectors"), names: number(lost, "names") }
             }
-            None => LossCounts::default(),
+            None => UnsyncedDataLoss::default(),
         };
         let children: Vec<&Value> = match probe {
             Value::Object(fields) => fields.values().collect(),
             Value::Array(items) => items.iter().collect(),
             _ => Vec::new(),
         };
-        for lost in children.into_iter().map(LossCounts::from_probe) {
+        for lost in children.into_iter().map(UnsyncedDataLoss::from_probe) {
             total.sectors += lost.sectors;
             total.names += lost.names;
         }
@@ -106,11 +110,14 @@ mod tests {
     #[test]
     fn what_several_nodes_lost_is_added_up() {
         let probe = |sectors: u64| json!({"disk": {"lost": {"names": 1, "sectors": sectors, "survived": 4}}});
-        assert_eq!(LossCounts::from_probe(&probe(3)), LossCounts { sectors: 3, names: 1 });
         assert_eq!(
-            LossCounts::from_probe(&json!({"nodes": [probe(3), probe(4)]})),
-            LossCounts { sectors: 7, names: 2 }
+            UnsyncedDataLoss::from_probe(&probe(3)),
+            UnsyncedDataLoss { sectors: 3, names: 1 }
         );
-        assert!(LossCounts::from_probe(&json!({"ok": true})).is_zero());
+        assert_eq!(
+            UnsyncedDataLoss::from_probe(&json!({"nodes": [probe(3), probe(4)]})),
+            UnsyncedDataLoss { sectors: 7, names: 2 }
+        );
+        assert!(UnsyncedDataLoss::from_probe(&json!({"ok": true})).is_zero());
     }
 }

@@ -3,19 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::evidence::{RunEvidence, store_refusal};
+use squall_checker::check::evidence::{RunEvidence, fault_rejection_message};
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 
 use super::losses::{self, PowerLoss};
 use super::outages::Outages;
-use super::{Report, ReportExtent};
+use super::{Report, ReportSections};
 
-/// The parts of a report that the released structs `Report` and `RunStats` have no fields for.
+/// Additional facts for a report, such as outages and power losses. They are kept here because
+/// `Report` and `RunStats` are public and cannot gain fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ReportEvidence {
-    /// Summary of what a recorded run confirmed and what it could not observe.
-    pub(super) account: Option<RunEvidence>,
+    /// How much the run tested, such as the numbers of writes and leader changes, and which
+    /// evidence it failed to gather.
+    pub(super) run_evidence: Option<RunEvidence>,
     pub(super) outages: Outages,
     pub(super) losses: Vec<PowerLoss>,
     /// The store's response to each fault that it refused, by fault number.
@@ -25,12 +27,12 @@ pub(super) struct ReportEvidence {
 }
 
 impl ReportEvidence {
-    /// Collects the evidence. For another tool's history, outages are measured only if latencies
-    /// are.
-    pub(super) fn from_history(history: &History, extent: ReportExtent) -> ReportEvidence {
+    /// Collects outages, power losses and refused faults from `history`. If another tool recorded
+    /// the history, outages are measured only when `sections.latencies` is set.
+    pub(super) fn from_history(history: &History, sections: ReportSections) -> ReportEvidence {
         let timeline = Timeline::from_history(history);
         let account = RunEvidence::from_history(history, &timeline);
-        let is_measured = account.is_some() || extent.latencies;
+        let is_measured = account.is_some() || sections.latencies;
         let outages = if is_measured {
             Outages::from_history(history, &timeline)
         } else {
@@ -38,8 +40,15 @@ impl ReportEvidence {
         };
         // Without operations the cluster never started, so there is nothing to summarise.
         let account = account.filter(|_| !history.operations.is_empty());
-        let (losses, refusals) = (losses::read_power_losses(history), fault_refusals(&timeline));
-        ReportEvidence { account, outages, losses, refusals, ignored_fields: Vec::new() }
+        let (losses, refusals) =
+            (losses::read_power_losses(history), collect_fault_rejection_messages(&timeline));
+        ReportEvidence {
+            run_evidence: account,
+            outages,
+            losses,
+            refusals,
+            ignored_fields: Vec::new(),
+        }
     }
 }
 
@@ -52,6 +61,10 @@ impl Report {
 }
 
 /// Returns the store's response to each fault that it refused, by fault number.
-pub(super) fn fault_refusals(timeline: &Timeline) -> BTreeMap<u64, String> {
-    timeline.injections.iter().filter_map(|it| Some((it.id, store_refusal(it)?))).collect()
+pub(super) fn collect_fault_rejection_messages(timeline: &Timeline) -> BTreeMap<u64, String> {
+    timeline
+        .injections
+        .iter()
+        .filter_map(|it| Some((it.id, fault_rejection_message(it)?)))
+        .collect()
 }

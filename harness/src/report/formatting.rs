@@ -81,7 +81,7 @@ pub fn ns_as_seconds(time_ns: u64) -> String {
 }
 
 /// Formats milliseconds as seconds with one decimal, such as `12.7`.
-pub(super) fn ms_as_seconds(time_ms: u64) -> String {
+pub(super) fn format_ms_as_seconds(time_ms: u64) -> String {
     format!("{}.{}", format_count(time_ms / 1_000), time_ms % 1_000 / 100)
 }
 
@@ -106,15 +106,15 @@ pub fn percent(part: u64, whole: u64) -> String {
 }
 
 /// Formats a rate from 0 to 1 as a percentage with the given number of decimals: `12.5 %`.
-pub(crate) fn fixed_percent(rate: f64, decimals: usize) -> String {
+pub(crate) fn format_percent_with_decimals(rate: f64, decimals: usize) -> String {
     format!("{:.decimals$} %", rate * 100.0)
 }
 
 /// Formats a rate from 0 to 1 as a percentage with two significant digits: `0.20 %`, `17 %`.
-pub(crate) fn significant_percent(rate: f64) -> String {
+pub(crate) fn format_percent_two_digits(rate: f64) -> String {
     let percent = rate * 100.0;
     let digits = if percent <= 0.0 { 0.0 } else { (1.0 - percent.log10().floor()).clamp(0.0, 9.0) };
-    fixed_percent(rate, digits as usize)
+    format_percent_with_decimals(rate, digits as usize)
 }
 
 /// Formats the bounds of a rate in whole percent: `95 % confidence interval: 26 to 66 %`.

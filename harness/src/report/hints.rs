@@ -18,7 +18,7 @@ use crate::results::{RunDirectory, STANDARD_INPUT};
 
 /// The command that produced the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CompletedCommand {
+pub enum ReportingSubcommand {
     /// `squall run`.
     Run,
     /// `squall check`.
@@ -35,7 +35,7 @@ pub enum CompletedCommand {
 /// another option.
 pub fn format_hints(
     report: &Report,
-    command: CompletedCommand,
+    command: ReportingSubcommand,
     input: &Path,
     run_dir: Option<&RunDirectory>,
 ) -> String {
@@ -47,21 +47,21 @@ pub fn format_hints(
     )
 }
 
-/// Returns at most two hints for the brief output. `--numbers` is suggested only if nothing else
-/// is.
+/// Formats at most two suggested follow-up commands for the short output of `squall run`. If there
+/// is no other suggestion, it suggests `squall check --numbers`.
 pub(super) fn format_brief_hints(report: &Report, run_dir: &RunDirectory) -> String {
     let mut hints =
-        collect_hints(report, CompletedCommand::Run, &run_dir.display_path(), Some(run_dir));
+        collect_hints(report, ReportingSubcommand::Run, &run_dir.display_path(), Some(run_dir));
     hints.pop();
     if hints.is_empty() {
-        hints.push(numbers_hint(
-            &report.objects.check_command(&shell_quote_path(&run_dir.display_path())),
+        hints.push(statistics_hint(
+            &report.objects.recheck_command_line(&shell_quote_path(&run_dir.display_path())),
         ));
     }
     hints.iter().take(2).map(|hint| style_hint(hint) + "\n").collect()
 }
 
-fn numbers_hint(check_command: &str) -> String {
+fn statistics_hint(check_command: &str) -> String {
     format!("show latencies and the effect of each fault: `{check_command} --numbers`")
 }
 
@@ -74,7 +74,7 @@ fn style_hint(hint: &str) -> String {
 /// Returns all hints, most specific first. After a run, the last one says how to check it again.
 fn collect_hints(
     report: &Report,
-    command: CompletedCommand,
+    command: ReportingSubcommand,
     input: &Path,
     run_dir: Option<&RunDirectory>,
 ) -> Vec<String> {
@@ -82,10 +82,10 @@ fn collect_hints(
     let path_arg =
         shell_quote_path(&run_dir.map_or_else(|| input.to_path_buf(), RunDirectory::display_path));
     let verdict = report.judgement.verdict;
-    let check = report.objects.check_command(&path_arg);
+    let check = report.objects.recheck_command_line(&path_arg);
     // A replay is checked against the built-in model, not an external one.
     let can_replay = verdict == Verdict::Invalid && report.objects.model_program.is_none();
-    if run_dir.is_some_and(|run_dir| run_dir.recording_dir().is_dir()) {
+    if run_dir.is_some_and(|run_dir| run_dir.replay_recording_dir().is_dir()) {
         hints.push(format!(
             "replay the recording deterministically: `squall replay {path_arg} --exact`"
         ));
@@ -95,7 +95,10 @@ fn collect_hints(
         ));
     }
     let is_file = run_dir.is_none() && input != Path::new(STANDARD_INPUT);
-    if verdict == Verdict::Invalid && is_file && matches!(command, CompletedCommand::Check { .. }) {
+    if verdict == Verdict::Invalid
+        && is_file
+        && matches!(command, ReportingSubcommand::Check { .. })
+    {
         if can_replay && report.header.is_some() {
             hints.push(format!(
                 "try to reproduce the violation: `squall replay {path_arg} --runs 10`"
@@ -103,7 +106,7 @@ fn collect_hints(
         }
         hints.push(format!("write an HTML report: `{check} --report report.html`"));
     }
-    if has_failed_write(report) && uses_cluster_file(report) {
+    if has_failed_write(report) && run_used_cluster_file(report) {
         hints.push(
             "a read returned a value whose write was reported as failed; `squall doctor FILE` \
              shows whether the store or its client is at fault"
@@ -111,7 +114,7 @@ fn collect_hints(
         );
     }
     // A vacuous verdict already includes its own advice.
-    if verdict == Verdict::HarnessError && uses_cluster_file(report) {
+    if verdict == Verdict::HarnessError && run_used_cluster_file(report) {
         // The cluster file is a more likely cause than the machine.
         hints.push(format!("read the node logs: `tail {path_arg}/nodes/*/log.txt`"));
     } else if verdict == Verdict::HarnessError && report.header.is_some() {
@@ -121,11 +124,11 @@ fn collect_hints(
         hints.push(format!("this run did not test {}; try `{}`", untried.names, untried.command));
     }
     match command {
-        CompletedCommand::Run => {
+        ReportingSubcommand::Run => {
             hints.push(format!("check the saved history again: `squall check {path_arg}`"))
         }
-        CompletedCommand::Check { numbers: false } => hints.push(numbers_hint(&check)),
-        CompletedCommand::Check { numbers: true } => {}
+        ReportingSubcommand::Check { numbers: false } => hints.push(statistics_hint(&check)),
+        ReportingSubcommand::Check { numbers: true } => {}
     }
     hints
 }
@@ -139,13 +142,14 @@ fn has_failed_write(report: &Report) -> bool {
     })
 }
 
-/// Returns whether the run used a cluster file, and therefore a third-party client.
-pub(super) fn uses_cluster_file(report: &Report) -> bool {
-    has_cluster_file(report.header.as_ref())
+/// Returns whether the tested system was defined in a cluster file (the configuration file for a
+/// user's own system). Such a run uses a third-party client instead of a built-in one.
+pub(super) fn run_used_cluster_file(report: &Report) -> bool {
+    plan_has_cluster_file(report.header.as_ref())
 }
 
 /// Returns whether the plan in `header` includes a cluster file.
-pub(super) fn has_cluster_file(header: Option<&HistoryHeader>) -> bool {
+pub(super) fn plan_has_cluster_file(header: Option<&HistoryHeader>) -> bool {
     let plan = header.and_then(|header| header.extra.get(PLAN_FIELD));
     plan.is_some_and(|plan| !plan["system"]["cluster-file"].is_null())
 }
@@ -165,7 +169,7 @@ pub(crate) fn shell_quote_path(path: &Path) -> String {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{CompletedCommand as Done, format_hints as text};
+pub use self::{ReportingSubcommand as Done, format_hints as text};
 
 #[cfg(test)]
 mod tests {

@@ -28,7 +28,7 @@ struct VerdictJson<'a> {
     class: Option<ViolationClass>,
     interrupted: bool,
     exit_code: u8,
-    /// Start and end of the violation that decided the verdict, on the history's time axis.
+    /// When the violation behind an invalid verdict happened, as `(start, end)` in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     broke_ns: Option<(u64, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,7 +42,8 @@ struct VerdictJson<'a> {
     /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     ignored_fields: &'a [String],
-    /// Summary of what a recorded run confirmed and what it could not observe.
+    /// How much the run tested, such as the numbers of writes and leader changes, and which
+    /// evidence it failed to gather.
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<&'a RunEvidence>,
     outages: Outages,
@@ -77,7 +78,7 @@ pub(super) fn render_verdict_json(report: &Report) -> String {
     let file = VerdictJson {
         squall_verdict: FORMAT_VERSION,
         verdict: result.verdict,
-        class: result.decisive_finding().and_then(|finding| finding.class),
+        class: result.most_severe_finding().and_then(|finding| finding.class),
         interrupted: result.interrupted,
         exit_code: report.exit_code(),
         broke_ns: violation_span_ns(result).filter(|_| result.verdict == Verdict::Invalid),
@@ -92,11 +93,11 @@ pub(super) fn render_verdict_json(report: &Report) -> String {
         }),
         notes: &result.notes,
         ignored_fields: &evidence.ignored_fields,
-        account: evidence.account.as_ref(),
+        account: evidence.run_evidence.as_ref(),
         outages: evidence.outages,
         power_losses: &evidence.losses,
         refused_faults: &evidence.refusals,
-        known_bugs: known_bugs::known_bugs(report),
+        known_bugs: known_bugs::matching_known_bugs(report),
         isolation: result.levels.as_ref().map(isolation::IsolationSummary::from_levels),
         linearizability: &report.objects,
         numbers: &report.numbers,

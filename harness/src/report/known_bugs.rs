@@ -8,10 +8,10 @@ use super::Report;
 use crate::codec;
 use crate::plan::PLAN_FIELD;
 use crate::systems::etcd;
-use crate::systems::known::{KnownBug, KnownBugMatch, RunFacts, matching_bugs};
+use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
 
 /// Returns the known bugs that could explain the verdict. Only safety violations have any.
-pub(super) fn known_bugs(report: &Report) -> Vec<KnownBugMatch> {
+pub(super) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMatch> {
     let result = &report.judgement;
     let violations =
         result.findings.iter().filter(|finding| finding.class == Some(ViolationClass::Safety));
@@ -23,18 +23,18 @@ pub(super) fn known_bugs(report: &Report) -> Vec<KnownBugMatch> {
     let effective = report.numbers.faults.iter().filter(|fault| fault.bit);
     let has_crashed =
         result.findings.iter().any(|finding| finding.class == Some(ViolationClass::Crash));
-    let ran = RunFacts {
+    let ran = FailedRunSummary {
         system: header.system.clone(),
         nodes: header.nodes.len(),
         faults: effective.map(|fault| fault.kind.clone()).collect(),
         has_crashed,
         verdict: verdict.join("; "),
     };
-    matching_bugs(&listed_bugs(header), &ran)
+    find_matching_known_bugs(&known_bugs_of_tested_system(header), &ran)
 }
 
 /// Returns the known bugs listed in the run's cluster file, or else the built-in list for etcd.
-fn listed_bugs(header: &HistoryHeader) -> Vec<KnownBug> {
+fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
     let plan = header.extra.get(PLAN_FIELD);
     let listed = plan.and_then(|plan| plan.pointer("/system/cluster-file/cluster/known"));
     match listed {
@@ -45,7 +45,7 @@ fn listed_bugs(header: &HistoryHeader) -> Vec<KnownBug> {
 
 /// Returns the report lines that list the matching known bugs.
 pub(super) fn report_lines(report: &Report) -> Vec<String> {
-    let bugs = known_bugs(report);
+    let bugs = matching_known_bugs(report);
     let head = (!bugs.is_empty())
         .then(|| "  known bugs in this release that could explain the violation:".to_owned());
     let line = |found: &KnownBugMatch| {

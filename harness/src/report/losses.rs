@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 
-use super::formatting::{escape_text, ms_as_seconds, plural};
+use super::formatting::{escape_text, format_ms_as_seconds, plural};
 use crate::codec;
 
 /// The `f` field of the history line that holds a [`PowerLoss`].
 pub(crate) const POWER_LOSS: &str = "power-loss";
 
-/// Maximum number of disk files, and of scratch files, in one history line.
+/// Maximum number of files that one power-loss record lists. The limit applies separately to files
+/// on disk and to temporary files.
 pub(crate) const FILES_MAX: usize = 20;
 
 /// Maximum number of files in `/tmp` and `/dev/shm` that a message names.
@@ -24,7 +25,8 @@ const SCRATCH_NAMED_MAX: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PowerLoss {
     pub(crate) node: String,
-    /// Affected files on the node's disk, oldest loss first.
+    /// The files on the node's disk that lost data, sorted by the age of the lost change, oldest
+    /// first.
     pub(crate) files: Vec<FileLoss>,
     /// Paths and sizes of the files in the node's `/tmp` and `/dev/shm`.
     pub(crate) scratch: Vec<(String, u64)>,
@@ -47,8 +49,9 @@ pub(super) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
     lines.filter_map(|mark| codec::from_value(&mark.event.value).ok()).collect()
 }
 
-/// Describes the oldest loss of each of up to `max_files` files. The oldest come first, because a
-/// store that syncs correctly loses only its latest writes.
+/// Returns a message for each of up to `max_files` files that lost data in a power failure. Files
+/// that lost the oldest changes come first: they are the most suspicious, because a store that
+/// syncs correctly loses only its latest writes.
 pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Vec<String> {
     let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
     for PowerLoss { node, files, .. } in losses {
@@ -64,7 +67,7 @@ pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Ve
             (escape_text(node), escape_text(path), plural(file.bytes, "byte"));
         let age = match file.age_ms {
             ..1_000 => format!("{} ms", file.age_ms),
-            age_ms => format!("{} s", ms_as_seconds(age_ms)),
+            age_ms => format!("{} s", format_ms_as_seconds(age_ms)),
         };
         match file.lost_name {
             true => format!(
@@ -84,7 +87,7 @@ pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Ve
 }
 
 /// Returns one message per node that had files in `/tmp` or `/dev/shm` when its power failed.
-pub(super) fn describe_scratch_losses(losses: &[PowerLoss]) -> Vec<String> {
+pub(super) fn describe_lost_temporary_files(losses: &[PowerLoss]) -> Vec<String> {
     let mut by_node: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
     for loss in losses.iter().filter(|loss| !loss.scratch.is_empty()) {
         let files = by_node.entry(&loss.node).or_default();

@@ -60,7 +60,7 @@ use squall_checker::verdict::Verdict;
 
 use self::objects::CheckedObjects;
 use self::stats::RunStats;
-pub use self::summary::RunCard;
+pub use self::summary::RunListEntry;
 use crate::exit;
 use crate::results::DiagramFiles;
 use crate::results::RenderedReport;
@@ -71,28 +71,30 @@ use crate::results::{CheckResultFiles, RunDirectory};
 pub struct Report {
     /// Header of the run; `None` for another tool's history.
     pub header: Option<HistoryHeader>,
-    /// The verdict and its findings.
+    /// The result of the check: the verdict and the findings behind it.
     pub judgement: CheckResult,
-    /// Summary of what was checked, per object.
+    /// The check result of each object, such as a register, as written to `verdict.json`.
     pub objects: CheckedObjects,
-    /// Statistics of the operations, such as counts and latencies.
+    /// Statistics of the run, such as operation counts and latencies.
     pub numbers: RunStats,
     /// Diagram of the witness, if a safety property is violated and diagrams were requested.
     pub picture: Option<DiagramFiles>,
-    /// Space-time diagram of the messages around a violated trace rule, if its events are known.
+    /// Space-time diagram of the messages between nodes around a violation. Present only if the
+    /// violation was found in the nodes' traces and its events are known.
     pub spacetime: Option<DiagramFiles>,
 }
 
 /// The inputs of a report page other than the report itself.
 #[derive(Debug, Clone, Copy)]
-pub struct PageInputs<'a> {
+pub struct HtmlReportInputs<'a> {
     /// The history that was checked.
     pub history: &'a History,
     /// The nodes' traces, if there are any.
     pub traces: Option<&'a NodeTraces>,
     /// The run directory, which holds the plan and the logs.
     pub folder: Option<&'a RunDirectory>,
-    /// The argument that identifies this run or file in suggested commands.
+    /// The argument that selects this run or history file in the example `squall` commands on the
+    /// page.
     pub named: &'a str,
 }
 
@@ -123,11 +125,11 @@ impl WitnessLocation {
 
 /// Limits on the length of a text report: compact for a terminal, or complete for `report.txt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReportLimits {
-    /// Maximum number of findings besides the decisive one.
+pub struct TextReportLimits {
+    /// Maximum number of findings shown in addition to the one that determined the verdict.
     findings: usize,
-    /// Maximum evidence lines of the decisive finding. Other findings show evidence only in the
-    /// full report.
+    /// Maximum number of evidence lines for the finding that determined the verdict. Other findings
+    /// show their evidence only in the full report.
     evidence: usize,
     /// Maximum number of rows in the fault table.
     faults: usize,
@@ -137,12 +139,17 @@ pub struct ReportLimits {
     line_chars: usize,
 }
 
-impl ReportLimits {
+impl TextReportLimits {
     /// Limits for a terminal or a CI log. A reader can compare about a dozen faults at a glance.
-    pub const COMPACT: ReportLimits =
-        ReportLimits { findings: 4, evidence: 10, faults: 12, fault_chars: 18, line_chars: 240 };
+    pub const COMPACT: TextReportLimits = TextReportLimits {
+        findings: 4,
+        evidence: 10,
+        faults: 12,
+        fault_chars: 18,
+        line_chars: 240,
+    };
     /// Limits for `report.txt`, which omits practically nothing.
-    pub const FULL: ReportLimits = ReportLimits {
+    pub const FULL: TextReportLimits = TextReportLimits {
         findings: usize::MAX,
         evidence: usize::MAX,
         faults: usize::MAX,
@@ -151,21 +158,23 @@ impl ReportLimits {
     };
 }
 
-/// Selects the optional parts of a report. Each costs about as much as a fast-path check.
+/// Selects the optional parts of a report. They are optional because each can take as long to
+/// compute as a fast check of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReportExtent {
+pub struct ReportSections {
     /// True to compute latencies per operation kind and phase.
     pub latencies: bool,
     /// True to draw diagrams of violations.
     pub pictures: bool,
 }
 
-impl ReportExtent {
+impl ReportSections {
     /// All optional parts, as stored in a run directory.
-    pub const ALL: ReportExtent = ReportExtent { latencies: true, pictures: true };
+    pub const ALL: ReportSections = ReportSections { latencies: true, pictures: true };
 }
 
-/// Returns the operation with the given number, counting from 1 in invocation order, as pages do.
+/// Returns the operation that the HTML report labels `number`. Operations are numbered from 1 in
+/// invocation order.
 pub fn operation_at(history: &History, number: u32) -> Option<&Operation> {
     let order = axis::rows::invocation_order(history);
     let index = *order.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
@@ -185,18 +194,18 @@ fn isolation_violation_picture(
     levels: &IsolationReport,
 ) -> Option<DiagramFiles> {
     let run = history.header.as_ref().map(|header| page::breadcrumb(header, &[]));
-    Some(isolation::violation_section(levels)?.to_files(&run.unwrap_or_default()))
+    Some(isolation::build_violation_section(levels)?.to_files(&run.unwrap_or_default()))
 }
 
 impl Report {
     /// Assembles the report from a history's check result and statistics.
-    pub(crate) fn from_parts(
+    pub(crate) fn from_check_result(
         history: &History,
-        extent: ReportExtent,
+        sections: ReportSections,
         mut result: CheckResult,
-        numbers: RunStats,
+        stats: RunStats,
     ) -> Report {
-        let objects = CheckedObjects::new(history, &result.examination, extent);
+        let objects = CheckedObjects::new(history, &result.examination, sections);
         result.notes.extend(sandbox_notes::notes_for_verdict(
             history,
             &objects.evidence,
@@ -205,14 +214,14 @@ impl Report {
         Report {
             header: history.header.clone(),
             objects,
-            numbers,
+            numbers: stats,
             picture: result
                 .witness
                 .as_ref()
-                .filter(|_| extent.pictures)
+                .filter(|_| sections.pictures)
                 .and_then(|witness| DiagramFiles::from_witness(history, witness))
                 .or_else(|| {
-                    let is_wanted = extent.pictures && result.verdict == Verdict::Invalid;
+                    let is_wanted = sections.pictures && result.verdict == Verdict::Invalid;
                     isolation_violation_picture(
                         history,
                         result.levels.as_ref().filter(|_| is_wanted)?,
@@ -231,29 +240,29 @@ impl Report {
     /// Returns the verdict and its evidence, styled for [`stdout::print`] and ending with a
     /// newline.
     pub fn verdict_text(&self, witness: &WitnessLocation) -> String {
-        text::format_verdict(self, witness, &ReportLimits::COMPACT)
+        text::format_verdict(self, witness, &TextReportLimits::COMPACT)
     }
 
-    /// Returns the default output of `squall run`: the verdict, the most useful hints, and `link`,
-    /// the line that names the report page.
-    pub(crate) fn brief_text(
+    /// Returns the default output of `squall run`: the verdict, the most useful hints, and
+    /// `report_link_line`, which names the HTML report.
+    pub(crate) fn terminal_summary(
         &self,
         witness: &WitnessLocation,
         run_dir: &RunDirectory,
-        link: &str,
+        report_link_line: &str,
     ) -> String {
-        let end = hints::format_brief_hints(self, run_dir) + link.trim_start();
-        let paragraphs = text::verdict_paragraphs(self, witness, &ReportLimits::COMPACT);
+        let end = hints::format_brief_hints(self, run_dir) + report_link_line.trim_start();
+        let paragraphs = text::verdict_paragraphs(self, witness, &TextReportLimits::COMPACT);
         brief::fit_to_lines(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + &end
     }
 
     /// Returns the statistics as a compact block set off by an empty line; empty if there are none.
-    pub fn numbers_text(&self) -> String {
-        self.format_statistics(&ReportLimits::COMPACT)
+    pub fn statistics_text(&self) -> String {
+        self.format_statistics(&TextReportLimits::COMPACT)
     }
 
-    fn format_statistics(&self, limits: &ReportLimits) -> String {
-        let mut lines = stats_text::stats_lines(&self.numbers, &self.objects.evidence, limits);
+    fn format_statistics(&self, limits: &TextReportLimits) -> String {
+        let mut lines = stats_text::format_stats(&self.numbers, &self.objects.evidence, limits);
         if self.judgement.verdict == Verdict::Valid {
             lines.extend(losses::describe_disk_losses(
                 &self.objects.evidence.losses,
@@ -268,7 +277,7 @@ impl Report {
     }
 
     /// Renders this report as an HTML page.
-    pub fn page(&self, inputs: &PageInputs<'_>) -> RenderedReport {
+    pub fn page(&self, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
         run_page::render_run_page(self, inputs)
     }
 
@@ -279,8 +288,8 @@ impl Report {
             witness: "witness.txt".into(),
             spacetime: "spacetime.html".into(),
         };
-        let verdict = text::format_verdict(self, &at, &ReportLimits::FULL);
-        let numbers = self.format_statistics(&ReportLimits::FULL);
+        let verdict = text::format_verdict(self, &at, &TextReportLimits::FULL);
+        let numbers = self.format_statistics(&TextReportLimits::FULL);
         CheckResultFiles {
             verdict: json::render_verdict_json(self),
             report: anstream::adapter::strip_str(&(verdict + &numbers)).to_string(),
@@ -299,6 +308,7 @@ impl Report {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    PageInputs as Material, ReportExtent as Extent, ReportLimits as Limits, RunCard as Card,
-    WitnessLocation as WitnessAt, formatting as words, stats as numbers,
+    HtmlReportInputs as Material, ReportSections as Extent, RunListEntry as Card,
+    TextReportLimits as Limits, WitnessLocation as WitnessAt, formatting as words,
+    stats as numbers,
 };

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Serialize;
-use squall_checker::check::{ModelSource, ObjectCheckReport};
+use squall_checker::check::{ModelCheckReport, ModelChoiceSource};
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::ReportExtent;
+use super::ReportSections;
 use super::evidence::ReportEvidence;
 use super::formatting::{format_count, plural};
 use super::hints::shell_quote_path;
@@ -23,7 +23,8 @@ const LISTED_MAX: usize = 1_000;
 pub struct CheckedObjects {
     /// Name of the consistency model, such as `cas-register`.
     pub model: &'static str,
-    /// How the model was chosen: `asked` for by the user, `declared` in the header, or `guessed`.
+    /// Where the choice of model came from: `asked` (the user), `declared` (the history's header)
+    /// or `guessed` (inferred from the history).
     chosen: &'static str,
     /// Total number of objects, including those not listed.
     n_objects: usize,
@@ -37,7 +38,8 @@ pub struct CheckedObjects {
     /// The command given to `--model-program`.
     #[serde(skip)]
     pub(crate) model_program: Option<String>,
-    /// Stored here because this is the only part of a `Report` that can gain fields.
+    /// Further data for the report, such as outages and power losses. It lives here because adding
+    /// a field to the public `Report` would break the API.
     #[serde(skip)]
     pub(super) evidence: ReportEvidence,
 }
@@ -45,7 +47,8 @@ pub struct CheckedObjects {
 /// The check result of one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ObjectRow {
-    /// The object's key or keys, or its set element; `None` for operations without a key.
+    /// The label of the checked object: its key or keys, or an element of a set. `None` if its
+    /// operations have no key.
     name: Option<String>,
     operations: usize,
     algorithm: &'static str,
@@ -60,45 +63,46 @@ fn is_zero(number: &usize) -> bool {
 }
 
 impl CheckedObjects {
-    /// Summarises the per-object results of a check.
+    /// Builds the table of verdicts for the independently checked objects (usually keys) of a
+    /// history.
     pub(super) fn new(
         history: &History,
-        examination: &ObjectCheckReport,
-        extent: ReportExtent,
+        check_report: &ModelCheckReport,
+        sections: ReportSections,
     ) -> CheckedObjects {
-        let mut listed: Vec<_> = examination.objects.iter().collect();
+        let mut listed: Vec<_> = check_report.objects.iter().collect();
         // The sort is stable, so objects with the same verdict stay in history order.
         listed.light_sort_by_key(|object| std::cmp::Reverse(object.verdict()));
         let rows = listed.into_iter().take(LISTED_MAX).map(|object| ObjectRow {
             name: object.name(history).map(String::from),
-            operations: object.operations(),
+            operations: object.n_operations(),
             algorithm: object.algorithm(),
             verdict: object.verdict(),
             reason: object.reason(history),
         });
         CheckedObjects {
-            model: if examination.is_external() {
+            model: if check_report.uses_external_model() {
                 "custom model"
             } else {
-                examination.model.name()
+                check_report.model.name()
             },
-            chosen: match examination.chosen {
-                ModelSource::Asked => "asked",
-                ModelSource::Declared => "declared",
-                ModelSource::Guessed => "guessed",
+            chosen: match check_report.chosen {
+                ModelChoiceSource::Asked => "asked",
+                ModelChoiceSource::Declared => "declared",
+                ModelChoiceSource::Guessed => "guessed",
             },
-            n_objects: examination.objects.len(),
-            algorithms: examination.algorithms.clone(),
+            n_objects: check_report.objects.len(),
+            algorithms: check_report.algorithms.clone(),
             objects: rows.collect(),
-            not_listed: examination.objects.len().saturating_sub(LISTED_MAX),
+            not_listed: check_report.objects.len().saturating_sub(LISTED_MAX),
             model_program: None,
-            evidence: ReportEvidence::from_history(history, extent),
+            evidence: ReportEvidence::from_history(history, sections),
         }
     }
 
-    /// Returns the `squall check` command for a history, with the same `--model-program`, if any.
-    /// `path_arg` must already be quoted for the shell.
-    pub(super) fn check_command(&self, path_arg: &str) -> String {
+    /// Returns the `squall check` command line that repeats this check, including any
+    /// `--model-program` option. `path_arg` is the history's path, already quoted for the shell.
+    pub(super) fn recheck_command_line(&self, path_arg: &str) -> String {
         let option = |command| format!(" --model-program {}", shell_quote_path(Path::new(command)));
         let option = self.model_program.as_ref().map(option).unwrap_or_default();
         format!("squall check {path_arg}{option}")

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-use squall_checker::check::evidence::HistoryWorkloads;
+use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::is_conclusive;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
@@ -16,12 +16,12 @@ use squall_checker::history::operation::{KeyId, Operation, Outcome};
 use squall_checker::history::parts::SEATS;
 use squall_checker::sorting::LightSort as _;
 
-use super::formatting::{format_count, ms_as_seconds, percent};
+use super::formatting::{format_count, format_ms_as_seconds, percent};
 use crate::client::EXPECTED_ERRORS;
 use crate::plan::{FINAL_PHASE, PINNED_CLIENTS_FIELD};
 
-/// A wait counts as an outage, even if the attempt is eventually answered, when no client gets a
-/// response for this much longer than the median latency.
+/// How many milliseconds beyond the median latency all clients must go without a response for the
+/// gap to count as an outage. It counts even if the responses arrive later.
 pub(crate) const SLOW_ANSWER_MS: u64 = 100;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -51,9 +51,9 @@ pub(crate) struct OutageStats {
     observed_ms: u64,
 }
 
-/// An operation of the load, reduced to what outage detection needs.
+/// The times and result of one client operation, as needed to detect outages.
 #[derive(Debug, Clone, Copy)]
-struct LoadAttempt {
+struct OperationTiming {
     invoked_ns: u64,
     /// Completion time, or the invocation time if the operation never completed.
     ended_ns: u64,
@@ -71,7 +71,7 @@ impl Outages {
         let pinned =
             field(PINNED_CLIENTS_FIELD).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
         let (workloads, locks) =
-            (HistoryWorkloads::from_history(history), HeldLocks::from_history(history));
+            (WorkloadTable::from_history(history), HeldLocks::from_history(history));
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for operation in history.operations.iter().filter(|it| it.invoked_ns < final_ns) {
             let is_answered = is_conclusive(operation)
@@ -85,7 +85,7 @@ impl Outages {
             } else {
                 &mut reads
             };
-            kind.push(LoadAttempt {
+            kind.push(OperationTiming {
                 invoked_ns: operation.invoked_ns,
                 ended_ns: operation.returned_ns().unwrap_or(operation.invoked_ns),
                 is_answered,
@@ -124,12 +124,12 @@ impl Outages {
 }
 
 impl OutageStats {
-    fn from_attempts(mut attempts: Vec<LoadAttempt>) -> Option<OutageStats> {
+    fn from_attempts(mut attempts: Vec<OperationTiming>) -> Option<OutageStats> {
         attempts.light_sort_by_key(|attempt| attempt.invoked_ns);
         let first_ns = attempts.first()?.invoked_ns;
         let end_ns = attempts.iter().map(|attempt| attempt.ended_ns).max()?;
         let answered = || attempts.iter().filter(|attempt| attempt.is_answered);
-        let mut answers: Vec<&LoadAttempt> = answered().collect();
+        let mut answers: Vec<&OperationTiming> = answered().collect();
         answers.light_sort_by_key(|answer| answer.ended_ns);
         let mut latencies_ns: Vec<u64> =
             answered().map(|attempt| attempt.ended_ns.saturating_sub(attempt.invoked_ns)).collect();
@@ -138,7 +138,9 @@ impl OutageStats {
         let slow_ns = median_ns.unwrap_or(0).saturating_add(SLOW_ANSWER_MS * NS_PER_MS);
         let mut result = OutageStats::default();
         let (mut longest_ns, mut total_ns, mut counted_until_ns) = (0, 0, 0);
-        for LoadAttempt { invoked_ns, ended_ns, can_begin_outage, .. } in attempts.iter().copied() {
+        for OperationTiming { invoked_ns, ended_ns, can_begin_outage, .. } in
+            attempts.iter().copied()
+        {
             if !can_begin_outage || invoked_ns < counted_until_ns {
                 continue;
             }
@@ -178,7 +180,7 @@ impl OutageStats {
         format!(
             "{} ms from {} s{end}",
             format_count(self.longest_ms),
-            ms_as_seconds(began_ns / NS_PER_MS)
+            format_ms_as_seconds(began_ns / NS_PER_MS)
         )
     }
 
@@ -188,13 +190,15 @@ impl OutageStats {
     }
 }
 
-/// The intervals during which each lock was held. A client program reports a held lock like any
-/// other failure, so only the history shows that the store did respond.
+/// The time intervals during which each lock was held.
+///
+/// An acquire that fails in such an interval is contention, not an outage. Clients report both in
+/// the same way, so only the history can tell them apart.
 struct HeldLocks(BTreeMap<Option<KeyId>, Vec<(u64, u64)>>);
 
 impl HeldLocks {
-    /// A lock counts as held from the invocation of an acquire to the completion of the holder's
-    /// release.
+    /// Finds the intervals during which each lock was held, from the invocation of a successful
+    /// acquire to the completion of that client's release.
     fn from_history(history: &History) -> HeldLocks {
         let mut held: BTreeMap<Option<KeyId>, Vec<(u64, u64)>> = BTreeMap::new();
         let mut holders: BTreeMap<(Option<KeyId>, u64), usize> = BTreeMap::new();
@@ -218,7 +222,8 @@ impl HeldLocks {
         HeldLocks(held)
     }
 
-    /// Returns whether `operation` is an acquire that reached the store while the lock was held.
+    /// Returns whether `operation` tried to acquire a lock that was already held. An attempt that
+    /// never reached the store does not count.
     fn is_contended_acquire(&self, history: &History, operation: &Operation) -> bool {
         if history.function(operation) != "acquire"
             || history.error_kind(operation) == Some("unreachable")

@@ -21,12 +21,13 @@ pub(crate) static STYLE: LazyLock<String> =
 /// Base64 SHA-256 of [`STYLE`]. A test checks it and prints the correct value on a mismatch.
 pub(crate) const STYLE_HASH: &str = "HD86uN714VHJbxmo/27L6QdY8uDbuO9il59ApPzGf84=";
 
-/// The active features that a page's Content Security Policy allows.
+/// What a page may do, such as run a script or submit forms. It determines the page's Content
+/// Security Policy.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PageKind {
     /// No scripts and no forms.
     Static,
-    /// Runs the script with this hash.
+    /// The page may run one inline script, identified by this SHA-256 hash.
     Scripted(&'static str),
     /// Submits forms to the server, and optionally reloads after this many seconds.
     Served(Option<u32>),
@@ -71,7 +72,7 @@ pub(crate) struct ViolationFigure {
     pub(crate) drawing: SvgDrawing,
     /// Explanation of the diagram's symbols.
     pub(crate) legend: Markup,
-    /// The diagram's data as tables.
+    /// HTML tables that list the data shown in the diagram.
     pub(crate) evidence: Markup,
 }
 

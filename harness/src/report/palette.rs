@@ -35,8 +35,8 @@ const PALETTE: &[(&str, &str, &str)] = &[
     ("$link", "#2b5605", "#a4cf6c"),
 ];
 
-/// Returns the palette colour for a fault kind, by its mechanism. The kind's name is always shown
-/// too.
+/// Returns the name of the palette colour for a fault kind. Similar faults share a colour, which is
+/// enough because the fault's name is always shown too.
 pub(super) fn fault_color(kind: &str) -> &'static str {
     match FAULTS.iter().find(|info| info.name == kind).map(|info| info.mechanism) {
         Some(FaultMechanism::Cuts) => "partition",
@@ -57,8 +57,8 @@ pub(super) const PAGE_CSS: &str = include_str!("assets/page.css");
 /// Style rules for the time-axis chart.
 pub(super) const AXIS_CSS: &str = include_str!("assets/axis.css");
 
-/// Expands a template into a style sheet for both colour schemes. Lines that name a colour are
-/// repeated with the dark values.
+/// Builds a style sheet with light and dark colour schemes from a template with `$` colour
+/// placeholders. Each line with a placeholder is repeated, with the dark colour, in a media query.
 pub(super) fn expand_css(template: &str) -> String {
     let colored: String = template
         .lines()

@@ -36,7 +36,8 @@ pub struct ProgressTick<'a> {
     pub operations: u64,
     /// Number of currently active faults.
     pub faults: u64,
-    /// The current phase: `warm-up`, `storm`, `recovery`, `final` or `judging`.
+    /// The run's current phase: `warm-up`, `storm` (fault injection), `recovery`, `final` (final
+    /// reads) or `judging` (checking the history).
     pub phase: &'a str,
 }
 
@@ -65,7 +66,7 @@ impl RunProgress {
             }
             ProgressOutput::Lines { next_at } => {
                 if tick.elapsed >= *next_at {
-                    *next_at = next_line_at(tick.elapsed);
+                    *next_at = next_print_time(tick.elapsed);
                     // A closed stderr must not abort the run.
                     let _ =
                         writeln!(std::io::stderr().lock(), "{}", progress_line(self.total, tick));
@@ -105,15 +106,16 @@ fn progress_line(total: Duration, tick: ProgressTick<'_>) -> String {
     format!("{elapsed_s:>3} of {} s  {tick}", format_count(total_s))
 }
 
-/// Returns the next multiple of the interval, so that irregular ticks do not make the lines drift.
-fn next_line_at(elapsed: Duration) -> Duration {
+/// Returns when the next progress line is due: at the next multiple of `LINE_INTERVAL`, so that
+/// irregular updates do not make the lines drift.
+fn next_print_time(elapsed: Duration) -> Duration {
     let passed = elapsed.as_secs() / LINE_INTERVAL.as_secs();
     LINE_INTERVAL * u32::try_from(passed + 1).unwrap_or(u32::MAX)
 }
 
 fn new_bar(total: Duration) -> ProgressBar {
     let style = ProgressStyle::with_template("{elapsed:>4} [{bar:30}] {msg}")
-        .expect("the template is a constant that a test draws");
+        .expect("the template is valid, as a test verifies");
     ProgressBar::with_draw_target(
         Some(saturating_millis(total).max(1)),
         ProgressDrawTarget::stderr_with_hz(10),
@@ -152,8 +154,8 @@ mod tests {
 
     #[test]
     fn progress_lines_do_not_drift() {
-        assert_eq!(next_line_at(Duration::from_millis(10_010)), Duration::from_secs(20));
-        assert_eq!(next_line_at(Duration::from_millis(23_000)), Duration::from_secs(30));
+        assert_eq!(next_print_time(Duration::from_millis(10_010)), Duration::from_secs(20));
+        assert_eq!(next_print_time(Duration::from_millis(23_000)), Duration::from_secs(30));
     }
 
     #[test]

@@ -6,12 +6,12 @@ use maud::{Markup, html};
 use squall_checker::history::History;
 
 use super::axis::{AxisSources, TimeAxis};
-use super::evidence::fault_refusals;
+use super::evidence::collect_fault_rejection_messages;
 use super::formatting::{format_count, plural, truncate_chars};
 use super::page::{PageKind, breadcrumb, html_table, render_document};
 use super::run_page::verdict_badge;
 use super::stats::RunStats;
-use super::summary::RunCard;
+use super::summary::RunListEntry;
 use super::text;
 use squall_checker::check::timeline::Timeline;
 
@@ -27,7 +27,7 @@ pub(crate) struct RunListing<'a> {
     pub(crate) counts: (usize, usize),
     /// The text in the search box.
     pub(crate) search: &'a str,
-    /// Name and URL of each filter, and whether it is active.
+    /// The filter links of the run list, each as `(label, URL, is_selected)`.
     pub(crate) views: Vec<(String, String, bool)>,
     /// Title of each column, and the URL that sorts by it.
     pub(crate) sort_links: [(&'static str, String); 8],
@@ -38,9 +38,10 @@ pub(crate) struct RunListing<'a> {
 /// A row of the run list: a single run, or a job that made many runs.
 #[derive(Debug)]
 pub(crate) struct RunListRow<'a> {
-    pub(crate) card: &'a RunCard,
+    pub(crate) card: &'a RunListEntry,
     pub(crate) started_at: DateTime<Utc>,
-    /// Display name of the job's kind; `None` for a single run.
+    /// For a row that stands for a job with many runs, the kind of job as shown to the user. `None`
+    /// for a single run.
     pub(crate) job: Option<&'static str>,
     pub(crate) is_running: bool,
     /// URL of the list of runs with the same failure.
@@ -78,32 +79,42 @@ impl RunListing<'_> {
     }
 
     fn render_table(&self) -> Markup {
-        let rows = self.rows.iter().map(|RunListRow { card, started_at: at, job, is_running: goes_on, same_failure_url: alike }| {
-            let verdict = match card.verdict {
-                Some(verdict) => verdict_badge(verdict),
-                None if *goes_on => html! { span.pill { "… running" } },
-                None if *job == Some("comparison") => html! { span.pill { "done" } },
-                None => html! { span.pill { "not checked" } },
-            };
-            let faults: Vec<&str> = card.faults.iter().map(String::as_str).collect();
-            let cells = [
-                html! {
-                    a href=(format!("/{}/", card.name)) { (card.name) } br;
-                    span.when { (at.format("%Y-%m-%d %H:%M")) }
-                },
-                verdict,
-                html! {
-                    (truncate_chars(&card.sentence, 120))
-                    @if let Some(alike) = alike { " " a href=(alike) { "all runs with this failure" } }
-                },
-                html! { (card.system) },
-                html! { (job.unwrap_or(&card.workload)) },
-                html! { (truncate_chars(&faults.join(" "), 60)) },
-                html! { @if job.is_none() { (format_count(card.operations)) } },
-                html! { @if job.is_none() || card.seed > 0 { (card.seed) } },
-            ];
-            (cells, false)
-        });
+        let rows = self.rows.iter().map(
+            |RunListRow {
+                 card,
+                 started_at: at,
+                 job,
+                 is_running: goes_on,
+                 same_failure_url: alike,
+             }| {
+                let verdict = match card.verdict {
+                    Some(verdict) => verdict_badge(verdict),
+                    None if *goes_on => html! { span.pill { "… running" } },
+                    None if *job == Some("comparison") => html! { span.pill { "done" } },
+                    None => html! { span.pill { "not checked" } },
+                };
+                let faults: Vec<&str> = card.faults.iter().map(String::as_str).collect();
+                let cells = [
+                    html! {
+                        a href=(format!("/{}/", card.name)) { (card.name) } br;
+                        span.when { (at.format("%Y-%m-%d %H:%M")) }
+                    },
+                    verdict,
+                    html! {
+                        (truncate_chars(&card.sentence, 120))
+                        @if let Some(alike) = alike {
+                            " " a href=(alike) { "all runs with this failure" }
+                        }
+                    },
+                    html! { (card.system) },
+                    html! { (job.unwrap_or(&card.workload)) },
+                    html! { (truncate_chars(&faults.join(" "), 60)) },
+                    html! { @if job.is_none() { (format_count(card.operations)) } },
+                    html! { @if job.is_none() || card.seed > 0 { (card.seed) } },
+                ];
+                (cells, false)
+            },
+        );
         let titles = self.sort_links.each_ref().map(|(name, url)| {
             html! { a href=(url) { (name) } }
         });
@@ -131,8 +142,17 @@ pub(crate) fn render_live_page(name: &str, history: &History) -> String {
                 span.unknown { "… RUNNING" }
                 b { "Phase: " (phase) ". " (text::describe_outcomes(&stats)) "." }
             }
-            p.lead { (text::describe_faults(&stats.faults, &fault_refusals(&Timeline::from_history(history)))) }
-            @if let Some(axis) = TimeAxis::from_sources(&sources) { div.panel { (axis.static_picture()) } }
+            p.lead {
+                (
+                    text::describe_faults(
+                        &stats.faults,
+                        &collect_fault_rejection_messages(&Timeline::from_history(history))
+                    )
+                )
+            }
+            @if let Some(axis) = TimeAxis::from_sources(&sources) {
+                div.panel { (axis.static_picture()) }
+            }
             p.note { "This page refreshes while the run is in progress. The verdict appears when the \
                  run ends." }
         }

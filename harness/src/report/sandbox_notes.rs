@@ -4,22 +4,24 @@ use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
 use super::evidence::ReportEvidence;
-use super::hints::has_cluster_file;
+use super::hints::plan_has_cluster_file;
 use super::losses;
 
 const UNICAST_ONLY: &str = "nodes can reach each other only by IPv4 unicast; if the store discovers its peers by \
      multicast, broadcast or IPv6, pass it `$PEERS` instead";
 
-/// Returns the sandbox notes that are relevant to `verdict`.
+/// Returns notes on how the sandbox may have caused `verdict`. For example, a node lost its
+/// temporary files, or the cluster did not start, possibly because the network supports only
+/// unicast.
 pub(super) fn notes_for_verdict(
     history: &History,
     evidence: &ReportEvidence,
     verdict: Verdict,
 ) -> Vec<String> {
     let header = history.header.as_ref();
-    let has_peers = has_cluster_file(header) && header.is_some_and(|it| it.nodes.len() > 1);
+    let has_peers = plan_has_cluster_file(header) && header.is_some_and(|it| it.nodes.len() > 1);
     match verdict {
-        Verdict::Invalid => losses::describe_scratch_losses(&evidence.losses),
+        Verdict::Invalid => losses::describe_lost_temporary_files(&evidence.losses),
         // The cluster did not start.
         Verdict::HarnessError if has_peers && history.operations.is_empty() => {
             vec![UNICAST_ONLY.into()]

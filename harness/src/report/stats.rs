@@ -24,8 +24,8 @@ use squall_checker::sorting::LightSort as _;
 
 pub use self::latency::LatencyRow;
 use self::success::SuccessIndex;
-pub use self::success::{FirstSuccess, SuccessRatio};
-use super::crash_points::LossCounts;
+pub use self::success::{SuccessRatio, TimeToFirstSuccess};
+use super::crash_points::UnsyncedDataLoss;
 use crate::plan::PINNED_CLIENTS_FIELD;
 
 /// Pseudo node name under which the history records the clients' counters.
@@ -51,7 +51,8 @@ pub struct RunStats {
     pub faults: Vec<FaultStats>,
     /// Counter values by node name, then by counter name.
     pub nodes: BTreeMap<String, BTreeMap<String, u64>>,
-    /// Longest delay of the harness's own periodic timer.
+    /// Longest time for which the harness itself stalled, measured by how late its periodic timer
+    /// fired.
     pub worst_stall_ms: u64,
 }
 
@@ -81,14 +82,15 @@ impl OutcomeCounts {
     }
 }
 
-/// Report of one fault injection: its request, its verification and its impact on clients.
+/// Statistics of one injected fault: what was planned, whether it took effect, and how it affected
+/// clients.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FaultStats {
     /// The fault's number in the schedule.
     pub id: u64,
     /// The fault kind, such as `partition`.
     pub kind: String,
-    /// The fault as the plan requested it.
+    /// The fault's entry in the plan, before its targets were chosen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked: Option<Value>,
     /// The concrete targets and parameters, as recorded by the nemesis.
@@ -97,17 +99,18 @@ pub struct FaultStats {
     /// The reason for skipping the fault; `None` if it was injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped: Option<String>,
-    /// Whether a probe confirmed that the fault took effect.
+    /// Whether the fault was confirmed to have taken effect.
     pub bit: bool,
-    /// Whether the effect was observed on a Squall helper process instead of the node itself.
+    /// Whether a clock fault was confirmed only indirectly, by a separate process that shares the
+    /// node's faked clock.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub by_proxy: bool,
     /// Whether a probe confirmed that the fault was healed.
     pub healed: bool,
     /// Unsynced data that the target nodes lost.
-    #[serde(skip_serializing_if = "LossCounts::is_zero")]
-    pub lost: LossCounts,
-    /// The fault's impact on clients; `None` if it was never applied.
+    #[serde(skip_serializing_if = "UnsyncedDataLoss::is_zero")]
+    pub lost: UnsyncedDataLoss,
+    /// How the fault affected client operations; `None` if the fault was never injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub felt: Option<FaultImpact>,
 }
@@ -119,16 +122,16 @@ pub struct FaultImpact {
     pub applied_ns: u64,
     /// How long the fault was active.
     pub lasted_ms: u64,
-    /// Success ratio of the operations invoked while the fault was active.
+    /// The share of operations that succeeded, among those invoked while the fault was active.
     pub availability: SuccessRatio,
     /// Time from the start of the fault to any client's first success.
-    pub first_success: FirstSuccess,
-    /// Time from the start of the fault to the slowest client's first success.
-    pub first_success_worst_client: FirstSuccess,
-    /// Time from the confirmed heal to any client's first success.
-    pub first_success_healed: FirstSuccess,
-    /// Time from the confirmed heal to the slowest client's first success.
-    pub first_success_healed_worst_client: FirstSuccess,
+    pub first_success: TimeToFirstSuccess,
+    /// Time from the start of the fault until the last client had its first successful operation.
+    pub first_success_worst_client: TimeToFirstSuccess,
+    /// Time from the healing of the fault until the first successful operation of any client.
+    pub first_success_healed: TimeToFirstSuccess,
+    /// Time from the healing of the fault until the last client had its first successful operation.
+    pub first_success_healed_worst_client: TimeToFirstSuccess,
 }
 
 impl RunStats {
@@ -157,7 +160,7 @@ impl RunStats {
 
     /// Returns the node with the highest value of `counter`, and that value. Ties go to the first
     /// name.
-    pub fn worst_node(&self, counter: &str) -> Option<(&str, u64)> {
+    pub fn node_with_highest_count(&self, counter: &str) -> Option<(&str, u64)> {
         let values = self
             .nodes
             .iter()
@@ -255,30 +258,32 @@ fn all_fault_stats(history: &History, timeline: &Timeline) -> Vec<FaultStats> {
     timeline.injections.iter().map(|injection| fault_stats(injection, &successes, end_ns)).collect()
 }
 
-/// Returns whether any node's clock was probed through a proxy (`squall_nemeses::clock::ClockReadingSource`).
-fn is_probed_by_proxy(probe: &Value) -> bool {
-    let used_proxy =
-        |probe: &Value| probe.pointer("/clock/by").and_then(Value::as_str) == Some("proxy");
-    let per_node = probe.get("proofs").and_then(Value::as_array);
-    used_proxy(probe) || per_node.is_some_and(|proofs| proofs.iter().any(used_proxy))
+/// Returns whether a clock fault was verified without observing the node itself. In that case a
+/// separate process read the faked clock that it shares with the node.
+fn is_clock_fault_verified_indirectly(probe_result: &Value) -> bool {
+    let used_proxy = |probe_result: &Value| {
+        probe_result.pointer("/clock/by").and_then(Value::as_str) == Some("proxy")
+    };
+    let per_node = probe_result.get("proofs").and_then(Value::as_array);
+    used_proxy(probe_result) || per_node.is_some_and(|proofs| proofs.iter().any(used_proxy))
 }
 
 fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u64) -> FaultStats {
     let felt = injection.applied_ns.filter(|_| injection.skipped.is_none()).map(|applied_ns| {
         let until_ns =
             injection.heal_asked_ns.or(injection.healed_ns).unwrap_or(end_ns).max(applied_ns);
-        let healed = |first: &dyn Fn(u64) -> FirstSuccess| {
-            injection.healed_ns.map_or(FirstSuccess::NothingTried, first)
+        let healed = |first: &dyn Fn(u64) -> TimeToFirstSuccess| {
+            injection.healed_ns.map_or(TimeToFirstSuccess::NothingTried, first)
         };
         FaultImpact {
             applied_ns,
             lasted_ms: (until_ns - applied_ns) / 1_000_000,
             availability: successes.success_ratio(applied_ns, until_ns),
-            first_success: successes.first_success(applied_ns),
-            first_success_worst_client: successes.slowest_first_success(applied_ns),
-            first_success_healed: healed(&|time_ns| successes.first_success(time_ns)),
+            first_success: successes.time_to_first_success(applied_ns),
+            first_success_worst_client: successes.time_until_all_clients_succeed(applied_ns),
+            first_success_healed: healed(&|time_ns| successes.time_to_first_success(time_ns)),
             first_success_healed_worst_client: healed(&|time_ns| {
-                successes.slowest_first_success(time_ns)
+                successes.time_until_all_clients_succeed(time_ns)
             }),
         }
     });
@@ -289,9 +294,9 @@ fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u6
         resolved: injection.resolved.clone(),
         skipped: injection.skipped.clone(),
         bit: injection.bit == Some(true),
-        by_proxy: injection.bite_probe.as_ref().is_some_and(is_probed_by_proxy),
+        by_proxy: injection.bite_probe.as_ref().is_some_and(is_clock_fault_verified_indirectly),
         healed: injection.healed == Some(true),
-        lost: injection.bite_probe.as_ref().map(LossCounts::from_probe).unwrap_or_default(),
+        lost: injection.bite_probe.as_ref().map(UnsyncedDataLoss::from_probe).unwrap_or_default(),
         felt,
     }
 }
@@ -300,5 +305,5 @@ fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u6
 #[doc(hidden)]
 pub use self::{
     FaultImpact as Felt, FaultStats as FaultRow, OutcomeCounts as Outcomes, RunStats as Numbers,
-    SuccessRatio as Share,
+    SuccessRatio as Share, TimeToFirstSuccess as FirstSuccess,
 };

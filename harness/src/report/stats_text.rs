@@ -5,26 +5,30 @@ use squall_checker::sorting::LightSort as _;
 
 use super::evidence::ReportEvidence;
 use super::formatting::{
-    escape_text, format_count, ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
+    escape_text, format_count, format_ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
 };
-use super::stats::{FaultImpact, FaultStats, FirstSuccess, LatencyRow, RunStats};
+use super::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
 use super::table::TextTable;
-use super::{ReportLimits, crash_points};
+use super::{TextReportLimits, crash_points};
 
 /// Maximum length of an operation kind, phase or error name, which may come from another tool.
 const NAME_CHARS_MAX: usize = 20;
 
 /// Formats the statistics, returning one string per output line.
-pub(super) fn stats_lines(
+pub(super) fn format_stats(
     stats: &RunStats,
     evidence: &ReportEvidence,
-    limits: &ReportLimits,
+    limits: &TextReportLimits,
 ) -> Vec<String> {
     let mut lines = latency_lines(&stats.latency);
     lines.extend(fault_lines(&stats.faults, limits));
     lines.extend(evidence.outages.report_lines());
     lines.extend(crash_points::table_lines(&stats.faults));
-    let facts = [error_line(stats), counter_line(stats), network_line(stats)];
+    let facts = [
+        format_error_counts(stats),
+        format_client_and_node_metrics(stats),
+        format_network_metrics(stats),
+    ];
     lines.extend(facts.into_iter().flatten().map(|line| truncate_chars(&line, limits.line_chars)));
     lines
 }
@@ -62,7 +66,7 @@ fn latency_lines(rows: &[LatencyRow]) -> Vec<String> {
     table.to_lines()
 }
 
-fn fault_lines(faults: &[FaultStats], limits: &ReportLimits) -> Vec<String> {
+fn fault_lines(faults: &[FaultStats], limits: &TextReportLimits) -> Vec<String> {
     let applied: Vec<_> =
         faults.iter().filter(|fault| fault.skipped.is_none() && fault.felt.is_some()).collect();
     let mut lines = Vec::new();
@@ -73,9 +77,11 @@ fn fault_lines(faults: &[FaultStats], limits: &ReportLimits) -> Vec<String> {
         for fault in applied.iter().take(limits.faults) {
             let names = [
                 format!("{} {}", fault.id, display_name(&fault.kind)),
-                short_target(fault, limits),
+                format_fault_target(fault, limits),
             ];
-            table.add_row(names.into_iter().chain(fault.felt.iter().flat_map(impact_cells)));
+            table.add_row(
+                names.into_iter().chain(fault.felt.iter().flat_map(format_impact_columns)),
+            );
         }
         lines = table.to_lines();
         lines.extend(omitted_faults_line(applied.len(), limits));
@@ -86,7 +92,7 @@ fn fault_lines(faults: &[FaultStats], limits: &ReportLimits) -> Vec<String> {
         );
     }
     // Remarks go below the table, which they would make too wide.
-    let remarks: Vec<String> = faults.iter().filter_map(remark_line).collect();
+    let remarks: Vec<String> = faults.iter().filter_map(format_fault_problem_line).collect();
     lines.extend(
         remarks.iter().take(limits.faults).map(|line| truncate_chars(line, limits.line_chars)),
     );
@@ -94,61 +100,63 @@ fn fault_lines(faults: &[FaultStats], limits: &ReportLimits) -> Vec<String> {
     lines
 }
 
-fn omitted_faults_line(n_faults: usize, limits: &ReportLimits) -> Option<String> {
+fn omitted_faults_line(n_faults: usize, limits: &TextReportLimits) -> Option<String> {
     let more = n_faults.checked_sub(limits.faults).filter(|more| *more > 0)?;
     Some(format!("… and {}", plural(more as u64, "more fault")))
 }
 
-fn impact_cells(impact: &FaultImpact) -> [String; 5] {
-    let format_pair = |all: FirstSuccess, slowest: FirstSuccess| match (all, slowest) {
-        (FirstSuccess::NothingTried, _) => "-".to_owned(),
-        (FirstSuccess::Never, _) => "never".to_owned(),
+fn format_impact_columns(impact: &FaultImpact) -> [String; 5] {
+    let format_pair = |all: TimeToFirstSuccess, slowest: TimeToFirstSuccess| match (all, slowest) {
+        (TimeToFirstSuccess::NothingTried, _) => "-".to_owned(),
+        (TimeToFirstSuccess::Never, _) => "never".to_owned(),
         (all, slowest) => {
             format!("{} / {}", format_first_success(all), format_first_success(slowest))
         }
     };
     [
-        ms_as_seconds(impact.applied_ns / 1_000_000),
-        ms_as_seconds(impact.lasted_ms),
+        format_ms_as_seconds(impact.applied_ns / 1_000_000),
+        format_ms_as_seconds(impact.lasted_ms),
         percent(impact.availability.ok, impact.availability.attempted),
         format_pair(impact.first_success, impact.first_success_worst_client),
         format_pair(impact.first_success_healed, impact.first_success_healed_worst_client),
     ]
 }
 
-fn format_first_success(first: FirstSuccess) -> String {
+fn format_first_success(first: TimeToFirstSuccess) -> String {
     match first {
-        FirstSuccess::NothingTried => "-".into(),
-        FirstSuccess::AfterMs(time_ms) => format_count(time_ms),
-        FirstSuccess::Never => "never".into(),
+        TimeToFirstSuccess::NothingTried => "-".into(),
+        TimeToFirstSuccess::AfterMs(time_ms) => format_count(time_ms),
+        TimeToFirstSuccess::Never => "never".into(),
     }
 }
 
 /// Describes a fault's resolved target, shortened to fit `limits`.
-fn short_target(fault: &FaultStats, limits: &ReportLimits) -> String {
+fn format_fault_target(fault: &FaultStats, limits: &TextReportLimits) -> String {
     let text = describe_fault_target(&fault.kind, fault.asked.as_ref(), fault.resolved.as_ref());
     truncate_chars(&escape_text(&text), limits.fault_chars)
 }
 
-/// Describes a fault's target followed by any remark, or only the reason if it was skipped.
-pub(super) fn target_with_remark(fault: &FaultStats, limits: &ReportLimits) -> String {
-    match (&fault.skipped, fault_remark(fault)) {
-        (None, Some(remark)) => format!("{}, {remark}", short_target(fault, limits)),
-        (None, None) => short_target(fault, limits),
+/// Formats a fault's target and any problem with it, such as `n1, not healed`. For a skipped fault,
+/// gives only the reason for skipping it.
+pub(super) fn format_target_and_status(fault: &FaultStats, limits: &TextReportLimits) -> String {
+    match (&fault.skipped, describe_fault_problem(fault)) {
+        (None, Some(remark)) => format!("{}, {remark}", format_fault_target(fault, limits)),
+        (None, None) => format_fault_target(fault, limits),
         (Some(_), remark) => {
             truncate_chars(&escape_text(&remark.unwrap_or_default()), limits.fault_chars)
         }
     }
 }
 
-/// Formats a fault's remark, if any, as a line to print below the table.
-fn remark_line(fault: &FaultStats) -> Option<String> {
-    let remark = fault_remark(fault)?;
+/// Formats the problem with a fault, if any, as a line to print below the table.
+fn format_fault_problem_line(fault: &FaultStats) -> Option<String> {
+    let remark = describe_fault_problem(fault)?;
     Some(escape_text(&format!("fault {} ({}): {remark}", fault.id, display_name(&fault.kind))))
 }
 
-/// Returns a remark if the fault was skipped, ineffective, unhealed or verified only indirectly.
-fn fault_remark(fault: &FaultStats) -> Option<String> {
+/// Returns a short note if the fault was skipped, had no effect, was not healed or was verified
+/// only indirectly.
+fn describe_fault_problem(fault: &FaultStats) -> Option<String> {
     Some(match (&fault.skipped, fault.bit, fault.healed) {
         (Some(reason), ..) => format!("skipped: {reason}"),
         (None, false, _) => "no effect".to_owned(),
@@ -158,13 +166,13 @@ fn fault_remark(fault: &FaultStats) -> Option<String> {
     })
 }
 
-/// Describes what a fault targeted, using the first of these forms that applies:
+/// Returns a short label for a fault's target. `request` is the fault as planned, and `resolved` is
+/// the fault with its targets chosen. The label is the first of these that applies:
 ///
-/// - the nodes that joined (`n4 n5`, `n1 by n4`);
-/// - the requested shape, links or failure domain, and the chosen nodes (`isolate-one n3`,
-///   `around n2`, `rack2`, `n1, n3`);
-/// - the number of links, the nodes that went down, or the removed members (`without n2, n3`);
-/// - the whole resolved value.
+/// - for a membership change, the new nodes (`n4 n5`), or a node and its replacement (`n1 by n4`);
+/// - the partition shape or failure domain, and the target nodes (`isolate-one n3`, `rack2`, `n1`);
+/// - the number of links, the stopped nodes, or the removed members (`without n2, n3`);
+/// - all of `resolved`, flattened to text.
 pub(super) fn describe_fault_target(
     kind: &str,
     request: Option<&Value>,
@@ -183,7 +191,7 @@ pub(super) fn describe_fault_target(
         shape.as_str().or_else(|| shape.as_object()?.keys().next().map(String::as_str))
     });
     let resolved = resolved.map(|receipt| receipt.get("resolved").unwrap_or(receipt));
-    let targets = resolved.and_then(target_nodes);
+    let targets = resolved.and_then(format_target_nodes);
     let node = targets.as_deref();
     let joined =
         resolved.and_then(|resolved| resolved.get("state")?.get("joined")).map(flatten_json);
@@ -198,17 +206,18 @@ pub(super) fn describe_fault_target(
         (Some(shape), Some(node)) => format!("{shape} {node}"),
         (Some(one), None) | (None, Some(one)) => one.to_owned(),
         (None, None) => {
-            let several = n_links.or_else(|| resolved.and_then(|resolved| names(resolved, "down")));
-            let several =
-                several.or_else(|| Some(format!("without {}", names(resolved?, "removed")?)));
+            let several = n_links
+                .or_else(|| resolved.and_then(|resolved| format_node_list(resolved, "down")));
+            let several = several
+                .or_else(|| Some(format!("without {}", format_node_list(resolved?, "removed")?)));
             several.or_else(|| resolved.map(flatten_json)).unwrap_or_else(|| "?".into())
         }
     }
 }
 
 /// Lists the chosen nodes, such as `n1, n3`. Older histories have a single `node` field instead.
-fn target_nodes(resolved: &Value) -> Option<String> {
-    let chosen = resolved.get("nodes").or_else(|| resolved.get("node"))?;
+fn format_target_nodes(resolved_fault: &Value) -> Option<String> {
+    let chosen = resolved_fault.get("nodes").or_else(|| resolved_fault.get("node"))?;
     let nodes: Vec<&str> = match chosen {
         Value::Array(nodes) => nodes.iter().filter_map(Value::as_str).collect(),
         node => node.as_str().into_iter().collect(),
@@ -216,9 +225,9 @@ fn target_nodes(resolved: &Value) -> Option<String> {
     (!nodes.is_empty()).then(|| nodes.join(", "))
 }
 
-/// Lists the nodes in the array `field` of a resolved fault's state, such as `n1, n3`.
-fn names(resolved: &Value, field: &str) -> Option<String> {
-    let named = resolved.get("state")?.get(field)?.as_array()?;
+/// Formats the JSON array `resolved_fault.state[field]` as a list of nodes, such as `n1, n3`.
+fn format_node_list(resolved_fault: &Value, field: &str) -> Option<String> {
+    let named = resolved_fault.get("state")?.get(field)?.as_array()?;
     let nodes: Vec<&str> = named.iter().filter_map(Value::as_str).collect();
     (!nodes.is_empty()).then(|| nodes.join(", "))
 }
@@ -240,7 +249,7 @@ fn flatten_json(value: &Value) -> String {
     }
 }
 
-fn error_line(stats: &RunStats) -> Option<String> {
+fn format_error_counts(stats: &RunStats) -> Option<String> {
     const ERRORS_MAX: usize = 6;
     let shown_errors: Vec<String> = stats
         .errors
@@ -252,20 +261,20 @@ fn error_line(stats: &RunStats) -> Option<String> {
     (!shown_errors.is_empty()).then(|| format!("errors: {}{more}", shown_errors.join(", ")))
 }
 
-fn counter_line(stats: &RunStats) -> Option<String> {
+fn format_client_and_node_metrics(stats: &RunStats) -> Option<String> {
     let mut facts: Vec<String> = stats
         .clients
         .iter()
         .map(|(counter, value)| format!("{} {}", display_name(counter), format_count(*value)))
         .collect();
-    if let Some((node, depth)) = stats.worst_node("queue_depth_max") {
+    if let Some((node, depth)) = stats.node_with_highest_count("queue_depth_max") {
         facts.push(format!(
             "longest request queue {} ({})",
             format_count(depth),
             display_name(node)
         ));
     }
-    if let Some((node, time_us)) = stats.worst_node("slowest_fsync_us") {
+    if let Some((node, time_us)) = stats.node_with_highest_count("slowest_fsync_us") {
         facts.push(format!("slowest fsync {} ms ({})", us_as_millis(time_us), display_name(node)));
     }
     if stats.worst_stall_ms > 0 {
@@ -275,7 +284,7 @@ fn counter_line(stats: &RunStats) -> Option<String> {
 }
 
 /// Formats the TCP retransmits and packet drops of every node, highest first.
-fn network_line(stats: &RunStats) -> Option<String> {
+fn format_network_metrics(stats: &RunStats) -> Option<String> {
     let per_node = |counter: &str| {
         let mut values: Vec<(&String, u64)> = stats
             .nodes

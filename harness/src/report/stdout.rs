@@ -41,7 +41,7 @@ pub fn print_note(text: &str) {
     let _ = anstream::stderr().lock().write_all(lines.as_bytes());
 }
 
-/// Whether this process is a `squall run` without `--verbose`.
+/// Whether output is limited to the essentials, as it is for `squall run` without `--verbose`.
 static IS_BRIEF: AtomicBool = AtomicBool::new(false);
 
 /// Limits the output of this process to the verdict and what the reader must act on.

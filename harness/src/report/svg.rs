@@ -19,12 +19,15 @@ pub(crate) fn coord(value: f64) -> String {
 }
 
 pub(crate) fn rect(x: f64, y: f64, width: f64, height: f64, class: &str) -> Markup {
-    html! { rect x=(coord(x)) y=(coord(y)) width=(coord(width)) height=(coord(height)) class=(class) {} }
+    html! {
+        rect x=(coord(x)) y=(coord(y)) width=(coord(width)) height=(coord(height)) class=(class) {}
+    }
 }
 
 pub(crate) fn rounded_rect([x, y, width, height]: [f64; 4], radius: f64, class: &str) -> Markup {
     html! {
-        rect x=(coord(x)) y=(coord(y)) width=(coord(width)) height=(coord(height)) rx=(coord(radius)) class=(class) {}
+        rect x=(coord(x)) y=(coord(y)) width=(coord(width)) height=(coord(height))
+            rx=(coord(radius)) class=(class) {}
     }
 }
 

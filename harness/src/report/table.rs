@@ -9,12 +9,15 @@ pub(crate) struct TextTable {
 }
 
 impl TextTable {
-    /// Creates a table whose first `n_names` columns are left-aligned.
+    /// Creates a table whose first `n_left_aligned` columns are left-aligned.
     pub(crate) fn new<'a>(
-        n_names: usize,
+        n_left_aligned: usize,
         headings: impl IntoIterator<Item = &'a str>,
     ) -> TextTable {
-        TextTable { rows: vec![headings.into_iter().map(str::to_owned).collect()], n_names }
+        TextTable {
+            rows: vec![headings.into_iter().map(str::to_owned).collect()],
+            n_names: n_left_aligned,
+        }
     }
 
     /// Adds a row with a cell for each heading.

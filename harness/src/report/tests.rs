@@ -5,12 +5,12 @@ pub(super) mod fixture;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use squall_checker::check::AvailableTraces;
+use squall_checker::check::NodeTraceAvailability;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
-use super::hints::{self, CompletedCommand};
-use super::stats::FirstSuccess;
+use super::hints::{self, ReportingSubcommand};
+use super::stats::TimeToFirstSuccess;
 use super::{Report, WitnessLocation};
 use crate::results::RunDirectory;
 use fixture::RunFixture;
@@ -18,7 +18,7 @@ use fixture::RunFixture;
 fn build_report(fixture: &RunFixture) -> Report {
     Report::from_history(
         &History::read(fixture.to_jsonl().as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&NodeTraces::default()),
+        NodeTraceAvailability::AtHand(&NodeTraces::default()),
     )
 }
 
@@ -32,11 +32,11 @@ fn terminal_output(fixture: &RunFixture) -> String {
     let witness_at = WitnessLocation::in_run_dir(&run_dir);
     let hints = hints::format_hints(
         &report,
-        CompletedCommand::Run,
+        ReportingSubcommand::Run,
         &run_dir.display_path(),
         Some(&run_dir),
     );
-    let text = format!("{}{}{hints}", report.verdict_text(&witness_at), report.numbers_text());
+    let text = format!("{}{}{hints}", report.verdict_text(&witness_at), report.statistics_text());
     let run = run_dir.root().to_str().unwrap();
     strip_styles(&text)
         .replace(run, "results/RUN")
@@ -67,7 +67,7 @@ fn the_default_output_fits_on_one_screen_and_keeps_the_verdict_and_its_cause() {
         let results = tempfile::tempdir_in("/tmp").unwrap();
         let run_dir = RunDirectory::create(results.path(), "quorum", 7).unwrap();
         let link = "\nreport: report.html#why\n";
-        let text = strip_styles(&build_report(fixture).brief_text(
+        let text = strip_styles(&build_report(fixture).terminal_summary(
             &WitnessLocation::in_run_dir(&run_dir),
             &run_dir,
             link,
@@ -137,7 +137,7 @@ fn an_invalid_file_without_a_run_directory_prints_its_witness_inline() {
     let text = report.verdict_text(&WitnessLocation::Inline);
     let hints = hints::format_hints(
         &report,
-        CompletedCommand::Check { numbers: false },
+        ReportingSubcommand::Check { numbers: false },
         Path::new("my file.jsonl"),
         None,
     );
@@ -213,18 +213,20 @@ fn a_history_from_another_tool() {
 {"index":2,"time":3,"type":"invoke","process":0,"f":"read","key":"x","value":null}
 {"index":3,"time":4,"type":"info","process":0,"f":"read","key":"x","value":null,"error":"timeout"}
 "#;
-    let report =
-        Report::from_history(&History::read(text.as_bytes()).unwrap(), AvailableTraces::Missing);
+    let report = Report::from_history(
+        &History::read(text.as_bytes()).unwrap(),
+        NodeTraceAvailability::Missing,
+    );
     let hints = hints::format_hints(
         &report,
-        CompletedCommand::Check { numbers: true },
+        ReportingSubcommand::Check { numbers: true },
         Path::new("x.jsonl"),
         None,
     );
     insta::assert_snapshot!(strip_styles(&format!(
         "{}\n{}\n{hints}",
         report.verdict_text(&WitnessLocation::Inline),
-        report.numbers_text()
+        report.statistics_text()
     )));
 }
 
@@ -263,8 +265,10 @@ fn the_files_of_a_run_follow_from_its_history_alone() {
     assert_eq!(files, build_report(&fixture).files());
     let (witness, history) = files.witness.expect("a violation has a witness");
     assert!(!witness.is_empty());
-    let again =
-        Report::from_history(&History::read(history.as_bytes()).unwrap(), AvailableTraces::Missing);
+    let again = Report::from_history(
+        &History::read(history.as_bytes()).unwrap(),
+        NodeTraceAvailability::Missing,
+    );
     assert_eq!(again.exit_code(), 1, "the witness is itself a history that breaks the rule");
     let verdict: Value = serde_json::from_str(&files.verdict).unwrap();
     assert_eq!(
@@ -285,7 +289,7 @@ fn the_first_success_counts_only_operations_invoked_after_the_fault() {
     // The fault is injected at 1501 ms, during an operation. Client 0's next operation fails, and
     // the one after that succeeds.
     let impact = numbers.faults[0].felt.unwrap();
-    assert_eq!(impact.first_success, FirstSuccess::AfterMs(fixture::FIRST_SUCCESS_MS));
+    assert_eq!(impact.first_success, TimeToFirstSuccess::AfterMs(fixture::FIRST_SUCCESS_MS));
     assert!(impact.first_success_worst_client > impact.first_success, "{impact:?}");
     assert!(impact.availability.ok < impact.availability.attempted, "{impact:?}");
     assert_eq!(
@@ -308,7 +312,7 @@ fn quantiles_are_of_successes_only_and_exact_to_a_thousandth() {
     }
     let numbers = Report::from_history(
         &History::read(text.as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&NodeTraces::default()),
+        NodeTraceAvailability::AtHand(&NodeTraces::default()),
     )
     .numbers;
     let [row] = numbers.latency.as_slice() else { panic!("{:?}", numbers.latency) };
@@ -330,7 +334,7 @@ fn a_file_of_a_thousand_kinds_gets_a_bounded_table() {
     }
     let numbers = Report::from_history(
         &History::read(text.as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&NodeTraces::default()),
+        NodeTraceAvailability::AtHand(&NodeTraces::default()),
     )
     .numbers;
     assert_eq!(numbers.latency.len(), 201);

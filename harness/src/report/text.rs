@@ -18,23 +18,24 @@ use super::formatting::{
     escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
 };
 use super::stats::{FaultStats, RunStats};
-use super::{Report, ReportLimits, WitnessLocation, account, known_bugs, losses};
+use super::{Report, TextReportLimits, WitnessLocation, account, known_bugs, losses};
 use crate::systems::program::TestedProgram;
 
-/// Maximum lines of a witness printed inline, when it has no file: six operations with
-/// explanations.
+/// Maximum number of lines of a witness to print when it was not saved to a file. This fits six
+/// operations with their explanations.
 const WITNESS_LINES_MAX: usize = 24;
 
 /// Maximum length of the last line of a finding's evidence on a terminal, in characters.
 const LAST_LINE_CHARS: usize = 4_000;
-/// A finding's message often ends with its conclusion, so it gets more room than other lines.
+/// Number of characters allowed for a finding's message. It gets more room than other lines,
+/// because it often ends with its conclusion.
 const MESSAGE_CHARS: usize = 320;
 
 /// Formats the run's description, its outcome counts and the verdict with its evidence.
 pub(super) fn format_verdict(
     report: &Report,
     witness_at: &WitnessLocation,
-    limits: &ReportLimits,
+    limits: &TextReportLimits,
 ) -> String {
     verdict_paragraphs(report, witness_at, limits)
         .into_iter()
@@ -42,11 +43,12 @@ pub(super) fn format_verdict(
         .collect()
 }
 
-/// Returns the text of [`format_verdict`] as paragraphs from which the brief output can choose.
+/// Formats the run's description, outcome counts and verdict as paragraphs, each rated by
+/// importance so that brief output can omit some.
 pub(super) fn verdict_paragraphs(
     report: &Report,
     witness_at: &WitnessLocation,
-    limits: &ReportLimits,
+    limits: &TextReportLimits,
 ) -> Vec<ReportParagraph> {
     let mut paragraphs = Vec::new();
     let mut add = |importance: ParagraphImportance, lines: &[String]| {
@@ -70,7 +72,7 @@ pub(super) fn verdict_paragraphs(
         );
     }
     add(ParagraphImportance::Context, &[format!("  {}", describe_outcomes(&report.numbers))]);
-    if header.is_some_and(describes_a_run) || !report.numbers.faults.is_empty() {
+    if header.is_some_and(has_run_metadata) || !report.numbers.faults.is_empty() {
         let faults = describe_faults(&report.numbers.faults, &report.objects.evidence.refusals);
         add(
             ParagraphImportance::Context,
@@ -80,7 +82,7 @@ pub(super) fn verdict_paragraphs(
     add(ParagraphImportance::Verdict, &[headline(report, limits)]);
     add(
         ParagraphImportance::Background,
-        valid_verdict_explanation(report).map(str::to_owned).as_slice(),
+        linearizability_explanation(report).map(str::to_owned).as_slice(),
     );
     let decisive = result.findings.first().map(|it| evidence_lines(it, limits)).unwrap_or_default();
     for (index, line) in decisive.iter().enumerate() {
@@ -108,13 +110,13 @@ pub(super) fn verdict_paragraphs(
             add(ParagraphImportance::LikelyCause, &[format!("  {lost}")]);
         }
     }
-    if let Some(account) = &report.objects.evidence.account {
+    if let Some(account) = &report.objects.evidence.run_evidence {
         let importance = if is_valid {
             ParagraphImportance::KeyEvidence
         } else {
             ParagraphImportance::VerboseOnly
         };
-        add(importance, &[format!("  observed: {}", account::evidence_summary(account))]);
+        add(importance, &[format!("  observed: {}", account::summarize_run_evidence(account))]);
     }
     for note in &result.notes {
         add(ParagraphImportance::Note, &[format!("  note: {}", escape_text(note))]);
@@ -138,16 +140,17 @@ pub(super) fn join_after_blank_line(lines: &[String]) -> String {
     if lines.is_empty() { String::new() } else { format!("\n{}", join_lines(lines)) }
 }
 
-/// Returns whether `header` describes a run, rather than only how to parse another tool's history.
-fn describes_a_run(header: &HistoryHeader) -> bool {
-    header.describes_run()
+/// Returns whether `header` has details of a test run, such as the system or the number of clients.
+/// The header of another tool's history may have only parsing settings.
+fn has_run_metadata(header: &HistoryHeader) -> bool {
+    header.has_nodes_or_faults()
         || header.clients > 0
         || !(header.run.is_empty() && header.system.is_empty())
 }
 
 /// Describes what was run, such as `quorum N=3 R=1 W=1, 5 nodes, register, 10 clients, seed 7`.
 fn describe_run(header: Option<&HistoryHeader>, stats: &RunStats) -> String {
-    let Some(header) = header.filter(|header| describes_a_run(header)) else {
+    let Some(header) = header.filter(|header| has_run_metadata(header)) else {
         let kinds: Vec<String> = stats.kinds.iter().take(5).map(|kind| escape_text(kind)).collect();
         return format!(
             "history from another tool; operation types: {}",
@@ -211,10 +214,10 @@ pub(super) fn describe_faults(rows: &[FaultStats], refusals: &BTreeMap<u64, Stri
     )
 }
 
-fn headline(report: &Report, limits: &ReportLimits) -> String {
+fn headline(report: &Report, limits: &TextReportLimits) -> String {
     let result = &report.judgement;
     let message = result
-        .decisive_finding()
+        .most_severe_finding()
         .map_or_else(|| "nothing to check".into(), |finding| format_finding(finding, limits));
     if result.interrupted && result.verdict != Verdict::Invalid {
         let style = Style::new().bold();
@@ -227,11 +230,11 @@ fn headline(report: &Report, limits: &ReportLimits) -> String {
 
 /// Explains linearizability in plain language if the verdict is valid and the objects are
 /// registers.
-fn valid_verdict_explanation(report: &Report) -> Option<&'static str> {
+fn linearizability_explanation(report: &Report) -> Option<&'static str> {
     let result = &report.judgement;
     let is_linearizable = result.verdict == Verdict::Valid
         && !result.interrupted
-        && result.decisive_finding().is_some_and(|finding| finding.rule == "linearizability");
+        && result.most_severe_finding().is_some_and(|finding| finding.rule == "linearizability");
     (is_linearizable && result.examination.model.is_register())
         .then_some("  every operation appears to take effect atomically, in real-time order")
 }
@@ -246,8 +249,9 @@ fn verdict_style(verdict: Verdict) -> Style {
     color.on_default().bold()
 }
 
-/// Formats a finding on one line. The class is named unless it is safety, which readers assume.
-fn format_finding(finding: &RuleFinding, limits: &ReportLimits) -> String {
+/// Formats a finding on one line, prefixed with its violation class, such as liveness. Safety
+/// violations get no prefix, since they are the usual case.
+fn format_finding(finding: &RuleFinding, limits: &TextReportLimits) -> String {
     let message = printable(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
     match finding.class {
         None | Some(ViolationClass::Safety) => message,
@@ -255,9 +259,10 @@ fn format_finding(finding: &RuleFinding, limits: &ReportLimits) -> String {
     }
 }
 
-/// Formats a finding's evidence within `limits`. The last line is always kept and rarely shortened,
-/// because in a node's log it usually states the cause.
-fn evidence_lines(finding: &RuleFinding, limits: &ReportLimits) -> Vec<String> {
+/// Formats a finding's evidence, such as an excerpt from a node's log, truncated to `limits`. The
+/// last line usually states the cause, so it is always included and may be much longer than the
+/// others.
+fn evidence_lines(finding: &RuleFinding, limits: &TextReportLimits) -> Vec<String> {
     let Some((last, others)) = finding.evidence.split_last() else { return Vec::new() };
     // Never replace just one line with the "more lines" marker.
     let n_shown = if others.len() <= limits.evidence { others.len() } else { limits.evidence - 1 };
@@ -271,7 +276,7 @@ fn evidence_lines(finding: &RuleFinding, limits: &ReportLimits) -> Vec<String> {
 fn witness_lines(
     witness: &LinearizabilityWitness,
     at: &WitnessLocation,
-    limits: &ReportLimits,
+    limits: &TextReportLimits,
 ) -> Vec<String> {
     let size = plural(witness.operations.len() as u64, "operation");
     let head = if witness.is_smallest() { "minimal counterexample" } else { "counterexample" };
@@ -295,15 +300,15 @@ fn witness_lines(
     }
 }
 
-/// Formats the findings after the decisive one, most severe first. The full report adds their
-/// evidence.
-fn other_finding_lines(findings: &[RuleFinding], limits: &ReportLimits) -> Vec<String> {
+/// Formats all findings except the first, which decided the verdict, most severe first. Their
+/// evidence is included only in the full report.
+fn other_finding_lines(findings: &[RuleFinding], limits: &TextReportLimits) -> Vec<String> {
     let others = findings.iter().skip(1);
     let n_others = others.len();
     let mut lines = Vec::new();
     for finding in others.take(limits.findings) {
         lines.push(format!("  {}: {}", finding.verdict, format_finding(finding, limits)));
-        if *limits == ReportLimits::FULL {
+        if *limits == TextReportLimits::FULL {
             lines.extend(
                 evidence_lines(finding, limits).into_iter().map(|line| format!("  {line}")),
             );

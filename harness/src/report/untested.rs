@@ -11,8 +11,8 @@ use super::Report;
 use super::hints::shell_quote_path;
 use crate::plan::{MIXED, PLAN_FIELD};
 
-/// Faults that every store eventually meets: a display name, and the fault kinds that each cover
-/// it.
+/// Faults that every store should be tested against, as `(display name, fault kinds)`. An entry
+/// counts as tested if the run included any one of its kinds.
 const COMMON_FAULTS: [(&str, &[&str]); 3] = [
     ("partitions", &["partition"]),
     ("node crashes", &["kill"]),
@@ -27,7 +27,8 @@ pub(super) struct UntestedFeatures {
     pub(super) command: String,
 }
 
-/// Returns `None` if nothing is missing, or if this is not a valid run of a cluster file.
+/// Returns the workloads and faults that a run did not test, or `None` if there are none. This
+/// applies only to runs of a cluster file with a valid verdict; any other run gives `None`.
 pub(super) fn find_untested(report: &Report) -> Option<UntestedFeatures> {
     let header = report.header.as_ref().filter(|_| report.judgement.verdict == Verdict::Valid)?;
     let plan = header.extra.get(PLAN_FIELD)?;
@@ -63,14 +64,14 @@ pub(super) fn find_untested(report: &Report) -> Option<UntestedFeatures> {
     if !kinds.is_empty() {
         args.push(format!("--faults {}", kinds.join(",")));
     }
-    let file = cluster_file_arg(settings);
+    let file = quoted_cluster_file_path(settings);
     let command = format!("squall run {file} {}", args.join(" "));
     (!what.is_empty()).then(|| UntestedFeatures { names: what.join(", "), command })
 }
 
-/// Returns the cluster file's path as a shell argument. A `squall.toml` is named after its
-/// directory.
-fn cluster_file_arg(settings: &Value) -> String {
+/// Returns the cluster file's path, quoted for a shell. The file is `<name>.toml`, or `squall.toml`
+/// if the cluster takes its name from the directory.
+fn quoted_cluster_file_path(settings: &Value) -> String {
     let dir = Path::new(settings["files"].as_str().unwrap_or_default());
     let name = settings["name"].as_str().unwrap_or_default();
     let own = dir.join(format!("{name}.toml"));
@@ -83,7 +84,7 @@ fn cluster_file_arg(settings: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use squall_checker::check::AvailableTraces;
+    use squall_checker::check::NodeTraceAvailability;
     use squall_checker::history::History;
     use squall_checker::trace::NodeTraces;
 
@@ -99,7 +100,7 @@ mod tests {
         story.header[PLAN_FIELD] = plan.clone();
         let history = History::read(story.to_jsonl().as_bytes()).unwrap();
         let report =
-            Report::from_history(&history, AvailableTraces::AtHand(&NodeTraces::default()));
+            Report::from_history(&history, NodeTraceAvailability::AtHand(&NodeTraces::default()));
         find_untested(&report).map(|untried| (untried.names, untried.command))
     }
 

@@ -4,11 +4,11 @@
 use squall_checker::check::CheckResult;
 use squall_checker::transactions::IsolationReport;
 
-/// Returns the start and end of the violation that decided the verdict, on the history's time axis.
-/// Returns `None` if there is no violation or its time is unknown.
+/// Returns the start and end time of the violation that made the history invalid. Both are history
+/// timestamps in nanoseconds. Returns `None` if there is no violation or its time is unknown.
 pub(crate) fn violation_span_ns(result: &CheckResult) -> Option<(u64, u64)> {
     let violating =
-        result.decisive_finding()?.neighbourhood.iter().flat_map(|around| &around.events);
+        result.most_severe_finding()?.neighbourhood.iter().flat_map(|around| &around.events);
     let violating = violating.filter(|event| event.breaks);
     let times = violating.map(|event| u64::try_from(event.time_ns).unwrap_or(0));
     if let Some(from_ns) = times.clone().min() {

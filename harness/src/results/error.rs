@@ -71,7 +71,7 @@ impl ResultsError {
 
     /// Returns whether the user gave an unusable path (exit 254), as opposed to a machine failure
     /// (exit 255).
-    pub fn is_usage(&self) -> bool {
+    pub fn is_usage_error(&self) -> bool {
         !matches!(self, ResultsError::Io { .. })
     }
 
@@ -106,7 +106,7 @@ impl ResultsError {
 
 /// Converts a [`ResultsError`] for reporting: as a usage error if different arguments can fix it.
 pub(crate) fn results_error_to_anyhow(error: ResultsError) -> anyhow::Error {
-    if error.is_usage() {
+    if error.is_usage_error() {
         usage(error.to_string(), error.hint())
     } else {
         anyhow::Error::new(error).context("cannot use the results directory")

@@ -19,8 +19,9 @@ const ETCD_WATCH_FILE: &str = "watch.json";
 /// Search depth needed to reach `store/TEST/TIME/history.edn`.
 const DEPTH_MAX: usize = 3;
 
-/// Finds the history in `dir`: a file, or `dir` itself if its [`history_files`] form one history.
-/// Among several tests, it picks the latest.
+/// Returns the path of the history in another tool's output directory. For Jepsen, this is the
+/// history file of the latest test. For an etcd robustness report, which has one file per client,
+/// it is `dir` itself.
 pub(super) fn find_history(dir: &Path) -> Option<PathBuf> {
     if !etcd_operation_files(dir).is_empty() {
         return Some(dir.to_path_buf());
@@ -37,8 +38,10 @@ pub(super) fn find_history(dir: &Path) -> Option<PathBuf> {
         .max_by_key(|path| path.parent().and_then(Path::file_name).map(ToOwned::to_owned))
 }
 
-/// Returns the files that together form the history at `path`. One etcd client's file is checked
-/// with those of all other clients, because it reads their writes.
+/// Returns the files that make up the history at `path`, which is usually just `path`.
+///
+/// An etcd robustness report has one file per client. If `path` is the report or one of those
+/// files, all are returned, because clients read each other's writes.
 pub fn history_files(path: &Path) -> Vec<PathBuf> {
     let report = if path.is_dir() {
         Some(path)

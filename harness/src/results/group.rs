@@ -18,12 +18,14 @@ pub(crate) fn classify_failure(system: &str, saved: &SavedVerdict) -> Option<(St
     Some((group_name(system, rule, message), format!("{message}{observed}")))
 }
 
-/// Returns the name of the group for violations of `rule` with this message.
+/// Returns the name under which duplicate failures are grouped, `system: rule: message`. Numbers
+/// and quoted names in the message are replaced by placeholders.
 pub(crate) fn group_name(system: &str, rule: &str, message: &str) -> String {
-    format!("{system}: {rule}: {}", normalized(message))
+    format!("{system}: {rule}: {}", normalize_message(message))
 }
 
-/// Names of transaction anomalies, which are the same in every release.
+/// Names of transaction anomalies as they appear in violation messages. They never change between
+/// Squall releases, so they can identify a failure.
 const ANOMALIES: [&str; 15] = [
     "lost update",
     "aborted read",
@@ -45,8 +47,9 @@ const ANOMALIES: [&str; 15] = [
 /// Prefixes of a program's own fatal error message, as quoted in a crash finding.
 const FATAL_PREFIXES: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
 
-/// Returns the part of a group name that survives rewording between releases: the system, the rule,
-/// and the anomaly type or crash location.
+/// Shortens the name of a group of duplicate failures to an ID that stays the same when a Squall
+/// release rewords its messages. The ID has the system, the rule, and the anomaly type or crash
+/// location.
 pub(crate) fn stable_group_id(group: &str) -> String {
     let mut parts = group.splitn(3, ": ");
     let (Some(system), Some(rule), Some(message)) = (parts.next(), parts.next(), parts.next())
@@ -54,7 +57,7 @@ pub(crate) fn stable_group_id(group: &str) -> String {
         return group.to_owned();
     };
     let detail = match rule {
-        "crash" => location(message),
+        "crash" => crash_signature(message),
         _ => ANOMALIES.into_iter().find(|name| message.contains(name)),
     };
     let detail = detail.map(|detail| format!(": {detail}")).unwrap_or_default();
@@ -62,7 +65,7 @@ pub(crate) fn stable_group_id(group: &str) -> String {
 }
 
 /// Extracts a crash's source location, or else its fatal message, or else its signal name.
-fn location(message: &str) -> Option<&str> {
+fn crash_signature(message: &str) -> Option<&str> {
     let mut tokens = message.split([' ', ',', ';', '(', ')']);
     let is_location = |word: &&str| word.contains(['/', '.']) && word.contains(':');
     let place = tokens.clone().find(is_location).map(|word| word.trim_end_matches(':'));
@@ -80,7 +83,7 @@ fn location(message: &str) -> Option<&str> {
 
 /// Replaces the numbers and quoted names in `message`, which differ between runs, with
 /// placeholders.
-pub(crate) fn normalized(message: &str) -> String {
+pub(crate) fn normalize_message(message: &str) -> String {
     let mut shape = String::new();
     let (mut is_quoted, mut is_option, mut is_location) = (false, false, false);
     for (at, char) in message.char_indices() {
@@ -120,8 +123,8 @@ pub(crate) fn normalized(message: &str) -> String {
     tokens.collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the singular of a noun, so that counts do not split a group. Units such as `ms` are
-/// kept.
+/// Converts a plural noun to the singular, so that `1 read` and `2 reads` count as the same failure
+/// message. Units such as `ms` are unchanged.
 fn singular(word: &str) -> Cow<'_, str> {
     let (noun, rest) =
         word.split_at(word.find(|char: char| !char.is_alphabetic()).unwrap_or(word.len()));
@@ -139,7 +142,7 @@ mod tests {
     use squall_checker::verdict::Verdict;
 
     use super::*;
-    use crate::results::saved_verdict::{SavedNeighbourhood, SavedTraceEvent};
+    use crate::results::saved_verdict::{SavedTraceEvent, SavedTraceExcerpt};
 
     fn group(rule: &str, message: &str) -> Option<String> {
         let finding = |rule: &str, verdict, message: &str| SavedFinding {
@@ -181,7 +184,7 @@ mod tests {
             class: None,
             message: message.into(),
             evidence: Vec::new(),
-            neighbourhood: time_ns.map(|time_ns| SavedNeighbourhood {
+            neighbourhood: time_ns.map(|time_ns| SavedTraceExcerpt {
                 events: vec![SavedTraceEvent { time_ns, breaks: true }],
             }),
         };
@@ -245,7 +248,7 @@ mod tests {
     fn the_names_of_options_stay_in_a_message() {
         let message = "2 operations after `k1`, but 50 are needed; use a longer `--time`";
         assert_eq!(
-            normalized(message),
+            normalize_message(message),
             "# operation after …, but # are needed; use a longer `--time`"
         );
     }

@@ -9,7 +9,7 @@ use super::{LATEST, ResultsError, RunDirectory};
 /// An input of `squall check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckInput {
-    /// A run directory, including the nodes' traces.
+    /// The output directory of a Squall run. Besides the history, it has the nodes' trace files.
     Folder(RunDirectory),
     /// A lone history file. No results are written beside it, and trace rules cannot be checked.
     File(PathBuf),
@@ -17,7 +17,7 @@ pub enum CheckInput {
 
 impl CheckInput {
     /// Returns the path of the history to check.
-    pub fn history(&self) -> PathBuf {
+    pub fn history_path(&self) -> PathBuf {
         match self {
             CheckInput::Folder(run_dir) => run_dir.history(),
             CheckInput::File(path) => path.clone(),

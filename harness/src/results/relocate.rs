@@ -43,7 +43,9 @@ impl RunDirectory {
             if renamed != text
                 && let Err(error) = super::store::write_atomically(&path, &renamed)
             {
-                tracing::warn!(%error, "cannot update the paths in a report after moving its run directory");
+                tracing::warn!(
+                    %error, "cannot update the paths in a report after moving its run directory"
+                );
             }
         }
     }

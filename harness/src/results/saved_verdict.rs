@@ -15,12 +15,12 @@ use crate::results::{self, LATEST, RunDirectory};
 pub(crate) struct SavedVerdict {
     pub(crate) verdict: Verdict,
     pub(crate) findings: Vec<SavedFinding>,
-    /// Start and end of the violation that decided the verdict, if known.
+    /// Start and end, in nanoseconds, of the violation that made the run fail; `None` if unknown.
     #[serde(default)]
     pub(crate) broke_ns: Option<(u64, u64)>,
 }
 
-/// A checker finding, as read from `verdict.json`.
+/// The result of one checker rule, as read from `verdict.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct SavedFinding {
     pub(crate) rule: String,
@@ -31,14 +31,16 @@ pub(crate) struct SavedFinding {
     pub(crate) message: String,
     #[serde(default)]
     pub(crate) evidence: Vec<String>,
-    /// The trace events around the violation, if the nodes wrote traces.
+    /// The events that the nodes logged just before and after the violation; `None` if they wrote
+    /// no trace files.
     #[serde(default)]
-    pub(crate) neighbourhood: Option<SavedNeighbourhood>,
+    pub(crate) neighbourhood: Option<SavedTraceExcerpt>,
 }
 
-/// The trace events around a saved finding, reduced to what dates the violation.
+/// The node events around a violation, as read from `verdict.json`. Only the fields that tell when
+/// the violation happened are loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(crate) struct SavedNeighbourhood {
+pub(crate) struct SavedTraceExcerpt {
     pub(crate) events: Vec<SavedTraceEvent>,
 }
 
@@ -46,7 +48,7 @@ pub(crate) struct SavedNeighbourhood {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct SavedTraceEvent {
     pub(crate) time_ns: i64,
-    /// Whether the event violates the rule.
+    /// Whether this event is part of the violation, rather than context around it.
     pub(crate) breaks: bool,
 }
 
@@ -82,12 +84,14 @@ impl SavedVerdict {
 }
 
 impl SavedFinding {
-    /// Returns whether the finding comes from node traces, which third-party stores do not write.
+    /// Returns whether the rule checks the nodes' internal event traces rather than the client
+    /// history. Third-party stores write no such traces.
     pub(crate) fn is_from_traces(&self) -> bool {
         self.rule.starts_with("trace")
     }
 
-    /// Returns the node's last log line if this finding is a failed startup, before any fault.
+    /// If this finding says that a node failed to start at the beginning of the run, returns that
+    /// node's last log line.
     pub(crate) fn startup_failure(&self) -> Option<&str> {
         let is_startup = self.rule == "readiness" && self.verdict == Verdict::HarnessError;
         let line = self.evidence.last().filter(|_| is_startup)?;
@@ -103,7 +107,7 @@ impl SavedFinding {
 }
 
 /// Reads the one-sentence summary of a run's witness, if it has one.
-pub(crate) fn read_witness_sentence(run_dir: &RunDirectory) -> Option<String> {
+pub(crate) fn read_witness_summary(run_dir: &RunDirectory) -> Option<String> {
     let verdict: Value = codec::from_json(&fs::read_to_string(run_dir.verdict()).ok()?).ok()?;
     verdict["witness"]["sentence"].as_str().map(str::to_owned)
 }
@@ -112,7 +116,7 @@ pub(crate) fn read_witness_sentence(run_dir: &RunDirectory) -> Option<String> {
 pub(crate) const OUTPUT_FILE: &str = "says.txt";
 
 /// Returns the last `error:` line in [`OUTPUT_FILE`], which explains why a run has no verdict.
-pub(crate) fn read_last_error(out_dir: &Path) -> String {
+pub(crate) fn read_last_error_line(out_dir: &Path) -> String {
     let output = fs::read_to_string(out_dir.join(OUTPUT_FILE)).unwrap_or_default();
     let error = output.lines().rev().find(|line| line.starts_with("error:"));
     error.unwrap_or_default().to_owned()

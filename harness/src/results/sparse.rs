@@ -57,11 +57,12 @@ fn punch_holes_in_file(file: &File, length: u64) -> io::Result<()> {
 }
 
 fn punch_zero_chunks(file: &File, from: u64, to: u64) -> io::Result<()> {
-    let mut chunk = vec![0; usize::try_from(CHUNK_BYTES).expect("it is small")];
+    let mut chunk = vec![0; usize::try_from(CHUNK_BYTES).expect("the chunk size fits in usize")];
     let mut offset = from;
     while offset < to {
         let end = (offset / CHUNK_BYTES * CHUNK_BYTES + CHUNK_BYTES).min(to);
-        let bytes = &mut chunk[..usize::try_from(end - offset).expect("it is within a piece")];
+        let bytes =
+            &mut chunk[..usize::try_from(end - offset).expect("the length is at most one chunk")];
         file.read_exact_at(bytes, offset)?;
         if bytes.iter().all(|byte| *byte == 0) {
             punch_hole(file, offset, end)?;

@@ -64,9 +64,9 @@ impl RunDirectory {
     ///
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
-    pub fn write_page(&self, page: &RenderedReport) -> Result<(), ResultsError> {
-        write_atomically(&self.report_data(), &page.json)?;
-        write_atomically(&self.report_page(), &page.html)
+    pub fn write_html_and_json_report(&self, report: &RenderedReport) -> Result<(), ResultsError> {
+        write_atomically(&self.report_data(), &report.json)?;
+        write_atomically(&self.report_page(), &report.html)
     }
 
     /// Writes the binary form of the history atomically.

@@ -11,9 +11,9 @@ fn noon() -> DateTime<Utc> {
 fn names_a_run_by_time_system_and_seed_and_points_latest_at_the_newest() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("deep/results");
-    let first = RunDirectory::create_at(&out, "quorum", 7, noon()).unwrap();
+    let first = RunDirectory::create_with_start_time(&out, "quorum", 7, noon()).unwrap();
     assert_eq!(first.name(), "20260214T120000Z-quorum-seed7");
-    let second = RunDirectory::create_at(&out, "quorum", 7, noon()).unwrap();
+    let second = RunDirectory::create_with_start_time(&out, "quorum", 7, noon()).unwrap();
     assert_eq!(second.name(), "20260214T120000Z-quorum-seed7-2");
     assert_eq!(
         (first.display_path(), second.display_path()),
@@ -34,7 +34,9 @@ fn concurrent_runs_get_distinct_directories() {
         let started: Vec<_> = (0..16)
             .map(|_| {
                 scope.spawn(|| {
-                    RunDirectory::create_at(dir.path(), "etcd", 1, noon()).unwrap().name()
+                    RunDirectory::create_with_start_time(dir.path(), "etcd", 1, noon())
+                        .unwrap()
+                        .name()
                 })
             })
             .collect();
@@ -65,7 +67,7 @@ fn a_run_that_never_began_leaves_latest_at_the_run_before() {
 fn keeps_an_existing_directory_named_latest() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir_all(dir.path().join("latest/precious")).unwrap();
-    let run = RunDirectory::create_at(dir.path(), "quorum", 7, noon()).unwrap();
+    let run = RunDirectory::create_with_start_time(dir.path(), "quorum", 7, noon()).unwrap();
     assert!(dir.path().join("latest/precious").is_dir());
     assert_eq!(run.display_path(), run.root());
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no intermediate link is left");
@@ -94,10 +96,10 @@ fn an_unusable_results_directory_is_a_usage_error_with_a_hint() {
         Path::new("/proc/nope"),
         &dir.path().join("x".repeat(300)),
     ] {
-        let error = RunDirectory::create_at(path, "quorum", 7, noon()).unwrap_err();
-        assert!(error.is_usage(), "{error:?}");
+        let error = RunDirectory::create_with_start_time(path, "quorum", 7, noon()).unwrap_err();
+        assert!(error.is_usage_error(), "{error:?}");
     }
-    let error = RunDirectory::create_at(&file, "quorum", 7, noon()).unwrap_err();
+    let error = RunDirectory::create_with_start_time(&file, "quorum", 7, noon()).unwrap_err();
     assert!(error.to_string().contains("results"), "{error}");
     assert!(error.hint().contains("--out DIR"));
 }
@@ -105,13 +107,13 @@ fn an_unusable_results_directory_is_a_usage_error_with_a_hint() {
 #[test]
 fn a_full_disk_is_not_the_users_fault() {
     let error = ResultsError::new(Path::new("x"), io::Error::from(io::ErrorKind::StorageFull));
-    assert!(!error.is_usage());
+    assert!(!error.is_usage_error());
 }
 
 #[test]
 fn opens_a_run_by_path_by_name_and_as_latest_and_a_bare_file() {
     let dir = tempfile::tempdir().unwrap();
-    let run = RunDirectory::create_at(dir.path(), "quorum", 7, noon()).unwrap();
+    let run = RunDirectory::create_with_start_time(dir.path(), "quorum", 7, noon()).unwrap();
     let error = open(Path::new("latest"), dir.path()).unwrap_err();
     assert!(
         matches!(error, ResultsError::NotARun { .. }),
@@ -123,12 +125,12 @@ fn opens_a_run_by_path_by_name_and_as_latest_and_a_bare_file() {
     {
         let input = open(named, dir.path()).unwrap();
         assert_eq!(input, CheckInput::Folder(run.clone()), "{named:?}");
-        assert_eq!(input.history(), run.history());
+        assert_eq!(input.history_path(), run.history());
     }
     assert_eq!(open(&run.history(), dir.path()).unwrap(), CheckInput::File(run.history()));
     let error = open(Path::new("nosuch"), dir.path()).unwrap_err();
     assert!(
-        error.is_usage() && error.hint().contains(&dir.path().display().to_string()),
+        error.is_usage_error() && error.hint().contains(&dir.path().display().to_string()),
         "{error:?}"
     );
 }
@@ -136,7 +138,7 @@ fn opens_a_run_by_path_by_name_and_as_latest_and_a_bare_file() {
 #[test]
 fn removes_the_witness_of_an_earlier_check() {
     let dir = tempfile::tempdir().unwrap();
-    let run = RunDirectory::create_at(dir.path(), "quorum", 7, noon()).unwrap();
+    let run = RunDirectory::create_with_start_time(dir.path(), "quorum", 7, noon()).unwrap();
     let mut files = CheckResultFiles {
         verdict: "1\n".into(),
         report: "r\n".into(),

@@ -16,31 +16,40 @@ use crate::systems::{Member, System};
 /// Node name recorded for operations sent through the load balancer, whose real node is unknown.
 pub(super) const BALANCER: &str = "lb";
 
-/// A client that selects a node for every operation according to [`Bind`](crate::plan::Bind).
-pub(super) struct BoundClient {
+/// A store client that chooses which node to contact for each operation. The run's
+/// [`NodeBinding`](crate::plan::Bind) policy determines the choice.
+pub(super) struct NodeSelectingClient {
     system: Arc<dyn System>,
-    /// The initial members, then the nodes that joined later, which the client uses only when
-    /// redirected.
+    /// All nodes, with the initial cluster members first. The client contacts a node that joined
+    /// later only when it is redirected there.
     nodes: Arc<[Member]>,
     number: u32,
     activity: Arc<ClientActivity>,
     choice: NodeSelector,
     current: Box<dyn StoreClient>,
-    /// Stamp of the current operation, and the start time of its first attempt.
-    operation: (IdempotencyKey, Instant),
+    /// The operation in progress, as (idempotency key, time of its first attempt).
+    current_operation: (IdempotencyKey, Instant),
 }
 
-impl BoundClient {
-    /// Creates the client with index `number`. `nodes` must list the initial members first.
+impl NodeSelectingClient {
+    /// Creates the client with index `client_index`. `nodes` must list the initial members first.
     pub(super) fn new(
         system: Arc<dyn System>,
         nodes: Arc<[Member]>,
-        (number, choice): (u32, NodeSelector),
+        (client_index, selector): (u32, NodeSelector),
         activity: Arc<ClientActivity>,
-    ) -> BoundClient {
-        let current = system.client(&nodes[choice.current_node()], &format!("c{number}"));
+    ) -> NodeSelectingClient {
+        let current = system.client(&nodes[selector.current_node()], &format!("c{client_index}"));
         let operation = (IdempotencyKey(0), Instant::now());
-        BoundClient { system, nodes, number, activity, choice, current, operation }
+        NodeSelectingClient {
+            system,
+            nodes,
+            number: client_index,
+            activity,
+            choice: selector,
+            current,
+            current_operation: operation,
+        }
     }
 
     /// Reconnects to the node for the next attempt, if it differs from the current one.
@@ -82,7 +91,7 @@ fn is_write(request: &StoreRequest) -> bool {
     }
 }
 
-impl StoreClient for BoundClient {
+impl StoreClient for NodeSelectingClient {
     fn prepare<'a>(
         &'a mut self,
         request: &'a StoreRequest,
@@ -93,8 +102,8 @@ impl StoreClient for BoundClient {
             if let Some(key) = request.key() {
                 self.activity.set_current_key(self.number, key);
             }
-            if stamp != self.operation.0 {
-                self.operation = (stamp, Instant::now());
+            if stamp != self.current_operation.0 {
+                self.current_operation = (stamp, Instant::now());
             }
             self.select_node().await;
             let prepared = self.current.prepare(request, stamp, deadline).await;
@@ -115,7 +124,7 @@ impl StoreClient for BoundClient {
             self.choice.record_outcome(&ended.0, true);
             self.activity.record_completion(&ended.0);
             if is_write(request) {
-                self.activity.record_write(self.operation.1, &ended.0);
+                self.activity.record_write(self.current_operation.1, &ended.0);
             }
             ended
         })

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
 use squall_nemeses::Capability;
 use tokio::sync::watch;
@@ -13,37 +13,38 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::binding::BoundClient;
+use super::binding::NodeSelectingClient;
 use super::client_thread::ClientThread;
-use super::clients::{ClientDriver, ClientIndex, ClientReport, DriverSettings, drive};
+use super::clients::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
 use super::final_reads::{self, FinalReadProgress};
-use super::header::{final_readers_per_node, n_client_indices};
+use super::header::{final_readers_per_node, total_client_count};
 use super::lifeline::{RunStopReason, StopSignal};
 use super::metrics;
 use super::stall::StallMeter;
 use crate::client::NodeSelector;
 use crate::codec;
-use crate::plan::{FINAL_PHASE, FinalReadPart, OpenWorkload, Plan, WorkloadPlan};
+use crate::plan::{FINAL_PHASE, FinalReadGenerator, Plan, WorkloadInstance, WorkloadPlan};
 use crate::report::progress::{ProgressTick, RunProgress};
 use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::run::faults::activity::ClientActivity;
 use crate::run::record::{RecorderHandle, RunClock};
-use crate::systems::{ClientWork, Member, System};
+use crate::systems::{Member, System, WorkloadRequirements};
 use crate::tasks;
 
 /// The clients of a run, with the plan, workload and recorder that they share.
 pub(super) struct ClientPool {
     pub(super) plan: Plan,
-    pub(super) workload: OpenWorkload,
+    pub(super) workload: WorkloadInstance,
     pub(super) clients: ClientThread,
     pub(super) history: RecorderHandle,
     pub(super) clock: RunClock,
     pub(super) switch: StopSignal,
     pub(super) stall: StallMeter,
-    /// Progress of the final reads.
-    pub(super) read_count: Arc<FinalReadProgress>,
-    /// Indices of the parts of a mixed workload that were skipped because their setup failed.
+    /// Progress of the reads that verify the data at the end of the run.
+    pub(super) final_read_progress: Arc<FinalReadProgress>,
+    /// Indices of the workloads that are skipped because their setup failed. Only a run with
+    /// several workloads skips any.
     pub(super) skipped_workloads: OnceLock<BTreeSet<u32>>,
 }
 
@@ -51,7 +52,7 @@ pub(super) struct ClientPool {
 pub(super) struct RunningLoad {
     pub(super) began: Instant,
     stop: watch::Sender<bool>,
-    clients: Vec<JoinHandle<ClientReport>>,
+    clients: Vec<JoinHandle<ClientStats>>,
 }
 
 impl RunningLoad {
@@ -63,7 +64,7 @@ impl RunningLoad {
 
 impl ClientPool {
     /// Awaits `work`, or returns the reason for stopping if the run is stopped first.
-    pub(super) async fn unless_stopped<T>(
+    pub(super) async fn await_unless_run_stops<T>(
         &self,
         work: impl Future<Output = T>,
     ) -> Result<T, RunStopReason> {
@@ -76,45 +77,50 @@ impl ClientPool {
 
     pub(super) fn enter_phase(&self, name: &str) {
         info!(phase = name, "phase");
-        self.stall.phase_ends();
-        self.history.finding(HarnessFinding::Phase { name: name.into() });
+        self.stall.record_longest_stall_of_phase();
+        self.history.record_finding(HarnessObservation::Phase { name: name.into() });
     }
 
-    /// Prepares the system for the workload and the given number of clients.
+    /// Prepares the system for each of the run's workloads. `n_clients` is the number of clients
+    /// that will connect.
     pub(super) async fn set_up_workloads(
         &self,
         (system, members): (&Arc<dyn System>, &[Member]),
-        clients: u32,
+        n_clients: u32,
         run_dir: &RunDirectory,
     ) -> anyhow::Result<()> {
-        let work = |part: &WorkloadPlan, clients| ClientWork {
-            functions: part.functions(),
-            transactions: part.transactions(),
-            clients,
+        let work = |part: &WorkloadPlan, n_clients| WorkloadRequirements {
+            functions: part.client_functions(),
+            transactions: part.transaction_workload_kind(),
+            clients: n_clients,
             log: run_dir.client_log(),
         };
-        let parts = self.plan.workload.parts();
-        let (own, all, first) =
-            (Arc::clone(system), members.to_vec(), work(parts[0], clients.min(parts[0].clients())));
+        let parts = self.plan.workload.component_workloads();
+        let (own, all, first) = (
+            Arc::clone(system),
+            members.to_vec(),
+            work(parts[0], n_clients.min(parts[0].clients())),
+        );
         let begun = self.clients.spawn(async move { own.begin(&all, &first).await });
         begun.await.unwrap_or_else(|panic| Err(panic.into()))?;
         // The client self-test runs without load and does not need the other workloads.
-        if clients > 0 {
+        if n_clients > 0 {
             let others = parts[1..].iter().map(|part| (part.name(), work(part, part.clients())));
-            let skipped = self.set_up_extra_workloads((system, members), others.collect()).await;
+            let skipped =
+                self.set_up_remaining_workloads((system, members), others.collect()).await;
             let _ = self.skipped_workloads.set(skipped); // Setup happens only once per run.
         }
         Ok(())
     }
 
-    /// Sets up the further parts of a mixed workload concurrently. Returns the indices of those
-    /// that fail.
-    async fn set_up_extra_workloads(
+    /// Sets up all workloads of a mixed run except the first, concurrently. Returns the indices of
+    /// the workloads whose setup failed.
+    async fn set_up_remaining_workloads(
         &self,
         (system, members): (&Arc<dyn System>, &[Member]),
-        works: Vec<(&str, ClientWork)>,
+        workloads: Vec<(&str, WorkloadRequirements)>,
     ) -> BTreeSet<u32> {
-        let setups = works.into_iter().map(|(name, work)| {
+        let setups = workloads.into_iter().map(|(name, work)| {
             let (system, members) = (Arc::clone(system), members.to_vec());
             let setup = async move { system.try_more(&members, &work).await };
             (name, self.clients.spawn(setup))
@@ -131,17 +137,18 @@ impl ClientPool {
         skipped
     }
 
-    /// Returns whether the workload of `client` was skipped.
-    fn is_skipped(&self, client: u32) -> bool {
-        let part = self.workload.part_index(client);
+    /// Returns whether `client` belongs to a workload that is skipped because its setup failed.
+    fn is_client_workload_skipped(&self, client: u32) -> bool {
+        let part = self.workload.workload_index_of_client(client);
         self.skipped_workloads.get().is_some_and(|skipped| skipped.contains(&part))
     }
 
-    /// Starts the clients. Each selects its own node, initially among the first `n_members`.
-    pub(super) fn start_load(
+    /// Starts the client tasks that generate load. Each client chooses which node to contact, and
+    /// starts with one of the first `n_initial_nodes` of `nodes`.
+    pub(super) fn start_clients(
         &self,
         (system, nodes): (&Arc<dyn System>, &Arc<[Member]>),
-        n_members: usize,
+        n_initial_nodes: usize,
         activity: &Arc<ClientActivity>,
     ) -> RunningLoad {
         self.enter_phase("warm-up");
@@ -149,28 +156,30 @@ impl ClientPool {
         let reports_leader = self.plan.system.capabilities().contains(&Capability::Leader);
         let client = |number: u32| {
             let (bind, index) = self.plan.client_binding(number);
-            let choice = NodeSelector::new(bind, index, n_members);
+            let choice = NodeSelector::new(bind, index, n_initial_nodes);
             let choice = if reports_leader { choice } else { choice.with_redirects() };
             let (system, nodes) = (Arc::clone(system), Arc::clone(nodes));
-            let client = BoundClient::new(system, nodes, (number, choice), Arc::clone(activity));
+            let client =
+                NodeSelectingClient::new(system, nodes, (number, choice), Arc::clone(activity));
             let settings = DriverSettings {
                 operation_timeout: self.operation_timeout(),
                 seed: self.plan.seed,
                 retry: self.plan.client_retry(number),
             };
-            let (history, seat) = (self.history.clone(), self.client_slot(number));
+            let (history, seat) = (self.history.clone(), self.index_among_all_clients(number));
             let driver = ClientDriver::new(Box::new(client), history, seat, settings);
-            let requests = self.plan.requests(&self.workload, number);
+            let requests = self.plan.request_generator(&self.workload, number);
             self.clients.spawn(drive(driver, requests, began_ns, stop.subscribe()))
         };
-        let active = (0..self.plan.workload.clients()).filter(|it| !self.is_skipped(*it));
+        let active =
+            (0..self.plan.workload.clients()).filter(|it| !self.is_client_workload_skipped(*it));
         let clients = active.map(client).collect();
         RunningLoad { began: Instant::now(), stop, clients }
     }
 
     /// Waits for the clients to finish their last operations, and returns the keys that they wrote.
     pub(super) async fn join_load(&self, load: RunningLoad) -> BTreeSet<Arc<str>> {
-        let mut total = ClientReport::default();
+        let mut total = ClientStats::default();
         for client in load.clients {
             match client.await {
                 Ok(report) => total.add(report),
@@ -187,53 +196,54 @@ impl ClientPool {
         total.written
     }
 
-    /// Performs the final reads of every workload on the `live` nodes, within about `timeout`.
-    pub(super) async fn final_reads(
+    /// Performs the final reads of every workload on `live_nodes`, within about `timeout`.
+    pub(super) async fn run_final_reads(
         &self,
-        (system, live): (&Arc<dyn System>, Vec<Member>),
+        (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
         keys: &BTreeSet<Arc<str>>,
         timeout: Duration,
     ) -> Result<(), RunStopReason> {
         self.enter_phase(FINAL_PHASE);
         let (none, began) = (BTreeSet::new(), Instant::now());
         for part in
-            self.workload.final_read_parts(keys, self.skipped_workloads.get().unwrap_or(&none))
+            self.workload.final_read_generators(keys, self.skipped_workloads.get().unwrap_or(&none))
         {
             // The workloads share the timeout, so that an unresponsive cluster is not waited for
             // repeatedly.
             let remaining = timeout.saturating_sub(began.elapsed()).max(timeout / 10);
-            self.workload_final_reads(&part, (system, live.clone()), remaining).await?;
+            self.run_final_reads_of_workload(&part, (system, live_nodes.clone()), remaining)
+                .await?;
         }
         Ok(())
     }
 
     /// Performs the final reads of one workload.
-    async fn workload_final_reads(
+    async fn run_final_reads_of_workload(
         &self,
-        part: &FinalReadPart<'_>,
-        nodes: (&Arc<dyn System>, Vec<Member>),
-        bound: Duration,
+        workload_reads: &FinalReadGenerator<'_>,
+        system_and_nodes: (&Arc<dyn System>, Vec<Member>),
+        timeout: Duration,
     ) -> Result<(), RunStopReason> {
         let readers = final_readers_per_node(&self.plan);
-        let before = part.index * readers * self.plan.system.nodes();
+        let before = workload_reads.index * readers * self.plan.system.nodes();
         let settings = final_reads::FinalReadSettings {
-            first: self.client_slot(self.plan.workload.clients() + before),
-            readers,
+            first_client: self.index_among_all_clients(self.plan.workload.clients() + before),
+            max_readers_per_node: readers,
             // A drain needs more time: it dequeues everything, and cutting it short would hide lost
             // elements.
-            operation_timeout: if part.drains_queues() {
-                bound / 2
+            operation_timeout: if workload_reads.drains_queues() {
+                timeout / 2
             } else {
                 self.operation_timeout()
             },
-            timeout: bound,
+            timeout,
         };
-        let may_refuse = self.plan.system.settings().replicas_may_refuse();
-        let probes = if may_refuse { part.probes() } else { Vec::new() };
-        let reads = (|live: &[String]| part.final_reads(live), probes);
-        let (history, count) = (&self.history, &self.read_count);
-        let reads = final_reads::run_final_reads(nodes, history, reads, settings, count);
-        self.unless_stopped(reads).await
+        let may_refuse = self.plan.system.settings().followers_may_refuse_requests();
+        let probes = if may_refuse { workload_reads.probe_requests() } else { Vec::new() };
+        let reads = (|live: &[String]| workload_reads.final_reads(live), probes);
+        let (history, count) = (&self.history, &self.final_read_progress);
+        let reads = final_reads::run_final_reads(system_and_nodes, history, reads, settings, count);
+        self.await_unless_run_stops(reads).await
     }
 
     /// Spawns a task that shows progress until it is aborted. `n_faults` counts the active faults.
@@ -244,7 +254,7 @@ impl ClientPool {
         n_faults: impl Fn() -> u64 + Send + 'static,
     ) -> JoinHandle<()> {
         let (timing, activity) = (self.plan.timing, Arc::clone(activity));
-        let read_count = Arc::clone(&self.read_count);
+        let read_count = Arc::clone(&self.final_read_progress);
         tasks::spawn(async move {
             let mut progress = RunProgress::start(Duration::from_millis(timing.total_ms()));
             let mut ticker = tokio::time::interval(Duration::from_millis(100));
@@ -265,8 +275,8 @@ impl ClientPool {
         })
     }
 
-    fn client_slot(&self, number: u32) -> ClientIndex {
-        ClientIndex { number, of: n_client_indices(&self.plan) }
+    fn index_among_all_clients(&self, client_number: u32) -> ClientIndex {
+        ClientIndex { number: client_number, of: total_client_count(&self.plan) }
     }
 
     fn operation_timeout(&self) -> Duration {

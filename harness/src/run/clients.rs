@@ -12,11 +12,11 @@ use squall_workloads::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::client::{AttemptDecision, ClientLifecycle};
-pub use crate::client::{BackOff, ClientIndex, ClientReport, fail_indeterminate_read};
+use crate::client::{AttemptDecision, ClientOperationTracker};
+pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
 use crate::run::record::{RecorderGone, RecorderHandle};
 
-/// An operation is not retried once this many operation timeouts have passed.
+/// How long an operation may be retried, as a multiple of the operation timeout.
 const RETRY_WINDOW_TIMEOUTS: u64 = 3;
 
 /// Settings shared by all clients of a run.
@@ -35,7 +35,7 @@ pub struct ClientDriver {
     client: Box<dyn StoreClient>,
     history: RecorderHandle,
     operation_timeout: Duration,
-    retry_state: ClientLifecycle,
+    retry_state: ClientOperationTracker,
     /// Name of the node last contacted, shared by the history lines that mention it.
     node: Arc<str>,
 }
@@ -45,12 +45,13 @@ impl ClientDriver {
     pub fn new(
         client: Box<dyn StoreClient>,
         history: RecorderHandle,
-        seat: ClientIndex,
+        client_index: ClientIndex,
         settings: DriverSettings,
     ) -> ClientDriver {
         let node = Arc::from(client.node());
         let window_ns = retry_window_ns(settings.operation_timeout);
-        let retry_state = ClientLifecycle::new(seat, settings.retry, window_ns, settings.seed);
+        let retry_state =
+            ClientOperationTracker::new(client_index, settings.retry, window_ns, settings.seed);
         ClientDriver {
             client,
             history,
@@ -65,22 +66,23 @@ impl ClientDriver {
     /// # Errors
     /// If the recorder has stopped, in which case the operation was not sent.
     pub async fn attempt(&mut self, request: &StoreRequest) -> Result<ClientOutcome, RecorderGone> {
-        let prepared = self.prepare(request).await;
+        let prepared = self.begin_operation(request).await;
         self.execute_with_retries(request, prepared).await
     }
 
     /// Returns the client's counters so far.
-    pub fn report(&self) -> &ClientReport {
+    pub fn report(&self) -> &ClientStats {
         self.retry_state.report()
     }
 
-    /// Starts a new operation and prepares its first attempt.
-    async fn prepare(&mut self, request: &StoreRequest) -> Result<(), OperationError> {
+    /// Resets the retry state for a new operation, and gets the client ready to send `request`, for
+    /// example by connecting.
+    async fn begin_operation(&mut self, request: &StoreRequest) -> Result<(), OperationError> {
         self.retry_state.begin_operation();
-        self.prepare_attempt(request).await
+        self.prepare_to_send(request).await
     }
 
-    async fn prepare_attempt(&mut self, request: &StoreRequest) -> Result<(), OperationError> {
+    async fn prepare_to_send(&mut self, request: &StoreRequest) -> Result<(), OperationError> {
         let (limit, stamp) = (self.operation_timeout, self.retry_state.idempotency_key());
         let prepared = timeout(limit, self.client.prepare(request, stamp, limit)).await;
         let prepared = prepared.unwrap_or_else(|_| {
@@ -109,21 +111,21 @@ impl ClientDriver {
         let first_ns = pending.invoked_ns();
         loop {
             let was_prepared = prepared.is_ok();
-            let ((outcome, observed), returned_ns) = self.perform_attempt(request, prepared).await;
+            let ((outcome, observed), returned_ns) = self.send_once(request, prepared).await;
             let elapsed_ns = returned_ns.saturating_sub(first_ns);
             match self.retry_state.record_attempt(request, outcome, was_prepared, elapsed_ns) {
                 AttemptDecision::Complete { recorded, outcome } => {
-                    pending.complete_seen(returned_ns, recorded, observed);
+                    pending.complete_with_reads(returned_ns, recorded, observed);
                     return Ok(outcome);
                 }
                 AttemptDecision::Retry { pause_ns, recorded: None } => {
                     tokio::time::sleep(Duration::from_nanos(pause_ns)).await;
-                    prepared = self.prepare_attempt(request).await;
+                    prepared = self.prepare_to_send(request).await;
                 }
                 AttemptDecision::Retry { pause_ns, recorded: Some(recorded) } => {
                     pending.complete(returned_ns, recorded);
                     tokio::time::sleep(Duration::from_nanos(pause_ns)).await;
-                    prepared = self.prepare_attempt(request).await;
+                    prepared = self.prepare_to_send(request).await;
                     let slot = history.reserve().await?;
                     pending = slot.invoke(self.retry_state.process(), request, &self.node);
                 }
@@ -131,14 +133,15 @@ impl ClientDriver {
         }
     }
 
-    /// Performs one attempt. Returns its outcome with any values read, and the completion time.
-    async fn perform_attempt(
+    /// Sends `request` once, without retrying, unless its preparation failed. Returns the result
+    /// and the completion time in nanoseconds.
+    async fn send_once(
         &mut self,
         request: &StoreRequest,
-        prepared: Result<(), OperationError>,
+        preparation_result: Result<(), OperationError>,
     ) -> (RequestResult, u64) {
         let limit = self.operation_timeout;
-        let outcome = match prepared {
+        let outcome = match preparation_result {
             Ok(()) => timeout(limit, self.client.perform(request, limit)).await,
             Err(note) => Ok((ClientOutcome::Failed(note), Vec::new())),
         };
@@ -171,7 +174,7 @@ pub async fn drive(
     mut requests: Box<dyn RequestGenerator>,
     load_began_ns: u64,
     mut stop: watch::Receiver<bool>,
-) -> ClientReport {
+) -> ClientStats {
     let mut last = None;
     while !is_stopped(&stop) {
         let now_ns = driver.history.clock().now_ns().saturating_sub(load_began_ns);
@@ -183,14 +186,14 @@ pub async fn drive(
             RequestStep::Ask(request) => {
                 let prepared = tokio::select! {
                     biased;
-                    prepared = driver.prepare(&request) => prepared,
+                    prepared = driver.begin_operation(&request) => prepared,
                     () = wait_for_stop(&mut stop) => break,
                 };
                 match driver.execute_with_retries(&request, prepared).await {
                     Ok(outcome) => last = Some(outcome),
                     Err(RecorderGone) => break,
                 }
-                driver.retry_state.pause()
+                driver.retry_state.back_off_delay()
             }
         };
         if let Some(pause) = pause {
@@ -216,8 +219,8 @@ async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    ClientDriver as Driver, ClientIndex as Seat, DriverSettings as Settings,
-    fail_indeterminate_read as settle,
+    ClientDriver as Driver, ClientIndex as Seat, ClientStats as ClientReport,
+    DriverSettings as Settings, fail_indeterminate_read as settle,
 };
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_nemeses::clock::{ClockBypasses, count_bypasses};
 
 use crate::run::cluster::NodeCluster;
@@ -16,21 +16,30 @@ use crate::tasks;
 /// heartbeats.
 const TRACE_WINDOW: Duration = Duration::from_millis(100);
 
-/// Tests all nodes concurrently, if the run has adjustable clocks, and records the findings.
-pub(super) async fn check_clock_redirects(cluster: &Arc<NodeCluster>, history: &RecorderHandle) {
+/// Checks that clock faults will reach each node, by tracing how it reads the time, and records the
+/// findings in the history. Does nothing if the run has no adjustable clocks.
+pub(super) async fn check_clock_faults_reach_nodes(
+    cluster: &Arc<NodeCluster>,
+    history: &RecorderHandle,
+) {
     let watches: Vec<_> = cluster
         .members()
         .iter()
-        .map(|member| tasks::spawn(check_node_redirect(Arc::clone(cluster), member.clone())))
+        .map(|member| {
+            tasks::spawn(check_clock_faults_reach_node(Arc::clone(cluster), member.clone()))
+        })
         .collect();
     for watch in watches {
         if let Ok(Some(finding)) = watch.await {
-            history.finding(finding);
+            history.record_finding(finding);
         }
     }
 }
 
-async fn check_node_redirect(cluster: Arc<NodeCluster>, member: Member) -> Option<HarnessFinding> {
+async fn check_clock_faults_reach_node(
+    cluster: Arc<NodeCluster>,
+    member: Member,
+) -> Option<HarnessObservation> {
     let clocks = cluster.clocks()?;
     let init_pid = cluster.target(&member.id).init_pid?;
     let page = clocks.path(&member.id);
@@ -48,8 +57,8 @@ async fn check_node_redirect(cluster: Arc<NodeCluster>, member: Member) -> Optio
         Ok(Err(error)) => (ClockBypasses::default(), Some(error.to_string())),
         Err(panic) => (ClockBypasses::default(), Some(panic.to_string())),
     };
-    clocks.record_bypasses(&member.id, bypass.clone());
-    Some(HarnessFinding::ClockWatch {
+    clocks.record_host_clock_reads(&member.id, bypass.clone());
+    Some(HarnessObservation::ClockWatch {
         monotonic_offset_s: clocks.monotonic_offset_s(&member.id),
         node: member.id,
         n_past: bypass.n_reads,

@@ -12,10 +12,11 @@ use anyhow::{Context, Result};
 use litemap::LiteMap;
 use squall_nemeses::clock::{ClockBypasses, ClockChange, ClockPage, ClockParams, ClockSkew};
 
-use crate::plan::monotonic_offsets_s;
+use crate::plan::monotonic_clock_offsets_s;
 use crate::sandbox::launch::NodeClockSpec;
 
-/// Directory of the clock pages inside the sandbox.
+/// Directory in the sandbox that holds one shared-memory file per node, which controls that node's
+/// wall clock.
 const PAGE_DIR: &str = "/run/squall/clock";
 
 /// Returns whether the kernel has time namespaces (Linux 5.6, if configured). Without them, all
@@ -28,15 +29,18 @@ fn has_time_namespaces() -> bool {
 pub struct NodeClocks {
     pages: Mutex<LiteMap<String, ClockPage>>,
     monotonic_offset_s: BTreeMap<String, u64>,
-    /// Each node's clock reads that bypassed the redirect during the self-test.
-    bypasses: Mutex<LiteMap<String, ClockBypasses>>,
+    /// How often each node read the host's clock instead of its adjustable one during the
+    /// self-test. Clock faults do not affect such reads.
+    host_clock_reads: Mutex<LiteMap<String, ClockBypasses>>,
 }
 
 impl NodeClocks {
-    /// Creates an unskewed clock for every node, with a monotonic offset derived from `seed`.
+    /// Creates an adjustable clock for every node, initially without skew. Each node's monotonic
+    /// clock gets a fixed offset derived from `seed`.
     ///
     /// # Errors
-    /// If clocks cannot be redirected on this machine, or a page cannot be created.
+    /// If this machine does not support clock faults, or a clock's shared-memory file cannot be
+    /// created.
     pub fn create(nodes: &[String], seed: u64) -> Result<NodeClocks> {
         squall_nemeses::clock::supported()?;
         let dir = Path::new(PAGE_DIR);
@@ -48,11 +52,11 @@ impl NodeClocks {
         Ok(NodeClocks {
             pages: Mutex::new(pages),
             monotonic_offset_s: if has_time_namespaces() {
-                monotonic_offsets_s(nodes, seed)
+                monotonic_clock_offsets_s(nodes, seed)
             } else {
                 nodes.iter().map(|node| (node.clone(), 0)).collect()
             },
-            bypasses: Mutex::default(),
+            host_clock_reads: Mutex::default(),
         })
     }
 
@@ -61,14 +65,14 @@ impl NodeClocks {
         NodeClockSpec { page: self.path(node), monotonic_offset_s: self.monotonic_offset_s(node) }
     }
 
-    /// Returns how far the node's monotonic clock is ahead of the host's.
+    /// Returns how many seconds the node's monotonic clock is ahead of the host's.
     pub fn monotonic_offset_s(&self, node: &str) -> u64 {
         self.monotonic_offset_s[node]
     }
 
-    /// Returns the path of the node's clock page.
+    /// Returns the path of the shared-memory file that controls the node's wall clock.
     pub fn path(&self, node: &str) -> PathBuf {
-        self.pages().get(node).expect("every node has a page").path().to_owned()
+        self.lock_clock_pages().get(node).expect("every node has a clock page").path().to_owned()
     }
 
     /// Applies `skew` to a node's clock, whether or not the node is running.
@@ -76,31 +80,33 @@ impl NodeClocks {
     /// # Errors
     /// If the node's clock page cannot be written.
     pub fn set(&self, node: &str, skew: &ClockSkew) -> Result<ClockChange> {
-        let mut pages = self.pages();
+        let mut pages = self.lock_clock_pages();
         let page = pages.get_mut(node).context("a fault targets a node that does not exist")?;
         Ok(page.set(skew)?)
     }
 
-    /// Returns the current parameters of a node's clock from its page.
-    pub fn slot(&self, node: &str) -> ClockParams {
-        self.pages().get(node).expect("every node has a page").params()
+    /// Returns the parameters that currently determine the node's wall clock.
+    pub fn clock_params(&self, node: &str) -> ClockParams {
+        self.lock_clock_pages().get(node).expect("every node has a clock page").params()
     }
 
-    /// Stores the self-test's count of a node's clock reads that bypassed the redirect.
-    pub fn record_bypasses(&self, node: &str, bypass: ClockBypasses) {
-        self.bypasses
+    /// Stores how often a node read the host's clock instead of its adjustable one during the
+    /// self-test.
+    pub fn record_host_clock_reads(&self, node: &str, counts: ClockBypasses) {
+        self.host_clock_reads
             .lock()
             .expect("no holder of this lock panics")
-            .insert(node.to_owned(), bypass);
+            .insert(node.to_owned(), counts);
     }
 
-    /// Returns whether the node was seen to bypass the clock redirect, or to run without it.
-    pub fn bypasses_redirect(&self, node: &str) -> bool {
-        let bypasses = self.bypasses.lock().expect("no holder of this lock panics");
-        bypasses.get(node).is_some_and(|bypasses| !bypasses.is_none())
+    /// Returns whether the node was seen to read the host's clock instead of its adjustable one, so
+    /// that clock faults may miss it.
+    pub fn reads_host_clock(&self, node: &str) -> bool {
+        let bypasses = self.host_clock_reads.lock().expect("no holder of this lock panics");
+        bypasses.get(node).is_some_and(|bypasses| !bypasses.is_empty())
     }
 
-    fn pages(&self) -> MutexGuard<'_, LiteMap<String, ClockPage>> {
+    fn lock_clock_pages(&self) -> MutexGuard<'_, LiteMap<String, ClockPage>> {
         self.pages.lock().expect("no holder of this lock panics")
     }
 }

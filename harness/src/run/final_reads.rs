@@ -10,31 +10,33 @@ use squall_checker::history::mark::REFUSED;
 use squall_workloads::{ClientOutcome, RetryPolicy, StoreRequest};
 
 use super::clients::{self, ClientDriver, ClientIndex};
-use crate::client::final_reads::{NodeReads, OPTIONAL_READS_BUDGET};
+use crate::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
 use crate::plan::FINAL_PHASE;
 use crate::run::record::RecorderHandle;
 use crate::systems::{Member, System};
 use crate::tasks;
 
-/// Delay before retrying a failed final read; long enough for a node to notice a returning peer.
+/// Delay before retrying a failed final read. It gives a node time to notice that a peer is back.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Maximum backoff between rounds of the reads that no node has answered.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// How long a read is retried on its assigned node before the remaining reads go to all nodes.
+/// How long a final read is retried on the node chosen for it. After that, the reads that this node
+/// still owes are tried on all nodes.
 const ASSIGNED_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Number of reads that justifies an additional reader, since a client program takes about 100 ms
-/// to start.
+/// An extra client is started for the final reads only if it gets this many reads, because starting
+/// one takes about 100 ms.
 const READS_PER_READER: usize = 200;
 
 pub(super) struct FinalReadSettings {
-    /// Client index of the first reader; the others follow consecutively.
-    pub(super) first: ClientIndex,
-    /// Maximum readers per node. With one reader per workload client, the final reads take no
-    /// longer than the workload did.
-    pub(super) readers: u32,
+    /// Client index of the first client that performs final reads. Further clients get the
+    /// following indices.
+    pub(super) first_client: ClientIndex,
+    /// Maximum number of clients that perform final reads on each node. It is chosen to match the
+    /// workload's concurrency, so that the final reads take no longer than the workload did.
+    pub(super) max_readers_per_node: u32,
     pub(super) operation_timeout: Duration,
     /// How long failed reads are retried.
     pub(super) timeout: Duration,
@@ -57,52 +59,71 @@ impl FinalReadProgress {
 
 /// Reads every key, retrying until the read succeeds at some node or the timeout expires.
 ///
-/// `shares` assigns each read to the node that is tried first. If replicas may refuse reads,
-/// `probes` identifies those that do, and they get no share. The checker detects unread keys from
-/// the history.
+/// `assign_reads` chooses the node that each read tries first. Some stores let followers refuse
+/// reads; `test_reads` are sent to find such nodes, which then get no reads. Keys that stay unread
+/// are not reported here; the checker finds them in the history.
 pub(super) async fn run_final_reads(
-    (system, live): (&Arc<dyn System>, Vec<Member>),
+    (system, live_nodes): (&Arc<dyn System>, Vec<Member>),
     history: &RecorderHandle,
-    (shares, probes): (impl FnOnce(&[String]) -> Vec<NodeReads>, Vec<StoreRequest>),
+    (assign_reads, test_reads): (impl FnOnce(&[String]) -> Vec<NodeFinalReads>, Vec<StoreRequest>),
     settings: FinalReadSettings,
-    count: &Arc<FinalReadProgress>,
+    progress: &Arc<FinalReadProgress>,
 ) {
-    let FinalReadSettings { first, readers, operation_timeout, timeout } = settings;
+    let FinalReadSettings {
+        first_client: first,
+        max_readers_per_node: readers,
+        operation_timeout,
+        timeout,
+    } = settings;
     let mut client_indices = first.number..;
     let mut open = |member: &Member| {
-        let number = client_indices.next().expect("there are billions of seats");
+        let number = client_indices.next().expect("client indices are never exhausted");
         let client = system.client(member, &format!("final-{number}"));
         let settings =
             clients::DriverSettings { operation_timeout, seed: 0, retry: RetryPolicy::None };
         ClientDriver::new(client, history.clone(), ClientIndex { number, of: first.of }, settings)
     };
     let mut drivers: LiteMap<String, ClientDriver> =
-        live.iter().map(|member| (member.id.clone(), open(member))).collect();
-    let limits =
-        FinalReadLimits { began: Instant::now(), timeout, may_be_refused: !probes.is_empty() };
+        live_nodes.iter().map(|member| (member.id.clone(), open(member))).collect();
+    let limits = FinalReadRetryPolicy {
+        began: Instant::now(),
+        timeout,
+        may_be_refused: !test_reads.is_empty(),
+    };
     let refusing = match limits.may_be_refused {
-        true => find_refusing_replicas((system, &live), &mut drivers, &probes, timeout / 2).await,
+        true => {
+            find_nodes_that_refuse_reads(
+                (system, &live_nodes),
+                &mut drivers,
+                &test_reads,
+                timeout / 2,
+            )
+            .await
+        }
         false => BTreeSet::new(),
     };
     // Shares are empty if no node is live. That means all nodes exited, which is already recorded.
-    let names = live.iter().map(|member| member.id.clone());
+    let names = live_nodes.iter().map(|member| member.id.clone());
     let names: Vec<String> = names.filter(|node| !refusing.contains(node)).collect();
     let (mut reading, mut all_reads) = (Vec::new(), Vec::new());
-    for share in shares(&names) {
-        count.total.fetch_add(share.required.len() as u64, Ordering::Relaxed);
-        let Some(member) = live.iter().find(|member| member.id == share.node) else { continue };
+    for share in assign_reads(&names) {
+        progress.total.fetch_add(share.required.len() as u64, Ordering::Relaxed);
+        let Some(member) = live_nodes.iter().find(|member| member.id == share.node) else {
+            continue;
+        };
         all_reads.extend(share.required.iter().cloned());
         let mut driver = drivers.remove(&share.node);
         for part in share.split(readers as usize, READS_PER_READER) {
             let driver = driver.take().unwrap_or_else(|| open(member));
-            let reader = tasks::spawn(read_share(driver, part, limits, Arc::clone(count)));
+            let reader =
+                tasks::spawn(run_final_reads_on_node(driver, part, limits, Arc::clone(progress)));
             reading.push((member.id.clone(), reader));
         }
     }
     let (mut unread, mut silent) = (Vec::new(), BTreeSet::new());
     for (node, reader) in reading {
         // A reader that panicked leaves reads missing, which the checker reports as vacuous.
-        let Ok(ShareReadResult { driver, has_answered, remaining: left }) = reader.await else {
+        let Ok(AssignedReadsResult { driver, has_answered, remaining: left }) = reader.await else {
             continue;
         };
         unread.extend(left.into_iter().map(|read| (read, AtomicBool::new(false))));
@@ -111,31 +132,33 @@ pub(super) async fn run_final_reads(
     }
     // A shard may have moved to another node, or a node may have lost leadership since the probe.
     let leftovers =
-        Arc::new(RemainingReads { unread, all_reads, limits, count: Arc::clone(count) });
+        Arc::new(RemainingReads { unread, all_reads, limits, count: Arc::clone(progress) });
     let spawn_reader = |(node, driver): (String, ClientDriver)| {
-        tasks::spawn(Arc::clone(&leftovers).retry_on_node(driver, !silent.contains(&node)))
+        tasks::spawn(Arc::clone(&leftovers).retry_reads_on_node(driver, !silent.contains(&node)))
     };
     for reader in drivers.into_iter().map(spawn_reader).collect::<Vec<_>>() {
         let _ = reader.await;
     }
 }
 
-/// The rules for when final reads stop being retried.
+/// Decides when to stop retrying a final read.
 #[derive(Clone, Copy)]
-struct FinalReadLimits {
+struct FinalReadRetryPolicy {
     began: Instant,
     timeout: Duration,
-    /// Whether a non-leader may refuse reads indefinitely.
+    /// Whether the store allows followers to refuse all reads, so that a refusal counts as a
+    /// response.
     may_be_refused: bool,
 }
 
-impl FinalReadLimits {
-    fn is_expired(self) -> bool {
+impl FinalReadRetryPolicy {
+    fn has_timed_out(self) -> bool {
         self.began.elapsed() >= self.timeout
     }
 
-    /// Returns whether the checker accepts `outcome` as a response from the node.
-    fn counts_as_response(self, outcome: &ClientOutcome) -> bool {
+    /// Returns whether `outcome` proves that the node is available. A success does, and so does a
+    /// refusal if the store lets followers refuse reads.
+    fn shows_node_is_responsive(self, outcome: &ClientOutcome) -> bool {
         match outcome {
             ClientOutcome::Ok(_) => true,
             ClientOutcome::Failed(note) => self.may_be_refused && note.kind == REFUSED,
@@ -146,28 +169,34 @@ impl FinalReadLimits {
 
 /// Reads that failed on their assigned node and are retried on all nodes.
 struct RemainingReads {
-    /// Each read, with a flag that is set once it has succeeded on any node.
+    /// The reads to retry, each with a flag that is set once it has succeeded on any node.
     unread: Vec<(StoreRequest, AtomicBool)>,
-    /// Reads to send to a node that has not yet responded, once `unread` is finished.
+    /// All final reads, including the successful ones. They are reused to test whether a node that
+    /// has not answered yet is responsive.
     all_reads: Vec<StoreRequest>,
-    limits: FinalReadLimits,
+    limits: FinalReadRetryPolicy,
     count: Arc<FinalReadProgress>,
 }
 
 impl RemainingReads {
-    /// Reads from one node until all reads are done and the node has responded, or time runs out.
-    async fn retry_on_node(self: Arc<Self>, mut driver: ClientDriver, mut has_answered: bool) {
+    /// Retries the failed reads on one node until each has succeeded on some node. Then keeps
+    /// reading until this node has answered at least once. Gives up at the timeout.
+    async fn retry_reads_on_node(
+        self: Arc<Self>,
+        mut driver: ClientDriver,
+        mut node_has_answered: bool,
+    ) {
         let is_pending =
             |(_, is_done): &&(StoreRequest, AtomicBool)| !is_done.load(Ordering::Relaxed);
         let mut pause = RETRY_DELAY;
         while self.unread.iter().any(|read| is_pending(&read)) {
             for (read, is_done) in self.unread.iter().filter(is_pending) {
                 let Ok(outcome) = driver.attempt(read).await else { return };
-                has_answered |= self.limits.counts_as_response(&outcome);
+                node_has_answered |= self.limits.shows_node_is_responsive(&outcome);
                 if matches!(outcome, ClientOutcome::Ok(_)) {
                     let is_new = !is_done.swap(true, Ordering::Relaxed);
                     self.count.done.fetch_add(u64::from(is_new), Ordering::Relaxed);
-                } else if self.limits.is_expired() {
+                } else if self.limits.has_timed_out() {
                     return;
                 }
             }
@@ -175,33 +204,33 @@ impl RemainingReads {
             pause = (pause * 2).min(BACKOFF_MAX);
         }
         for read in self.all_reads.iter().cycle() {
-            if has_answered || self.limits.is_expired() {
+            if node_has_answered || self.limits.has_timed_out() {
                 return;
             }
             let Ok(outcome) = driver.attempt(read).await else { return };
-            has_answered = self.limits.counts_as_response(&outcome);
+            node_has_answered = self.limits.shows_node_is_responsive(&outcome);
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
-/// Sends a probe to every node. Once any node serves one, returns the non-leaders that refused.
-/// Returns an empty set on timeout.
-async fn find_refusing_replicas(
-    (system, live): (&Arc<dyn System>, &[Member]),
+/// Returns the followers that refuse reads. Sends a test request to every node until some node
+/// serves it; returns an empty set if none does before `timeout`.
+async fn find_nodes_that_refuse_reads(
+    (system, live_nodes): (&Arc<dyn System>, &[Member]),
     drivers: &mut LiteMap<String, ClientDriver>,
-    probes: &[StoreRequest],
+    test_reads: &[StoreRequest],
     timeout: Duration,
 ) -> BTreeSet<String> {
     let began = Instant::now();
     loop {
         let mut refusing = BTreeSet::new();
         let mut serves = false;
-        for ((node, driver), probe) in drivers.iter_mut().zip(probes.iter().cycle()) {
+        for ((node, driver), probe) in drivers.iter_mut().zip(test_reads.iter().cycle()) {
             match driver.attempt(probe).await {
                 Ok(ClientOutcome::Ok(_)) => serves = true,
                 Ok(ClientOutcome::Failed(note)) if note.kind == REFUSED => {
-                    let Some(member) = live.iter().find(|member| member.id == *node) else {
+                    let Some(member) = live_nodes.iter().find(|member| member.id == *node) else {
                         continue;
                     };
                     if matches!(system.is_leader(member).await, Ok(Some(false))) {
@@ -222,49 +251,52 @@ async fn find_refusing_replicas(
     }
 }
 
-/// The result of reading one node's share of the keys.
-struct ShareReadResult {
+/// The result of the final reads that were assigned to one node.
+struct AssignedReadsResult {
     driver: ClientDriver,
     has_answered: bool,
     /// Reads that have not succeeded yet.
     remaining: Vec<StoreRequest>,
 }
 
-/// Performs one node's share of the reads, giving up if a read keeps failing.
-async fn read_share(
+/// Performs the final reads that are assigned to one node, giving up if a read keeps failing.
+async fn run_final_reads_on_node(
     driver: ClientDriver,
-    share: NodeReads,
-    limits: FinalReadLimits,
-    count: Arc<FinalReadProgress>,
-) -> ShareReadResult {
-    let mut result = ShareReadResult { driver, has_answered: false, remaining: Vec::new() };
-    if share.one_is_enough {
-        for task in share.required.iter().cycle() {
+    reads: NodeFinalReads,
+    limits: FinalReadRetryPolicy,
+    progress: Arc<FinalReadProgress>,
+) -> AssignedReadsResult {
+    let mut result = AssignedReadsResult { driver, has_answered: false, remaining: Vec::new() };
+    if reads.one_is_enough {
+        for task in reads.required.iter().cycle() {
             match result.driver.attempt(task).await {
                 Ok(ClientOutcome::Ok(_)) | Err(_) => break,
-                Ok(_) if limits.is_expired() => break,
+                Ok(_) if limits.has_timed_out() => break,
                 Ok(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
-        return ShareReadResult { has_answered: true, ..result };
+        return AssignedReadsResult { has_answered: true, ..result };
     }
     let own_node_for = ASSIGNED_NODE_TIMEOUT.min(limits.timeout / 4);
-    for (index, task) in share.required.iter().enumerate() {
+    for (index, task) in reads.required.iter().enumerate() {
         let first_attempt = Instant::now();
         loop {
             let Ok(outcome) = result.driver.attempt(task).await else { return result };
-            result.has_answered |= limits.counts_as_response(&outcome);
+            result.has_answered |= limits.shows_node_is_responsive(&outcome);
             if matches!(outcome, ClientOutcome::Ok(_)) {
-                count.done.fetch_add(1, Ordering::Relaxed);
+                progress.done.fetch_add(1, Ordering::Relaxed);
                 break;
             }
             if first_attempt.elapsed() > own_node_for {
-                return ShareReadResult { remaining: share.required[index..].to_vec(), ..result };
+                return AssignedReadsResult {
+                    remaining: reads.required[index..].to_vec(),
+                    ..result
+                };
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
-    for task in share.optional {
+    for task in reads.optional {
         if limits.began.elapsed() >= OPTIONAL_READS_BUDGET
             || result.driver.attempt(&task).await.is_err()
         {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_checker::sorting::LightSort as _;
 use squall_nemeses::process;
 use tokio::task::JoinSet;
@@ -18,9 +18,10 @@ use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 
-/// Timeout for the concurrent status queries. A paused or partitioned node never responds.
+/// Timeout for asking a node for its status, which a paused or partitioned node never answers.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for a node's processes to show as stopped, as for the pause fault.
+/// How long to wait for a node's processes to stop after they are signalled. The `pause` fault uses
+/// the same timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A frozen node, as reported by the sandboxed process to its parent.
@@ -32,7 +33,8 @@ pub struct FrozenNode {
     pub init_pid: u32,
 }
 
-/// The message that the sandboxed process sends to its parent once all nodes are frozen.
+/// Reports that all nodes were paused for inspection after a violation. The process inside the
+/// sandbox sends it to its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrozenCluster {
     /// Description of the violation.
@@ -50,14 +52,18 @@ pub(super) async fn save_statuses(cluster: &Arc<NodeCluster>, run_dir: &RunDirec
         let (cluster, member) = (Arc::clone(cluster), member.clone());
         let path = run_dir.node(&member.id).status();
         queries.spawn(async move {
-            let response = tokio::time::timeout(STATUS_TIMEOUT, cluster.system().status(&member)).await;
+            let response =
+                tokio::time::timeout(STATUS_TIMEOUT, cluster.system().status(&member)).await;
             let status = match response {
                 Ok(Ok(status)) => json!({
                     "answered": true, "ready": status.ready, "said": status.said,
                     "incarnation": status.incarnation, "figures": status.figures,
                 }),
                 Ok(Err(error)) => json!({"answered": false, "reason": format!("{error:#}")}),
-                Err(_) => json!({"answered": false, "reason": format!("no response within {} ms", STATUS_TIMEOUT.as_millis())}),
+                Err(_) => json!({
+                    "answered": false,
+                    "reason": format!("no response within {} ms", STATUS_TIMEOUT.as_millis())
+                }),
             };
             let target = cluster.target(&member.id);
             let status = json!({
@@ -74,8 +80,8 @@ pub(super) async fn save_statuses(cluster: &Arc<NodeCluster>, run_dir: &RunDirec
     }
 }
 
-/// Stops all running nodes concurrently and records the evidence. The caller must ensure that no
-/// fault resumes them.
+/// Pauses the processes of all running nodes at once, and records that in the history. The caller
+/// must ensure that no fault resumes them.
 pub(super) async fn freeze_all(
     cluster: &Arc<NodeCluster>,
     history: &RecorderHandle,
@@ -93,7 +99,7 @@ pub(super) async fn freeze_all(
         let Ok((node, paused)) = stopped else { continue };
         match paused {
             Ok(paused) => {
-                history.finding(HarnessFinding::Frozen {
+                history.record_finding(HarnessObservation::Frozen {
                     node: node.node.clone(),
                     ok: paused.ok,
                     init_pid: node.init_pid,

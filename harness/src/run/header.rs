@@ -14,24 +14,24 @@ use crate::run::faults::network::RunNetwork;
 use crate::systems::System;
 use crate::systems::program::PROGRAM_FIELD;
 
-/// Builds the history header. `system` is a human-readable description, and `left_out` maps the
-/// fault kinds that this machine cannot inject to the reason.
+/// Builds the history header. `description` describes the system for humans, and
+/// `unsupported_faults` maps each fault kind that this machine cannot inject to the reason.
 pub(super) fn build_header(
     plan: &Plan,
-    (system, traces): (String, bool),
+    (description, has_traces): (String, bool),
     run_dir: &RunDirectory,
-    left_out: &BTreeMap<String, String>,
+    unsupported_faults: &BTreeMap<String, String>,
 ) -> HistoryHeader {
-    let mut extra = plan.header_extra(n_client_indices(plan));
+    let mut extra = plan.extra_header_fields(total_client_count(plan));
     extra.extend(plan.header_settings().map(|settings| (PLAN_FIELD.to_owned(), settings)));
-    if let Ok(Some(program)) = super::read_program(run_dir) {
+    if let Ok(Some(program)) = super::read_tested_program_info(run_dir) {
         extra.insert(PROGRAM_FIELD.into(), codec::to_value(&program));
     }
     if let Ok(Some(upgrade)) = RollingUpgrade::from_run_dir(run_dir) {
         extra.insert(UPGRADE_FIELD.into(), codec::to_value(&upgrade));
     }
-    if !left_out.is_empty() {
-        extra.insert(LEFT_OUT.into(), codec::to_value(left_out));
+    if !unsupported_faults.is_empty() {
+        extra.insert(LEFT_OUT.into(), codec::to_value(unsupported_faults));
     }
     if cfg!(debug_assertions) {
         extra.insert(debug_build::HEADER_FIELD.into(), true.into());
@@ -42,12 +42,12 @@ pub(super) fn build_header(
         seed: plan.seed,
         clock: Default::default(),
         requested: plan.requested.clone(),
-        system,
+        system: description,
         nodes: node_names(plan.system.nodes()),
         spares: plan.spare_names(),
         workload: plan.workload.name().into(),
         clients: plan.workload.clients(),
-        traces,
+        traces: has_traces,
         extra,
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn build_header(
 /// Describes the system and its network. A non-default network is named because performance figures
 /// are not comparable across networks.
 pub(super) fn describe_system(plan: &Plan, system: &dyn System, network: &RunNetwork) -> String {
-    let network = network.label().map(|label| format!(", {label}")).unwrap_or_default();
+    let network = network.back_end_label().map(|label| format!(", {label}")).unwrap_or_default();
     let extras = [(plan.overlay.is_some(), ", VXLAN"), (plan.balancer, ", behind a load balancer")];
     let extras: String = extras.iter().filter(|(has, _)| *has).map(|(_, text)| *text).collect();
     let domains =
@@ -70,12 +70,13 @@ pub(super) fn describe_system(plan: &Plan, system: &dyn System, network: &RunNet
 }
 
 /// Returns the number of client indices: the workload's clients, then all final readers.
-pub(super) fn n_client_indices(plan: &Plan) -> u32 {
-    let n_parts = u32::try_from(plan.workload.parts().len()).unwrap_or(u32::MAX);
+pub(super) fn total_client_count(plan: &Plan) -> u32 {
+    let n_parts = u32::try_from(plan.workload.component_workloads().len()).unwrap_or(u32::MAX);
     plan.workload.clients() + n_parts * plan.system.nodes() * final_readers_per_node(plan)
 }
 
-/// Returns the final readers per node, chosen so that their total matches the number of clients.
+/// Returns how many clients perform the final reads on each node: the workload's client count
+/// divided by the number of nodes, rounded up.
 pub(super) fn final_readers_per_node(plan: &Plan) -> u32 {
     plan.workload.clients().div_ceil(plan.system.nodes().max(1)).max(1)
 }

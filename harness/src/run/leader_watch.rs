@@ -35,7 +35,7 @@ impl LeaderWatch {
         let settings = plan.system.settings();
         let takes_over_ms = settings.recovery_times().map(|it| it.failover_ms).filter(|ms| *ms > 0);
         let watch =
-            json!({ "takes_over_ms": takes_over_ms, "described": settings.is_cluster_file() });
+            json!({ "takes_over_ms": takes_over_ms, "described": settings.is_from_cluster_file() });
         history.record_info(LEADER_WATCH.into(), watch);
         let mut tasks = JoinSet::new();
         for node in nodes {

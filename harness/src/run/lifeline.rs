@@ -22,7 +22,8 @@ pub(super) enum RunStopReason {
 #[derive(Debug, Clone)]
 pub(super) struct StopSignal {
     reason: watch::Sender<Option<RunStopReason>>,
-    /// Whether the parent process requested a stop, even if another reason came first.
+    /// Whether the parent process asked to stop, for example after Ctrl-C. It is set even if the
+    /// run was already stopping for another reason.
     interrupted: watch::Sender<bool>,
 }
 
@@ -47,7 +48,7 @@ impl StopSignal {
         self.reason.borrow().clone()
     }
 
-    /// Records a stop request from the parent process.
+    /// Stops the run because the parent process asked to, for example after Ctrl-C.
     pub(super) fn interrupt(&self) {
         self.stop(RunStopReason::Interrupted);
         self.interrupted.send_replace(true);
@@ -66,14 +67,15 @@ impl StopSignal {
         let mut receiver = self.reason.subscribe();
         let reason = receiver.wait_for(Option::is_some).await.map(|reason| reason.clone());
         match reason {
-            Ok(reason) => reason.expect("it was waited for"),
+            Ok(reason) => reason.expect("the wait ends only when a stop reason is set"),
             Err(_) => std::future::pending().await, // unreachable: `self` owns the sender
         }
     }
 }
 
-/// Spawns a thread that reads stop requests from stdin. EOF means that the parent has died, so the
-/// process exits; as PID 1, it takes the whole sandbox with it.
+/// Spawns a thread that reads stop requests from stdin. EOF means that the parent has died, and
+/// makes this process exit. Since it is PID 1 of the sandbox, the kernel then kills all other
+/// processes there.
 pub(super) fn listen_to_parent(stop_signal: StopSignal) -> std::io::Result<()> {
     std::thread::Builder::new().name("lifeline".into()).spawn(move || {
         for line in std::io::stdin().lock().lines() {

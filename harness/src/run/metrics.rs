@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_checker::sorting;
 use tokio::task::JoinHandle;
 
@@ -36,7 +36,10 @@ impl MetricsCollector {
                     // Skip a node that is down or partitioned.
                     if let Ok(status) = cluster.system().status(member).await {
                         let mut metrics = into.lock().expect("no holder of this lock panics");
-                        merge_maxima(metrics.entry(member.id.clone()).or_default(), status.figures);
+                        keep_highest_values(
+                            metrics.entry(member.id.clone()).or_default(),
+                            status.figures,
+                        );
                     }
                 }
             }
@@ -55,7 +58,7 @@ impl MetricsCollector {
             all.entry(node).or_default().extend(counters);
         }
         for (node, counters) in all {
-            history.finding(HarnessFinding::Counters { node, counters });
+            history.record_finding(HarnessObservation::Counters { node, counters });
         }
     }
 }
@@ -66,7 +69,7 @@ pub(super) fn record_client_counters(
     retries: u64,
     succeeded_after_retry: u64,
 ) {
-    history.finding(HarnessFinding::Counters {
+    history.record_finding(HarnessObservation::Counters {
         node: "clients".into(),
         counters: sorting::collect_map([
             ("retries".into(), retries),
@@ -75,9 +78,9 @@ pub(super) fn record_client_counters(
     });
 }
 
-/// Merges `reported` into `known` by taking maxima. Within one incarnation every metric only grows;
-/// across incarnations the largest value is kept.
-fn merge_maxima(known: &mut BTreeMap<String, u64>, reported: BTreeMap<String, u64>) {
+/// Raises each metric in `known` to its `reported` value, if that is higher. A metric only drops
+/// when its node restarts, so this keeps the peak across restarts.
+fn keep_highest_values(known: &mut BTreeMap<String, u64>, reported: BTreeMap<String, u64>) {
     for (name, value) in reported {
         let known = known.entry(name).or_default();
         *known = (*known).max(value);

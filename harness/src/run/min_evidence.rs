@@ -17,50 +17,59 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Waits until enough operations have succeeded before the first fault.
 pub(super) async fn wait_for_warm_up(plan: &Plan, activity: &ClientActivity) {
     if !plan.schedule.is_empty() {
-        let deadline =
-            Instant::now() + Duration::from_millis(plan.timing.warm_up_extension_max_ms());
-        wait_while(deadline, || lacks_operations(plan, activity, 0)).await;
+        let deadline = Instant::now() + Duration::from_millis(plan.timing.extra_warm_up_max_ms());
+        wait_while(deadline, || needs_more_operations(plan, activity, 0)).await;
     }
 }
 
-/// The start of the recovery phase, at which all faults have been healed.
+/// The time and the operation count at the start of the recovery phase, when all faults have been
+/// healed.
 #[derive(Clone, Copy)]
-pub(super) struct RecoveryStart {
+pub(super) struct RecoveryBaseline {
     pub(super) began: Instant,
     /// Number of operations that had succeeded when the recovery began.
     n_before: u64,
 }
 
-impl RecoveryStart {
-    pub(super) fn now(activity: &ClientActivity) -> RecoveryStart {
-        RecoveryStart { began: Instant::now(), n_before: activity.n_succeeded() }
+impl RecoveryBaseline {
+    pub(super) fn now(activity: &ClientActivity) -> RecoveryBaseline {
+        RecoveryBaseline { began: Instant::now(), n_before: activity.n_succeeded() }
     }
 
-    /// Waits until enough operations and a write have succeeded since the last heal, at most until the
-    /// recovery bound ends.
-    pub(super) async fn wait_for_evidence(self, plan: &Plan, activity: &ClientActivity) {
+    /// Waits until enough operations, including a write, have succeeded since the faults were
+    /// healed. Gives up at the plan's recovery time limit.
+    pub(super) async fn wait_for_enough_operations(self, plan: &Plan, activity: &ClientActivity) {
         let deadline = self.began + Duration::from_millis(plan.timing.recovery_bound_ms);
         if plan.schedule.is_empty() {
-            return wait_while(deadline, || lacks_operations(plan, activity, 0)).await;
+            return wait_while(deadline, || needs_more_operations(plan, activity, 0)).await;
         }
-        let lacks_write = || plan.script.is_empty() && activity.lacks_write_since(self.began);
-        let lacks = || lacks_write() || lacks_operations(plan, activity, self.n_before);
+        let lacks_write =
+            || plan.script.is_empty() && activity.has_no_successful_write_since(self.began);
+        let lacks = || lacks_write() || needs_more_operations(plan, activity, self.n_before);
         wait_while(deadline, lacks).await;
     }
 }
 
-/// Returns whether too few operations have succeeded beyond `n_before`, and waiting could fix that.
-fn lacks_operations(plan: &Plan, activity: &ClientActivity, n_before: u64) -> bool {
-    let rates = plan.workload.parts().into_iter().map(|part| u64::from(part.options().rate));
+/// Returns whether the phase should be extended: too few operations have succeeded since it began,
+/// and the request rate is high enough for waiting to help.
+fn needs_more_operations(
+    plan: &Plan,
+    activity: &ClientActivity,
+    n_succeeded_at_phase_start: u64,
+) -> bool {
+    let rates =
+        plan.workload.component_workloads().into_iter().map(|part| u64::from(part.options().rate));
     // A rate of 0 means unlimited.
     let per_second: u64 =
         rates.map(|rate| if rate == 0 { u64::from(u32::MAX) } else { rate }).sum();
     // Each client may have one operation in flight from before the phase, which does not count.
     let n_required = OPERATIONS_MIN as u64 + u64::from(plan.workload.clients());
     let is_reachable =
-        per_second.saturating_mul(plan.timing.warm_up_extension_max_ms()) >= n_required * 1_000;
+        per_second.saturating_mul(plan.timing.extra_warm_up_max_ms()) >= n_required * 1_000;
     // A script has a fixed number of operations.
-    plan.script.is_empty() && is_reachable && activity.n_succeeded() < n_before + n_required
+    plan.script.is_empty()
+        && is_reachable
+        && activity.n_succeeded() < n_succeeded_at_phase_start + n_required
 }
 
 async fn wait_while(deadline: Instant, condition: impl Fn() -> bool) {
@@ -100,21 +109,27 @@ mod tests {
         }
         assert!(!is_pending(wait_for_warm_up(&plan, &activity)).await);
         assert!(
-            is_pending(RecoveryStart::now(&activity).wait_for_evidence(&plan, &activity)).await
+            is_pending(
+                RecoveryBaseline::now(&activity).wait_for_enough_operations(&plan, &activity)
+            )
+            .await
         );
     }
 
     #[tokio::test]
     async fn the_recovery_waits_for_a_write_that_began_after_the_last_heal() {
         let (plan, activity) = (plan_with_faults(&["kill"]), ClientActivity::new(1));
-        let recovery = RecoveryStart::now(&activity);
+        let recovery = RecoveryBaseline::now(&activity);
         (0..1_000).for_each(|_| activity.record_completion(&OK));
-        assert!(!is_pending(recovery.wait_for_evidence(&plan, &activity)).await, "nobody writes");
+        assert!(
+            !is_pending(recovery.wait_for_enough_operations(&plan, &activity)).await,
+            "nobody writes"
+        );
         activity.record_write(recovery.began - Duration::from_millis(1), &OK);
         activity.record_write(recovery.began, &refused());
-        assert!(is_pending(recovery.wait_for_evidence(&plan, &activity)).await);
+        assert!(is_pending(recovery.wait_for_enough_operations(&plan, &activity)).await);
         activity.record_write(recovery.began, &OK);
-        assert!(!is_pending(recovery.wait_for_evidence(&plan, &activity)).await);
+        assert!(!is_pending(recovery.wait_for_enough_operations(&plan, &activity)).await);
     }
 
     #[tokio::test]

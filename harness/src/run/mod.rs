@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use squall_checker::check::LOG_RULE;
-use squall_checker::history::mark::{EndReason, HarnessFinding};
+use squall_checker::history::mark::{EndReason, HarnessObservation};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -49,13 +49,13 @@ use self::online::{CheckedWorkloads, OnlineCheck};
 use self::phases::SandboxedRun;
 use self::record::{Recorder, RecorderHandle, RunClock};
 use self::stall::StallMeter;
-use self::trace_watch::TraceWatch;
+use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
 use crate::plan::Plan;
 use crate::plan::upgrade::RollingUpgrade;
 use crate::results::{RunDirectory, versioned_json};
 use crate::run::clocks::NodeClocks;
-use crate::run::cluster::{LogAlarm, NodeCluster};
+use crate::run::cluster::{ForbiddenLineCallback, NodeCluster};
 use crate::run::faults::network::RunNetwork;
 use crate::run::faults::triggers::gate::{self, TriggerWatcher};
 use crate::run::faults::triggers::{held_fsync, held_packet};
@@ -72,13 +72,16 @@ use crate::tasks;
 /// Interval between checks of the free disk space.
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs the plan in `run_dir` as pid 1 of a fresh sandbox (`squall __inside`). If `hold_ms` is set,
-/// the run stops at the first violation and keeps the nodes frozen for that long.
+/// Executes the test plan stored in `run_dir`. This is the entry point of `squall __inside`, which
+/// runs as pid 1 of a new sandbox.
+///
+/// If `args.hold_ms` is set, the run stops at the first violation and keeps the nodes frozen for
+/// that long.
 ///
 /// # Errors
 /// If the harness itself fails. The history recorded until then is kept.
-pub fn run_in_sandbox(run_dir: &Path, orders: &SandboxArgs) -> Result<i32> {
-    let provided = orders.provided.as_deref().map(codec::from_json::<HostResources>).transpose();
+pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
+    let provided = args.provided.as_deref().map(codec::from_json::<HostResources>).transpose();
     let provided =
         provided.context("cannot read the settings passed to the sandbox")?.unwrap_or_default();
     let run_dir = RunDirectory::from_path(run_dir);
@@ -86,11 +89,11 @@ pub fn run_in_sandbox(run_dir: &Path, orders: &SandboxArgs) -> Result<i32> {
     let mut plan =
         Plan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")?;
     plan.remove_fault_kinds(&provided.left_out);
-    let program = read_program(&run_dir)?;
+    let program = read_tested_program_info(&run_dir)?;
     let system: Arc<dyn System> = plan.open_system_with_program(program.as_ref())?.into();
     let mut binaries = system.binaries();
     if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
-        binaries.extend(upgrade.open(&plan)?.old.binaries());
+        binaries.extend(upgrade.initial_node_versions(&plan)?.old.binaries());
     }
     enter::init_sandbox(run_dir.root(), &paths_to_expose(binaries), &provided.cgroup_dirs())
         .context("cannot isolate the sandbox's file system")?;
@@ -102,10 +105,9 @@ pub fn run_in_sandbox(run_dir: &Path, orders: &SandboxArgs) -> Result<i32> {
         plan.overlay,
     )
     .context("cannot set up the sandbox's network")?;
-    if plan.system.settings().is_cluster_file() {
+    if plan.system.settings().is_from_cluster_file() {
         let hosts = star.nodes.iter().map(|node| (&*node.id, node.address));
-        user::name_users_and_hosts(hosts)
-            .context("cannot set up user and host names in the sandbox")?;
+        user::mount_etc_files(hosts).context("cannot set up user and host names in the sandbox")?;
     }
     // From here on the process is multi-threaded. This thread and all that it starts are in the
     // clients' network namespace.
@@ -129,7 +131,7 @@ pub fn run_in_sandbox(run_dir: &Path, orders: &SandboxArgs) -> Result<i32> {
         network,
         run_dir,
         switch,
-        (provided, disks, orders.hold_ms, orders.examine),
+        (provided, disks, args.hold_ms, args.examine),
     ));
     // Any tasks still pending can die with the process: everything that matters has been awaited.
     runtime.shutdown_background();
@@ -139,9 +141,9 @@ pub fn run_in_sandbox(run_dir: &Path, orders: &SandboxArgs) -> Result<i32> {
     done.map(|()| 0)
 }
 
-/// Reads the program under test that the user specified for this run, if any.
-fn read_program(run_dir: &RunDirectory) -> Result<Option<TestedProgram>> {
-    versioned_json::read(&run_dir.program(), PROGRAM_FORMAT)
+/// Reads from `run_dir` which binary the user chose to test; `None` if the user chose none.
+fn read_tested_program_info(run_dir: &RunDirectory) -> Result<Option<TestedProgram>> {
+    versioned_json::read(&run_dir.program_info_file(), PROGRAM_FORMAT)
         .context("cannot read the name of the program")
 }
 
@@ -149,18 +151,24 @@ fn read_program(run_dir: &RunDirectory) -> Result<Option<TestedProgram>> {
 async fn execute_and_record(
     plan: Plan,
     system: Arc<dyn System>,
-    star: SandboxNetwork,
+    sandbox_network: SandboxNetwork,
     network: Arc<RunNetwork>,
     run_dir: RunDirectory,
-    switch: StopSignal,
-    (provided, disks, hold_ms, examine): (HostResources, Option<NodeDisks>, Option<u64>, bool),
+    stop_signal: StopSignal,
+    (host_resources, disks, freeze_ms, is_self_test): (
+        HostResources,
+        Option<NodeDisks>,
+        Option<u64>,
+        bool,
+    ),
 ) -> Result<()> {
     let clock = RunClock::start();
     let described = header::describe_system(&plan, system.as_ref(), &network);
-    let header = build_header(&plan, (described, system.traces()), &run_dir, &provided.left_out);
-    let (recorder, tapped) = match hold_ms {
+    let header =
+        build_header(&plan, (described, system.traces()), &run_dir, &host_resources.left_out);
+    let (recorder, tapped) = match freeze_ms {
         // The online checker supports only single-valued registers and transactions.
-        Some(_) if !plan.system.reads_are_sets() => {
+        Some(_) if !plan.system.has_multi_value_reads() => {
             let (tap, tapped) = record::tap();
             let recorder = Recorder::create_tapped(&run_dir.history(), &header, clock.clone(), tap);
             (recorder, Some(tapped))
@@ -172,20 +180,24 @@ async fn execute_and_record(
     if plan.pcap {
         network.start_capture(&run_dir, &clock)?;
     }
-    stop_on_failure(recorder.failed(), switch.clone(), RunStopReason::RecordingFailed);
+    stop_run_on_failure(
+        recorder.subscribe_to_failure(),
+        stop_signal.clone(),
+        RunStopReason::RecordingFailed,
+    );
     let online = tapped
         .map(|tapped| {
-            let lanes = CheckedWorkloads::from_plan(&plan, header::n_client_indices(&plan));
-            OnlineCheck::start(tapped, lanes, history.clone(), switch.clone())
+            let lanes = CheckedWorkloads::from_plan(&plan, header::total_client_count(&plan));
+            OnlineCheck::start(tapped, lanes, history.clone(), stop_signal.clone())
         })
         .transpose()
         .context("cannot start the online checker")?;
-    let traces = online_trace_paths(&plan, &run_dir).filter(|_| hold_ms.is_some());
+    let traces = trace_paths_for_online_check(&plan, &run_dir).filter(|_| freeze_ms.is_some());
     let trace_watch = traces
-        .map(|traces| TraceWatch::start(traces, history.clone(), switch.clone()))
+        .map(|traces| RaftTraceMonitor::start(traces, history.clone(), stop_signal.clone()))
         .transpose()
         .context("cannot start the online checker for node traces")?;
-    stop_on_full_disk(&run_dir, switch.clone());
+    stop_run_on_full_disk(&run_dir, stop_signal.clone());
     let stall = StallMeter::start(history.clone())
         .context("cannot start the thread that detects stalls of the harness")?;
     let clocks = match plan.has_clock_faults() {
@@ -200,15 +212,15 @@ async fn execute_and_record(
         .then_some(gate::GATE_SOCKET);
     let cluster = NodeCluster::new(
         system,
-        (&star, plan.system.nodes() as usize),
+        (&sandbox_network, plan.system.nodes() as usize),
         &run_dir,
-        (&provided.groups, disks, gate),
+        (&host_resources.groups, disks, gate),
         clocks,
         history.clone(),
         clock.clone(),
     )?;
     if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
-        cluster.set_versions(upgrade.open(&plan)?);
+        cluster.set_versions(upgrade.initial_node_versions(&plan)?);
     }
     if let SystemPlan::ClusterFile(settings) = &plan.system
         && let Some(log) = &settings.cluster.log
@@ -217,13 +229,14 @@ async fn execute_and_record(
             .compile_rules()
             .map_err(|why| anyhow!(why))
             .context("cannot read the `[log]` table of the cluster file")?;
-        let alarm = hold_ms.map(|_| forbidden_line_alarm(history.clone(), switch.clone()));
+        let alarm =
+            freeze_ms.map(|_| forbidden_log_line_callback(history.clone(), stop_signal.clone()));
         cluster.scan_logs(rules, settings.cluster.setup.is_none(), alarm);
     }
     let events = Arc::new(TriggerWatcher::default());
     if gate.is_some() {
         for member in cluster.nodes() {
-            gate::listen(&member.id, cluster.node_dir(&member.id), &events)?;
+            gate::listen_for_trace_events(&member.id, cluster.node_dir(&member.id), &events)?;
         }
     }
     if plan.has_fsync_triggers() {
@@ -237,7 +250,11 @@ async fn execute_and_record(
         held_packet::install_packet_hook(&network, &events)
             .context("cannot set up the triggers that inject a fault when a node sends a packet")?;
     }
-    stop_on_failure(cluster.failure(), switch.clone(), RunStopReason::HarnessError);
+    stop_run_on_failure(
+        cluster.subscribe_to_harness_failure(),
+        stop_signal.clone(),
+        RunStopReason::HarnessError,
+    );
     let workload = plan
         .open_workload()
         .map_err(|error| anyhow!(error))
@@ -249,9 +266,9 @@ async fn execute_and_record(
         clients,
         history: history.clone(),
         clock,
-        switch,
+        switch: stop_signal,
         stall,
-        read_count: Arc::default(),
+        final_read_progress: Arc::default(),
         skipped_workloads: OnceLock::new(),
     };
     let run = SandboxedRun {
@@ -260,8 +277,8 @@ async fn execute_and_record(
         network,
         events,
         dir: run_dir,
-        hold: hold_ms.map(Duration::from_millis),
-        self_test_only: examine,
+        freeze_duration: freeze_ms.map(Duration::from_millis),
+        self_test_only: is_self_test,
         file_baseline: OnceLock::new(),
     };
 
@@ -276,7 +293,7 @@ async fn execute_and_record(
     run.pool.stall.stop();
     // Best effort: the nodes' data directories have the same contents, so a leftover is only a
     // duplicate.
-    let _ = std::fs::remove_dir_all(run.dir.disks());
+    let _ = std::fs::remove_dir_all(run.dir.disks_dir());
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
         Err(RunStopReason::Interrupted) => (EndReason::Interrupted, None),
@@ -293,7 +310,7 @@ async fn execute_and_record(
         trace_watch.stop();
     }
     info!(?reason, ?detail, "end");
-    history.finding(HarnessFinding::End { reason, detail });
+    history.record_finding(HarnessObservation::End { reason, detail });
     let recorded = tasks::run_blocking(move || recorder.close())
         .await
         .context("cannot close the history file")?;
@@ -301,21 +318,28 @@ async fn execute_and_record(
     Ok(())
 }
 
-/// Returns a callback that records a violation and stops the run when a node logs a forbidden line.
-fn forbidden_line_alarm(history: RecorderHandle, switch: StopSignal) -> LogAlarm {
+/// Returns the callback for when a node logs a line that must never appear in its log. The callback
+/// records a violation and stops the run.
+fn forbidden_log_line_callback(
+    recorder: RecorderHandle,
+    stop_signal: StopSignal,
+) -> ForbiddenLineCallback {
     Box::new(move |message| {
-        history.finding(HarnessFinding::Violation {
+        recorder.record_finding(HarnessObservation::Violation {
             key: None,
             operations: Vec::new(),
-            completed_ns: history.clock().now_ns(),
+            completed_ns: recorder.clock().now_ns(),
             rule: Some(LOG_RULE.into()),
         });
-        switch.stop(RunStopReason::Violation(message.to_owned()));
+        stop_signal.stop(RunStopReason::Violation(message.to_owned()));
     })
 }
 
 /// Returns each node's trace path, if the system has trace rules that can be checked online.
-fn online_trace_paths(plan: &Plan, run_dir: &RunDirectory) -> Option<BTreeMap<String, PathBuf>> {
+fn trace_paths_for_online_check(
+    plan: &Plan,
+    run_dir: &RunDirectory,
+) -> Option<BTreeMap<String, PathBuf>> {
     let trace = |node: String| {
         let path = run_dir.node(&node).trace();
         (node, path)
@@ -332,7 +356,7 @@ fn open_disks(plan: &Plan, run_dir: &RunDirectory) -> Result<Option<NodeDisks>> 
     let nodes: Vec<_> = plan
         .node_names()
         .into_iter()
-        .map(|node| (node.clone(), run_dir.disk(&node), run_dir.node(&node).data()))
+        .map(|node| (node.clone(), run_dir.disk_dir(&node), run_dir.node(&node).data()))
         .collect();
     let disks = NodeDisks::open(&nodes, Path::new("/run"), plan.disk_rules)
         .context("cannot open the nodes' disks")?;
@@ -340,26 +364,26 @@ fn open_disks(plan: &Plan, run_dir: &RunDirectory) -> Result<Option<NodeDisks>> 
 }
 
 /// Stops the run as soon as `failure` reports that a part of the harness has failed.
-fn stop_on_failure(
+fn stop_run_on_failure(
     mut failure: watch::Receiver<Option<String>>,
-    switch: StopSignal,
-    stop: fn(String) -> RunStopReason,
+    stop_signal: StopSignal,
+    to_stop_reason: fn(String) -> RunStopReason,
 ) {
     tasks::spawn(async move {
         if let Ok(reason) = failure.wait_for(Option::is_some).await {
-            switch.stop(stop(reason.clone().unwrap_or_default()));
+            stop_signal.stop(to_stop_reason(reason.clone().unwrap_or_default()));
         }
     });
 }
 
 /// Stops the run when the disk is nearly full, before nodes fail or the history cannot be finished.
-fn stop_on_full_disk(run_dir: &RunDirectory, switch: StopSignal) {
+fn stop_run_on_full_disk(run_dir: &RunDirectory, stop_signal: StopSignal) {
     let root = run_dir.root().to_owned();
     tasks::spawn(async move {
         while !crate::run::cluster::is_disk_full(&root) {
             tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
-        switch.stop(RunStopReason::RecordingFailed(
+        stop_signal.stop(RunStopReason::RecordingFailed(
             "the disk that holds the run directory is full".into(),
         ));
     });

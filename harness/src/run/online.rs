@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use squall_checker::escape::printable;
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_checker::online::{OnlineRegisterChecker, OnlineViolation};
 use squall_checker::transactions::online::OnlineTxnChecker;
 use squall_checker::transactions::{IsolationLevel, IsolationViolation};
@@ -15,9 +15,11 @@ use super::lifeline::{RunStopReason, StopSignal};
 use crate::plan::{Plan, WorkloadPlan};
 use crate::run::record::{RecorderHandle, TapReceiver, TappedLine};
 
-/// Maximum delay between a line's timestamp and its arrival in the queue. Clients enqueue right
-/// after taking the timestamp, so this only covers preemption. It is also how long overwritten
-/// values are kept in full (a few hundred values).
+/// The longest time that an operation may take to reach the online checker after it was
+/// timestamped. Clients enqueue it at once, so this only has to cover a preempted thread.
+///
+/// The checker also remembers the details of overwritten values for this long, which amounts to a
+/// few hundred values.
 const REORDER_SLACK: Duration = Duration::from_millis(100);
 
 /// Keys in messages are truncated to this many characters.
@@ -25,9 +27,11 @@ const KEY_CHARS_MAX: usize = 40;
 
 /// One workload that is checked online, and the clients that run it.
 struct CheckedWorkload {
-    /// Half-open ranges of the workload's client indices.
+    /// Two half-open ranges of client indices: the clients that run the workload, and those that do
+    /// its final reads.
     client_ranges: [(u64, u64); 2],
-    /// The workload's transaction checker. All register workloads share one separate checker.
+    /// The online checker for this workload's transactions. Register operations go to a separate
+    /// checker, which all workloads share.
     transactions: OnlineTxnChecker,
 }
 
@@ -38,13 +42,15 @@ pub(super) struct CheckedWorkloads {
 }
 
 impl CheckedWorkloads {
-    /// Selects the workloads to check online. A sole workload is always attempted, so that the user
-    /// learns if it is unsupported; in a mix, unsupported ones are left to the final check.
-    pub(super) fn from_plan(plan: &Plan, seats: u32) -> CheckedWorkloads {
+    /// Selects the workloads to check while the run is in progress.
+    ///
+    /// In a mix, workloads that the online checker does not support are left to the check after the
+    /// run. A plan's only workload is selected even if it is unsupported, so that the user is told.
+    pub(super) fn from_plan(plan: &Plan, n_clients: u32) -> CheckedWorkloads {
         let settings = plan.system.settings();
-        let all = plan.client_ranges_by_part(seats);
+        let all = plan.client_ranges_by_workload(n_clients);
         let is_alone = all.len() == 1;
-        let workloads = all.into_iter().filter_map(|(workload, seats)| {
+        let workloads = all.into_iter().filter_map(|(workload, n_clients)| {
             let is_supported = match workload {
                 WorkloadPlan::Register(options) => options.deletes_percent == 0,
                 WorkloadPlan::ListAppend(_)
@@ -57,21 +63,21 @@ impl CheckedWorkloads {
                 settings.isolation_level_for(workload.name()).and_then(|it| it.parse().ok());
             let transactions =
                 OnlineTxnChecker::new(level.unwrap_or(IsolationLevel::READ_COMMITTED));
-            ((is_supported || is_alone) && settings.has_guarantee_for(workload.name()))
-                .then_some(CheckedWorkload { client_ranges: seats, transactions })
+            ((is_supported || is_alone) && settings.claims_guarantee_for_workload(workload.name()))
+                .then_some(CheckedWorkload { client_ranges: n_clients, transactions })
         });
-        CheckedWorkloads { n_clients: seats.into(), workloads: workloads.collect() }
+        CheckedWorkloads { n_clients: n_clients.into(), workloads: workloads.collect() }
     }
 
     fn find_for_line(&mut self, line: &TappedLine) -> Option<&mut CheckedWorkload> {
         #[derive(Deserialize)]
-        struct ProcessField {
+        struct ProcessIdField {
             process: u64,
         }
         let process = match line {
             TappedLine::Invoke { process, .. } | TappedLine::Complete { process, .. } => *process,
             TappedLine::Transaction { line, .. } => {
-                serde_json::from_slice::<ProcessField>(line).ok()?.process
+                serde_json::from_slice::<ProcessIdField>(line).ok()?.process
             }
         };
         let client_index = process % self.n_clients;
@@ -126,7 +132,7 @@ struct OnlineCheckWorker {
 impl OnlineCheckWorker {
     fn run(self, mut workloads: CheckedWorkloads) {
         let mut online = OnlineRegisterChecker::new(
-            u64::try_from(REORDER_SLACK.as_nanos()).expect("a slack is far below 500 years"),
+            u64::try_from(REORDER_SLACK.as_nanos()).expect("the slack in nanoseconds fits in u64"),
         );
         while let Some(line) = self.tapped.next() {
             let Some(CheckedWorkload { transactions, .. }) = workloads.find_for_line(&line) else {
@@ -159,7 +165,7 @@ impl OnlineCheckWorker {
                 }
             }
             for left in online.take_abandoned_keys() {
-                self.record_finding(HarnessFinding::NotCheckedOnline {
+                self.record_finding(HarnessObservation::NotCheckedOnline {
                     key: left.key.map(|key| key.to_string()),
                     reason: left.reason,
                 });
@@ -172,7 +178,7 @@ impl OnlineCheckWorker {
 
     fn report_register_violation(&self, violation: &OnlineViolation) {
         let operations = violation.certificate.operations();
-        let reported_ns = self.record_finding(HarnessFinding::Violation {
+        let reported_ns = self.record_finding(HarnessObservation::Violation {
             key: violation.key.as_deref().map(str::to_owned),
             operations: operations.into_iter().map(|index| index as u64).collect(),
             completed_ns: violation.completed_ns,
@@ -189,7 +195,7 @@ impl OnlineCheckWorker {
     }
 
     fn report_isolation_violation(&self, violation: &IsolationViolation, time_ns: u64) {
-        let reported_ns = self.record_finding(HarnessFinding::Violation {
+        let reported_ns = self.record_finding(HarnessObservation::Violation {
             key: None,
             operations: Vec::new(),
             completed_ns: time_ns,
@@ -210,12 +216,15 @@ impl OnlineCheckWorker {
             "the online checker stopped: {why}; the full history will be checked at the end of \
              the run"
         ));
-        self.record_finding(HarnessFinding::NotCheckedOnline { key: None, reason: why.to_owned() });
+        self.record_finding(HarnessObservation::NotCheckedOnline {
+            key: None,
+            reason: why.to_owned(),
+        });
     }
 
     /// Records a finding and returns its timestamp, or `None` if the history has already ended.
-    fn record_finding(&self, finding: HarnessFinding) -> Option<u64> {
+    fn record_finding(&self, finding: HarnessObservation) -> Option<u64> {
         let is_finished = self.is_finished.lock().expect("no holder of this lock panics");
-        (!*is_finished).then(|| self.history.finding(finding))
+        (!*is_finished).then(|| self.history.record_finding(finding))
     }
 }

@@ -18,7 +18,7 @@ use super::freeze::{self, FrozenCluster, FrozenNode};
 use super::leader_watch::LeaderWatch;
 use super::lifeline::RunStopReason;
 use super::metrics::MetricsCollector;
-use super::min_evidence::RecoveryStart;
+use super::min_evidence::RecoveryBaseline;
 use super::stray_writes::FileBaseline;
 use super::{clock_watch, health, min_evidence};
 use crate::codec;
@@ -56,9 +56,9 @@ pub(super) struct SandboxedRun {
     /// Source of the events that trigger faults.
     pub(super) events: Arc<TriggerWatcher>,
     pub(super) dir: RunDirectory,
-    /// How long nodes stay frozen after a violation. With `None`, a violation does not stop the
-    /// run.
-    pub(super) hold: Option<Duration>,
+    /// How long the nodes are kept frozen for inspection after the online checker finds a
+    /// violation. If `None`, the run continues after a violation.
+    pub(super) freeze_duration: Option<Duration>,
     /// Whether to run only the client self-test.
     pub(super) self_test_only: bool,
     /// Files outside the data directories before the workload. Set only if the plan needs FUSE
@@ -74,8 +74,8 @@ pub(super) fn load_custom_faults(
 ) -> anyhow::Result<Option<CustomFaultRunner>> {
     match &plan.system {
         SystemPlan::ClusterFile(settings) if !settings.cluster.fault.is_empty() => {
-            let program = super::read_program(run_dir)?;
-            settings.custom_fault_runner(members, program.as_ref()).map(Some)
+            let program = super::read_tested_program_info(run_dir)?;
+            settings.build_custom_fault_runner(members, program.as_ref()).map(Some)
         }
         _ => Ok(None),
     }
@@ -85,27 +85,30 @@ impl SandboxedRun {
     /// Runs all phases, or returns why the run stopped early.
     pub(super) async fn run_phases(&self) -> Result<(), RunStopReason> {
         let timeout = Duration::from_millis(self.pool.plan.timing.start_bound_ms);
-        self.pool.unless_stopped(self.start_cluster(timeout)).await??;
+        self.pool.await_unless_run_stops(self.start_cluster(timeout)).await??;
         if self.self_test_only {
-            return self.pool.unless_stopped(self.run_client_self_test()).await?;
+            return self.pool.await_unless_run_stops(self.run_client_self_test()).await?;
         }
         self.pool
-            .unless_stopped(clock_watch::check_clock_redirects(&self.cluster, &self.pool.history))
+            .await_unless_run_stops(clock_watch::check_clock_faults_reach_nodes(
+                &self.cluster,
+                &self.pool.history,
+            ))
             .await?;
         if self.pool.plan.needs_disks() {
-            let capture = FileBaseline::capture(&self.cluster, &self.dir);
+            let capture = FileBaseline::hash_current_files(&self.cluster, &self.dir);
             // Cannot fail: the baseline is set only once per run.
-            let _ = self.file_baseline.set(self.pool.unless_stopped(capture).await?);
+            let _ = self.file_baseline.set(self.pool.await_unless_run_stops(capture).await?);
         }
-        self.record_serving_program();
+        self.save_server_program_info();
         let activity = ClientActivity::new(self.pool.plan.workload.clients());
         let serving = self.members_serving_clients();
         let mut feeds = FeedTasks::start(&self.pool.plan, &self.dir, &serving, &self.pool.history)
             .map_err(|error| {
                 RunStopReason::HarnessError(format!("cannot start the change feeds: {error:#}"))
             })?;
-        self.pool.unless_stopped(feeds.wait_until_open()).await?;
-        let leaders = self.watch_leaders();
+        self.pool.await_unless_run_stops(feeds.wait_until_open()).await?;
+        let leaders = self.start_leader_polling();
         let load = self.start_load(&activity);
         let metrics = MetricsCollector::start(Arc::clone(&self.cluster));
         let network = Arc::clone(&self.network);
@@ -142,7 +145,9 @@ impl SandboxedRun {
                     .and(healed.map_err(|error| RunStopReason::HarnessError(format!("{error:#}"))))
                 {
                     Ok(()) => {
-                        let recovered = self.unless_crashed(self.recover(&load, &activity)).await;
+                        let recovered = self
+                            .await_or_give_up_after_crash(self.run_recovery_phase(&load, &activity))
+                            .await;
                         recovered
                             .unwrap_or(Ok(UNREADY_READ_TIMEOUT))
                             .map(|timeout| read_timeout = timeout)
@@ -153,14 +158,17 @@ impl SandboxedRun {
         };
         load.stop();
         drop(leaders);
-        let mut frozen = self.freeze_at_violation(&recovered, &faults).await;
+        let mut frozen = self.freeze_nodes_if_violation(&recovered, &faults).await;
         let keys = self.pool.join_load(load).await;
         let finished = match recovered {
             Ok(()) => {
                 feeds.start_draining();
-                match self.unless_crashed(self.run_final_reads(&keys, read_timeout)).await {
+                match self
+                    .await_or_give_up_after_crash(self.run_final_reads(&keys, read_timeout))
+                    .await
+                {
                     None | Some(Ok(())) => {
-                        self.pool.unless_stopped(feeds.wait_until_drained()).await
+                        self.pool.await_unless_run_stops(feeds.wait_until_drained()).await
                     }
                     Some(stopped) => stopped,
                 }
@@ -175,33 +183,36 @@ impl SandboxedRun {
         // A client task may have failed after everything else finished.
         let ended = finished.and(self.pool.switch.reason().map_or(Ok(()), Err));
         if frozen.is_none() {
-            frozen = self.freeze_at_violation(&ended, &faults).await;
+            frozen = self.freeze_nodes_if_violation(&ended, &faults).await;
         }
         if let (Err(RunStopReason::Violation(why)), Some(nodes)) = (&ended, frozen) {
-            self.hold_frozen(why, nodes).await;
+            self.keep_frozen_for_inspection(why, nodes).await;
         }
         ended
     }
 
-    /// Awaits `work`, but returns `None` if it outlasts the grace period after a node crash.
-    async fn unless_crashed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    /// Waits for `work` to finish. If a node crashes, `work` gets only a grace period, after which
+    /// this returns `None`.
+    async fn await_or_give_up_after_crash<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let takes_over_ms =
             self.pool.plan.system.settings().recovery_times().map_or(0, |it| it.failover_ms);
         let grace = SERVE_GRACE_AFTER_CRASH + Duration::from_millis(takes_over_ms);
-        self.cluster.unless_crashed(grace, work).await
+        self.cluster.await_unless_node_crashes(grace, work).await
     }
 
-    /// Records, in the background, which program is serving on the first node that serves.
-    fn record_serving_program(&self) {
+    /// Records in the run directory which executable serves the clients. It can differ from the
+    /// program that Squall started, which may run the server as a child process. Inspects the first
+    /// serving node only, in a background task.
+    fn save_server_program_info(&self) {
         let (cluster, run_dir) = (Arc::clone(&self.cluster), self.dir.clone());
         tasks::spawn(async move {
             tasks::run_blocking(move || {
                 let names = cluster.member_names().into_iter();
                 let mut found =
-                    names.filter_map(|node| Some((cluster.serving_program(&node)?, node)));
+                    names.filter_map(|node| Some((cluster.listening_process(&node)?, node)));
                 if let Some((serving, node)) = found.next()
                     && let Err(error) = versioned_json::write(
-                        &run_dir.node(&node).serving_program(),
+                        &run_dir.node(&node).server_process_file(),
                         SERVING_FORMAT,
                         &serving,
                     )
@@ -214,30 +225,30 @@ impl SandboxedRun {
     }
 
     /// If the run ended with a violation, saves each node's status and freezes all nodes.
-    async fn freeze_at_violation(
+    async fn freeze_nodes_if_violation(
         &self,
-        ended: &Result<(), RunStopReason>,
+        run_result: &Result<(), RunStopReason>,
         faults: &FaultEngine,
     ) -> Option<Vec<FrozenNode>> {
-        let Err(RunStopReason::Violation(_)) = ended else { return None };
+        let Err(RunStopReason::Violation(_)) = run_result else { return None };
         freeze::save_statuses(&self.cluster, &self.dir).await;
         // Let injections and heals in progress finish first, so that none resumes a frozen node.
-        let _world = faults.freeze_faults().await;
+        let _world = faults.lock_active_faults().await;
         Some(freeze::freeze_all(&self.cluster, &self.pool.history).await)
     }
 
     /// Keeps the nodes frozen for inspection until the hold time expires or the user interrupts.
-    async fn hold_frozen(&self, why: &str, nodes: Vec<FrozenNode>) {
-        let hold = self.hold.unwrap_or_default();
+    async fn keep_frozen_for_inspection(&self, reason: &str, nodes: Vec<FrozenNode>) {
+        let hold = self.freeze_duration.unwrap_or_default();
         if hold.is_zero() {
             stdout::print_note(&format!(
-                "{why}; all nodes are frozen, and their status, logs and data are in the run \
+                "{reason}; all nodes are frozen, and their status, logs and data are in the run \
                  directory"
             ));
             return;
         }
         let held = FrozenCluster {
-            why: why.to_owned(),
+            why: reason.to_owned(),
             nodes,
             hold_ms: u64::try_from(hold.as_millis()).unwrap_or(u64::MAX),
         };
@@ -270,7 +281,8 @@ impl SandboxedRun {
                 }
             }
         };
-        let is_complete = self.cluster.unless_crashed(START_GRACE_AFTER_CRASH, all).await.is_some();
+        let is_complete =
+            self.cluster.await_unless_node_crashes(START_GRACE_AFTER_CRASH, all).await.is_some();
         if let Some((_, why)) = failures.pop_first() {
             return Err(RunStopReason::HarnessError(why));
         }
@@ -284,7 +296,7 @@ impl SandboxedRun {
         let nodes = (self.cluster.system(), self.cluster.members());
         let begun = self.pool.set_up_workloads(nodes, clients, &self.dir).await;
         begun.map_err(|error| RunStopReason::HarnessError(format!("{error:#}")))?;
-        self.cluster.mark_set_up();
+        self.cluster.mark_cluster_formed();
         if let SystemPlan::ClusterFile(settings) = &self.pool.plan.system
             && settings.cluster.usual.flush_after_setup
         {
@@ -303,7 +315,7 @@ impl SandboxedRun {
         let joined = self.pool.clients.spawn(self_test).await;
         let found = joined.map_err(|panic| RunStopReason::HarnessError(panic.to_string()))?;
         let text = codec::to_pretty_json(&found);
-        std::fs::write(self.dir.client_check_result(), text).map_err(|error| {
+        std::fs::write(self.dir.client_self_test_file(), text).map_err(|error| {
             RunStopReason::HarnessError(format!(
                 "cannot write the results of the client self-test: {error}"
             ))
@@ -325,7 +337,7 @@ impl SandboxedRun {
                 )
             }
         };
-        self.pool.start_load((self.cluster.system(), &nodes), n_members, activity)
+        self.pool.start_clients((self.cluster.system(), &nodes), n_members, activity)
     }
 
     /// Returns the members whose client port has opened.
@@ -334,7 +346,7 @@ impl SandboxedRun {
         members.filter(|member| self.cluster.system().serves_clients(member)).cloned().collect()
     }
 
-    fn watch_leaders(&self) -> Option<LeaderWatch> {
+    fn start_leader_polling(&self) -> Option<LeaderWatch> {
         let cluster = Arc::clone(&self.cluster);
         let is_running = move |node: &str| cluster.is_running(node);
         let (system, nodes) = (self.cluster.system(), self.cluster.nodes());
@@ -350,34 +362,34 @@ impl SandboxedRun {
     ) -> Result<(), RunStopReason> {
         let timing = self.pool.plan.timing;
         self.pool
-            .unless_stopped(tokio::time::sleep_until(
+            .await_unless_run_stops(tokio::time::sleep_until(
                 load.began + Duration::from_millis(timing.warm_up_ms),
             ))
             .await?;
         let warm = Instant::now();
         let enough = min_evidence::wait_for_warm_up(&self.pool.plan, activity);
-        self.pool.unless_stopped(enough).await?;
+        self.pool.await_unless_run_stops(enough).await?;
         // Shift the schedule by the time that the warm-up was extended.
         let began = load.began + warm.elapsed();
         self.pool.enter_phase("storm");
         let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
         let result = self
             .pool
-            .unless_stopped(faults.run_schedule(&self.pool.plan.schedule, began, end))
+            .await_unless_run_stops(faults.run_schedule(&self.pool.plan.schedule, began, end))
             .await?;
         result.map_err(|error| RunStopReason::HarnessError(format!("{error:#}")))?;
-        self.pool.unless_stopped(tokio::time::sleep_until(end)).await
+        self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await
     }
 
-    /// Runs the recovery phase: the workload continues while waiting for all nodes to be ready.
-    /// Returns the timeout for final reads, which is short if no node became ready.
-    async fn recover(
+    /// Runs the recovery phase: waits for all nodes to become ready while the clients keep working.
+    /// Returns the timeout to use for the final reads, which is short if no node became ready.
+    async fn run_recovery_phase(
         &self,
         load: &RunningLoad,
         activity: &ClientActivity,
     ) -> Result<Duration, RunStopReason> {
         self.pool.enter_phase("recovery");
-        let recovery = RecoveryStart::now(activity);
+        let recovery = RecoveryBaseline::now(activity);
         let timeout = Duration::from_millis(self.pool.plan.timing.recovery_bound_ms);
         // Dropping the set aborts the remaining readiness checks.
         let mut checks = JoinSet::new();
@@ -387,7 +399,7 @@ impl SandboxedRun {
         }
         let mut is_any_ready = false;
         // A node that does not become ready is recorded as a finding for the checker.
-        while let Some(result) = self.pool.unless_stopped(checks.join_next()).await? {
+        while let Some(result) = self.pool.await_unless_run_stops(checks.join_next()).await? {
             is_any_ready |= matches!(result, Ok(Some(_)));
         }
         // Even if the fault phase ran late, clients get at least half of the recovery time to show
@@ -395,11 +407,15 @@ impl SandboxedRun {
         let planned = load.began + Duration::from_millis(self.pool.plan.timing.total_ms());
         let earliest_end =
             recovery.began + Duration::from_millis(self.pool.plan.timing.recovery_ms / 2);
-        self.pool.unless_stopped(tokio::time::sleep_until(planned.max(earliest_end))).await?;
+        self.pool
+            .await_unless_run_stops(tokio::time::sleep_until(planned.max(earliest_end)))
+            .await?;
         if !is_any_ready {
             return Ok(UNREADY_READ_TIMEOUT.min(timeout));
         }
-        self.pool.unless_stopped(recovery.wait_for_evidence(&self.pool.plan, activity)).await?;
+        self.pool
+            .await_unless_run_stops(recovery.wait_for_enough_operations(&self.pool.plan, activity))
+            .await?;
         Ok(timeout)
     }
 
@@ -415,6 +431,6 @@ impl SandboxedRun {
             self.pool.history.record_info(WITHOUT_CLIENTS.into(), without_clients.into());
         }
         live.retain(|member| self.cluster.is_running(&member.id));
-        self.pool.final_reads((self.cluster.system(), live), keys, timeout).await
+        self.pool.run_final_reads((self.cluster.system(), live), keys, timeout).await
     }
 }

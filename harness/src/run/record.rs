@@ -70,7 +70,8 @@ impl Recorder {
         Recorder::from_sink(Box::new(file), header, clock, None)
     }
 
-    /// Like [`Recorder::create`], but also forwards operations to `tap` for online checking.
+    /// Like [`Recorder::create`], but also sends a copy of each recorded operation to the online
+    /// checker, through the channel `tap`.
     ///
     /// # Errors
     /// The same as for [`Recorder::create`].
@@ -121,7 +122,7 @@ impl Recorder {
     /// Returns a channel that receives the error message of the first failed write (a full disk,
     /// for example). After that nothing is written and no operation starts, so the file ends with
     /// at most one truncated line. The run must end, but its history can still be checked.
-    pub fn failed(&self) -> watch::Receiver<Option<String>> {
+    pub fn subscribe_to_failure(&self) -> watch::Receiver<Option<String>> {
         self.failed.clone()
     }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 
 use crate::run::record::RecorderHandle;
 
@@ -18,8 +18,8 @@ const NS_PER_MS: u64 = 1_000_000;
 /// Interval between ticks; short compared with the stalls that matter.
 const TICK_NS: u64 = 10 * NS_PER_MS;
 
-/// Stall length from which liveness is not checked. Such a stall is recorded immediately, so that
-/// it is in the history even if the harness is killed.
+/// If the harness itself stalls for at least this long, the checker does not check liveness. Such a
+/// stall is recorded immediately, so that it is in the history even if the harness is killed.
 const SEVERE_STALL_NS: u64 = 200 * NS_PER_MS;
 
 /// Measures scheduling stalls of the harness and records them in the history.
@@ -39,7 +39,7 @@ struct StallMeterState {
 impl StallMeterState {
     fn record_worst_stall(&self, history: &RecorderHandle) {
         let worst_ms = self.worst_ns.swap(0, Ordering::Relaxed) / NS_PER_MS;
-        history.finding(HarnessFinding::Stall { worst_ms });
+        history.record_finding(HarnessObservation::Stall { worst_ms });
     }
 }
 
@@ -50,19 +50,20 @@ impl StallMeter {
     /// If the thread cannot be spawned.
     pub fn start(history: RecorderHandle) -> std::io::Result<StallMeter> {
         let shared = Arc::<StallMeterState>::default();
-        let ticker = StallTicker { shared: Arc::clone(&shared), history: history.clone() };
+        let ticker = StallMeterThread { shared: Arc::clone(&shared), history: history.clone() };
         let thread =
             std::thread::Builder::new().name("stall meter".into()).spawn(move || ticker.run())?;
         Ok(StallMeter { shared, thread: Some(thread), history })
     }
 
-    /// Records the longest stall of the phase that just ended, even if it is 0: the checker needs
-    /// evidence that the meter ran before it checks liveness.
-    pub fn phase_ends(&self) {
+    /// Records the longest scheduling stall of the phase that just ended. A stall of 0 is recorded
+    /// too, because the checker checks liveness only if it knows that stalls were measured.
+    pub fn record_longest_stall_of_phase(&self) {
         self.shared.record_worst_stall(&self.history);
     }
 
-    /// Stops the thread and records the longest stall since the last record.
+    /// Stops the measuring thread, and writes the longest stall that has not been recorded yet to
+    /// the history.
     pub fn stop(mut self) {
         self.join_thread();
         self.shared.record_worst_stall(&self.history);
@@ -83,12 +84,12 @@ impl Drop for StallMeter {
     }
 }
 
-struct StallTicker {
+struct StallMeterThread {
     shared: Arc<StallMeterState>,
     history: RecorderHandle,
 }
 
-impl StallTicker {
+impl StallMeterThread {
     fn run(self) {
         let clock = self.history.clock();
         let mut ticks = TickSchedule::new(clock.now_ns());
@@ -157,8 +158,8 @@ mod tests {
     fn every_phase_gets_its_line_and_so_does_the_end() {
         let (folder, recorder) = temp_recorder();
         let meter = StallMeter::start(recorder.handle()).expect("a thread can be started");
-        meter.phase_ends();
-        meter.phase_ends();
+        meter.record_longest_stall_of_phase();
+        meter.record_longest_stall_of_phase();
         meter.stop();
         recorder.close().expect("the file can be written");
         let stalls = read_events(&folder).into_iter().filter(|event| event.f == "stall").count();

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use squall_checker::history::mark::{HarnessFinding, OUT_OF_REACH};
+use squall_checker::history::mark::{HarnessObservation, OUT_OF_REACH};
 
 use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
@@ -33,7 +33,7 @@ pub(super) struct FileBaseline {
 impl FileBaseline {
     /// Hashes the files that nodes have written so far. Returns `None` unless they run from an
     /// image.
-    pub(super) async fn capture(
+    pub(super) async fn hash_current_files(
         cluster: &Arc<NodeCluster>,
         run_dir: &RunDirectory,
     ) -> Option<FileBaseline> {
@@ -51,7 +51,8 @@ impl FileBaseline {
         task.await.ok()
     }
 
-    /// Records how many files each node has changed since, by directory. Call after all nodes exit.
+    /// Records in the history how many files each node has changed since this baseline was
+    /// captured, by directory. Call this after all nodes have exited.
     pub(super) async fn record_changes(self, history: &RecorderHandle) {
         let found = tasks::run_blocking(move || {
             let node_changes = |(node, written, before): &(String, PathBuf, FileHashes)| {
@@ -61,18 +62,22 @@ impl FileBaseline {
         });
         for (node, counters) in found.await.unwrap_or_default() {
             if !counters.is_empty() {
-                history.finding(HarnessFinding::Counters { node, counters });
+                history.record_finding(HarnessObservation::Counters { node, counters });
             }
         }
     }
 
-    fn count_changed_files(&self, written: &Path, before: &FileHashes) -> BTreeMap<String, u64> {
+    fn count_changed_files(
+        &self,
+        writable_layer: &Path,
+        initial_hashes: &FileHashes,
+    ) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
-        for (path, hash) in hash_files(written) {
+        for (path, hash) in hash_files(writable_layer) {
             let is_jvm_perf_data = path.to_string_lossy().starts_with(JVM_PERF_DATA_PREFIX);
             // Changing a file's owner copies it to the writable layer with the same contents.
             let matches_image = || sha256(&self.image_root.join(&path)).is_ok_and(|it| it == hash);
-            if before.get(&path) == Some(&hash) || is_jvm_perf_data || matches_image() {
+            if initial_hashes.get(&path) == Some(&hash) || is_jvm_perf_data || matches_image() {
                 continue;
             }
             let dir = Path::new("/").join(path.parent().unwrap_or(Path::new("")));
@@ -92,7 +97,7 @@ fn hash_files(root: &Path) -> FileHashes {
                 Ok(metadata) if metadata.is_dir() => pending.push(path),
                 Ok(metadata) if metadata.is_file() && metadata.len() > 0 => {
                     let Ok(hash) = sha256(&path) else { continue };
-                    let name = path.strip_prefix(root).expect("it was found below the root");
+                    let name = path.strip_prefix(root).expect("the path is under the root");
                     found.insert(name.to_owned(), hash);
                 }
                 _ => {}

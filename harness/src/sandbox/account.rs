@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use nix::unistd::{Gid, Uid};
 
 use super::user;
-use crate::image::has_other_users;
+use crate::image::is_root_with_multiple_uids;
 
 /// The user and groups that a container's process runs as.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,8 +72,8 @@ impl ContainerUser {
     }
 
     /// Switches the calling process to this user and its groups.
-    pub(super) fn switch_to(&self) -> Result<()> {
-        if !has_other_users() {
+    pub(super) fn switch_process_to_user(&self) -> Result<()> {
+        if !is_root_with_multiple_uids() {
             // Only one host user is mapped, so present that user under the requested ID.
             return if self.uid == 0 { Ok(()) } else { user::switch_to_ids(self.uid, self.gid) };
         }

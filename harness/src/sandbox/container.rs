@@ -76,13 +76,15 @@ const CONTAINER_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
 pub(crate) struct ContainerSpec {
     /// Directory of the unpacked image.
     pub(crate) files: PathBuf,
-    /// Directory for the writable layer, which takes all writes outside the volumes.
+    /// Host directory for the overlay's writable layer. It stores everything that the container
+    /// writes outside its volumes.
     pub(crate) written: PathBuf,
     /// The node's data directory.
     pub(crate) data: PathBuf,
     /// Container paths that are stored in the data directory.
     pub(crate) volumes: Vec<PathBuf>,
-    /// Marker file that exists once the volumes have been initialised from the image.
+    /// Path of a marker file that is created once the volumes have been filled with the image's
+    /// initial contents.
     pub(crate) begun: PathBuf,
     /// Host directories to mount, by their name under [`SHARED_DIR`].
     pub(crate) shared: BTreeMap<String, PathBuf>,
@@ -90,9 +92,9 @@ pub(crate) struct ContainerSpec {
     pub(crate) environment: BTreeMap<String, String>,
     /// The image's `user[:group]` setting.
     pub(crate) user: String,
-    /// Working directory in the container.
+    /// Working directory of the container's process.
     pub(crate) folder: PathBuf,
-    /// The program and its arguments.
+    /// The command to run in the container: a program and its arguments.
     pub(crate) run: Vec<String>,
 }
 
@@ -147,7 +149,7 @@ impl ContainerSpec {
             layer.join("upper").display(),
             layer.join("work").display()
         );
-        let options = std::ffi::CString::new(options).expect("our own paths hold no zero byte");
+        let options = std::ffi::CString::new(options).expect("sandbox paths contain no NUL byte");
         mount("overlay", &root, "overlay", MountFlags::NODEV, Some(options.as_c_str())).context(
             "cannot mount the container's writable layer over the image (the results directory \
              must not itself be on an overlay file system)",
@@ -166,7 +168,7 @@ impl ContainerSpec {
             }
         }
         tree.create_dir_all(Path::new("tmp"))?;
-        self.mount_fresh_run_dir(&tree, &files)?;
+        self.mount_tmpfs_on_run(&tree, &files)?;
         if let Some(clock_file) = clock_file {
             mount_bind(
                 clock_file,
@@ -187,12 +189,12 @@ impl ContainerSpec {
     }
 
     /// Mounts a fresh tmpfs on `/run`, so that a killed process leaves no stale locks or sockets.
-    fn mount_fresh_run_dir(&self, tree: &ImageRootfs, files: &Path) -> Result<()> {
-        let run = tree.create_dir_all(Path::new("run"))?;
+    fn mount_tmpfs_on_run(&self, rootfs: &ImageRootfs, image_dir: &Path) -> Result<()> {
+        let run = rootfs.create_dir_all(Path::new("run"))?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("tmpfs", fd_path(&run), "tmpfs", flags, Some(c"mode=755"))
             .context("cannot mount a fresh /run")?;
-        let (from, to) = (files.join("run"), tree.create_dir_all(Path::new("run"))?);
+        let (from, to) = (image_dir.join("run"), rootfs.create_dir_all(Path::new("run"))?);
         if from.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
             copy_tree(&from, &fd_path(&to))
                 .context("cannot copy the contents of the image's /run")?;
@@ -234,7 +236,7 @@ impl ContainerSpec {
             format!("cannot create the working directory {}", self.folder.display())
         })?;
         drop_capabilities();
-        account.switch_to()?;
+        account.switch_process_to_user()?;
         std::env::set_current_dir(&self.folder)
             .with_context(|| format!("cannot change to the directory {}", self.folder.display()))?;
         let Some((program, args)) = self.run.split_first() else {

@@ -24,8 +24,8 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use serde::{Deserialize, Serialize};
-use squall_nemeses::disk::syncfs::{self, SyncChannels};
-use squall_nemeses::disk::{self, DurabilityRules, ServedMount, SimulatedDisk, WriteCaching};
+use squall_nemeses::disk::syncfs::{self, SyncInterceptionFds};
+use squall_nemeses::disk::{self, DurabilityRules, FuseServerHandle, SimulatedDisk, WriteCaching};
 use squall_nemeses::syscalls;
 use tracing::warn;
 
@@ -43,15 +43,16 @@ pub struct DiskMountSpec {
     pub folder: PathBuf,
 }
 
-/// An open FUSE device and server connection, held while the node's mount tree is being built.
+/// A FUSE disk that is ready to be mounted: its device is open and its server is connected. It is
+/// mounted once the node's other mounts are in place.
 pub(super) struct PendingDiskMount<'a> {
     spec: &'a DiskMountSpec,
     device: OwnedFd,
     server: UnixStream,
 }
 
-/// Tries to open the FUSE device and returns why disks are unavailable, if they are. The result
-/// also holds in a sandbox, which has its creator's permissions.
+/// Returns why FUSE disks cannot be used, or `None` if the FUSE device can be opened. The answer is
+/// the same inside a sandbox, which inherits this process's permissions.
 pub fn unavailable_reason() -> Option<String> {
     let refused = disk::open_device().err()?;
     Some(format!(
@@ -66,21 +67,26 @@ pub struct NodeDisks {
 }
 
 impl NodeDisks {
-    /// Creates a disk and its server thread for each `(node, object directory, data directory)`.
-    /// `sockets` is a private directory for the servers' sockets.
+    /// Creates a disk and its server thread for each node. `node_dirs` has `(node ID, directory for
+    /// the disk's backing files, data directory)`. `socket_dir` is a private directory for the
+    /// servers' sockets.
     ///
     /// # Errors
     /// If a directory, socket or thread cannot be created.
     pub fn open(
-        nodes: &[(String, PathBuf, PathBuf)],
-        sockets: &Path,
+        node_dirs: &[(String, PathBuf, PathBuf)],
+        socket_dir: &Path,
         rules: DurabilityRules,
     ) -> Result<NodeDisks> {
         let open =
-            |(node, objects, data): &(String, PathBuf, PathBuf)| -> Result<(String, (SimulatedDisk, DiskMountSpec))> {
+            |(node, objects, data): &(String, PathBuf, PathBuf)| -> Result<(
+                String, (SimulatedDisk, DiskMountSpec)
+            )> {
                 let disk = SimulatedDisk::open(objects, data, rules)?;
                 let spec =
-                    DiskMountSpec { socket: sockets.join(format!("disk-{node}")), folder: data.clone() };
+                    DiskMountSpec {
+                        socket: socket_dir.join(format!("disk-{node}")), folder: data.clone()
+                    };
                 let listener = UnixListener::bind(&spec.socket)
                     .with_context(|| format!("cannot listen on {}", spec.socket.display()))?;
                 let (served, name) = (disk.clone(), node.clone());
@@ -90,7 +96,7 @@ impl NodeDisks {
                     .with_context(|| format!("cannot start the FUSE disk server for {node}"))?;
                 Ok((node.clone(), (disk, spec)))
             };
-        Ok(NodeDisks { nodes: nodes.iter().map(open).collect::<Result<_>>()? })
+        Ok(NodeDisks { nodes: node_dirs.iter().map(open).collect::<Result<_>>()? })
     }
 
     /// Returns the disk of `node`, or `None` for an unknown node.
@@ -106,15 +112,15 @@ impl NodeDisks {
 
 /// Serves a node's successive mounts, one per start of the node.
 fn serve_mounts(node: &str, disk: &SimulatedDisk, listener: &UnixListener) {
-    let mut last: Option<ServedMount> = None;
+    let mut last: Option<FuseServerHandle> = None;
     for caller in listener.incoming() {
         let served = caller.context("accept").and_then(|caller| {
             let (device, calls, forward) = receive_descriptors(&caller)?;
             wait_for_unmount(last.take())?;
             let served = disk.serve(device, WriteCaching::Through)?;
             match calls {
-                Some(calls) => disk.handle_syscalls(
-                    SyncChannels { calls, init: caller },
+                Some(calls) => disk.spawn_syscall_handler(
+                    SyncInterceptionFds { calls, init: caller },
                     forward.map(UnixStream::from),
                 )?,
                 None => warn!(
@@ -136,10 +142,10 @@ fn serve_mounts(node: &str, disk: &SimulatedDisk, listener: &UnixListener) {
 }
 
 /// Waits for the previous mount to end; two mounts would cache the same data independently.
-fn wait_for_unmount(served: Option<ServedMount>) -> Result<()> {
-    let Some(served) = served else { return Ok(()) };
+fn wait_for_unmount(previous_mount: Option<FuseServerHandle>) -> Result<()> {
+    let Some(previous_mount) = previous_mount else { return Ok(()) };
     let deadline = Instant::now() + UNMOUNT_TIMEOUT;
-    while !served.is_over() {
+    while !previous_mount.is_finished() {
         if Instant::now() > deadline {
             bail!(
                 "the node's FUSE disk is still mounted from its previous start, after a wait of \
@@ -149,7 +155,7 @@ fn wait_for_unmount(served: Option<ServedMount>) -> Result<()> {
         }
         std::thread::sleep(UNMOUNT_POLL_INTERVAL);
     }
-    Ok(served.join()?)
+    Ok(previous_mount.join()?)
 }
 
 impl<'a> PendingDiskMount<'a> {
@@ -164,9 +170,12 @@ impl<'a> PendingDiskMount<'a> {
         })
     }
 
-    /// Mounts the disk in the finished mount tree; accesses block until the server takes over. The
-    /// server also handles the `sync` calls of processes that this thread starts later. `clock` is
-    /// the node's clock page, if it has one.
+    /// Mounts the node's FUSE disk. Call this after the node's other mounts are in place. File
+    /// accesses block until the harness starts serving the disk.
+    ///
+    /// Processes that this thread starts afterwards have their `sync` calls intercepted and passed
+    /// to the harness. `clock` is the file that controls the node's adjustable clock, if it has
+    /// one.
     pub(super) fn mount(self, clock: Option<&Path>) -> Result<()> {
         disk::mount(&self.device, &self.spec.folder)?;
         let connection = self
@@ -175,7 +184,7 @@ impl<'a> PendingDiskMount<'a> {
             .context("cannot duplicate the connection to the FUSE disk server")?;
         syncfs::spawn_write_back_thread(connection, self.spec.folder.clone())?;
         // The store also runs without interception; the server logs a warning then.
-        let calls = syscalls::intercept(clock, true).ok().flatten();
+        let calls = syscalls::start_intercepting_syscalls(clock, true).ok().flatten();
         let calls = calls.into_iter().flat_map(|calls| [calls.listener, calls.forward]);
         // Sending closes our descriptors. If they stayed open, the mount would outlive its server.
         send_descriptors(&self.server, [self.device].into_iter().chain(calls).collect())
@@ -197,8 +206,8 @@ fn send_descriptors(socket: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()
     Ok(())
 }
 
-/// Receives the FUSE device and, if system calls can be intercepted, their listener and forwarding
-/// socket.
+/// Receives `(FUSE device, seccomp listener, forwarding socket)` from a node. The last two handle
+/// intercepted system calls, and are `None` if interception is unavailable.
 fn receive_descriptors(socket: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = RecvAncillaryBuffer::new(&mut space);

@@ -28,7 +28,8 @@ const MAPPED_IDS: u64 = 65_536;
 /// Prefix of the line with which the sandbox reports frozen nodes.
 const HELD_PREFIX: &str = "held ";
 
-/// Limit on the sandbox's total output (frozen nodes and an error message).
+/// Maximum number of bytes read from the sandbox's stdout. Little is expected there: a final error
+/// message, and notices that nodes were frozen for inspection.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// Options for the process inside the sandbox that are not part of the plan
@@ -66,22 +67,22 @@ pub struct SandboxExit {
 impl SandboxHandle {
     /// Starts `squall __inside DIR` as PID 1 of new namespaces. The caller must be single-threaded.
     ///
-    /// If `args` sets `hold_ms`, the run freezes its nodes at the first violation. `on_held` is
-    /// then called on another thread with the sandbox's report and the PID at the root of its
-    /// process tree.
+    /// If `args` sets `hold_ms`, the run freezes its nodes at the first violation, so that the user
+    /// can inspect them. `on_nodes_frozen` is then called on another thread, with a description of
+    /// the frozen nodes and the PID of the sandbox's outermost process.
     ///
     /// # Errors
     /// If the namespaces cannot be created. The message gives the cause and a remedy.
     pub fn launch(
         run_dir: &Path,
         args: &SandboxArgs,
-        on_held: fn(&str, u32),
+        on_nodes_frozen: fn(&str, u32),
     ) -> Result<SandboxHandle> {
         let signals = SignalReceiver::install()?;
-        let chain = match spawn_enter_process(run_dir, args, true)? {
+        let chain = match spawn_sandbox_setup_process(run_dir, args, true)? {
             EnterOutcome::Entered(chain) => chain,
             EnterOutcome::Refused(why) if geteuid().is_root() => {
-                match spawn_enter_process(run_dir, args, false)? {
+                match spawn_sandbox_setup_process(run_dir, args, false)? {
                     EnterOutcome::Entered(chain) => chain,
                     EnterOutcome::Refused(again) => {
                         bail!(
@@ -98,11 +99,11 @@ impl SandboxHandle {
                 )
             }
         };
-        let EnterProcess { child, lifeline, output } = chain;
+        let SandboxSetupProcess { child, lifeline, output } = chain;
         let pid = child.id();
         let listener = std::thread::Builder::new()
             .name("listener".into())
-            .spawn(move || read_sandbox_output(output, |held| on_held(held, pid)))
+            .spawn(move || read_sandbox_output(output, |held| on_nodes_frozen(held, pid)))
             .context("cannot start the thread that listens to the sandbox")?;
         Ok(SandboxHandle { child, lifeline, listener, signals })
     }
@@ -124,41 +125,41 @@ impl SandboxHandle {
     }
 }
 
-/// Reads the sandbox's output until EOF. Returns the last line that is not a `held` report: the
-/// error message, or an empty string if there is none.
-fn read_sandbox_output(output: BufReader<ChildStdout>, on_held: impl Fn(&str)) -> String {
+/// Reads the sandbox's stdout until EOF, and returns its final error message, or an empty string if
+/// there is none. Calls `on_nodes_frozen` for each notice that nodes were frozen for inspection.
+fn read_sandbox_output(output: BufReader<ChildStdout>, on_nodes_frozen: impl Fn(&str)) -> String {
     let mut last_message = String::new();
     for line in output.take(OUTPUT_BYTES_MAX).lines().map_while(Result::ok) {
         match line.strip_prefix(HELD_PREFIX) {
-            Some(held) => on_held(held),
+            Some(held) => on_nodes_frozen(held),
             None => last_message = line,
         }
     }
     last_message.trim().to_owned()
 }
 
-/// The `squall __enter` process and its pipes.
-struct EnterProcess {
+/// The `squall __enter` child process, which creates the sandbox's namespaces, and its pipes.
+struct SandboxSetupProcess {
     child: Child,
     lifeline: ChildStdin,
     output: BufReader<ChildStdout>,
 }
 
 enum EnterOutcome {
-    Entered(EnterProcess),
+    Entered(SandboxSetupProcess),
     Refused(String),
 }
 
-fn spawn_enter_process(
+fn spawn_sandbox_setup_process(
     run_dir: &Path,
     args: &SandboxArgs,
-    user_namespace: bool,
+    use_user_namespace: bool,
 ) -> Result<EnterOutcome> {
     let root = geteuid().is_root();
     let mut command = Command::new("/proc/self/exe");
     command
         .arg("__enter")
-        .args(user_namespace.then_some("--user-namespace"))
+        .args(use_user_namespace.then_some("--user-namespace"))
         .args(args.to_argv())
         .arg(run_dir)
         .stdin(Stdio::piped())
@@ -167,17 +168,17 @@ fn spawn_enter_process(
         // cleanly.
         .process_group(0);
     let mut child = spawn_unblocked(&mut command).context("cannot start the sandbox process")?;
-    let mut lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
-    let mut output = BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"));
+    let mut lifeline = child.stdin.take().expect("stdin is piped");
+    let mut output = BufReader::new(child.stdout.take().expect("stdout is piped"));
     let mut response = String::new();
     output.read_line(&mut response).context("cannot read the response of the sandbox process")?;
     match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
         ("unshared", _) => {
-            if user_namespace && root {
+            if use_user_namespace && root {
                 map_root_ids(child.id())?;
             }
             lifeline.write_all(b"go\n").context("cannot resume the sandbox process")?;
-            Ok(EnterOutcome::Entered(EnterProcess { child, lifeline, output }))
+            Ok(EnterOutcome::Entered(SandboxSetupProcess { child, lifeline, output }))
         }
         (_, why) => {
             child.wait().context("cannot wait for the failed sandbox process")?;
@@ -211,8 +212,8 @@ fn map_root_ids(pid: u32) -> Result<()> {
     Ok(())
 }
 
-/// Builds an identity map for the ID ranges in `own_map`, one line per range as the kernel
-/// requires.
+/// Builds the contents of a `uid_map` or `gid_map` file that maps each ID to itself. It covers the
+/// IDs in `own_map`, this process's own map, with one line per range as the kernel requires.
 fn identity_id_map(own_map: &str) -> String {
     let ranges = own_map.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().map(str::parse::<u64>);
@@ -228,7 +229,7 @@ fn identity_id_map(own_map: &str) -> String {
 ///
 /// # Errors
 /// If a step fails. A refused `unshare` is instead reported to the parent as `refused`.
-pub fn enter(run_dir: &Path, args: &SandboxArgs, user_namespace: bool) -> Result<i32> {
+pub fn enter(run_dir: &Path, args: &SandboxArgs, use_user_namespace: bool) -> Result<i32> {
     mark_descriptors_cloexec().context("cannot mark inherited file descriptors close-on-exec")?;
     let mut flags = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWNET
@@ -236,7 +237,7 @@ pub fn enter(run_dir: &Path, args: &SandboxArgs, user_namespace: bool) -> Result
         | CloneFlags::CLONE_NEWUTS
         | CloneFlags::CLONE_NEWIPC;
     let (uid, gid) = (geteuid(), getegid());
-    if user_namespace {
+    if use_user_namespace {
         flags |= CloneFlags::CLONE_NEWUSER;
     }
     if let Err(error) = nix::sched::unshare(flags) {
@@ -245,7 +246,7 @@ pub fn enter(run_dir: &Path, args: &SandboxArgs, user_namespace: bool) -> Result
     }
     // Must follow `unshare`: becoming root of a new user namespace may clear the death signal.
     die_with_parent()?;
-    if user_namespace && !uid.is_root() {
+    if use_user_namespace && !uid.is_root() {
         let mapped = fs::write("/proc/self/setgroups", "deny")
             .and_then(|()| fs::write("/proc/self/uid_map", format!("0 {uid} 1\n")))
             .and_then(|()| fs::write("/proc/self/gid_map", format!("0 {gid} 1\n")));
@@ -255,7 +256,7 @@ pub fn enter(run_dir: &Path, args: &SandboxArgs, user_namespace: bool) -> Result
         }
     }
     send_to_parent("unshared")?;
-    if !wait_for_go() {
+    if !wait_for_parent_start_message() {
         return Ok(1); // the parent died before mapping the IDs
     }
     let mut inside = Command::new("/proc/self/exe")
@@ -268,9 +269,9 @@ pub fn enter(run_dir: &Path, args: &SandboxArgs, user_namespace: bool) -> Result
     Ok(super::launch::shell_exit_code(status))
 }
 
-/// Reads `go\n` unbuffered, because later input (`stop`) is meant for PID 1. Returns `false` on
-/// EOF.
-fn wait_for_go() -> bool {
+/// Waits for the parent to send `go\n` on stdin, and returns `false` on EOF. Reads byte by byte, so
+/// that a later `stop` is left for the sandbox's PID 1.
+fn wait_for_parent_start_message() -> bool {
     let mut byte = [0u8; 1];
     (0..3).all(|_| matches!(nix::unistd::read(std::io::stdin().as_fd(), &mut byte), Ok(1)))
 }
@@ -310,10 +311,10 @@ pub fn report_fatal_error(message: &str) {
     let _ = send_to_parent(&message.replace('\n', " "));
 }
 
-/// Tells the parent process that the nodes are frozen. `held` is their one-line description.
-pub fn report_frozen_nodes(held: &str) {
+/// Tells the parent process that the nodes are frozen. `description` describes them in one line.
+pub fn report_frozen_nodes(description: &str) {
     // If the parent is gone, this process is about to be killed anyway.
-    let _ = send_to_parent(&format!("{HELD_PREFIX}{held}"));
+    let _ = send_to_parent(&format!("{HELD_PREFIX}{description}"));
 }
 
 /// Initialises the sandbox's PID 1 (`squall __inside`) before it starts any thread. Sets the parent

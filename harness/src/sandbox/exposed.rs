@@ -9,32 +9,38 @@ use std::path::{Path, PathBuf};
 
 use super::mounts::SCRATCH_DIRS;
 
-/// Contains the users' session sockets, so only explicitly named files in it are exposed.
+/// Directory that holds users' session sockets. Nodes may see individual files in it, but never a
+/// whole subdirectory.
 const USER_RUNTIME_DIR: &str = "/run/user";
 
-/// Returns the paths to expose: `files`, and the top-level scratch subdirectories that contain
-/// them, their symlink targets or the running program. Missing paths are omitted.
+/// Returns the host paths to make visible to nodes, whose private `/tmp`, `/run` and `/dev/shm`
+/// would hide them. Paths that do not exist are omitted.
+///
+/// The result has each of `files` and its top-level directory there: `/tmp/build` for
+/// `/tmp/build/bin/db`. It also has that directory for the files' symlink targets and for the
+/// running program.
 pub fn paths_to_expose(files: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     // Use the running program's directory, because the file itself may be replaced.
-    let own = std::env::current_exe().ok().and_then(|own| top_level_scratch_subdir(&own));
+    let own = std::env::current_exe().ok().and_then(|own| first_dir_below_tmpfs(&own));
     let mut exposed = BTreeSet::from_iter(own);
     for file in files {
         let target = std::fs::canonicalize(&file).ok();
-        exposed
-            .extend(target.iter().chain([&file]).filter_map(|path| top_level_scratch_subdir(path)));
+        exposed.extend(target.iter().chain([&file]).filter_map(|path| first_dir_below_tmpfs(path)));
         exposed.insert(file);
     }
     exposed.into_iter().filter(|path| path.exists()).collect()
 }
 
-/// Returns the scratch directory whose tmpfs hides the host's `path`, if any.
-pub(super) fn containing_scratch_dir(path: &Path) -> Option<&'static Path> {
+/// Returns which of `/tmp`, `/run` and `/dev/shm` contains `path`, if any. Nodes have a private
+/// tmpfs there, which hides the host's files.
+pub(super) fn containing_tmpfs_dir(path: &Path) -> Option<&'static Path> {
     SCRATCH_DIRS.iter().map(Path::new).find(|scratch| path.starts_with(scratch))
 }
 
-/// Returns the top-level subdirectory of a scratch directory that contains `path`, if any.
-fn top_level_scratch_subdir(path: &Path) -> Option<PathBuf> {
-    let space = containing_scratch_dir(path).filter(|_| !path.starts_with(USER_RUNTIME_DIR))?;
+/// For a path under `/tmp`, `/run` or `/dev/shm`, returns the directory directly below that:
+/// `/tmp/build` for `/tmp/build/bin/db`.
+fn first_dir_below_tmpfs(path: &Path) -> Option<PathBuf> {
+    let space = containing_tmpfs_dir(path).filter(|_| !path.starts_with(USER_RUNTIME_DIR))?;
     let first = path.strip_prefix(space).ok()?.components().next()?;
     Some(space.join(first)).filter(|first| first.is_dir())
 }
@@ -74,9 +80,9 @@ mod tests {
     #[test]
     fn a_file_directly_in_scratch_space_has_no_surroundings() {
         let file = tempfile::NamedTempFile::new_in("/tmp").unwrap();
-        assert_eq!(top_level_scratch_subdir(file.path()), None);
-        assert_eq!(top_level_scratch_subdir(Path::new("/run/user/1000/store/bin")), None);
-        assert_eq!(top_level_scratch_subdir(Path::new("/usr/bin/env")), None);
-        assert_eq!(top_level_scratch_subdir(Path::new("/tmp")), None);
+        assert_eq!(first_dir_below_tmpfs(file.path()), None);
+        assert_eq!(first_dir_below_tmpfs(Path::new("/run/user/1000/store/bin")), None);
+        assert_eq!(first_dir_below_tmpfs(Path::new("/usr/bin/env")), None);
+        assert_eq!(first_dir_below_tmpfs(Path::new("/tmp")), None);
     }
 }

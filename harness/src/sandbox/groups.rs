@@ -36,7 +36,8 @@ pub struct HostResources {
     pub groups: RunCgroups,
     /// Fault kinds that this machine cannot inject, with reasons. The schedule runs without them.
     pub left_out: BTreeMap<String, String>,
-    /// Why FUSE disks are unavailable, if the plan needs them and they are.
+    /// The reason why FUSE disks are unavailable; `None` if they work or the plan does not need
+    /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_disks: Option<String>,
 }
@@ -49,29 +50,32 @@ impl HostResources {
 }
 
 /// Handle to the process that creates and removes a run's cgroups.
-pub struct CgroupKeeper {
+pub struct CgroupManagerProcess {
     child: Child,
-    /// The keeper's stdin. Closing it makes the keeper remove the cgroups.
+    /// The process's stdin. Closing it makes the process remove the cgroups.
     lifeline: ChildStdin,
     resources: HostResources,
 }
 
-impl CgroupKeeper {
-    /// Starts the keeper process, or returns `None` if none of the fault `kinds` needs a cgroup.
+impl CgroupManagerProcess {
+    /// Starts the process, or returns `None` if none of `fault_kinds` needs a cgroup.
     ///
     /// # Errors
     /// If the process cannot be started or does not respond. Unavailable cgroups are not an error;
-    /// see [`CgroupKeeper::provided`].
-    pub fn start(kinds: &BTreeSet<&str>, run: &str) -> Result<Option<CgroupKeeper>> {
+    /// see [`CgroupManagerProcess::host_resources`].
+    pub fn start(
+        fault_kinds: &BTreeSet<&str>,
+        run_name: &str,
+    ) -> Result<Option<CgroupManagerProcess>> {
         let needed: BTreeMap<&str, CgroupController> = sorting::collect_map(
-            kinds.iter().filter_map(|&kind| Some((kind, required_controller(kind)?))),
+            fault_kinds.iter().filter_map(|&kind| Some((kind, required_controller(kind)?))),
         );
         if needed.is_empty() {
             return Ok(None);
         }
         let mut command = Command::new("/proc/self/exe");
         command
-            .args(["__groups", run])
+            .args(["__groups", run_name])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Use a separate process group, so that Ctrl-C does not end the keeper before the
@@ -79,9 +83,9 @@ impl CgroupKeeper {
             .process_group(0);
         let mut child = spawn_unblocked(&mut command)
             .context("cannot start the process that manages the run's cgroups")?;
-        let lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
+        let lifeline = child.stdin.take().expect("stdin is piped");
         let mut json = String::new();
-        BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"))
+        BufReader::new(child.stdout.take().expect("stdout is piped"))
             .read_line(&mut json)
             .context("cannot read the response of the process that manages the run's cgroups")?;
         let groups: RunCgroups = codec::from_json(&json).map_err(|_| {
@@ -98,15 +102,16 @@ impl CgroupKeeper {
             ))
         };
         let left_out = needed.into_iter().filter_map(refused).collect();
-        Ok(Some(CgroupKeeper {
+        Ok(Some(CgroupManagerProcess {
             child,
             lifeline,
             resources: HostResources { groups, left_out, no_disks: None },
         }))
     }
 
-    /// Returns the created cgroups and the fault kinds for which none could be created.
-    pub fn provided(&self) -> &HostResources {
+    /// Returns the cgroups that were created, and the fault kinds that must be skipped for lack of
+    /// a cgroup.
+    pub fn host_resources(&self) -> &HostResources {
         &self.resources
     }
 
@@ -134,12 +139,13 @@ fn required_controller(kind: &str) -> Option<CgroupController> {
     fault_info(kind).ok()?.controller()
 }
 
-/// Runs the keeper process (`squall __groups RUN`).
+/// Runs `squall __groups RUN`, the helper process that creates a run's cgroups and removes them
+/// when its parent exits or closes the pipe.
 ///
 /// # Errors
 /// If the cgroup hierarchy cannot be found or the cgroups cannot be removed.
-pub fn run_keeper(run: &str) -> Result<i32> {
-    let groups = RunCgroups::create(run).context("cannot locate the cgroup hierarchy")?;
+pub fn run_keeper(run_name: &str) -> Result<i32> {
+    let groups = RunCgroups::create(run_name).context("cannot locate the cgroup hierarchy")?;
     let json = codec::to_json(&groups);
     let mut stdout = std::io::stdout().lock();
     // If the parent is already gone, the read below returns at once.
@@ -168,14 +174,14 @@ pub fn memory_hog_command(group: &NodeCgroup, bytes: u64) -> Command {
 ///
 /// # Errors
 /// If the process cannot join the cgroup.
-pub fn burn(procs_files: &[PathBuf]) -> Result<u64> {
-    let got = load::burn(procs_files, load::BURN_DURATION)?;
+pub fn run_cpu_burner(procs_files: &[PathBuf]) -> Result<u64> {
+    let got = load::burn_cpu(procs_files, load::BURN_DURATION)?;
     Ok(u64::try_from(got.as_micros()).unwrap_or(u64::MAX))
 }
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    CgroupKeeper as Keeper, HostResources as Provided, cpu_burner_command as burner,
-    memory_hog_command as hog, run_keeper as keep,
+    CgroupManagerProcess as Keeper, HostResources as Provided, cpu_burner_command as burner,
+    memory_hog_command as hog, run_cpu_burner as burn, run_keeper as keep,
 };

@@ -40,11 +40,13 @@ pub struct LaunchSpec {
     pub run_folder: PathBuf,
     /// The node's own, writable directory in the run directory.
     pub folder: PathBuf,
-    /// The files to write to in order to join the node's cgroups.
+    /// Paths of the cgroup files that the node's init process writes to in order to join its
+    /// cgroups.
     pub doors: Vec<PathBuf>,
     /// The node's program.
     pub command: NodeCommandLine,
-    /// Files and directories that must stay readable at their own paths.
+    /// Host files and directories that the node needs to read. They are mounted at the same paths
+    /// inside its mount namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reachable: Vec<PathBuf>,
     /// How to mount the node's FUSE disk, if it has one.
@@ -57,7 +59,7 @@ pub struct LaunchSpec {
 /// Settings for a node whose clocks can be shifted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeClockSpec {
-    /// Path of the shared memory page that controls the node's wall clock.
+    /// Path of the shared-memory file through which clock faults set the node's wall clock.
     pub page: PathBuf,
     /// Offset of the node's monotonic and boot-time clocks from the host's, in seconds.
     pub monotonic_offset_s: u64,
@@ -66,7 +68,8 @@ pub struct NodeClockSpec {
 /// A node's command line and environment. Nothing is inherited from the harness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCommandLine {
-    /// Absolute path of the program. See [`NodeCommandLine::squall`] for the running binary.
+    /// Absolute path of the program. See [`NodeCommandLine::for_squall_binary`] for the running
+    /// binary.
     pub program: PathBuf,
     /// Arguments, without the program name.
     pub args: Vec<String>,
@@ -76,7 +79,7 @@ pub struct NodeCommandLine {
 
 impl NodeCommandLine {
     /// Returns a command that runs this run's own `squall` binary with `args`.
-    pub fn squall(args: Vec<String>) -> NodeCommandLine {
+    pub fn for_squall_binary(args: Vec<String>) -> NodeCommandLine {
         NodeCommandLine { program: SQUALL_PATH.into(), args, env: BTreeMap::new() }
     }
 
@@ -87,7 +90,7 @@ impl NodeCommandLine {
     }
 
     /// Returns the command line for display, without the environment.
-    pub fn line(&self) -> String {
+    pub fn display_line(&self) -> String {
         if let Ok(Some(container)) = ContainerSpec::from_command(self) {
             return container.run.join(" ");
         }
@@ -124,9 +127,9 @@ impl LaunchSpec {
 ///
 /// # Errors
 /// The error names the step that failed, and appears in the node's log.
-pub fn launch(spec: &str) -> Result<i32> {
+pub fn run_node_launcher(spec_json: &str) -> Result<i32> {
     let launch: LaunchSpec =
-        codec::from_json(spec).context("cannot parse the node's launch settings")?;
+        codec::from_json(spec_json).context("cannot parse the node's launch settings")?;
     let network = File::open(&launch.namespace)
         .with_context(|| format!("cannot open {}", launch.namespace.display()))?;
     nix::sched::setns(&network, CloneFlags::CLONE_NEWNET)
@@ -140,11 +143,11 @@ pub fn launch(spec: &str) -> Result<i32> {
     .context("cannot create the node's namespaces")?;
     if let Some(clock) = launch.clock.as_ref().filter(|clock| clock.monotonic_offset_s > 0) {
         time::unshare_namespace().context("cannot create the node's time namespace")?;
-        time::set_ahead(clock.monotonic_offset_s)
+        time::set_clock_offsets(clock.monotonic_offset_s)
             .context("cannot set the node's monotonic clock")?;
     }
     let mut init = Command::new(SQUALL_PATH);
-    init.arg("__init").arg(spec).stdin(Stdio::piped());
+    init.arg("__init").arg(spec_json).stdin(Stdio::piped());
     let mut init = time::spawn(&mut init).context("cannot start the node's init process")?;
     report_status(&format!("init {}", init.id()))?;
     // Closing stdin lets init continue, which ensures that `started` follows `init PID`.
@@ -158,10 +161,10 @@ pub fn launch(spec: &str) -> Result<i32> {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub fn init(spec: &str) -> Result<i32> {
+pub fn run_node_init(spec_json: &str) -> Result<i32> {
     die_with_parent()?;
     let launch: LaunchSpec =
-        codec::from_json(spec).context("cannot parse the node's launch settings")?;
+        codec::from_json(spec_json).context("cannot parse the node's launch settings")?;
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGCHLD]);
     signals.thread_block().context("cannot block signals")?;
     let signals =
@@ -173,7 +176,7 @@ pub fn init(spec: &str) -> Result<i32> {
     }
     nix::unistd::sethostname(&launch.node).context("cannot set the host name")?;
     let scratch_dirs = scratch::ensure_dirs(&launch.node)?;
-    scratch::skip_earlier_pids(&launch.node)?;
+    scratch::skip_pids_of_earlier_starts(&launch.node)?;
     let disk = launch
         .disk
         .as_ref()
@@ -204,7 +207,7 @@ pub fn init(spec: &str) -> Result<i32> {
     match disk {
         Some(disk) => disk.mount(clock).context("cannot mount the node's FUSE disk")?,
         // The store also runs without interception; its log then has a warning.
-        None => drop(squall_nemeses::syscalls::intercept(clock, false)),
+        None => drop(squall_nemeses::syscalls::start_intercepting_syscalls(clock, false)),
     }
     mounts::protect_sysctls()?;
     if let Some(container) = ContainerSpec::from_command(&launch.command)? {
@@ -335,4 +338,7 @@ pub fn describe_exit(code: i32) -> String {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{LaunchSpec as Launch, NodeClockSpec as NodeClock, NodeCommandLine as NodeCommand};
+pub use self::{
+    LaunchSpec as Launch, NodeClockSpec as NodeClock, NodeCommandLine as NodeCommand,
+    run_node_init as init, run_node_launcher as launch,
+};

@@ -19,20 +19,23 @@ use rustix::io::Errno;
 use rustix::mount::{self, MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
 use squall_checker::sorting;
 
-use super::exposed::containing_scratch_dir;
+use super::exposed::containing_tmpfs_dir;
 
 /// Path of the `squall` binary in the sandbox. It is a copy, because a bind mount cannot be cloned
 /// once its file is unlinked, as happens in a rebuild during the run.
 pub(super) const SQUALL_PATH: &str = "/run/squall/squall";
 
-/// A hard link to the binary whose name marks it as a launcher, which clock faults trace through.
+/// Path of a hard link to the `squall` binary, which starts a node by calling `exec` on the real
+/// program. The link has its own name so that the clock fault injector can recognise it and follow
+/// the process through that `exec`.
 pub(super) const LAUNCHER_PATH: &str = "/run/squall/squall-start";
 
 /// Directories that get a private tmpfs, so that nodes share them with neither each other nor the
 /// host.
 pub(super) const SCRATCH_DIRS: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
 
-/// Devices that programs expect and that expose nothing about the host.
+/// The device files in a minimal `/dev`: those that programs commonly need and that reveal nothing
+/// about the host.
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 
 /// Describes the mount tree of a sandbox or node.
@@ -46,12 +49,13 @@ pub(super) struct MountTreeSpec<'a> {
     /// Files and directories, such as the system's programs, that stay reachable at their own
     /// paths, read-only.
     pub(super) files: &'a [PathBuf],
-    /// A currently writable directory to make read-only, except for `writable`.
+    /// A directory that is writable in the parent sandbox but must be read-only in this mount tree,
+    /// such as the run directory for a node. Its subdirectory `writable` stays writable.
     pub(super) make_read_only: Option<&'a Path>,
     /// Host directories to mount on entries of [`SCRATCH_DIRS`] instead of a fresh tmpfs.
     pub(super) persistent_scratch: &'a [(&'static str, PathBuf)],
-    /// Whether `/dev` contains only [`DEVICES`]. A read-only mount does not stop root from writing
-    /// to a device.
+    /// Whether to replace `/dev` with a few harmless devices such as `null`. Mounting the host's
+    /// `/dev` read-only would not stop root from writing to its devices.
     pub(super) minimal_dev: bool,
 }
 
@@ -77,7 +81,7 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
     let kept = kept.collect::<Result<Vec<_>>>()?;
     let mut squall = File::open(spec.squall)
         .with_context(|| format!("cannot open {}", spec.squall.display()))?;
-    let devices = if spec.minimal_dev { detach_devices()? } else { Vec::new() };
+    let devices = if spec.minimal_dev { clone_device_mounts()? } else { Vec::new() };
     // The set removes duplicate paths.
     let reachable: BTreeSet<&PathBuf> =
         sorting::collect_set(spec.files.iter().filter(|file| is_hidden_by_scratch(file)));
@@ -142,7 +146,7 @@ pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
     protect_proc()
 }
 
-fn detach_devices() -> Result<Vec<(&'static str, OwnedFd)>> {
+fn clone_device_mounts() -> Result<Vec<(&'static str, OwnedFd)>> {
     DEVICES.iter().map(|name| Ok((*name, clone_mount(&Path::new("/dev").join(name))?))).collect()
 }
 
@@ -169,7 +173,7 @@ fn attach_devices(devices: &[(&str, OwnedFd)]) -> Result<()> {
 
 fn copy_program(program: &mut File) -> Result<()> {
     let to = Path::new(SQUALL_PATH);
-    fs::create_dir_all(to.parent().expect("the path has a folder"))
+    fs::create_dir_all(to.parent().expect("the path has a parent directory"))
         .with_context(|| format!("cannot create the directory for {SQUALL_PATH}"))?;
     let mut copy = OpenOptions::new()
         .write(true)
@@ -206,7 +210,7 @@ pub(super) fn protect_sysctls() -> Result<()> {
 
 /// Returns whether a scratch tmpfs hides the host's `path`.
 fn is_hidden_by_scratch(path: &Path) -> bool {
-    containing_scratch_dir(path).is_some()
+    containing_tmpfs_dir(path).is_some()
 }
 
 fn clone_mount(path: &Path) -> Result<OwnedFd> {

@@ -21,19 +21,22 @@ use squall_nemeses::netlink::NetlinkSocket;
 use squall_nemeses::netlink::overlay::OverlayEndpoint;
 use squall_nemeses::switch::{Switch, SwitchEndpoint};
 use squall_nemeses::topology::subnets::AddressPlan;
-use squall_nemeses::{NetworkKind, Router, TargetNode, Topology, netns};
+use squall_nemeses::{NetworkKind, RouterNamespace, TargetNode, Topology, netns};
 
 use super::overlay::{OVERLAY, Overlay};
 
 /// Directory of named network namespaces, so that `ip netns exec n1 …` works in the sandbox.
 const NETNS_DIR: &str = "/run/netns";
-/// The router's address, the same on every link of a plain star.
+/// The router's IP address in the default topology, in which every endpoint is linked to one
+/// router.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 254);
-/// The clients' address in a plain star.
-const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 1);
-/// The load balancer's address in a plain star.
-const BALANCER: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 2);
-/// Name of the VXLAN device; `OVERLAY_ID` is its network identifier (VNI).
+/// The clients' IP address in the default topology, in which every endpoint is linked to one
+/// router.
+const CLIENTS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 1);
+/// The load balancer's IP address in the default topology, in which every endpoint is linked to one
+/// router.
+const BALANCER_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 2);
+/// Name of the overlay network's VXLAN device.
 const OVERLAY_DEVICE: &str = "vxlan0";
 const OVERLAY_ID: u32 = 77;
 
@@ -43,7 +46,7 @@ pub struct SandboxNetwork {
     /// Whether the kernel or the userspace switch carries the packets.
     pub kind: NetworkKind,
     /// The router. In a leaf–spine network, the border router to which the clients are attached.
-    pub router: Router,
+    pub router: RouterNamespace,
     /// The endpoint that all clients share.
     pub clients: NetworkEndpoint,
     /// The nodes' endpoints, in node order.
@@ -96,7 +99,7 @@ impl SandboxNetwork {
         std::fs::create_dir_all(NETNS_DIR).with_context(|| format!("cannot create {NETNS_DIR}"))?;
         let (mut star, clients) = match topology {
             Some(topology) if kind == NetworkKind::Kernel => build_leaf_spine(ids, topology)?,
-            _ => build_star(kind, assign_addresses(ids, topology)?)?,
+            _ => build_star_network(kind, assign_addresses(ids, topology)?)?,
         };
         if let Some(Overlay::Vxlan) = overlay {
             star.add_overlay().context("cannot set up the overlay network")?;
@@ -115,15 +118,16 @@ impl SandboxNetwork {
         let ends: Vec<&NetworkEndpoint> = self.nodes.iter().chain([&self.clients]).collect();
         for end in &ends {
             let others = ends.iter().filter(|other| other.id != end.id);
-            let peers: Vec<OverlayEndpoint> = others.map(|other| other.to_overlay_end()).collect();
+            let peers: Vec<OverlayEndpoint> =
+                others.map(|other| other.to_overlay_endpoint()).collect();
             netns::in_namespace(netns::open(&end.namespace)?, || -> squall_nemeses::Result<()> {
                 let mut netlink = NetlinkSocket::open()?;
-                let below = netlink.index("eth0")?;
+                let below = netlink.interface_index("eth0")?;
                 netlink.add_vxlan(
                     OVERLAY_DEVICE,
                     below,
                     OVERLAY_ID,
-                    (end.to_overlay_end(), OVERLAY.prefix_len()),
+                    (end.to_overlay_endpoint(), OVERLAY.prefix_len()),
                     &peers,
                 )
             })?
@@ -150,7 +154,7 @@ impl SandboxNetwork {
                 id: target.id,
             })
         };
-        let ends = self.ends().into_iter().map(end).collect::<Result<Vec<_>>>()?;
+        let ends = self.probe_targets().into_iter().map(end).collect::<Result<Vec<_>>>()?;
         Switch::open(&ends, self.gateway, seed).context(
             "cannot start the userspace network switch (run `squall doctor` to see what it \
                  needs)",
@@ -158,7 +162,7 @@ impl SandboxNetwork {
     }
 
     /// Returns the endpoints of all nodes and of the clients, as probe targets.
-    pub fn ends(&self) -> Vec<TargetNode> {
+    pub fn probe_targets(&self) -> Vec<TargetNode> {
         self.nodes.iter().chain([&self.clients]).map(NetworkEndpoint::target).collect()
     }
 }
@@ -173,8 +177,8 @@ fn assign_addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addre
         });
         return Ok(AddressAssignment {
             nodes: numbered.collect::<Result<_>>()?,
-            clients: CLIENTS,
-            balancer: BALANCER,
+            clients: CLIENTS_ADDRESS,
+            balancer: BALANCER_ADDRESS,
             gateway: GATEWAY,
         });
     };
@@ -193,8 +197,10 @@ fn assign_addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addre
     })
 }
 
-/// Builds a plain star, without links if a switch is used. Also returns the clients' namespace.
-fn build_star(
+/// Builds a star network, with every endpoint linked to one router, and returns it with the
+/// clients' network namespace. If the userspace switch carries the traffic, the kernel links are
+/// left out.
+fn build_star_network(
     kind: NetworkKind,
     addresses: AddressAssignment,
 ) -> Result<(SandboxNetwork, OwnedFd)> {
@@ -220,7 +226,7 @@ fn build_star(
     let (clients, clients_ns) = arm(link_quality::CLIENTS, "v-clients".into(), addresses.clients)?;
     let star = SandboxNetwork {
         kind,
-        router: Router { namespace: name_namespace(&router, "router")? },
+        router: RouterNamespace { namespace: bind_named_namespace(&router, "router")? },
         clients,
         nodes,
         leaves: Vec::new(),
@@ -230,24 +236,24 @@ fn build_star(
     Ok((star, clients_ns))
 }
 
-/// Builds a leaf–spine network with namespaces named `leafN`, `spineN` and `router` (the border).
-/// Also returns the clients' namespace.
+/// Builds a leaf–spine network, and returns it with the clients' network namespace. The routers'
+/// namespaces are named `leafN`, `spineN` and, for the border router, `router`.
 fn build_leaf_spine(ids: &[String], topology: &Topology) -> Result<(SandboxNetwork, OwnedFd)> {
     let built = fabric::build(topology).context("cannot build the leaf-spine network")?;
     for (number, spine) in (1..).zip(&built.spines) {
-        name_namespace(spine, &format!("spine{number}"))?;
+        bind_named_namespace(spine, &format!("spine{number}"))?;
     }
     let n_racks = topology.racks.len();
     let leaf = |(index, leaf): (usize, LeafRouter)| {
         let leaf_name =
             if index == n_racks { "router".into() } else { format!("leaf{}", index + 1) };
-        Ok((name_namespace(&leaf.namespace, &leaf_name)?, leaf.ends))
+        Ok((bind_named_namespace(&leaf.namespace, &leaf_name)?, leaf.ends))
     };
     let leaves = built.leaves.into_iter().enumerate().map(leaf).collect::<Result<Vec<_>>>()?;
     let mut named = BTreeMap::new();
     for end in built.ends {
         let address = NetworkEndpoint {
-            namespace: name_namespace(&end.namespace, &end.id)?,
+            namespace: bind_named_namespace(&end.namespace, &end.id)?,
             address: end.address,
             underlay: end.address,
             interface: end.interface,
@@ -263,7 +269,7 @@ fn build_leaf_spine(ids: &[String], topology: &Topology) -> Result<(SandboxNetwo
     let (border, _) = leaves.last().context("the leaf-spine network has no border router")?;
     let star = SandboxNetwork {
         kind: NetworkKind::Kernel,
-        router: Router { namespace: border.clone() },
+        router: RouterNamespace { namespace: border.clone() },
         balancer: built.balancer,
         gateway: clients.address,
         clients,
@@ -286,32 +292,33 @@ fn create_endpoint(
         if kind == NetworkKind::Switch {
             netns::in_namespace(&namespace, || -> squall_nemeses::Result<()> {
                 let mut netlink = NetlinkSocket::open()?;
-                let loopback = netlink.index("lo")?;
+                let loopback = netlink.interface_index("lo")?;
                 netlink.set_link(loopback, true)
             })??;
-            return Ok((name_namespace(&namespace, id)?, namespace));
+            return Ok((bind_named_namespace(&namespace, id)?, namespace));
         }
         netlink.attach_namespace(interface, &namespace, address, GATEWAY)?;
-        Ok((name_namespace(&namespace, id)?, namespace))
+        Ok((bind_named_namespace(&namespace, id)?, namespace))
     };
     let mut build = build;
     build().with_context(|| format!("cannot link {id} to the router"))
 }
 
-fn name_namespace(namespace: &OwnedFd, id: &str) -> Result<PathBuf> {
-    let path = Path::new(NETNS_DIR).join(id);
+fn bind_named_namespace(namespace: &OwnedFd, name: &str) -> Result<PathBuf> {
+    let path = Path::new(NETNS_DIR).join(name);
     netns::bind(namespace, &path)
-        .with_context(|| format!("cannot name the network namespace of {id}"))?;
+        .with_context(|| format!("cannot name the network namespace of {name}"))?;
     Ok(path)
 }
 
 impl NetworkEndpoint {
     /// Returns this endpoint's overlay and underlay addresses.
-    fn to_overlay_end(&self) -> OverlayEndpoint {
+    fn to_overlay_endpoint(&self) -> OverlayEndpoint {
         OverlayEndpoint { address: self.address, underlay: self.underlay }
     }
 
-    /// Returns this endpoint as a probe target, without a process or data directory.
+    /// Describes this endpoint for the probes that verify network faults. The result has only
+    /// network details; its PID and data directory are left empty.
     pub fn target(&self) -> TargetNode {
         TargetNode {
             id: self.id.clone(),

@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-/// Returns the host PID of the node's init process whose PID in the sandbox is `init_pid`.
-/// `sandbox_pid` is the host PID of the process that created the sandbox.
+/// Translates the PID of a node's init process from the sandbox's PID namespace to the host's.
+///
+/// `init_pid` is the PID inside the sandbox. `sandbox_pid` identifies the sandbox: it is the host
+/// PID of the process that created it.
 pub fn host_pid_of_init(init_pid: u32, sandbox_pid: u32) -> Option<u32> {
     let processes: BTreeMap<u32, ProcStatusPids> = fs::read_dir("/proc")
         .ok()?
@@ -20,7 +22,7 @@ pub fn host_pid_of_init(init_pid: u32, sandbox_pid: u32) -> Option<u32> {
             ))
         })
         .collect();
-    find_init_pid(&processes, init_pid, sandbox_pid)
+    find_host_pid_of_init(&processes, init_pid, sandbox_pid)
 }
 
 /// Returns the `nsenter` options for the namespaces of `pid` that differ from the caller's, user
@@ -45,7 +47,7 @@ pub fn nsenter_options(pid: u32) -> Vec<&'static str> {
     NAMESPACES.into_iter().filter(|(name, _)| differs(name)).map(|(_, option)| option).collect()
 }
 
-/// The relevant fields of `/proc/PID/status`.
+/// A process's parent PID and its own PIDs, parsed from `/proc/PID/status`.
 struct ProcStatusPids {
     parent: u32,
     /// The PID in each nested PID namespace, outermost first.
@@ -65,7 +67,7 @@ impl ProcStatusPids {
     }
 }
 
-fn find_init_pid(
+fn find_host_pid_of_init(
     processes: &BTreeMap<u32, ProcStatusPids>,
     init_pid: u32,
     sandbox_pid: u32,
@@ -113,12 +115,12 @@ mod tests {
             (611, process(600, "611 8 1")),
             (600, process(400, "600")),
         ]);
-        assert_eq!(find_init_pid(&processes, 8, 500), Some(511));
+        assert_eq!(find_host_pid_of_init(&processes, 8, 500), Some(511));
         assert_eq!(
-            find_init_pid(&processes, 8, 600),
+            find_host_pid_of_init(&processes, 8, 600),
             Some(611),
             "another sandbox has the same numbers"
         );
-        assert_eq!(find_init_pid(&processes, 9, 500), None, "it is no init");
+        assert_eq!(find_host_pid_of_init(&processes, 9, 500), None, "it is no init");
     }
 }

@@ -21,11 +21,13 @@ const PERSISTENT_DIRS: [(&str, &str); 2] = [("/tmp", "tmp"), ("/dev/shm", "shm")
 /// Number of PID ranges that successive starts of a node cycle through.
 const PID_RANGES: u32 = 16;
 
-/// Maximum size of a PID range.
+/// Maximum number of PIDs set aside for each start of a node, so that a restarted node does not
+/// reuse PIDs.
 const PID_RANGE_MAX: u32 = 50_000;
 
-/// Size of a PID range when PIDs can only be skipped by spawning threads.
-const PID_RANGE_BY_THREADS: u32 = 200;
+/// Number of PIDs to skip for each restart of a node if `ns_last_pid` cannot be written. It is
+/// small, because the only other way to skip a PID is to spawn a thread.
+const FALLBACK_PID_RANGE: u32 = 200;
 
 /// Creates a node's scratch directories if necessary, and returns each mount point and backing
 /// path.
@@ -45,7 +47,7 @@ pub(super) fn ensure_dirs(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
 ///
 /// # Errors
 /// If a file cannot be removed.
-pub(crate) fn clear(node: &str) -> Result<Vec<(PathBuf, u64)>> {
+pub(crate) fn clear_node_dirs(node: &str) -> Result<Vec<(PathBuf, u64)>> {
     let mut files = Vec::new();
     for (node_path, path) in ensure_dirs(node)? {
         list_files(&path, Path::new(node_path), &mut files);
@@ -76,7 +78,7 @@ fn list_files(dir: &Path, node_path: &Path, files: &mut Vec<(PathBuf, u64)>) {
 ///
 /// # Errors
 /// If the start counter cannot be updated.
-pub(super) fn skip_earlier_pids(node: &str) -> Result<()> {
+pub(super) fn skip_pids_of_earlier_starts(node: &str) -> Result<()> {
     let counter = Path::new(SCRATCH_ROOT).join(node).join("starts");
     let n_earlier: u32 =
         fs::read_to_string(&counter).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
@@ -91,7 +93,7 @@ pub(super) fn skip_earlier_pids(node: &str) -> Result<()> {
     let size = (pid_max.trim().parse().unwrap_or(32_768) / PID_RANGES).min(PID_RANGE_MAX);
     // This file needs a kernel with CONFIG_CHECKPOINT_RESTORE.
     if fs::write("/proc/sys/kernel/ns_last_pid", (range * size).to_string()).is_err() {
-        for _ in 0..range * PID_RANGE_BY_THREADS {
+        for _ in 0..range * FALLBACK_PID_RANGE {
             let _ = std::thread::Builder::new()
                 .spawn(|| ())
                 .context("cannot skip a process ID")?

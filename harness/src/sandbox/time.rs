@@ -22,7 +22,7 @@ pub fn unshare_namespace() -> nix::Result<()> {
 ///
 /// # Errors
 /// If the kernel rejects the offsets.
-pub fn set_ahead(offset_s: u64) -> io::Result<()> {
+pub fn set_clock_offsets(offset_s: u64) -> io::Result<()> {
     let offsets = format!("monotonic {offset_s} 0\nboottime {offset_s} 0\n");
     std::fs::write("/proc/self/timens_offsets", offsets)
 }
@@ -43,4 +43,4 @@ pub fn spawn(command: &mut Command) -> io::Result<Child> {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::unshare_namespace as separate;
+pub use self::{set_clock_offsets as set_ahead, unshare_namespace as separate};

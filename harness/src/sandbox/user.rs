@@ -35,15 +35,15 @@ pub struct UserTask {
     /// The working directory, if not the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<PathBuf>,
-    /// A command that initialises the empty working directory, and the marker file that records its
-    /// success.
+    /// A setup step to run once before the main command, as `(shell command, marker file)`. The
+    /// marker is created when the setup has succeeded, so that later starts skip it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<(String, PathBuf)>,
 }
 
 impl UserTask {
     /// Returns the program and arguments that run this task.
-    pub fn command(&self) -> (PathBuf, Vec<String>) {
+    pub fn program_and_args(&self) -> (PathBuf, Vec<String>) {
         let task = codec::to_json(self);
         (LAUNCHER_PATH.into(), vec!["__user".into(), task])
     }
@@ -61,7 +61,7 @@ pub fn shell(line: &str) -> Command {
         command.args(["-c", line]);
         return command;
     }
-    let (program, args) = UserTask { run: line.into(), ..UserTask::default() }.command();
+    let (program, args) = UserTask { run: line.into(), ..UserTask::default() }.program_and_args();
     let mut command = Command::new(program);
     command.args(args);
     command
@@ -80,18 +80,19 @@ pub fn kill_group(leader: Option<u32>) {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub fn become_and_run(task: &str) -> Result<i32> {
-    let task: UserTask = codec::from_json(task).context("cannot parse the node's command")?;
+pub fn exec_as_node_user(task_json: &str) -> Result<i32> {
+    let task_json: UserTask =
+        codec::from_json(task_json).context("cannot parse the node's command")?;
     switch_to_node_user()?;
-    if let Some(dir) = &task.folder {
+    if let Some(dir) = &task_json.folder {
         std::env::set_current_dir(dir)
             .with_context(|| format!("cannot change to the directory {}", dir.display()))?;
     }
-    if let Some((line, marker)) = task.first.as_ref().filter(|(_, marker)| !marker.exists()) {
+    if let Some((line, marker)) = task_json.first.as_ref().filter(|(_, marker)| !marker.exists()) {
         run_init_command(line, marker)?;
     }
     let home = std::env::var_os("HOME").unwrap_or_else(|| COMMANDS_HOME.into());
-    let error = Command::new("/bin/sh").args(["-c", &task.run]).env("HOME", home).exec();
+    let error = Command::new("/bin/sh").args(["-c", &task_json.run]).env("HOME", home).exec();
     Err(error).context("cannot start /bin/sh")
 }
 
@@ -174,7 +175,7 @@ pub(super) fn set_home(home: &str) -> Result<()> {
 ///
 /// # Errors
 /// If a file cannot be written or mounted.
-pub fn name_users_and_hosts<'a>(
+pub fn mount_etc_files<'a>(
     hosts: impl Iterator<Item = (&'a str, std::net::Ipv4Addr)>,
 ) -> Result<()> {
     let hosts: String = hosts.map(|(name, address)| format!("{address} {name}\n")).collect();
@@ -210,7 +211,9 @@ pub fn name_users_and_hosts<'a>(
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::UserTask as Task;
+pub use self::{
+    UserTask as Task, exec_as_node_user as become_and_run, mount_etc_files as name_users_and_hosts,
+};
 
 #[cfg(test)]
 mod tests {

@@ -8,11 +8,11 @@ use squall_workloads::{
     StoreRequest,
 };
 
-use crate::client::final_reads::{NodeReads, OPTIONAL_READS_BUDGET};
+use crate::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
 use crate::client::{
-    AttemptDecision, ClientIndex, ClientLifecycle, NextNode, NodeSelector, StoreSession,
+    AttemptDecision, ClientIndex, ClientOperationTracker, NextNode, NodeSelector, StoreSession,
 };
-use crate::plan::Bind;
+use crate::plan::NodeBinding;
 use crate::run::final_reads::RETRY_DELAY;
 use crate::systems::raft::SESSION_EXPIRED;
 
@@ -24,7 +24,8 @@ pub(super) struct SimPendingOperation {
     pub(super) node: usize,
     /// ID of the in-flight request; each attempt has a new one.
     pub(super) request_id: u64,
-    /// Whether the in-flight request opens the session that the operation needs.
+    /// Whether the request in flight is not the operation itself, but a preliminary request to open
+    /// a client session.
     pub(super) opens_session: bool,
     /// When the operation was first invoked, in ns.
     first_ns: Option<u64>,
@@ -57,7 +58,7 @@ pub(super) struct SimAttemptResult {
 /// The configuration of a simulated client.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SimClientConfig {
-    pub(super) bind: Bind,
+    pub(super) bind: NodeBinding,
     /// Index of the node that the client contacts first.
     pub(super) node: usize,
     pub(super) n_nodes: usize,
@@ -72,7 +73,7 @@ pub(super) struct SimClientConfig {
 pub(super) struct SimClient {
     requests: Box<dyn RequestGenerator>,
     choice: NodeSelector,
-    state: ClientLifecycle,
+    state: ClientOperationTracker,
     pub(super) pending: Option<SimPendingOperation>,
     /// Number of requests sent, which is also the latest request ID.
     n_sent: u64,
@@ -92,7 +93,7 @@ impl SimClient {
         SimClient {
             requests,
             choice,
-            state: ClientLifecycle::new(
+            state: ClientOperationTracker::new(
                 config.client_index,
                 config.retry,
                 config.retry_timeout_ns,
@@ -108,8 +109,9 @@ impl SimClient {
         }
     }
 
-    /// Returns the generator's next step. `now_ns` is the time since the workload started.
-    pub(super) fn next_turn(&mut self, now_ns: u64) -> RequestStep {
+    /// Asks the request generator what to do next: send a request, wait or stop. `now_ns` is the
+    /// time since the workload started.
+    pub(super) fn next_request_step(&mut self, now_ns: u64) -> RequestStep {
         self.requests.next(now_ns, self.last.take().as_ref())
     }
 
@@ -142,12 +144,13 @@ impl SimClient {
         self.choice.current_node()
     }
 
-    /// Assigns an ID to the pending operation's next request, which goes to `node`.
-    pub(super) fn assign_request_id(&mut self, node: usize, opens_session: bool) -> u64 {
+    /// Returns a new ID for the request that the client is about to send to `node`.
+    /// `is_session_request` is set if that request only opens a session for the current operation.
+    pub(super) fn assign_request_id(&mut self, node: usize, is_session_request: bool) -> u64 {
         self.n_sent += 1;
         if let Some(pending) = &mut self.pending {
             (pending.node, pending.request_id, pending.opens_session) =
-                (node, self.n_sent, opens_session);
+                (node, self.n_sent, is_session_request);
         }
         self.n_sent
     }
@@ -169,11 +172,9 @@ impl SimClient {
     /// Returns the session to use for the current write.
     ///
     /// # Errors
-    /// As for [`StoreSession::session_for_command`]; the request must then not be sent.
-    pub(super) fn session_for_change(&mut self) -> Result<Option<u64>, ClientOutcome> {
-        self.session
-            .session_for_command(self.state.idempotency_key())
-            .map_err(ClientOutcome::Failed)
+    /// As for [`StoreSession::session_id_for`]; the request must then not be sent.
+    pub(super) fn session_id_for_write(&mut self) -> Result<Option<u64>, ClientOutcome> {
+        self.session.session_id_for(self.state.idempotency_key()).map_err(ClientOutcome::Failed)
     }
 
     /// Returns the current operation's sequence number within this client.
@@ -183,7 +184,7 @@ impl SimClient {
 
     /// Marks the pending operation as invoked and returns the process and request to record.
     /// Returns `None` if the invocation has already been recorded.
-    pub(super) fn mark_invoked(
+    pub(super) fn begin_invocation(
         &mut self,
         now_ns: u64,
         node: usize,
@@ -201,18 +202,19 @@ impl SimClient {
     }
 
     /// Returns the number of operations that succeeded after a retry.
-    pub(super) fn succeeded_after_retry(&self) -> u64 {
+    pub(super) fn n_succeeded_after_retry(&self) -> u64 {
         self.state.report().succeeded_after_retry
     }
 
-    /// Handles the outcome of an attempt. `was_prepared` is `false` if the request was never sent.
+    /// Handles the outcome of an attempt, and returns what to record and do next. `was_sent` is
+    /// `false` if the request never left the client.
     pub(super) fn finish_attempt(
         &mut self,
         outcome: ClientOutcome,
-        was_prepared: bool,
+        was_sent: bool,
         now_ns: u64,
     ) -> Option<SimAttemptResult> {
-        self.choice.record_outcome(&outcome, was_prepared);
+        self.choice.record_outcome(&outcome, was_sent);
         if matches!(&outcome, ClientOutcome::Unknown(note) if note.kind == SESSION_EXPIRED) {
             self.session.expire();
         }
@@ -220,7 +222,7 @@ impl SimClient {
         let pending = self.pending.as_mut()?;
         let elapsed_ns = now_ns - pending.first_ns?;
         pending.request_id = 0;
-        match self.state.record_attempt(&pending.operation, outcome, was_prepared, elapsed_ns) {
+        match self.state.record_attempt(&pending.operation, outcome, was_sent, elapsed_ns) {
             AttemptDecision::Retry { pause_ns, recorded } => Some(SimAttemptResult {
                 operation: pending.operation.clone(),
                 observed,
@@ -233,7 +235,7 @@ impl SimClient {
             AttemptDecision::Complete { recorded, outcome } => {
                 let SimPendingOperation { operation, invocation, .. } = self.pending.take()?;
                 self.last = Some(outcome);
-                let pause = self.state.pause().unwrap_or_default();
+                let pause = self.state.back_off_delay().unwrap_or_default();
                 Some(SimAttemptResult {
                     operation,
                     observed,
@@ -264,8 +266,8 @@ pub(super) fn timed_out(timeout_ms: u64) -> ClientOutcome {
     ))
 }
 
-/// Generates the final reads for one node, as in `run/final_reads.rs`. Times are relative to the
-/// start of the workload.
+/// Generates the reads that one node serves at the end of a simulated run, as `run/final_reads.rs`
+/// does for real runs. Times are relative to the start of the workload.
 pub(super) struct SimFinalReads {
     /// Reads that are retried until they succeed, in reverse order.
     required: Vec<StoreRequest>,
@@ -276,22 +278,24 @@ pub(super) struct SimFinalReads {
 }
 
 impl SimFinalReads {
-    pub(super) fn new(share: NodeReads, began_ns: u64, timeout_ns: u64) -> SimFinalReads {
-        let required = share.required.into_iter().rev().collect();
-        let optional = share.optional.into_iter().rev().collect();
-        let more_ns = u64::try_from(OPTIONAL_READS_BUDGET.as_nanos()).expect("a second or two");
+    pub(super) fn new(reads: NodeFinalReads, start_ns: u64, timeout_ns: u64) -> SimFinalReads {
+        let required = reads.required.into_iter().rev().collect();
+        let optional = reads.optional.into_iter().rev().collect();
+        let more_ns = u64::try_from(OPTIONAL_READS_BUDGET.as_nanos())
+            .expect("the read budget in nanoseconds fits in u64");
         SimFinalReads {
             required,
-            deadline_ns: began_ns + timeout_ns,
+            deadline_ns: start_ns + timeout_ns,
             optional,
-            optional_until_ns: began_ns + more_ns,
+            optional_until_ns: start_ns + more_ns,
         }
     }
 }
 
 impl RequestGenerator for SimFinalReads {
     fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep {
-        let pause_ns = u64::try_from(RETRY_DELAY.as_nanos()).expect("some milliseconds");
+        let pause_ns = u64::try_from(RETRY_DELAY.as_nanos())
+            .expect("the retry delay in nanoseconds fits in u64");
         match last {
             // The last read was optional, so its outcome does not matter.
             Some(_) if self.required.is_empty() => {}

@@ -16,7 +16,7 @@ use crate::report::violation_time::violation_span_ns;
 use crate::results::coverage::RunCoverage;
 use crate::results::group;
 use crate::results::saved_verdict::{
-    SavedFinding, SavedNeighbourhood, SavedTraceEvent, SavedVerdict,
+    SavedFinding, SavedTraceEvent, SavedTraceExcerpt, SavedVerdict,
 };
 
 /// Summary of one simulated run.
@@ -49,7 +49,7 @@ fn simulate_and_check(plan: &Plan) -> Result<(SimReport, CheckResult), String> {
 ///
 /// # Errors
 /// If the simulation fails.
-pub(crate) fn simulate_stored_result(plan: &Plan) -> Result<SavedVerdict, String> {
+pub(crate) fn simulate_to_saved_verdict(plan: &Plan) -> Result<SavedVerdict, String> {
     simulate_and_check(plan).map(|(_, check_result)| to_stored_result(&check_result))
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn simulate_and_summarise(plan: &Plan) -> SimRunSummary {
         }
     };
     let found = group::classify_failure(plan.system.name(), &to_stored_result(&check_result));
-    let decisive = || check_result.decisive_finding().map(|finding| finding.message.clone());
+    let decisive = || check_result.most_severe_finding().map(|finding| finding.message.clone());
     let (group, message) = match found {
         Some((group, message)) => (Some(group), message),
         None => (None, decisive().unwrap_or_default()),
@@ -81,7 +81,7 @@ fn to_stored_result(check_result: &CheckResult) -> SavedVerdict {
         class: None,
         message: finding.message.clone(),
         evidence: finding.evidence.clone(),
-        neighbourhood: finding.neighbourhood.as_ref().map(|around| SavedNeighbourhood {
+        neighbourhood: finding.neighbourhood.as_ref().map(|around| SavedTraceExcerpt {
             events: around
                 .events
                 .iter()
@@ -90,7 +90,7 @@ fn to_stored_result(check_result: &CheckResult) -> SavedVerdict {
         }),
     };
     // Put the decisive finding first, as in the checker's output file.
-    let decisive = check_result.decisive_finding();
+    let decisive = check_result.most_severe_finding();
     let others = check_result.findings.iter().filter(|one| decisive.is_none_or(|it| *one != it));
     SavedVerdict {
         verdict: check_result.verdict,
@@ -99,23 +99,23 @@ fn to_stored_result(check_result: &CheckResult) -> SavedVerdict {
     }
 }
 
-/// Simulates the runs in `numbers` on `jobs` threads. `plan` generates the plan for a run number,
-/// and `on_result` receives the results in completion order. No run starts once `is_over` returns
-/// `true`.
+/// Simulates the runs in `run_numbers` on `jobs` threads. `make_plan` generates the plan for a run
+/// number, and `on_result` receives the results in completion order. No run starts once
+/// `should_stop` returns `true`.
 pub(crate) fn simulate_in_parallel(
-    numbers: Range<u64>,
+    run_numbers: Range<u64>,
     jobs: usize,
-    is_over: impl Fn() -> bool + Sync,
-    plan: impl Fn(u64) -> anyhow::Result<Plan> + Sync,
+    should_stop: impl Fn() -> bool + Sync,
+    make_plan: impl Fn(u64) -> anyhow::Result<Plan> + Sync,
     mut on_result: impl FnMut(u64, anyhow::Result<SimRunSummary>),
 ) {
-    let next = AtomicU64::new(numbers.start);
+    let next = AtomicU64::new(run_numbers.start);
     let work = |sender: mpsc::SyncSender<_>| {
-        while !is_over() {
+        while !should_stop() {
             let number = next.fetch_add(1, Ordering::Relaxed);
-            if number >= numbers.end
+            if number >= run_numbers.end
                 || sender
-                    .send((number, plan(number).map(|it| simulate_and_summarise(&it))))
+                    .send((number, make_plan(number).map(|it| simulate_and_summarise(&it))))
                     .is_err()
             {
                 return;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use squall_checker::history::mark::HistoryHeader;
 
 use super::client::{SimClient, SimClientConfig, SimFinalReads};
-use crate::client::final_reads::NodeReads;
-use crate::plan::{FinalReadPart, OpenWorkload, Plan, node_names};
+use crate::client::final_reads::NodeFinalReads;
+use crate::plan::{FinalReadGenerator, Plan, WorkloadInstance, node_names};
 use crate::run::clients::{ClientIndex, retry_window_ns};
 
 /// Builds the history header of a simulated run.
@@ -25,18 +25,19 @@ pub(super) fn build_header(plan: &Plan, system: &str) -> HistoryHeader {
         workload: plan.workload.name().into(),
         clients: plan.workload.clients(),
         traces: true,
-        extra: plan.header_extra(n_client_indices(plan)),
+        extra: plan.extra_header_fields(n_client_indices(plan)),
     }
 }
 
-/// Returns the number of client indices: the clients, then one final reader per node and workload.
+/// Returns the total number of simulated clients. Besides the workload's clients, each node has one
+/// per workload for the reads at the end of the run.
 pub(super) fn n_client_indices(plan: &Plan) -> u32 {
-    let n_parts = u32::try_from(plan.workload.parts().len()).unwrap_or(u32::MAX);
+    let n_parts = u32::try_from(plan.workload.component_workloads().len()).unwrap_or(u32::MAX);
     plan.workload.clients() + n_parts * plan.system.nodes()
 }
 
 /// Creates the workload's clients with their request generators.
-pub(super) fn create_clients(plan: &Plan, workload: &OpenWorkload) -> Vec<SimClient> {
+pub(super) fn create_clients(plan: &Plan, workload: &WorkloadInstance) -> Vec<SimClient> {
     let client = |number: u32| {
         let (bind, index) = plan.client_binding(number);
         let config = SimClientConfig {
@@ -50,24 +51,28 @@ pub(super) fn create_clients(plan: &Plan, workload: &OpenWorkload) -> Vec<SimCli
                 plan.timing.operation_timeout_ms,
             )),
         };
-        SimClient::new(plan.requests(workload, number), config)
+        SimClient::new(plan.request_generator(workload, number), config)
     };
     (0..plan.workload.clients()).map(client).collect()
 }
 
-/// Assigns final reads to the live nodes, as `(reader index, node, reads)`. Times are in
-/// nanoseconds since the workload started.
+/// Distributes the reads at the end of a run among `live_nodes`, as
+/// `(reader index, node name, reads)`. `began_ns` is measured from the start of the workload.
 pub(super) fn assign_final_reads(
-    workload: &OpenWorkload,
+    workload: &WorkloadInstance,
     keys: BTreeSet<Arc<str>>,
-    live: &[String],
+    live_nodes: &[String],
     (n_nodes, began_ns, timeout_ns): (u32, u64, u64),
 ) -> Vec<(u32, String, SimFinalReads)> {
-    let part_readers = |part: FinalReadPart<'_>| {
-        let reads = move |(number, share): (u32, NodeReads)| {
+    let part_readers = |part: FinalReadGenerator<'_>| {
+        let reads = move |(number, share): (u32, NodeFinalReads)| {
             (number, share.node.clone(), SimFinalReads::new(share, began_ns, timeout_ns))
         };
-        (part.index * n_nodes..).zip(part.final_reads(live)).map(reads)
+        (part.index * n_nodes..).zip(part.final_reads(live_nodes)).map(reads)
     };
-    workload.final_read_parts(&keys, &BTreeSet::new()).into_iter().flat_map(part_readers).collect()
+    workload
+        .final_read_generators(&keys, &BTreeSet::new())
+        .into_iter()
+        .flat_map(part_readers)
+        .collect()
 }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use squall_nemeses::{ProbeEvidence, StateTransition, SystemResponse};
-use squall_node::core::ClientRef;
+use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
+use squall_node::core::ClientRequestId;
 use squall_node::members::{NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::status::RaftStatus;
@@ -15,19 +15,20 @@ use squall_node::status::RaftStatus;
 use super::simulation::{NS_PER_MS, SimRun, SimTimer};
 use super::store::SimStore;
 use crate::run::faults::membership::requests::{
-    MemberList, NO_LEADER, RETRY_INTERVAL, SystemRequest,
+    NO_LEADER, RETRY_INTERVAL, ReportedMembership, SystemRequest,
 };
 use crate::systems::QUERY_TIMEOUT;
 
 /// Connection ID of the nemesis, distinct from that of any client.
 pub(super) const NEMESIS_CONNECTION: u64 = u64::MAX;
 
-/// Why the nemesis requests a change. The numbers are indices into the schedule.
+/// Why the nemesis requests a membership or leadership change. `Inject` and `Heal` hold the fault's
+/// index in the plan's schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ChangePurpose {
+pub(super) enum AdminChangeReason {
     Inject(usize),
     Heal(usize),
-    /// Reverts a fault that the system never confirmed.
+    /// Reverts a fault in case it took effect, although the system under test never confirmed it.
     Undo,
 }
 
@@ -53,7 +54,7 @@ impl PendingChanges {
 /// Progress of the requests that make up one membership or leadership change.
 #[derive(Debug)]
 struct PendingChange {
-    purpose: ChangePurpose,
+    purpose: AdminChangeReason,
     /// Requests that are not yet applied, starting with the current one.
     pending: VecDeque<SystemRequest>,
     timeout_ns: u64,
@@ -66,11 +67,11 @@ struct PendingChange {
 }
 
 impl<S: SimStore> SimRun<'_, S> {
-    /// Starts the requests needed for `change`, retrying each for up to `timeout`. Calls
-    /// [`SimRun::on_change_finished`] at the end.
-    pub(super) fn request_change(
+    /// Starts a membership or leadership change by sending its requests to the leader. Each request
+    /// is retried for up to `timeout`. Calls [`SimRun::on_admin_change_finished`] at the end.
+    pub(super) fn start_admin_change(
         &mut self,
-        purpose: ChangePurpose,
+        purpose: AdminChangeReason,
         change: &StateTransition,
         timeout: Duration,
     ) {
@@ -85,28 +86,28 @@ impl<S: SimStore> SimRun<'_, S> {
             proofs: Vec::new(),
         };
         self.changes.by_id.insert(id, pending_change);
-        self.advance_change(id);
+        self.advance_admin_change(id);
     }
 
     /// Checks whether the current request of change `id` is applied, and sends it to the leader if
     /// not.
-    pub(super) fn advance_change(&mut self, id: u64) {
+    pub(super) fn advance_admin_change(&mut self, id: u64) {
         let now_ns = self.cluster.now_ns();
         let leader = self.find_current_leader();
         let Some(pending_change) = self.changes.by_id.get_mut(&id) else {
             return;
         };
         let Some(request) = pending_change.pending.front() else {
-            return self.finish_change(id);
+            return self.finish_admin_change(id);
         };
         if now_ns - pending_change.began_ns >= pending_change.timeout_ns {
-            return self.finish_request(id, false);
+            return self.finish_admin_request(id, false);
         }
         let Some((at, status)) = leader else {
             return self.schedule(now_ns + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
         };
         let name = self.store.members().name(at).to_string();
-        let list = MemberList {
+        let list = ReportedMembership {
             voters: &status.voters,
             learners: &status.learners,
             changing: status.changing,
@@ -114,9 +115,9 @@ impl<S: SimStore> SimRun<'_, S> {
         if request.is_applied(&name, &list) {
             pending_change.message =
                 format!("the leader {name} reports that the requested change is in effect");
-            return self.finish_request(id, true);
+            return self.finish_admin_request(id, true);
         }
-        let Some(body) = to_request_body(&request.unapplied_part(&list)) else {
+        let Some(body) = to_request_body(&request.remaining_changes(&list)) else {
             return self.schedule(now_ns + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
         };
         self.changes.last_id += 1;
@@ -130,7 +131,7 @@ impl<S: SimStore> SimRun<'_, S> {
             deadline_ms: None,
             lamport: None,
         };
-        let reference = ClientRef { connection: NEMESIS_CONNECTION, request };
+        let reference = ClientRequestId { connection: NEMESIS_CONNECTION, request };
         self.cluster.request(at, reference, header, body);
         self.schedule(
             now_ns + to_ns(QUERY_TIMEOUT),
@@ -139,9 +140,9 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     /// Handles the response to one of the nemesis's requests.
-    pub(super) fn on_system_response(&mut self, request: u64, response: &ReplyBody) {
+    pub(super) fn on_admin_response(&mut self, request_id: u64, response: &ReplyBody) {
         let is_waiting = |pending_change: &PendingChange| {
-            pending_change.request.as_ref().is_some_and(|(open, _)| *open == request)
+            pending_change.request.as_ref().is_some_and(|(open, _)| *open == request_id)
         };
         let Some((id, pending_change)) =
             self.changes.by_id.iter_mut().find(|(_, pending_change)| is_waiting(pending_change))
@@ -164,15 +165,16 @@ impl<S: SimStore> SimRun<'_, S> {
             other => format!("{leader} did not confirm the request: unexpected response {other:?}"),
         };
         if is_done {
-            self.finish_request(id, true);
+            self.finish_admin_request(id, true);
         } else {
             self.schedule(self.cluster.now_ns() + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
         }
     }
 
-    /// Handles the timeout of one of the nemesis's requests, unless it has been answered.
-    pub(super) fn on_system_timeout(&mut self, id: u64, request: u64) {
-        let pending_change = self.changes.by_id.get_mut(&id);
+    /// Handles the timeout of a membership or leadership request by scheduling a retry. Does
+    /// nothing if the request was already answered.
+    pub(super) fn on_admin_request_timeout(&mut self, change_id: u64, request: u64) {
+        let pending_change = self.changes.by_id.get_mut(&change_id);
         let Some(pending_change) = pending_change.filter(|pending_change| {
             pending_change.request.as_ref().is_some_and(|(open, _)| *open == request)
         }) else {
@@ -184,27 +186,30 @@ impl<S: SimStore> SimRun<'_, S> {
                 QUERY_TIMEOUT.as_millis()
             );
         }
-        self.schedule(self.cluster.now_ns() + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
+        self.schedule(
+            self.cluster.now_ns() + to_ns(RETRY_INTERVAL),
+            SimTimer::RetryChange(change_id),
+        );
     }
 
-    fn finish_request(&mut self, id: u64, ok: bool) {
+    fn finish_admin_request(&mut self, change_id: u64, succeeded: bool) {
         let now_ns = self.cluster.now_ns();
-        let Some(pending_change) = self.changes.by_id.get_mut(&id) else {
+        let Some(pending_change) = self.changes.by_id.get_mut(&change_id) else {
             return;
         };
         pending_change.pending.pop_front();
-        pending_change.proofs.push(ProbeEvidence::from(SystemResponse {
-            ok,
+        pending_change.proofs.push(ProbeEvidence::from(AdminRequestResult {
+            ok: succeeded,
             said: std::mem::replace(&mut pending_change.message, NO_LEADER.into()),
             duration_us: (now_ns - pending_change.began_ns) / 1_000,
         }));
         pending_change.began_ns = now_ns;
-        self.advance_change(id);
+        self.advance_admin_change(change_id);
     }
 
-    fn finish_change(&mut self, id: u64) {
+    fn finish_admin_change(&mut self, id: u64) {
         if let Some(pending_change) = self.changes.by_id.remove(&id) {
-            self.on_change_finished(pending_change.purpose, pending_change.proofs);
+            self.on_admin_change_finished(pending_change.purpose, pending_change.proofs);
         }
     }
 
@@ -219,7 +224,8 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 }
 
-/// Converts a request to a node message. Returns `None` if nothing is left to change.
+/// Converts a membership or leadership request to the message for a node. Returns `None` for a
+/// membership change that adds and removes no nodes.
 fn to_request_body(request: &SystemRequest) -> Option<RequestBody> {
     let texts =
         |nodes: &[String]| nodes.iter().map(|node| SharedStr::from(node.as_str())).collect();

@@ -35,7 +35,7 @@ mod traces;
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::{AvailableTraces, CheckResult, check_history_with};
+use squall_checker::check::{CheckResult, NodeTraceAvailability, check_history_with};
 use squall_checker::history::History;
 use squall_checker::linearizability::Budget;
 use squall_checker::trace::NodeTraces;
@@ -57,7 +57,7 @@ pub struct Options {
     /// Parameters of the simulated environment. Its `keeps_traces` is ignored: traces are kept
     /// exactly when the run is checked.
     pub world: SimEnvironment,
-    /// Whether to check the run.
+    /// Whether to run the checkers on the simulated history.
     pub judging: SimCheckMode,
 }
 
@@ -96,11 +96,12 @@ pub fn simulate(plan: &Plan, options: &Options) -> Result<SimReport, String> {
     Ok(build_report(simulate_unchecked(plan, options, false)?, options.judging))
 }
 
-/// Simulates a plan without checking it. With `has_lines`, also serialises the history.
+/// Simulates a plan without checking it. With `serialize_history`, also writes out the history's
+/// lines.
 fn simulate_unchecked(
     plan: &Plan,
     options: &Options,
-    has_lines: bool,
+    serialize_history: bool,
 ) -> Result<SimOutput, String> {
     plan.validate()?;
     let plan = &without_unsupported_faults(plan);
@@ -110,10 +111,10 @@ fn simulate_unchecked(
     };
     match &plan.system {
         SystemPlan::Quorum(settings) => {
-            run_simulation(plan, &SimQuorumStore::new(settings)?, world, has_lines)
+            run_simulation(plan, &SimQuorumStore::new(settings)?, world, serialize_history)
         }
         SystemPlan::Raft(settings) => {
-            run_simulation(plan, &SimRaftStore::new(settings)?, world, has_lines)
+            run_simulation(plan, &SimRaftStore::new(settings)?, world, serialize_history)
         }
         other => Err(unsupported_system_message(other.name())),
     }
@@ -143,9 +144,9 @@ pub(crate) fn unsupported_faults(plan: &Plan) -> BTreeMap<String, String> {
 ///
 /// # Errors
 /// The message names the unsupported system or feature.
-pub(crate) fn check_supported(plan: &Plan) -> Result<(), String> {
+pub(crate) fn ensure_plan_can_be_simulated(plan: &Plan) -> Result<(), String> {
     let features = [
-        (plan.has_latency(), "a topology with latencies"),
+        (plan.has_inter_domain_latency(), "a topology with latencies"),
         (plan.balancer, "a load balancer"),
         (plan.overlay.is_some(), "an overlay network"),
         (plan.pcap, "packet capture"),
@@ -168,9 +169,9 @@ fn without_unsupported_faults(plan: &Plan) -> Plan {
     simulated
 }
 
-fn build_report(output: SimOutput, judging: SimCheckMode) -> SimReport {
+fn build_report(output: SimOutput, check_mode: SimCheckMode) -> SimReport {
     let SimOutput { history, logs, trace_hash, counts, .. } = output;
-    let (traces, check_result) = match judging {
+    let (traces, check_result) = match check_mode {
         SimCheckMode::Nothing => (NodeTraces::default(), None),
         SimCheckMode::Full => {
             let traces = traces::convert_traces(&logs);
@@ -178,9 +179,9 @@ fn build_report(output: SimOutput, judging: SimCheckMode) -> SimReport {
                 budget: SEARCH_BUDGET,
                 ..Default::default()
             };
-            let judging = squall_checker::check::CheckOptions { options, ..Default::default() };
+            let check_mode = squall_checker::check::CheckOptions { options, ..Default::default() };
             let check_result =
-                check_history_with(&history, AvailableTraces::AtHand(&traces), &judging);
+                check_history_with(&history, NodeTraceAvailability::AtHand(&traces), &check_mode);
             (traces, Some(check_result))
         }
     };

@@ -9,21 +9,21 @@ use std::sync::Arc;
 
 use litemap::LiteMap;
 use serde_json::{Value, json};
-use squall_checker::history::mark::{FaultStage, HarnessFinding, InjectionStage};
+use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, InjectionStage};
 use squall_checker::sorting;
 use squall_nemeses::clock::ClockTrajectory;
 use squall_nemeses::{
-    ActiveFaults, DesiredState, Fault, FaultMechanism, KeyRoles, ObservedRoles, ProbeEvidence,
-    Receipt, ResolvedFault, RoleQuery, StateTransition,
+    ActiveFaults, DesiredState, Fault, FaultMechanism, FaultReceipt, KeyPlacement, NodeRoleQuery,
+    ObservedRoles, ProbeEvidence, ResolvedFault, StateTransition,
 };
 use squall_node::core::StoreCore;
 use squall_node::members::NodeIndex;
 
-use super::members::ChangePurpose;
+use super::members::AdminChangeReason;
 use super::simulation::{NS_PER_MS, SimRun, SimTimer, is_leader};
 use super::store::SimStore;
 use crate::codec;
-use crate::plan::Injection;
+use crate::plan::FaultInjection;
 use crate::run::faults::ELECTION_TIMEOUT;
 use crate::run::faults::membership::requests::{HEAL_TIMEOUT, INJECT_TIMEOUT};
 
@@ -35,7 +35,8 @@ pub(super) struct SimNemesis {
     clocks: LiteMap<String, ClockTrajectory>,
     /// The resolved targets of each active fault, by schedule index.
     resolved: LiteMap<usize, ResolvedFault>,
-    /// Active faults that the system did not confirm. They may have taken effect, or do so later.
+    /// Schedule indices of the active faults whose request the system under test never
+    /// acknowledged. They may have taken effect, or may still do so.
     unconfirmed: BTreeSet<usize>,
     /// Faults that are waiting for a target, such as a leader, to exist.
     waiting: BTreeSet<usize>,
@@ -57,61 +58,71 @@ impl<S: SimStore> SimRun<'_, S> {
         let (id, fault) = (injection.id, &injection.fault);
         if !self.nemesis.waiting.remove(&index) {
             let requested = codec::to_value(fault);
-            self.record_stage(
+            self.record_fault_stage(
                 fault,
-                FaultStage { asked: Some(requested), ..new_stage(id, InjectionStage::Asked) },
+                FaultStageEvent {
+                    asked: Some(requested),
+                    ..new_fault_stage(id, InjectionStage::Asked)
+                },
             );
         }
-        let skip = |why: String| FaultStage {
+        let skip = |why: String| FaultStageEvent {
             reason: Some(why),
-            ..new_stage(id, InjectionStage::Skipped)
+            ..new_fault_stage(id, InjectionStage::Skipped)
         };
-        let mut roles = self.find_roles(injection.required_lookups());
+        let mut roles = self.find_roles(injection.roles_to_look_up());
         if let Some(targets) = &injection.struck {
             roles.key.clone_from(&targets.key);
             roles.struck = Some(targets.clone());
         }
-        let resolved = match fault.resolve(&self.names, &self.current_state(), &roles) {
+        let resolved = match fault.resolve(&self.names, &self.current_fault_state(), &roles) {
             Ok(resolved) => resolved,
-            Err(_) if self.can_wait(index) => {
+            Err(_) if self.may_postpone_fault(index) => {
                 self.nemesis.waiting.insert(index);
                 return self.schedule(self.cluster.now_ns() + POLL_NS, SimTimer::Inject(index));
             }
-            Err(skipped) => return self.record_stage(fault, skip(skipped.to_string())),
+            Err(skipped) => return self.record_fault_stage(fault, skip(skipped.to_string())),
         };
         let before = self.nemesis.active_faults.desired();
         self.nemesis.active_faults.inject(id, resolved.state.clone());
         let change = self.nemesis.active_faults.desired().change_from(&before);
-        self.apply_change(&change);
+        self.apply_fault_transition(&change);
         self.nemesis.resolved.insert(index, resolved);
         // Membership and leadership faults have to be carried out by the system.
         if fault.mechanism() == FaultMechanism::System {
-            return self.request_change(ChangePurpose::Inject(index), &change, INJECT_TIMEOUT);
+            return self.start_admin_change(
+                AdminChangeReason::Inject(index),
+                &change,
+                INJECT_TIMEOUT,
+            );
         }
         let has_effect = change != StateTransition::default()
             || matches!(fault.mechanism(), FaultMechanism::Cuts | FaultMechanism::Clocks);
-        let probe = self.probe_cluster(has_effect);
-        self.record_applied(index, probe);
+        let probe = self.probe_active_faults(has_effect);
+        self.record_fault_applied(index, probe);
     }
 
-    /// Returns whether a fault without targets may be retried. As in a real run, the last fault of
-    /// its kind waits as long as it can still last its full duration, and others wait for one
-    /// election.
-    fn can_wait(&self, index: usize) -> bool {
-        let (injection, timing) = (&self.plan.schedule[index], self.plan.timing);
+    /// Returns whether a fault may keep waiting for its target, such as a leader, to exist.
+    ///
+    /// As in a real run, the limit is one election timeout. The last fault of each kind may wait
+    /// longer, provided that it can still finish within the fault phase.
+    fn may_postpone_fault(&self, fault_index: usize) -> bool {
+        let (injection, timing) = (&self.plan.schedule[fault_index], self.plan.timing);
         let election_ms = ELECTION_TIMEOUT.as_millis() as u64;
         let kind = injection.fault.kind();
-        let is_last = self.plan.schedule[index + 1..].iter().all(|it| it.fault.kind() != kind);
+        let is_last =
+            self.plan.schedule[fault_index + 1..].iter().all(|it| it.fault.kind() != kind);
         let end_ms = (timing.warm_up_ms + timing.storm_ms).saturating_sub(injection.for_ms);
         let until_ms = if is_last { end_ms } else { end_ms.min(injection.at_ms + election_ms) };
         self.cluster.now_ns() + POLL_NS <= self.began_ns + until_ms * NS_PER_MS
     }
 
-    /// Records that the fault at `index` was applied and probed, and schedules its healing.
-    fn record_applied(&mut self, index: usize, probe: Value) {
+    /// Records in the history that the fault at `index` was injected, with the `probe_result` that
+    /// verifies it. Also schedules the fault's healing.
+    fn record_fault_applied(&mut self, index: usize, probe_result: Value) {
         let injection = &self.plan.schedule[index];
         let (id, fault) = (injection.id, &injection.fault);
-        let receipt = self.nemesis.resolved.get(&index).map(|resolved| Receipt {
+        let receipt = self.nemesis.resolved.get(&index).map(|resolved| FaultReceipt {
             back_end: "simulator".to_owned(),
             resolved: resolved.clone(),
             links: None,
@@ -121,42 +132,50 @@ impl<S: SimStore> SimRun<'_, S> {
             trigger: None,
         });
         let resolved = receipt.map(|receipt| codec::to_value(&receipt));
-        self.record_stage(fault, FaultStage { resolved, ..new_stage(id, InjectionStage::Applied) });
-        self.record_stage(
+        self.record_fault_stage(
             fault,
-            FaultStage { probe: Some(probe), ..new_stage(id, InjectionStage::Probed) },
+            FaultStageEvent { resolved, ..new_fault_stage(id, InjectionStage::Applied) },
+        );
+        self.record_fault_stage(
+            fault,
+            FaultStageEvent {
+                probe: Some(probe_result),
+                ..new_fault_stage(id, InjectionStage::Probed)
+            },
         );
         self.schedule(self.cluster.now_ns() + injection.for_ms * NS_PER_MS, SimTimer::Heal(index));
     }
 
     /// Records the outcome of a membership or leadership change.
-    pub(super) fn on_change_finished(
+    pub(super) fn on_admin_change_finished(
         &mut self,
-        purpose: ChangePurpose,
-        proofs: Vec<ProbeEvidence>,
+        purpose: AdminChangeReason,
+        request_results: Vec<ProbeEvidence>,
     ) {
-        let failure =
-            proofs.iter().filter_map(|proof| proof.answered.as_ref()).find(|answered| !answered.ok);
+        let failure = request_results
+            .iter()
+            .filter_map(|proof| proof.answered.as_ref())
+            .find(|answered| !answered.ok);
         match (purpose, failure) {
-            (ChangePurpose::Inject(index), None) => {
-                let probe = proofs.into_iter().next();
+            (AdminChangeReason::Inject(index), None) => {
+                let probe = request_results.into_iter().next();
                 let probe = probe
                     .map_or(json!({"ok": false, "reason": "the fault changed nothing"}), |proof| {
                         codec::to_value(&proof)
                     });
-                self.record_applied(index, probe);
+                self.record_fault_applied(index, probe);
             }
-            (ChangePurpose::Inject(index), Some(answered)) => {
+            (AdminChangeReason::Inject(index), Some(answered)) => {
                 let injection = &self.plan.schedule[index];
                 let reason = format!(
                     "{}; the fault will still be healed on schedule, in case it takes effect later",
                     answered.said
                 );
-                self.record_stage(
+                self.record_fault_stage(
                     &injection.fault,
-                    FaultStage {
+                    FaultStageEvent {
                         reason: Some(reason),
-                        ..new_stage(injection.id, InjectionStage::Skipped)
+                        ..new_fault_stage(injection.id, InjectionStage::Skipped)
                     },
                 );
                 self.nemesis.unconfirmed.insert(index);
@@ -167,16 +186,16 @@ impl<S: SimStore> SimRun<'_, S> {
             }
             // A cluster that cannot re-add a member has lost liveness. That is for the checker to
             // report, and is not a harness error.
-            (ChangePurpose::Heal(index), _) => {
-                let probe = match proofs.into_iter().next() {
+            (AdminChangeReason::Heal(index), _) => {
+                let probe = match request_results.into_iter().next() {
                     Some(proof) => json!({"ok": true, "proof": codec::to_value(&proof)}),
                     None => json!({"ok": true, "reason": "there is nothing to heal"}),
                 };
-                self.record_healed(index, probe);
+                self.record_fault_healed(index, probe);
             }
-            (ChangePurpose::Undo, _) => {}
+            (AdminChangeReason::Undo, _) => {}
         }
-        self.try_begin_recovery();
+        self.begin_recovery_if_healed();
     }
 
     /// Heals the fault at `index` in the schedule.
@@ -185,48 +204,55 @@ impl<S: SimStore> SimRun<'_, S> {
         let (id, fault) = (injection.id, &injection.fault);
         let is_confirmed = !self.nemesis.unconfirmed.remove(&index);
         if is_confirmed {
-            self.record_stage(fault, new_stage(id, InjectionStage::HealAsked));
+            self.record_fault_stage(fault, new_fault_stage(id, InjectionStage::HealAsked));
         }
         let before = self.nemesis.active_faults.desired();
         self.nemesis.active_faults.heal(id);
         self.nemesis.resolved.remove(&index);
         let change = self.nemesis.active_faults.desired().change_from(&before);
         match fault.mechanism() {
-            _ if !is_confirmed => self.request_change(ChangePurpose::Undo, &change, HEAL_TIMEOUT),
+            _ if !is_confirmed => {
+                self.start_admin_change(AdminChangeReason::Undo, &change, HEAL_TIMEOUT)
+            }
             FaultMechanism::System => {
-                self.request_change(ChangePurpose::Heal(index), &change, HEAL_TIMEOUT)
+                self.start_admin_change(AdminChangeReason::Heal(index), &change, HEAL_TIMEOUT)
             }
             // Faults that cannot be simulated never get here.
             _ => {
-                self.apply_change(&change);
-                let probe = self.probe_cluster(true);
-                self.record_healed(index, probe);
+                self.apply_fault_transition(&change);
+                let probe = self.probe_active_faults(true);
+                self.record_fault_healed(index, probe);
             }
         }
     }
 
-    fn record_healed(&mut self, index: usize, probe: Value) {
-        let injection = &self.plan.schedule[index];
-        self.record_stage(
+    fn record_fault_healed(&mut self, fault_index: usize, probe_result: Value) {
+        let injection = &self.plan.schedule[fault_index];
+        self.record_fault_stage(
             &injection.fault,
-            FaultStage { probe: Some(probe), ..new_stage(injection.id, InjectionStage::Healed) },
+            FaultStageEvent {
+                probe: Some(probe_result),
+                ..new_fault_stage(injection.id, InjectionStage::Healed)
+            },
         );
     }
 
-    fn record_stage(&mut self, fault: &Fault, stage: FaultStage) {
+    fn record_fault_stage(&mut self, fault: &Fault, stage: FaultStageEvent) {
         self.recorder.record_fault_stage(self.cluster.now_ns(), fault.kind(), &stage);
     }
 
-    /// Returns the faults' desired state, extended by the nodes that are down for other reasons.
-    fn current_state(&self) -> DesiredState {
+    /// Returns the combined effect of the active faults. Nodes that crashed on their own are listed
+    /// as down too.
+    fn current_fault_state(&self) -> DesiredState {
         let mut state = self.nemesis.active_faults.desired();
         let is_down = |name: &&String| !self.cluster.is_up(self.node_index(name));
         state.down.extend(self.names.iter().filter(is_down).cloned());
         state
     }
 
-    /// Determines the node roles and key replicas that `query` requires.
-    fn find_roles(&self, query: RoleQuery) -> ObservedRoles {
+    /// Looks up what `query` asks about the cluster, such as which node is the leader or which
+    /// nodes replicate a key.
+    fn find_roles(&self, query: NodeRoleQuery) -> ObservedRoles {
         let leads = |at: &NodeIndex| is_leader(self.store, &self.cluster, *at);
         let leader = self.cluster.nodes().find(leads).filter(|_| query.leader);
         let key = query.key_pick.and_then(|pick| {
@@ -234,7 +260,7 @@ impl<S: SimStore> SimRun<'_, S> {
                 sorting::collect_set(self.clients.iter().filter_map(|client| client.key.as_ref()));
             let index = (pick as usize).checked_rem(keys.len())?;
             let key = keys.into_iter().nth(index)?;
-            Some(KeyRoles {
+            Some(KeyPlacement {
                 key: key.to_string(),
                 coordinator: None,
                 replicas: self.store.replicas(key)?,
@@ -258,7 +284,7 @@ impl<S: SimStore> SimRun<'_, S> {
         }
     }
 
-    fn apply_change(&mut self, change: &StateTransition) {
+    fn apply_fault_transition(&mut self, change: &StateTransition) {
         for (name, skew) in &change.clocks {
             let clock = self.nemesis.clocks.entry(name.clone()).or_default();
             *clock = clock.with_skew(skew, to_signed_ns(self.cluster.true_wall_ns()));
@@ -279,7 +305,7 @@ impl<S: SimStore> SimRun<'_, S> {
             if self.cluster.is_up(at) {
                 self.cluster.kill(at);
                 self.reset_connections(at);
-                self.record_finding(&HarnessFinding::Exit {
+                self.record_finding(&HarnessObservation::Exit {
                     node: name.clone(),
                     expected: true,
                     status: "killed by a simulated power loss".into(),
@@ -300,8 +326,8 @@ impl<S: SimStore> SimRun<'_, S> {
 
     /// Checks that the cluster's processes, links and clocks match the desired state of all active
     /// faults.
-    fn probe_cluster(&self, has_effect: bool) -> Value {
-        if !has_effect {
+    fn probe_active_faults(&self, had_any_effect: bool) -> Value {
+        if !had_any_effect {
             return json!({"ok": false, "reason": "the fault changed nothing"});
         }
         let desired = self.nemesis.active_faults.desired();
@@ -348,9 +374,9 @@ fn to_signed_ns(ns: u64) -> i64 {
 }
 
 /// Returns why `injection` cannot be simulated, or `None` if it can.
-pub(super) fn unsupported_reason(injection: &Injection) -> Option<&'static str> {
+pub(super) fn unsupported_reason(injection: &FaultInjection) -> Option<&'static str> {
     match injection.fault.mechanism() {
-        _ if injection.fault.pulse().is_some() => {
+        _ if injection.fault.duty_cycle().is_some() => {
             Some("the simulator does not support faults that repeatedly kill or pause a node")
         }
         _ if injection.fault.info().targets_failure_domain() => {
@@ -385,7 +411,7 @@ pub(super) fn unsupported_reason(injection: &Injection) -> Option<&'static str> 
     }
 }
 
-/// Returns a stage record with no optional fields set.
-fn new_stage(id: u64, stage: InjectionStage) -> FaultStage {
-    FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None }
+/// Returns a history record saying that fault `id` has reached `stage`, with no further details.
+fn new_fault_stage(id: u64, stage: InjectionStage) -> FaultStageEvent {
+    FaultStageEvent { id, stage, asked: None, resolved: None, probe: None, reason: None }
 }

@@ -3,7 +3,7 @@
 use squall_checker::history::History;
 use squall_checker::history::build::HistoryBuilder;
 use squall_checker::history::event::HistoryEvent;
-use squall_checker::history::mark::{FaultStage, HarnessFinding, HistoryHeader};
+use squall_checker::history::mark::{FaultStageEvent, HarnessObservation, HistoryHeader};
 use squall_checker::history::write::{OperationLine, write_event, write_header, write_operation};
 use squall_node::sim::RunDigest;
 use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
@@ -15,9 +15,11 @@ use crate::run::record::transaction;
 #[derive(Debug)]
 pub(super) struct SimRecorder {
     builder: HistoryBuilder,
-    /// The serialised history, as a real run would write it, if it is needed.
+    /// The history as JSON lines, exactly as a real run would write it. `None` unless requested or
+    /// needed for transactions.
     lines: Option<Vec<u8>>,
-    /// Whether the history is parsed from `lines` at the end; the builder cannot hold transactions.
+    /// Whether the final history is parsed from `lines` instead of taken from `builder`. This is
+    /// needed for transactions, which `builder` does not support.
     parses_lines: bool,
     index: u64,
     digest: RunDigest,
@@ -33,13 +35,15 @@ pub(super) struct SimRecording {
 }
 
 impl SimRecorder {
-    /// Creates a recorder. The history is serialised if it `has_lines` or `has_transactions`.
+    /// Creates a recorder. It also writes JSON lines in memory if the caller wants them
+    /// (`keeps_json_lines`), or if the history has transactions, which can only be built by parsing
+    /// such lines.
     pub(super) fn new(
         header: HistoryHeader,
-        has_lines: bool,
+        keeps_json_lines: bool,
         has_transactions: bool,
     ) -> SimRecorder {
-        let lines = (has_lines || has_transactions).then(|| {
+        let lines = (keeps_json_lines || has_transactions).then(|| {
             let mut lines = Vec::new();
             write_header(&mut lines, &header);
             lines
@@ -89,7 +93,7 @@ impl SimRecorder {
                 ));
             }
             StoreRequest::Transaction(transaction) => {
-                self.push_event(transaction::to_event(
+                self.push_event(transaction::transaction_to_event(
                     (index, time_ns),
                     process,
                     transaction,
@@ -129,18 +133,24 @@ impl SimRecorder {
             }
             StoreRequest::Transaction(transaction) => {
                 let (at, completion) = ((index, time_ns), Some((outcome, observed)));
-                self.push_event(transaction::to_event(at, process, transaction, node, completion));
+                self.push_event(transaction::transaction_to_event(
+                    at,
+                    process,
+                    transaction,
+                    node,
+                    completion,
+                ));
             }
         }
     }
 
-    pub(super) fn record_finding(&mut self, time_ns: u64, finding: &HarnessFinding) {
+    pub(super) fn record_finding(&mut self, time_ns: u64, finding: &HarnessObservation) {
         let index = self.next_index();
         let (f, value) = split_name_and_value(finding);
         self.push_event(non_client_event(index, time_ns, "harness", f, value));
     }
 
-    pub(super) fn record_fault_stage(&mut self, time_ns: u64, kind: &str, stage: &FaultStage) {
+    pub(super) fn record_fault_stage(&mut self, time_ns: u64, kind: &str, stage: &FaultStageEvent) {
         let index = self.next_index();
         self.push_event(non_client_event(
             index,

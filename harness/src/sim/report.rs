@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::{escape_text, format_count, plural, significant_percent};
-use crate::results::coverage::{RunCoverage, describe_rare, rare_states};
+use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
+use crate::results::coverage::{RunCoverage, rare_state_display_name, rare_state_names};
 use crate::sim::explore::SimRunSummary;
 use crate::statistics::{rate_upper_bound, wilson_interval};
 
@@ -28,7 +28,8 @@ pub(crate) struct SimCampaignSummary {
     worst: Verdict,
     groups: BTreeMap<String, SimFailureGroup>,
     faults: BTreeMap<String, u64>,
-    /// Number of runs that reached each rare state.
+    /// For each rarely reached state, such as a log truncation or a hinted handoff, the number of
+    /// runs that reached it.
     rare: BTreeMap<String, u64>,
     began: Instant,
 }
@@ -41,7 +42,7 @@ pub(crate) struct SimFailureGroup {
     message: String,
     n_runs: u64,
     other_seeds: Vec<u64>,
-    /// Directory in which that run was saved.
+    /// The directory in which the group's lowest-numbered run was saved.
     pub(crate) run_dir: Option<String>,
 }
 
@@ -60,8 +61,8 @@ impl SimCampaignSummary {
         }
     }
 
-    /// Adds the result of run `number`. Runs may be added in any order.
-    pub(crate) fn add_run(&mut self, number: u64, seed: u64, outcome: SimRunSummary) {
+    /// Adds the result of one simulated run to the summary. Runs may be added in any order.
+    pub(crate) fn add_run(&mut self, run_number: u64, seed: u64, outcome: SimRunSummary) {
         let SimRunSummary { verdict, group, message, coverage } = outcome;
         let RunCoverage { faults, rare, .. } = coverage;
         for (kind, count) in faults {
@@ -71,7 +72,7 @@ impl SimCampaignSummary {
             *self.rare.entry(state).or_default() += 1;
         }
         match (group, verdict) {
-            (Some(group), _) => self.add_failure(group, number, seed, message),
+            (Some(group), _) => self.add_failure(group, run_number, seed, message),
             (None, Some(Verdict::Valid)) => self.valid += 1,
             (None, verdict) => {
                 let verdict = verdict.unwrap_or(Verdict::HarnessError);
@@ -147,8 +148,8 @@ pub(crate) fn format_summary(summary: &SimCampaignSummary) -> String {
             text,
             "    seen in {} (95 % confidence interval: {} to {} of runs)",
             plural(group.n_runs, "run"),
-            significant_percent(from),
-            significant_percent(to)
+            format_percent_two_digits(from),
+            format_percent_two_digits(to)
         );
         let _ =
             writeln!(text, "    reproduce: `{} --runs 1 --seed {}`", summary.command, group.seed);
@@ -161,26 +162,26 @@ pub(crate) fn format_summary(summary: &SimCampaignSummary) -> String {
         }
     }
     text.push('\n');
-    for line in statistics_lines(summary, decided) {
+    for line in format_statistics(summary, decided) {
         let _ = writeln!(text, "{line}");
     }
     text
 }
 
-fn statistics_lines(summary: &SimCampaignSummary, decided: u64) -> Vec<String> {
+fn format_statistics(summary: &SimCampaignSummary, n_conclusive_runs: u64) -> Vec<String> {
     let mut facts = Vec::new();
-    if summary.groups.is_empty() && decided > 0 {
-        let bound = rate_upper_bound(0, saturating_u32(decided));
-        let runs = plural(decided, "run");
+    if summary.groups.is_empty() && n_conclusive_runs > 0 {
+        let bound = rate_upper_bound(0, saturating_u32(n_conclusive_runs));
+        let runs = plural(n_conclusive_runs, "run");
         facts.push(format!(
             "no violation in {runs}; with 95 % confidence, the violation rate per run is below {}",
-            significant_percent(bound)
+            format_percent_two_digits(bound)
         ));
     }
     for (why, runs) in &summary.undecided {
         facts.push(format!("inconclusive: {} ({})", plural(*runs, "run"), escape_text(why)));
     }
-    facts.extend(coverage_lines(&summary.system, &summary.faults, &summary.rare));
+    facts.extend(format_coverage(&summary.system, &summary.faults, &summary.rare));
     let seconds = summary.began.elapsed().as_secs_f64().max(0.001);
     let speed = summary.n_runs() as f64 / seconds;
     facts.push(format!("took {seconds:.0} s ({speed:.1} runs per second)"));
@@ -188,10 +189,10 @@ fn statistics_lines(summary: &SimCampaignSummary, decided: u64) -> Vec<String> {
 }
 
 /// Returns summary lines on the faults that took effect and the rare states reached or missed.
-pub(crate) fn coverage_lines(
+pub(crate) fn format_coverage(
     system: &str,
     faults: &BTreeMap<String, u64>,
-    rare: &BTreeMap<String, u64>,
+    rare_state_counts: &BTreeMap<String, u64>,
 ) -> Vec<String> {
     let list = |counts: &BTreeMap<String, u64>| -> String {
         let all = counts.iter().map(|(name, number)| format!("{name} {}", format_count(*number)));
@@ -199,15 +200,17 @@ pub(crate) fn coverage_lines(
     };
     let faults = if faults.is_empty() { "none".to_owned() } else { list(faults) };
     let mut lines = vec![format!("faults that took effect: {faults}")];
-    if !rare.is_empty() {
-        let reached = rare
-            .iter()
-            .map(|(state, runs)| format!("{} ({})", describe_rare(state), plural(*runs, "run")));
+    if !rare_state_counts.is_empty() {
+        let reached = rare_state_counts.iter().map(|(state, runs)| {
+            format!("{} ({})", rare_state_display_name(state), plural(*runs, "run"))
+        });
         lines.push(format!("rare states reached: {}", reached.collect::<Vec<_>>().join(", ")));
     }
-    let states = rare_states(system).iter().copied();
-    let never: Vec<&str> =
-        states.filter(|state| !rare.contains_key(*state)).map(describe_rare).collect();
+    let states = rare_state_names(system).iter().copied();
+    let never: Vec<&str> = states
+        .filter(|state| !rare_state_counts.contains_key(*state))
+        .map(rare_state_display_name)
+        .collect();
     if !never.is_empty() {
         lines.push(format!("rare states never reached: {}", never.join(", ")));
     }

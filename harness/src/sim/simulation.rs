@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessFinding};
+use squall_checker::history::mark::{EndReason, HarnessObservation};
 use squall_checker::sorting;
 use squall_node::members::{NodeIndex, SharedStr};
 use squall_node::sim::{
@@ -21,7 +21,7 @@ use super::nemesis::SimNemesis;
 use super::recorder::SimRecorder;
 use super::store::SimStore;
 use crate::exit;
-use crate::plan::{Bind, OpenWorkload, Plan, node_names};
+use crate::plan::{NodeBinding, Plan, WorkloadInstance, node_names};
 use crate::run::clients::ClientIndex;
 
 pub(super) const NS_PER_MS: u64 = 1_000_000;
@@ -29,7 +29,7 @@ pub(super) const NS_PER_MS: u64 = 1_000_000;
 /// Time until a client notices that its connection was reset.
 const RESET_DELAY_NS: u64 = 200_000;
 
-/// The unchecked output of a simulated run.
+/// The history and traces of a simulated run, before the checker has examined them.
 pub(super) struct SimOutput {
     pub(super) history: History,
     /// The serialised history; empty if it was not needed.
@@ -57,9 +57,9 @@ pub(super) enum SimTimer {
     Inject(usize),
     /// Heals the fault at this schedule index.
     Heal(usize),
-    /// The nemesis retries the change with this ID.
+    /// The nemesis retries the membership or leadership change with this ID.
     RetryChange(u64),
-    /// A request of the nemesis times out.
+    /// A membership or leadership request that the nemesis sent to a node times out.
     ChangeTimeout {
         change: u64,
         request: u64,
@@ -88,16 +88,16 @@ enum SimPhase {
 pub(super) struct SimRun<'a, S: SimStore> {
     pub(super) plan: &'a Plan,
     pub(super) store: &'a S,
-    workload: OpenWorkload,
+    workload: WorkloadInstance,
     pub(super) cluster: SimCluster<S::Core>,
     pub(super) recorder: SimRecorder,
     /// Node names in the plan's order: `n1`, `n2`, …
     pub(super) names: Vec<String>,
-    /// The cluster's index for each entry of `names`. The cluster sorts by name, so `n10` precedes
-    /// `n2`.
+    /// The simulated cluster's index of each node in `names`. The two orders differ because the
+    /// cluster sorts names as strings, with `n10` before `n2`.
     node_indices: Vec<NodeIndex>,
     pub(super) clients: Vec<SimClient>,
-    /// The names with which clients identify themselves to nodes.
+    /// The name that each client sends to the nodes to identify itself.
     client_names: Vec<SharedStr>,
     pub(super) nemesis: SimNemesis,
     pub(super) changes: PendingChanges,
@@ -111,12 +111,12 @@ pub(super) struct SimRun<'a, S: SimStore> {
     phase: SimPhase,
 }
 
-/// Simulates a validated plan to its end. With `has_lines`, also serialises the history.
+/// Simulates a validated plan to its end. With `keeps_json_lines`, also serialises the history.
 pub(super) fn run_simulation<S: SimStore>(
     plan: &Plan,
     store: &S,
-    world: SimEnvironment,
-    has_lines: bool,
+    environment: SimEnvironment,
+    keeps_json_lines: bool,
 ) -> Result<SimOutput, String> {
     if plan.spares > 0 {
         return Err(format!(
@@ -127,15 +127,22 @@ pub(super) fn run_simulation<S: SimStore>(
     let system = plan.open_system().map_err(|error| format!("{error:#}"))?;
     let names = node_names(plan.system.nodes());
     let workload = plan.open_workload()?;
-    let index = |name: &String| store.members().index(name).expect("both name the same nodes");
+    let index = |name: &String| {
+        store.members().index(name).expect("the plan and the store name the same nodes")
+    };
     let mut simulation = SimRun {
         plan,
         store,
         node_indices: names.iter().map(index).collect(),
-        cluster: SimCluster::new(store.members(), world, plan.seed, store.core_factory(plan.seed)),
+        cluster: SimCluster::new(
+            store.members(),
+            environment,
+            plan.seed,
+            store.node_factory(plan.seed),
+        ),
         recorder: SimRecorder::new(
             build_header(plan, &system.describe()),
-            has_lines,
+            keeps_json_lines,
             plan.workload.is_transactional_or_mixed(),
         ),
         names,
@@ -155,7 +162,7 @@ pub(super) fn run_simulation<S: SimStore>(
     simulation.start();
     while simulation.phase != SimPhase::Over {
         match S::Core::next_notice(&mut simulation.cluster) {
-            Some(notice) => simulation.handle_notice(notice),
+            Some(notice) => simulation.handle_notification(notice),
             None => return Err("the simulation stopped before the end of the run".into()),
         }
     }
@@ -165,10 +172,10 @@ pub(super) fn run_simulation<S: SimStore>(
 impl<S: SimStore> SimRun<'_, S> {
     pub(super) fn schedule(&mut self, at_ns: u64, timer: SimTimer) {
         self.timers.push(timer);
-        self.cluster.call_at(at_ns, self.timers.len() as u64 - 1);
+        self.cluster.schedule_timer(at_ns, self.timers.len() as u64 - 1);
     }
 
-    pub(super) fn record_finding(&mut self, finding: &HarnessFinding) {
+    pub(super) fn record_finding(&mut self, finding: &HarnessObservation) {
         self.recorder.record_finding(self.cluster.now_ns(), finding);
     }
 
@@ -176,17 +183,17 @@ impl<S: SimStore> SimRun<'_, S> {
         self.store.members().name(at).to_string()
     }
 
-    fn record_phase(&mut self, name: &str) {
-        self.record_finding(&HarnessFinding::Phase { name: name.into() });
+    fn record_phase_start(&mut self, name: &str) {
+        self.record_finding(&HarnessObservation::Phase { name: name.into() });
     }
 
     fn start(&mut self) {
         let timing = self.plan.timing;
         for at in self.cluster.nodes() {
             self.cluster.start(at);
-            self.record_readiness(at, "start");
+            self.record_node_readiness(at, "start");
         }
-        self.record_phase("warm-up");
+        self.record_phase_start("warm-up");
         self.began_ns = self.cluster.now_ns();
         let at_ms = |ms: u64| self.began_ns + ms * NS_PER_MS;
         let phases = [
@@ -204,22 +211,22 @@ impl<S: SimStore> SimRun<'_, S> {
         (0..self.clients.len()).for_each(|client| self.step_client(client));
     }
 
-    fn handle_notice(&mut self, notice: SimNotification) {
-        match notice {
+    fn handle_notification(&mut self, notification: SimNotification) {
+        match notification {
             SimNotification::Reply { client, outcome }
                 if client.connection == members::NEMESIS_CONNECTION =>
             {
-                self.on_system_response(client.request, &outcome);
+                self.on_admin_response(client.request, &outcome);
             }
             SimNotification::Reply { client, outcome } => {
-                let index =
-                    usize::try_from(client.connection).expect("clients are numbered by place");
+                let index = usize::try_from(client.connection)
+                    .expect("a connection number is a client index");
                 if self.clients[index].is_waiting_for(client.request) {
                     self.on_response(index, outcome);
                 }
             }
             SimNotification::Timer(token) => {
-                let index = usize::try_from(token).expect("timers are numbered by place");
+                let index = usize::try_from(token).expect("a timer token is an index");
                 self.handle_timer(self.timers[index]);
             }
             SimNotification::Exited { node, reason } => self.on_node_exit(node, &reason),
@@ -229,7 +236,7 @@ impl<S: SimStore> SimRun<'_, S> {
     fn handle_timer(&mut self, timer: SimTimer) {
         match timer {
             SimTimer::ClientTurn(client) => self.step_client(client),
-            SimTimer::ClientTimeout => self.expire_requests(),
+            SimTimer::ClientTimeout => self.time_out_overdue_requests(),
             SimTimer::ConnectionLost { client, request }
                 if self.clients[client].is_waiting_for(request) =>
             {
@@ -240,14 +247,16 @@ impl<S: SimStore> SimRun<'_, S> {
             SimTimer::Inject(index) => self.inject(index),
             SimTimer::Heal(index) => {
                 self.heal(index);
-                self.try_begin_recovery();
+                self.begin_recovery_if_healed();
             }
-            SimTimer::RetryChange(change) => self.advance_change(change),
-            SimTimer::ChangeTimeout { change, request } => self.on_system_timeout(change, request),
-            SimTimer::WarmUpEnd => self.record_phase("storm"),
+            SimTimer::RetryChange(change) => self.advance_admin_change(change),
+            SimTimer::ChangeTimeout { change, request } => {
+                self.on_admin_request_timeout(change, request)
+            }
+            SimTimer::WarmUpEnd => self.record_phase_start("storm"),
             SimTimer::FaultPhaseEnd => {
                 self.phase = SimPhase::Healing;
-                self.try_begin_recovery();
+                self.begin_recovery_if_healed();
             }
             SimTimer::WorkloadEnd => {
                 self.phase = SimPhase::Stopping;
@@ -287,7 +296,7 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     fn on_node_exit(&mut self, node: NodeIndex, reason: &str) {
-        self.record_finding(&HarnessFinding::Exit {
+        self.record_finding(&HarnessObservation::Exit {
             node: self.node_name(node),
             expected: false,
             status: format!("exit status {}", exit::HARNESS_ERROR),
@@ -297,10 +306,10 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     /// Records whether a node is ready. A simulated node is ready whenever it is running.
-    fn record_readiness(&mut self, at: NodeIndex, phase: &str) {
-        let ok = self.cluster.is_up(at) && !self.cluster.is_paused(at);
-        self.record_finding(&HarnessFinding::Ready {
-            node: self.node_name(at),
+    fn record_node_readiness(&mut self, node: NodeIndex, phase: &str) {
+        let ok = self.cluster.is_up(node) && !self.cluster.is_paused(node);
+        self.record_finding(&HarnessObservation::Ready {
+            node: self.node_name(node),
             at: phase.into(),
             ok,
             after_ms: 0,
@@ -310,7 +319,7 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     /// Starts the recovery phase once the fault phase is over and all faults are healed.
-    pub(super) fn try_begin_recovery(&mut self) {
+    pub(super) fn begin_recovery_if_healed(&mut self) {
         if self.phase != SimPhase::Healing
             || self.nemesis.has_active_faults()
             || self.changes.has_pending()
@@ -318,10 +327,10 @@ impl<S: SimStore> SimRun<'_, S> {
             return;
         }
         self.phase = SimPhase::Recovery;
-        self.record_phase("recovery");
+        self.record_phase_start("recovery");
         let live: Vec<NodeIndex> =
             self.cluster.nodes().filter(|at| self.cluster.is_up(*at)).collect();
-        live.into_iter().for_each(|at| self.record_readiness(at, "recovery"));
+        live.into_iter().for_each(|at| self.record_node_readiness(at, "recovery"));
         let timing = self.plan.timing;
         let planned_ns = self.began_ns + timing.total_ms() * NS_PER_MS;
         let earliest_ns = self.cluster.now_ns() + timing.recovery_ms / 2 * NS_PER_MS;
@@ -331,7 +340,7 @@ impl<S: SimStore> SimRun<'_, S> {
     /// Starts the final reads, spreading all keys over the live nodes.
     fn begin_final_reads(&mut self) {
         self.phase = SimPhase::Final;
-        self.record_phase("final");
+        self.record_phase_start("final");
         let keys: BTreeSet<Arc<str>> = sorting::collect_set(
             self.clients.iter().flat_map(|client| client.written_keys().iter().cloned()),
         );
@@ -346,9 +355,9 @@ impl<S: SimStore> SimRun<'_, S> {
         for (reader, name, reads) in shares {
             let number = self.plan.workload.clients() + reader;
             let node = self.names.iter().position(|known| *known == name);
-            let node = node.expect("reads were spread over these nodes");
+            let node = node.expect("reads are assigned only to known nodes");
             let config = SimClientConfig {
-                bind: Bind::Node,
+                bind: NodeBinding::Node,
                 node,
                 n_nodes: self.names.len(),
                 client_index: ClientIndex { number, of: n_client_indices(self.plan) },
@@ -367,12 +376,12 @@ impl<S: SimStore> SimRun<'_, S> {
     }
 
     fn finish(mut self) -> SimOutput {
-        let succeeded = self.clients.iter().map(|client| client.succeeded_after_retry()).sum();
-        self.record_finding(&HarnessFinding::Counters {
+        let succeeded = self.clients.iter().map(|client| client.n_succeeded_after_retry()).sum();
+        self.record_finding(&HarnessObservation::Counters {
             node: "clients".into(),
             counters: sorting::collect_map([("retried_ok".into(), succeeded)]),
         });
-        self.record_finding(&HarnessFinding::End { reason: EndReason::Complete, detail: None });
+        self.record_finding(&HarnessObservation::End { reason: EndReason::Complete, detail: None });
         let mut digest: RunDigest = self.cluster.digest();
         let recording = self.recorder.finish();
         digest.update(&recording.digest);
@@ -391,7 +400,7 @@ impl<S: SimStore> SimRun<'_, S> {
 pub(super) fn is_leader<S: SimStore>(
     store: &S,
     cluster: &SimCluster<S::Core>,
-    at: NodeIndex,
+    node: NodeIndex,
 ) -> bool {
-    !cluster.is_paused(at) && cluster.core(at).is_some_and(|core| store.is_leader(core))
+    !cluster.is_paused(node) && cluster.core(node).is_some_and(|core| store.is_leader(core))
 }

@@ -11,7 +11,7 @@ use squall_workloads::{RequestResult, StoreRequest};
 pub(super) use self::quorum::SimQuorumStore;
 pub(super) use self::raft::SimRaftStore;
 
-/// A configured store that can be simulated.
+/// Adapter that lets the simulator run one kind of store, such as the built-in Raft store.
 pub(super) trait SimStore {
     /// The state machine of one node.
     type Core: SimulatedCore + 'static;
@@ -19,9 +19,10 @@ pub(super) trait SimStore {
     /// Returns all members, sorted by name.
     fn members(&self) -> &MemberTable;
 
-    /// Returns a factory that creates a node's core from its index and incarnation, configured as
-    /// by its command line. `seed` is the run's seed.
-    fn core_factory(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> Self::Core>;
+    /// Returns a function that creates a node's state machine, given the node's index and
+    /// incarnation number. The node gets the same configuration as in a real run. `seed` is the
+    /// run's seed.
+    fn node_factory(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> Self::Core>;
 
     /// Returns whether a node considers itself the leader.
     fn is_leader(&self, _core: &Self::Core) -> bool {

@@ -13,7 +13,7 @@ use squall_checker::verdict::Verdict;
 use squall_workloads::{Options as WorkloadOptions, RetryPolicy, WorkloadKind};
 
 use super::{DelayDistribution, Options, SimCheckMode, SimEnvironment, SimReport, simulate};
-use crate::plan::{self, Bind, Plan, RunTiming, WorkloadPlan};
+use crate::plan::{self, NodeBinding, Plan, RunTiming, WorkloadPlan};
 use crate::systems::SystemPlan;
 
 /// The default fault kinds.
@@ -34,14 +34,14 @@ fn assert_found(min_found: usize, n_seeds: u64, is_found: impl Fn(u64) -> bool) 
 /// Generates a 10-second plan with 130 operations per second.
 fn generate_plan(
     system: SystemPlan,
-    bind: Bind,
+    bind: NodeBinding,
     kind: WorkloadKind,
     retry: RetryPolicy,
     faults: &[&str],
     seed: u64,
 ) -> Plan {
     let options = WorkloadOptions { rate: 130, retry, seed, ..WorkloadOptions::default() };
-    Plan::generate(plan::Options {
+    Plan::generate(plan::PlanOptions {
         seed,
         system,
         workload: WorkloadPlan::from_kind(kind, options),

@@ -33,7 +33,7 @@ use super::http;
 use super::known::KnownBug;
 use super::program::TestedProgram;
 use super::{
-    AdminRequestOutcome, ElectionStatus, JoinMode, Member, NodeFiles, NodeStatus, Peers,
+    AdminRequestOutcome, ElectionStatus, JoinMode, Member, NodeFiles, NodePeers, NodeStatus,
     QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
 use crate::sandbox::launch::NodeCommandLine;
@@ -44,7 +44,8 @@ pub const CLIENT_PORT: u16 = 2379;
 /// Port for traffic between members.
 pub const PEER_PORT: u16 = 2380;
 
-/// etcd's default heartbeat interval, set explicitly because the recovery bounds depend on it.
+/// etcd's default heartbeat interval. Squall passes it explicitly, because it derives from it how
+/// long etcd may take to recover from a fault.
 const HEARTBEAT_MS: u64 = 100;
 
 /// Election timeout in heartbeats: 1 s by default, and never less than the ten round trips that
@@ -81,8 +82,10 @@ pub struct EtcdSettings {
     pub serializable: bool,
 }
 
-/// Returns etcd's known bugs if `system`, the description in a history, names etcd. Returns none
-/// with serializable reads, where a stale read is not a bug.
+/// Returns the known bugs of etcd, given the description of the tested `system` from a history.
+///
+/// The list is empty for other systems. It is also empty if etcd ran with serializable reads,
+/// because stale reads are then expected.
 pub(crate) fn known_bugs(system: &str) -> Vec<KnownBug> {
     if !system.starts_with("etcd ") || system.contains("serializable reads") {
         return Vec::new();
@@ -103,7 +106,7 @@ impl SystemSettings for EtcdSettings {
         INFO.name
     }
 
-    fn nodes(&self) -> u32 {
+    fn n_nodes(&self) -> u32 {
         self.nodes
     }
 
@@ -111,7 +114,7 @@ impl SystemSettings for EtcdSettings {
         CLIENT_PORT
     }
 
-    fn functions(&self) -> &'static [ClientFunction] {
+    fn supported_operations(&self) -> &'static [ClientFunction] {
         &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas]
     }
 
@@ -148,11 +151,12 @@ impl SystemSettings for EtcdSettings {
         parse_version(output)
     }
 
-    fn check_upgrade(&self, from: &str, to: &str) -> Result<bool, String> {
-        program::check_upgrade(from, to)
+    fn check_upgrade_and_rollback_support(&self, from: &str, to: &str) -> Result<bool, String> {
+        program::is_upgrade_reversible(from, to)
     }
 
-    /// etcd does not fsync the parent of its data directory, so it needs a journalling file system.
+    /// Returns the crash behaviour that the simulated disk must have: that of ext4 in ordered mode.
+    /// etcd relies on such journalling, as it does not fsync the parent of its data directory.
     fn disk_rules(&self) -> DurabilityRules {
         DurabilityRules::Ext4Ordered
     }
@@ -196,8 +200,8 @@ impl Etcd {
         Ok(Etcd { settings, program, version, heartbeat_ms: HEARTBEAT_MS })
     }
 
-    /// Adapts the heartbeat interval to a one-way latency of up to `latency_ms` between members, so
-    /// that at most one heartbeat is sent per round trip.
+    /// Lengthens the heartbeat interval to at least one round trip, for a network whose one-way
+    /// latency is up to `latency_ms`.
     pub(super) fn with_latency(self, latency_ms: u64) -> Etcd {
         Etcd { heartbeat_ms: HEARTBEAT_MS.max(2 * latency_ms), ..self }
     }
@@ -224,7 +228,7 @@ impl System for Etcd {
         vec![self.program.clone()]
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
+    fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let url = |address: Ipv4Addr, port: u16| format!("http://{address}:{port}");
         let (peer_url, client_url) =
             (url(member.address, PEER_PORT), url(member.address, CLIENT_PORT));
@@ -292,9 +296,10 @@ impl System for Etcd {
         members::CHANGE_TIMEOUT
     }
 
-    /// etcd rejects membership changes until its members have been connected for some seconds. The
-    /// deadline therefore counts from the end of the fault phase or the previous change, whichever
-    /// is later.
+    /// Returns the deadline for starting the final membership change of the fault phase.
+    ///
+    /// etcd rejects changes until its members have been connected for some seconds. The time
+    /// allowed therefore starts when the faults end, or at the previous change if that is later.
     fn last_change_deadline(
         &self,
         fault_phase_end: Instant,
@@ -337,7 +342,8 @@ impl System for Etcd {
         Box::pin(members::transfer_leadership(leader, to.address))
     }
 
-    /// etcd's `raftIndex` is the commit index; members do not report their last log index.
+    /// Returns the member's Raft term and commit index (`raftIndex`). The commit index stands in
+    /// for the last log index, which etcd does not report.
     fn position<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
         Box::pin(async move {
             let figures = query_status(member).await?.metrics;

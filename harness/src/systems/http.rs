@@ -90,8 +90,8 @@ pub(crate) struct HttpConnection {
     socket: OwnedFd,
     host: SocketAddr,
     prepared: Option<Request<Full<Bytes>>>,
-    /// False from the first byte of a request to the last byte of its response, so a cancelled
-    /// exchange leaves the connection unusable.
+    /// Whether the connection can carry another request. It is false while a request is in
+    /// progress, and so stays false if that request is cancelled.
     is_reusable: bool,
 }
 
@@ -161,7 +161,7 @@ impl HttpConnection {
     fn build_request(&self, method: Method, path: &str, body: Bytes) -> Request<Full<Bytes>> {
         let request = Request::builder().method(method).uri(path);
         let request = request.header(header::HOST, self.host.to_string());
-        request.body(Full::new(body)).expect("paths and addresses of ours are valid")
+        request.body(Full::new(body)).expect("the request path and host are valid")
     }
 
     /// Sends the prepared request once and reads the whole response. The caller sets the timeout.
@@ -174,7 +174,8 @@ impl HttpConnection {
         self.is_reusable = false;
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(body_error)?;
+        let body =
+            Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(convert_body_read_error)?;
         let closes = head.headers.get(header::CONNECTION);
         self.is_reusable =
             !closes.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
@@ -195,7 +196,7 @@ impl Drop for HttpConnection {
     }
 }
 
-fn body_error(error: Box<dyn Error + Send + Sync>) -> HttpError {
+fn convert_body_read_error(error: Box<dyn Error + Send + Sync>) -> HttpError {
     match error.downcast::<hyper::Error>() {
         Ok(error) => (*error).into(),
         Err(error) if error.is::<LengthLimitError>() => HttpError::TooLong("body"),

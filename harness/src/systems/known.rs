@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::parse::fault::fault_info;
 
-/// The `after` entry that matches any abrupt termination of a node.
+/// Pseudo fault kind in a known bug's `after` list. It matches any abrupt termination of a node.
 const CRASH: &str = "crash";
 
 /// Faults that terminate a node's processes without warning.
 const CRASH_FAULTS: [&str; 5] = ["kill", "restart-storm", "power", "torn", "memory"];
 
-/// A phrase in violation messages that was reworded, as (old, new). Released cluster files have the
-/// old spelling in `shows`, so either spelling matches both.
+/// The old and the new wording of one phrase in violation messages. Known bugs in released cluster
+/// files still quote the old wording, so the two are treated as equal.
 const REWORDED: (&str, &str) = ("twice within one opening", "twice within one subscription");
 
 /// A bug that the database's developers have confirmed.
@@ -45,7 +45,7 @@ pub struct KnownBug {
 
 /// The facts about a run that determine which known bugs can explain its violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct RunFacts {
+pub(crate) struct FailedRunSummary {
     /// The system's description in the history, including its version.
     pub(crate) system: String,
     /// Number of nodes in the cluster.
@@ -90,7 +90,9 @@ impl KnownBug {
                 )));
             }
         }
-        if let Some(nodes) = self.nodes.as_ref().filter(|nodes| parse_node_range(nodes).is_none()) {
+        if let Some(nodes) =
+            self.nodes.as_ref().filter(|nodes| parse_min_and_max_nodes(nodes).is_none())
+        {
             return Err(wrong(format!(
                 "`nodes` is `{nodes}`; expected a number such as `1`, or a range such as `2..` \
                  for two or more"
@@ -100,24 +102,30 @@ impl KnownBug {
         kinds.try_for_each(|kind| fault_info(kind).map(drop)).map_err(wrong)
     }
 
-    /// Returns the release that fixes the bug in this series; `None` if `release` is unaffected.
-    fn fixed_in(&self, release: &VersionNumbers) -> Option<String> {
+    /// Returns the first release after `tested_release` in which this bug is fixed. Returns `None`
+    /// if `tested_release` does not have the bug.
+    fn release_with_fix(&self, tested_release: &VersionNumbers) -> Option<String> {
         let ranges =
             self.releases.iter().filter_map(|range| Some((parse_release_range(range)?, range)));
-        let mut has = ranges.filter(|((from, fixed), _)| from <= release && release < fixed);
+        let mut has =
+            ranges.filter(|((from, fixed), _)| from <= tested_release && tested_release < fixed);
         has.next().and_then(|(_, range)| Some(range.split_once("..")?.1.to_owned()))
     }
 
-    /// Returns how many of the bug's conditions the run meets; `None` if it fails any of them.
-    fn match_score(&self, run: &RunFacts) -> Option<usize> {
+    /// Scores how well this bug matches the run; higher is better. A bug may specify triggering
+    /// faults, phrases of the violation message and a cluster size. Returns `None` if the run does
+    /// not match one of these. Otherwise each counts one point, the size only if it has an upper
+    /// limit.
+    fn match_score(&self, run: &FailedRunSummary) -> Option<usize> {
         let occurred = |kind: &String| {
             let is_crash =
                 || run.has_crashed || CRASH_FAULTS.iter().any(|it| run.faults.contains(*it));
             run.faults.contains(kind) || (kind == CRASH && is_crash())
         };
-        let (fewest, most) = self.nodes.as_deref().map_or(Some((0, None)), parse_node_range)?;
+        let (fewest, most) =
+            self.nodes.as_deref().map_or(Some((0, None)), parse_min_and_max_nodes)?;
         let is_size = fewest <= run.nodes && most.is_none_or(|most| run.nodes <= most);
-        let shows = self.shows.iter().any(|phrase| has_phrase(&run.verdict, phrase));
+        let shows = self.shows.iter().any(|phrase| message_contains_phrase(&run.verdict, phrase));
         let met = [
             (self.after.is_empty(), self.after.iter().any(occurred)),
             (self.shows.is_empty(), shows),
@@ -129,13 +137,16 @@ impl KnownBug {
 }
 
 /// Returns the known bugs that could explain the run's violation, most likely first.
-pub(crate) fn matching_bugs(known: &[KnownBug], run: &RunFacts) -> Vec<KnownBugMatch> {
+pub(crate) fn find_matching_known_bugs(
+    known_bugs: &[KnownBug],
+    run: &FailedRunSummary,
+) -> Vec<KnownBugMatch> {
     let Some(release) = parse_system_version(&run.system) else { return Vec::new() };
-    let mut found: Vec<(usize, KnownBugMatch)> = known
+    let mut found: Vec<(usize, KnownBugMatch)> = known_bugs
         .iter()
         .filter_map(|bug| {
             let (reference, about) = (bug.source.clone(), bug.about.clone());
-            let fixed_in = bug.fixed_in(&release)?;
+            let fixed_in = bug.release_with_fix(&release)?;
             Some((bug.match_score(run)?, KnownBugMatch { reference, about, fixed_in }))
         })
         .collect();
@@ -144,8 +155,9 @@ pub(crate) fn matching_bugs(known: &[KnownBug], run: &RunFacts) -> Vec<KnownBugM
     found.into_iter().map(|(_, explanation)| explanation).collect()
 }
 
-/// Whether a violation message contains a phrase of `shows`, in its old or its new spelling.
-fn has_phrase(message: &str, phrase: &str) -> bool {
+/// Returns whether a violation message contains `phrase`. One phrase has an old and a new wording
+/// (see `REWORDED`), and either matches.
+fn message_contains_phrase(message: &str, phrase: &str) -> bool {
     let (old, new) = REWORDED;
     message.replace(old, new).contains(phrase) || message.replace(new, old).contains(phrase)
 }
@@ -159,7 +171,7 @@ fn parse_release_range(text: &str) -> Option<(VersionNumbers, VersionNumbers)> {
     (from < fixed).then_some((from, fixed))
 }
 
-fn parse_node_range(text: &str) -> Option<(usize, Option<usize>)> {
+fn parse_min_and_max_nodes(text: &str) -> Option<(usize, Option<usize>)> {
     match text.split_once("..") {
         Some((from, "")) => Some((from.parse().ok()?, None)),
         Some((from, to)) => Some((from.parse().ok()?, Some(to.parse().ok()?))),
@@ -202,9 +214,10 @@ mod tests {
     fn matching_issues(version: &str, nodes: usize, has_crashed: bool) -> Vec<String> {
         let system = format!("etcd {version}, linearizable reads, {nodes} nodes");
         let verdict = "key `k1` is not linearizable".to_owned();
-        let run = RunFacts { system, nodes, has_crashed, verdict, ..RunFacts::default() };
+        let run =
+            FailedRunSummary { system, nodes, has_crashed, verdict, ..FailedRunSummary::default() };
         let number = |found: &KnownBugMatch| found.reference.rsplit('#').next().map(str::to_owned);
-        matching_bugs(&etcd_bugs(), &run).iter().filter_map(number).collect()
+        find_matching_known_bugs(&etcd_bugs(), &run).iter().filter_map(number).collect()
     }
 
     #[test]
@@ -243,8 +256,16 @@ mod tests {
         let fixed = |system: &str, verdict: &str, fault: &str| {
             let faults = [fault.to_owned()].into();
             let (system, verdict) = (system.to_owned(), verdict.to_owned());
-            let run = RunFacts { system, nodes: 1, faults, verdict, ..RunFacts::default() };
-            matching_bugs(std::slice::from_ref(&bug), &run).pop().map(|found| found.fixed_in)
+            let run = FailedRunSummary {
+                system,
+                nodes: 1,
+                faults,
+                verdict,
+                ..FailedRunSummary::default()
+            };
+            find_matching_known_bugs(std::slice::from_ref(&bug), &run)
+                .pop()
+                .map(|found| found.fixed_in)
         };
         let (system, verdict) = ("pg-9.1 (postgres (PostgreSQL) 12.3), 1 nodes", "write skew (G2)");
         assert_eq!(fixed(system, verdict, "partition").as_deref(), Some("12.4"));

@@ -52,35 +52,36 @@ pub struct Member {
 
 /// The cluster membership that a node is started with.
 #[derive(Debug, Clone, Copy)]
-pub struct Peers<'a> {
+pub struct NodePeers<'a> {
     /// The initial members.
     pub founders: &'a [Member],
-    /// Spare nodes that faults may add later.
+    /// Nodes that are not members yet, but that a membership fault may add later.
     pub spares: &'a [Member],
-    /// Set if the node was announced to a running cluster and joins it.
-    pub entry: Option<&'a JoinRecord>,
+    /// Details of the node's join, if it was added to a running cluster before being started;
+    /// otherwise `None`.
+    pub entry: Option<&'a NodeJoinInfo>,
 }
 
-impl<'a> From<&'a [Member]> for Peers<'a> {
-    fn from(founders: &'a [Member]) -> Peers<'a> {
-        Peers { founders, spares: &[], entry: None }
+impl<'a> From<&'a [Member]> for NodePeers<'a> {
+    fn from(founders: &'a [Member]) -> NodePeers<'a> {
+        NodePeers { founders, spares: &[], entry: None }
     }
 }
 
 /// Describes how a node joined a running cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRecord {
-    /// How often the node has joined, counting from 1. Each join starts with an empty data
-    /// directory.
+pub struct NodeJoinInfo {
+    /// 1 the first time that the node joins the cluster, 2 the second time, and so on. Each time,
+    /// it starts with an empty data directory.
     pub life: u32,
-    /// The members at the time of the announcement, including this node.
+    /// The cluster's members just after this node was added, including the node itself.
     pub members: Vec<Member>,
 }
 
 /// How a system adds nodes to a running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinMode {
-    /// A node starts first, with any data it has, and is then added.
+    /// Start the node first, with any data that it already has, and then add it to the cluster.
     Started,
     /// A node is added as a learner, started without data, and then promoted. A removed node exits
     /// and never returns under its old identity.
@@ -92,10 +93,10 @@ pub enum JoinMode {
 pub struct NodeFiles {
     /// The data directory, for durable state.
     pub data: PathBuf,
-    /// The event trace, which is outside the data directory.
+    /// The file to which the node logs its internal events. It is outside the data directory.
     pub trace: PathBuf,
-    /// Name of the gate socket in the node's working directory, through which triggers hold the
-    /// node at a trace event. `None` if there are no triggers.
+    /// Name of the socket, in the node's working directory, through which Squall pauses the node at
+    /// a chosen internal event to trigger a fault. `None` if the plan has no such triggers.
     pub gate: Option<&'static str>,
 }
 
@@ -104,27 +105,29 @@ pub struct NodeFiles {
 pub struct NodeStatus {
     /// Whether the node serves requests.
     pub ready: bool,
-    /// A one-line summary of the response.
+    /// The node's status response, summarised in one line of text.
     pub said: String,
-    /// The node's start count, if the system has one.
+    /// A number that increases each time the node starts, if the system reports one.
     pub incarnation: Option<u64>,
-    /// Metrics for the report, such as `queue_depth_max`, `slowest_fsync_us` and `keys`.
+    /// The node's own metrics by name, such as `queue_depth_max` or `slowest_fsync_us`. They appear
+    /// in the report.
     pub figures: BTreeMap<String, u64>,
 }
 
 /// A wall clock reading reported by a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WallClockReading {
-    /// The reported time, in nanoseconds since the Unix epoch.
+    /// The time on the node's clock, in nanoseconds since the Unix epoch.
     pub shown_ns: i64,
-    /// The resolution to which the node truncates the time.
+    /// Resolution of the reading, in nanoseconds. For example, it is 10^9 if the node rounds down
+    /// to whole seconds.
     pub grain_ns: i64,
 }
 
 /// A node's view of leadership and cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipView {
-    /// Whether the node considers itself the leader.
+    /// Whether the node believes that it is the leader.
     pub leads: bool,
     /// The node's current term, epoch or ballot.
     pub term: u64,
@@ -132,14 +135,15 @@ pub struct MembershipView {
     pub voters: Vec<String>,
     /// Non-voting members.
     pub learners: Vec<String>,
-    /// Whether this configuration is uncommitted or transitional.
+    /// Whether a membership change is in progress, so that the member lists are not final yet.
     pub changing: bool,
 }
 
-/// A node's candidacy and log position, used to choose fault targets.
+/// Whether a node is a candidate in an election, and how far its log extends. Faults use this to
+/// choose their targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ElectionStatus {
-    /// Whether the node is a candidate; `false` if it does not report that.
+    /// Whether the node is currently a candidate in a leader election; `false` if unknown.
     pub campaigns: bool,
     /// Term and index of the node's last log entry, if reported.
     pub log_end: Option<(u64, u64)>,
@@ -161,7 +165,7 @@ pub enum AdminRequestOutcome {
 /// Describes the workload that clients will run, so that a system can prepare for it.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct ClientWork {
+pub struct WorkloadRequirements {
     /// The functions that clients will invoke.
     pub functions: Vec<ClientFunction>,
     /// The kind of transactions that clients will run, if any.
@@ -177,18 +181,19 @@ pub trait System: Send + Sync {
     /// Returns a short description of the system and its settings, such as `quorum N=3 R=2 W=2`.
     fn describe(&self) -> String;
 
-    /// Returns the programs that must stay reachable inside the sandbox.
+    /// Returns the paths of the executables that the system needs, so that the sandbox does not
+    /// hide them.
     fn binaries(&self) -> Vec<PathBuf> {
         Vec::new()
     }
 
     /// Returns the command that runs an initial or joining node. A restart uses the same command.
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine;
+    fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine;
 
     /// Queries a node's status.
     fn status<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<NodeStatus>>;
 
-    /// Creates a client that talks only to `member`.
+    /// Creates a client, identified by `name`, that sends all its requests to `member`.
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
 
     /// Returns whether `member` accepts clients. After [`System::begin`], at least one member does.
@@ -210,7 +215,8 @@ pub trait System: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
-    /// Returns a member's candidacy and log position, as far as it reports them.
+    /// Asks `member` whether it is a candidate in an election, and where its log ends. Whatever it
+    /// does not report keeps its default value.
     fn position<'a>(&'a self, _member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
         Box::pin(async { Ok(ElectionStatus::default()) })
     }
@@ -223,7 +229,8 @@ pub trait System: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
-    /// Returns a member's view of the cluster, if the system has leaders and membership changes.
+    /// Asks `member` for its view of the cluster: its term, whether it is the leader, and who the
+    /// members are. Returns `None` if the system has no leaders or membership changes.
     fn standing<'a>(
         &'a self,
         _member: &'a Member,
@@ -231,30 +238,35 @@ pub trait System: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
-    /// Returns how the system adds nodes to a running cluster.
+    /// Returns whether a new node is started before or after it is added to the cluster.
     fn joining(&self) -> JoinMode {
         JoinMode::Started
     }
 
-    /// Returns how long a joining node may take to become a member, and again to serve, before the
-    /// fault counts as skipped. With [`JoinMode::Announced`] it applies to every addition and
-    /// removal.
+    /// Returns how long a new node may take to become a member. It then gets the same time again to
+    /// start serving requests. If it times out, the membership fault is reported as skipped.
+    ///
+    /// With [`JoinMode::Announced`], this timeout applies to each addition and each removal of a
+    /// node.
     fn join_bound(&self) -> Duration {
         DEFAULT_JOIN_TIMEOUT
     }
 
-    /// Returns an extended deadline for the last membership change of the fault phase, if the
-    /// system needs one. `moved` is the time of the most recent change.
+    /// Returns the time until which a pending membership change may still start after fault
+    /// injection has ended, or `None` for no extra time. For example, etcd rejects changes until
+    /// its members have been connected for some seconds. `last_change` is the time of the previous
+    /// membership change.
     fn last_change_deadline(
         &self,
-        _storm_end: Instant,
-        _moved: Option<Instant>,
+        _fault_phase_end: Instant,
+        _last_change: Option<Instant>,
     ) -> Option<Instant> {
         None
     }
 
     /// Asks the leader to add and remove members, atomically if possible. With
-    /// [`JoinMode::Announced`], this only announces the added nodes.
+    /// [`JoinMode::Announced`], new nodes are only registered here; they are started and promoted
+    /// later.
     fn change_members<'a>(
         &'a self,
         _leader: &'a Member,
@@ -288,18 +300,18 @@ pub trait System: Send + Sync {
         })
     }
 
-    /// Returns the port on which nodes must serve, if the user wrote their start command and may
-    /// have given a different one there.
+    /// Returns the port on which Squall expects nodes to listen, if their start command is
+    /// user-written. Used to diagnose a command that listens elsewhere.
     fn port(&self) -> Option<u16> {
         None
     }
 
-    /// Issues a new TLS certificate, valid or already expired, that `member` uses from its next
-    /// start.
+    /// Issues a new TLS certificate, which `member` uses after its next restart. With
+    /// `issue_expired`, the certificate is already expired.
     ///
     /// # Errors
     /// If the member has no certificate or none can be created.
-    fn certify(&self, member: &Member, _has_expired: bool) -> Result<()> {
+    fn certify(&self, member: &Member, _issue_expired: bool) -> Result<()> {
         Err(anyhow::anyhow!("{} does not use TLS certificates issued by this run", member.id))
     }
 
@@ -311,27 +323,28 @@ pub trait System: Send + Sync {
         ))
     }
 
-    /// Performs one-time set-up after all members are ready and before the workload. Runs in the
+    /// Prepares the cluster for the workload. Called once when all members are ready, in the
     /// clients' network namespace.
     fn begin<'a>(
         &'a self,
         _members: &'a [Member],
-        _work: &'a ClientWork,
+        _work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Smoke-tests the operations of a further workload on the healthy cluster.
+    /// Checks that a workload's operations work on the healthy cluster. In a run with several
+    /// workloads, this is called for each one after the first.
     fn try_more<'a>(
         &'a self,
         _members: &'a [Member],
-        _work: &'a ClientWork,
+        _work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Returns the image directory that nodes start from, if they have their own root file system.
-    /// Changes to it are stored outside the data directory.
+    /// Returns the root directory of the nodes' container image, or `None` if they do not run from
+    /// an image. A node's changes to the image's files are stored outside its data directory.
     fn first_files(&self) -> Option<PathBuf> {
         None
     }
@@ -348,7 +361,7 @@ pub struct SystemInfo {
     pub name: &'static str,
     /// A one-line description.
     pub about: &'static str,
-    /// Pairs of settings and their expected verdict.
+    /// Example configurations of the system, as `(settings, verdict that a run should produce)`.
     pub expected: &'static [(&'static str, &'static str)],
     /// The faults that the system claims to tolerate.
     pub fault_model: &'static str,
@@ -359,8 +372,9 @@ pub struct SystemInfo {
 /// All systems that have a built-in adapter.
 pub const SYSTEMS: &[SystemInfo] = &[quorum::INFO, raft::INFO, etcd::INFO];
 
-/// Checks that a planted bug belongs to `store` and is compiled into this build.
-fn validate_bug(bug: Option<Bug>, store: BugStore) -> Result<(), String> {
+/// Checks that the deliberate bug selected with `--bug` exists in `store` and is compiled into this
+/// build.
+fn validate_planted_bug(bug: Option<Bug>, store: BugStore) -> Result<(), String> {
     let Some(bug) = bug else { return Ok(()) };
     if bug.store() != store {
         return Err(format!(
@@ -396,6 +410,6 @@ fn is_executable(file: &Path) -> bool {
 #[doc(hidden)]
 pub use self::{
     AdminRequestOutcome as Asked, ElectionStatus as Position, JoinMode as Joining,
-    JoinRecord as Entry, MembershipView as Standing, SystemFuture as Ask,
-    WallClockReading as WallClock,
+    MembershipView as Standing, NodeJoinInfo as Entry, NodePeers as Peers, SystemFuture as Ask,
+    WallClockReading as WallClock, WorkloadRequirements as ClientWork,
 };

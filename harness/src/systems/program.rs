@@ -42,20 +42,21 @@ pub(crate) struct TestedProgram {
     pub(crate) version: String,
     /// SHA-256 of the executable, in hexadecimal.
     pub(crate) sha256: String,
-    /// True if the user specified the program; false if it is the system's default.
+    /// True if the user chose this program; false if Squall used the system's default program.
     #[serde(default)]
     pub(crate) named: bool,
     /// The published release that contains the program, as the user specified it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) release: Option<String>,
-    /// The program that actually served the clients, if this one only launched it.
+    /// If this program is only a wrapper, such as a shell script, the program that it started to
+    /// serve the clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) starts: Option<LaunchedProgram>,
+    pub(crate) starts: Option<WrappedProgram>,
 }
 
 /// A program that was launched by the program under test, such as by a wrapper script.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct LaunchedProgram {
+pub(crate) struct WrappedProgram {
     pub(crate) path: PathBuf,
     /// The script being run, if the launched program is an interpreter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,14 +83,15 @@ impl TestedProgram {
     /// A one-sentence usage error if the program is missing, cannot start, or belongs to another
     /// system.
     pub(crate) fn from_user_path(path: &Path, system: &SystemPlan) -> Result<TestedProgram> {
-        ProgramCandidate::from_path(path)?.for_system(system)
+        UnvalidatedProgram::from_path(path)?.validate_for_system(system)
     }
 
-    /// Identifies this program again, downloading its release if that is no longer cached.
+    /// Reads the program's version and hash from disk again. If it came from a published release
+    /// that is no longer cached, downloads that first.
     ///
     /// # Errors
     /// As [`TestedProgram::from_user_path`].
-    pub(crate) fn reload(&self, system: &SystemPlan) -> Result<TestedProgram> {
+    pub(crate) fn identify_again(&self, system: &SystemPlan) -> Result<TestedProgram> {
         let release = self.release.as_ref().filter(|_| !self.path.exists());
         TestedProgram::from_user_path(release.map_or(&*self.path, Path::new), system)
     }
@@ -109,7 +111,7 @@ impl TestedProgram {
 
     /// Reads the program that a run tested from its run directory.
     pub(crate) fn from_run_directory(dir: &RunDirectory) -> Option<TestedProgram> {
-        versioned_json::read(&dir.program(), PROGRAM_FORMAT).ok()?
+        versioned_json::read(&dir.program_info_file(), PROGRAM_FORMAT).ok()?
     }
 
     /// Reads the program recorded in a history's header, if any.
@@ -126,8 +128,10 @@ impl TestedProgram {
         format!("{}{space}{}, SHA-256 {hash}…{starts}", self.path.display(), self.version)
     }
 
-    /// Records `listener` as the launched program, unless it is this program itself.
-    pub(crate) fn with_listener(self, listener: ListeningProcess) -> TestedProgram {
+    /// Records which program really serves clients, in case this one is only a wrapper script.
+    /// `listener` is the process found listening on the node's port. Changes nothing if that is
+    /// this program itself.
+    pub(crate) fn with_listening_process(self, listener: ListeningProcess) -> TestedProgram {
         let ListeningProcess { path, sha256, args } = listener;
         // A script appears among its interpreter's arguments, and `argv[0]` can be anything. A
         // default program was found by file name, so only file names are compared.
@@ -141,11 +145,11 @@ impl TestedProgram {
         }
         let script = args.into_iter().nth(1).filter(|arg| arg.contains('/') && !arg.contains('='));
         let script = script.filter(|arg| !arg.starts_with('-') && !arg.contains("://"));
-        TestedProgram { starts: Some(LaunchedProgram { path, script, sha256 }), ..self }
+        TestedProgram { starts: Some(WrappedProgram { path, script, sha256 }), ..self }
     }
 }
 
-impl LaunchedProgram {
+impl WrappedProgram {
     /// Formats the path, the script and a hash prefix.
     pub(crate) fn describe(&self) -> String {
         let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
@@ -154,10 +158,12 @@ impl LaunchedProgram {
     }
 }
 
-/// An executable, image or release that has not yet been matched to a system.
+/// An executable, container image or published release that the user named. It has not yet been
+/// checked against the system under test.
 #[derive(Debug, Clone)]
-pub(crate) struct ProgramCandidate {
-    /// The published release to search for the program once the system is known.
+pub(crate) struct UnvalidatedProgram {
+    /// The downloaded release, if the user named one. Which of its executables to test depends on
+    /// the system, so that is decided later.
     release: Option<CachedRelease>,
     path: PathBuf,
     /// The output of `--version`, or the reason why that failed.
@@ -165,18 +171,19 @@ pub(crate) struct ProgramCandidate {
     sha256: String,
 }
 
-impl ProgramCandidate {
-    /// Opens the release or image that `path` names, or runs the executable to get its version.
+impl UnvalidatedProgram {
+    /// Identifies what `path` refers to: a published release, a container image or a local
+    /// executable. An executable is run to get its version.
     ///
     /// # Errors
     /// A one-sentence usage error.
-    pub(crate) fn from_path(path: &Path) -> Result<ProgramCandidate> {
+    pub(crate) fn from_path(path: &Path) -> Result<UnvalidatedProgram> {
         if download::is_release_spec(path) {
             let release = download::open_release(
                 path.to_str().context("the release name is not valid UTF-8")?,
             )?;
             let (path, output) = (PathBuf::from(release.name()), Ok(String::new()));
-            return Ok(ProgramCandidate {
+            return Ok(UnvalidatedProgram {
                 release: Some(release),
                 path,
                 version_output: output,
@@ -186,7 +193,7 @@ impl ProgramCandidate {
         if image::is_image_reference(path) {
             let image_name = path.to_str().context("the release name is not valid UTF-8")?;
             let CachedImage { image, dir } = image::open_image(image_name, Path::new(""))?;
-            return Ok(ProgramCandidate {
+            return Ok(UnvalidatedProgram {
                 release: None,
                 path: dir,
                 version_output: Ok(image.name),
@@ -218,7 +225,7 @@ impl ProgramCandidate {
         };
         match sha256(&path) {
             Ok(sha256) => {
-                Ok(ProgramCandidate { release: None, path, version_output: output, sha256 })
+                Ok(UnvalidatedProgram { release: None, path, version_output: output, sha256 })
             }
             Err(error) => fails(format!("{error:#}")),
         }
@@ -228,19 +235,19 @@ impl ProgramCandidate {
     ///
     /// # Errors
     /// A usage error if it belongs to another system or is too old.
-    pub(crate) fn for_system(&self, system: &SystemPlan) -> Result<TestedProgram> {
+    pub(crate) fn validate_for_system(&self, system: &SystemPlan) -> Result<TestedProgram> {
         if let Some(release) = &self.release {
             let program = release.find_program(&system.settings().program_names())?;
-            let program = ProgramCandidate::from_path(&program)?.for_system(system)?;
+            let program = UnvalidatedProgram::from_path(&program)?.validate_for_system(system)?;
             return Ok(TestedProgram { release: Some(release.name()), ..program });
         }
-        let ProgramCandidate { path, version_output: output, sha256, .. } = self;
+        let UnvalidatedProgram { path, version_output: output, sha256, .. } = self;
         if let SystemPlan::ClusterFile(settings) = system {
             settings
-                .check_runs_program(path)
+                .check_nodes_would_run(path)
                 .map_err(|why| usage(format!("--program: {why}"), ""))?;
         }
-        if !system.settings().is_cluster_file() && CachedImage::from_dir(path).is_some() {
+        if !system.settings().is_from_cluster_file() && CachedImage::from_dir(path).is_some() {
             let name = system.name();
             return Err(usage(
                 format!("--program: the system `{name}` cannot run from a container image"),
@@ -250,7 +257,7 @@ impl ProgramCandidate {
         let version = match output {
             Ok(output) => system.settings().parse_version(output),
             // Not every database supports `--version`.
-            Err(_) if system.settings().is_cluster_file() => Ok(String::new()),
+            Err(_) if system.settings().is_from_cluster_file() => Ok(String::new()),
             Err(why) => Err(anyhow!("{why}")),
         };
         let version = version.map_err(|error| {
@@ -306,7 +313,8 @@ fn spawn_version_command(program: &Path, environment: &BTreeMap<String, String>)
 
 /// Explains a failed `exec` from the file's first bytes, as `ENOENT` and `ENOEXEC` say little.
 fn explain_spawn_error(program: &Path, error: &std::io::Error) -> String {
-    let head = File::open(program).map(|file| read_prefix(Some(file)).unwrap_or_default());
+    let head =
+        File::open(program).map(|file| read_truncated_output(Some(file)).unwrap_or_default());
     let head = head.unwrap_or_default();
     let first = head.lines().next().unwrap_or_default();
     let interpreter = first.strip_prefix("#!").and_then(|line| line.split_whitespace().next());
@@ -333,8 +341,8 @@ fn wait_for_output(mut child: Child) -> Result<String> {
     let pause = Duration::from_millis(10);
     for _ in 0..VERSION_TIMEOUT.as_millis() / pause.as_millis() {
         if let Some(status) = child.try_wait().context("cannot wait for `--version` to finish")? {
-            let output = read_prefix(child.stdout.take())?;
-            return check_exit_status(status, output, &read_prefix(child.stderr.take())?);
+            let output = read_truncated_output(child.stdout.take())?;
+            return check_exit_status(status, output, &read_truncated_output(child.stderr.take())?);
         }
         std::thread::sleep(pause);
     }
@@ -356,7 +364,7 @@ fn check_exit_status(status: ExitStatus, output: String, stderr: &str) -> Result
     )
 }
 
-fn read_prefix(pipe: Option<impl Read>) -> Result<String> {
+fn read_truncated_output(pipe: Option<impl Read>) -> Result<String> {
     let mut output = Vec::new();
     let pipe = pipe.context("cannot open the program's output")?;
     pipe.take(OUTPUT_BYTES_MAX)
@@ -473,7 +481,7 @@ mod tests {
         let served = |named, path: &str, args: &[&str]| {
             let args = args.iter().map(|arg| (*arg).to_owned()).collect();
             let serving = ListeningProcess { path: path.into(), sha256: "bb".into(), args };
-            program(named).with_listener(serving).starts.map(|it| it.describe())
+            program(named).with_listening_process(serving).starts.map(|it| it.describe())
         };
         let old = served(true, "/old/store", &["/old/store", "--port=/1"]);
         assert_eq!(old.as_deref(), Some("/old/store, SHA-256 bb…"));
@@ -484,7 +492,7 @@ mod tests {
         assert_eq!(served(true, "/bin/python3", &["python3", "/new/store"]), None);
         assert_eq!(served(false, "/lib/store-3/store", &["store"]), None);
         let same = ListeningProcess { path: "/link".into(), sha256: "aa".into(), args: Vec::new() };
-        assert_eq!(program(true).with_listener(same).starts, None);
+        assert_eq!(program(true).with_listening_process(same).starts, None);
     }
 
     #[test]

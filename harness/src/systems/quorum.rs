@@ -18,12 +18,12 @@ use squall_workloads::{
 };
 
 use super::program::TestedProgram;
-use super::quorum_extras::QuorumExtras;
+use super::quorum_extras::QuorumAdvancedOptions;
 use super::wire::{
     WireConnection, WireError, WireErrorDetails, WireReply, WireRequest, request_once,
 };
 use super::{
-    Member, NodeFiles, NodeStatus, Peers, QUERY_TIMEOUT, System, SystemFuture, SystemInfo,
+    Member, NodeFiles, NodePeers, NodeStatus, QUERY_TIMEOUT, System, SystemFuture, SystemInfo,
     SystemSettings, WallClockReading,
 };
 use crate::sandbox::launch::NodeCommandLine;
@@ -34,7 +34,7 @@ pub const PORT: u16 = 7000;
 /// The status field that holds the node's wall-clock time.
 const WALL_NS: &str = "wall_ns";
 
-/// The entry for this store in `squall list systems`.
+/// The description of the quorum store that `squall list systems` prints.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "quorum",
     about: "Squall's built-in leaderless store: each key has N replicas on a consistent hash ring, \
@@ -151,8 +151,8 @@ pub struct QuorumSettings {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub domains: BTreeMap<String, String>,
     /// Additional options of the store, such as anti-entropy and hinted handoff.
-    #[serde(default, skip_serializing_if = "QuorumExtras::is_default")]
-    pub extras: QuorumExtras,
+    #[serde(default, skip_serializing_if = "QuorumAdvancedOptions::is_default")]
+    pub extras: QuorumAdvancedOptions,
     /// The planted bug to enable, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
@@ -183,7 +183,7 @@ impl SystemSettings for QuorumSettings {
         INFO.name
     }
 
-    fn nodes(&self) -> u32 {
+    fn n_nodes(&self) -> u32 {
         self.nodes
     }
 
@@ -191,7 +191,7 @@ impl SystemSettings for QuorumSettings {
         PORT
     }
 
-    fn functions(&self) -> &'static [ClientFunction] {
+    fn supported_operations(&self) -> &'static [ClientFunction] {
         &[ClientFunction::Read, ClientFunction::Write]
     }
 
@@ -208,12 +208,14 @@ impl SystemSettings for QuorumSettings {
         Ok(Box::new(QuorumSystem { program, ..QuorumSystem::new(self.clone()) }))
     }
 
-    /// A write first reads the version vectors of a majority, which must overlap the write quorum.
-    fn writes_replace(&self) -> bool {
-        self.reads_are_sets() && self.w + self.n / 2 + 1 > self.n
+    /// Returns whether a write replaces all concurrent values (siblings) that were acknowledged
+    /// before it began. A write learns of them by reading from a majority, so W must be large
+    /// enough to overlap every majority.
+    fn writes_supersede_siblings(&self) -> bool {
+        self.has_multi_value_reads() && self.w + self.n / 2 + 1 > self.n
     }
 
-    fn reads_are_sets(&self) -> bool {
+    fn has_multi_value_reads(&self) -> bool {
         self.versions == VersionSchemeOption::Vector
     }
 
@@ -282,7 +284,7 @@ impl SystemSettings for QuorumSettings {
                  `_` and `.`"
             ));
         }
-        super::validate_bug(self.bug, squall_node::bugs::BugStore::Quorum)
+        super::validate_planted_bug(self.bug, squall_node::bugs::BugStore::Quorum)
     }
 }
 
@@ -344,7 +346,7 @@ impl System for QuorumSystem {
         self.program.iter().cloned().collect()
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
+    fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let settings = &self.settings;
         let mut args: Vec<String> =
             ["node", "quorum", "--id", &member.id].map(String::from).to_vec();
@@ -512,18 +514,22 @@ impl StoreClient for QuorumClient {
             let node_deadline = deadline * 9 / 10;
             match (operation.f, operation.argument) {
                 (ClientFunction::Read, _) => {
-                    connection.encode(&WireRequest::Get { key }, stamp, None, node_deadline)
+                    connection.encode_request(&WireRequest::Get { key }, stamp, None, node_deadline)
                 }
-                (ClientFunction::Write, OperationArgument::Value(value)) => connection.encode(
-                    &WireRequest::Put { key, value: &value.to_string() },
+                (ClientFunction::Write, OperationArgument::Value(value)) => connection
+                    .encode_request(
+                        &WireRequest::Put { key, value: &value.to_string() },
+                        stamp,
+                        None,
+                        node_deadline,
+                    ),
+                // A write without a value is a delete.
+                (ClientFunction::Write, OperationArgument::None) => connection.encode_request(
+                    &WireRequest::Delete { key },
                     stamp,
                     None,
                     node_deadline,
                 ),
-                // A write without a value is a delete.
-                (ClientFunction::Write, OperationArgument::None) => {
-                    connection.encode(&WireRequest::Delete { key }, stamp, None, node_deadline)
-                }
                 (other, _) => {
                     return Err(OperationError::new(
                         "unsupported",

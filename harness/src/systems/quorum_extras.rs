@@ -11,7 +11,7 @@ use squall_node::quorum::MaintenanceConfig;
 )]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Reaping")]
-pub enum ReapingOption {
+pub enum TombstoneRemovalOption {
     /// Once no older write can still arrive
     Safe,
     /// After a fixed time, even if older writes can still arrive
@@ -24,7 +24,7 @@ pub enum ReapingOption {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "Extras")]
-pub struct QuorumExtras {
+pub struct QuorumAdvancedOptions {
     /// For the `quorum` store: with `--versions hlc`, query a majority of replicas for their
     /// versions before each write
     #[arg(long, help_heading = "System")]
@@ -52,7 +52,7 @@ pub struct QuorumExtras {
     /// For the `quorum` store: when to remove the tombstone of a deleted key [default: safe]
     #[arg(long, value_name = "RULE", value_enum, help_heading = "System")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reaping: Option<ReapingOption>,
+    pub reaping: Option<TombstoneRemovalOption>,
 
     /// For the `quorum` store: minimum age of a tombstone before it may be removed, in milliseconds
     /// [default: 2000]
@@ -61,9 +61,9 @@ pub struct QuorumExtras {
     pub reap_after_ms: Option<u64>,
 }
 
-impl QuorumExtras {
+impl QuorumAdvancedOptions {
     /// No option set, so the nodes use their own defaults.
-    pub const DEFAULT: QuorumExtras = QuorumExtras {
+    pub const DEFAULT: QuorumAdvancedOptions = QuorumAdvancedOptions {
         version_read: false,
         digest_reads: false,
         anti_entropy_ms: None,
@@ -74,15 +74,15 @@ impl QuorumExtras {
 
     /// Returns whether no option is set.
     pub fn is_default(&self) -> bool {
-        *self == QuorumExtras::default()
+        *self == QuorumAdvancedOptions::default()
     }
 
     /// Returns the options that are set, as flags and values for a node's command line.
     pub(super) fn to_flags(&self) -> Vec<(&'static str, Option<String>)> {
         let reaping = self.reaping.map(|rule| match rule {
-            ReapingOption::Safe => "safe",
-            ReapingOption::Grace => "grace",
-            ReapingOption::Never => "never",
+            TombstoneRemovalOption::Safe => "safe",
+            TombstoneRemovalOption::Grace => "grace",
+            TombstoneRemovalOption::Never => "never",
         });
         let flags = [
             ("--version-read", self.version_read),
@@ -103,9 +103,9 @@ impl QuorumExtras {
     pub(crate) fn to_maintenance_config(&self) -> MaintenanceConfig {
         let default = MaintenanceConfig::default();
         let reaping = self.reaping.map(|rule| match rule {
-            ReapingOption::Safe => squall_node::quorum::TombstonePolicy::Safe,
-            ReapingOption::Grace => squall_node::quorum::TombstonePolicy::Grace,
-            ReapingOption::Never => squall_node::quorum::TombstonePolicy::Never,
+            TombstoneRemovalOption::Safe => squall_node::quorum::TombstonePolicy::Safe,
+            TombstoneRemovalOption::Grace => squall_node::quorum::TombstonePolicy::Grace,
+            TombstoneRemovalOption::Never => squall_node::quorum::TombstonePolicy::Never,
         });
         MaintenanceConfig {
             anti_entropy_ms: self.anti_entropy_ms.unwrap_or(default.anti_entropy_ms),
@@ -116,14 +116,14 @@ impl QuorumExtras {
     }
 
     /// Returns the command-line flags of the options that are set.
-    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+    pub fn used_flag_names(&self) -> impl Iterator<Item = &'static str> {
         self.to_flags().into_iter().map(|(flag, _)| flag)
     }
 }
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{QuorumExtras as Extras, ReapingOption as Reaping};
+pub use self::{QuorumAdvancedOptions as Extras, TombstoneRemovalOption as Reaping};
 
 #[cfg(test)]
 mod tests {
@@ -131,19 +131,19 @@ mod tests {
 
     #[test]
     fn only_what_was_given_reaches_plan_and_node() {
-        let none = QuorumExtras::default();
+        let none = QuorumAdvancedOptions::default();
         assert_eq!(serde_json::to_string(&none).expect("plain data"), "{}");
         assert!(none.is_default() && none.to_flags().is_empty());
-        let some = QuorumExtras {
+        let some = QuorumAdvancedOptions {
             digest_reads: true,
             anti_entropy_ms: Some(0),
-            reaping: Some(ReapingOption::Grace),
-            ..QuorumExtras::default()
+            reaping: Some(TombstoneRemovalOption::Grace),
+            ..QuorumAdvancedOptions::default()
         };
         let text = serde_json::to_string(&some).expect("plain data");
         assert_eq!(text, r#"{"digest_reads":true,"anti_entropy_ms":0,"reaping":"grace"}"#);
-        assert_eq!(serde_json::from_str::<QuorumExtras>(&text).expect("our own"), some);
-        let names: Vec<&str> = some.names().collect();
+        assert_eq!(serde_json::from_str::<QuorumAdvancedOptions>(&text).expect("our own"), some);
+        let names: Vec<&str> = some.used_flag_names().collect();
         assert_eq!(names, ["--digest-reads", "--anti-entropy-ms", "--reaping"]);
     }
 }

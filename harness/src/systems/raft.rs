@@ -17,15 +17,17 @@ use squall_node::bugs::Bug;
 use squall_workloads::{ClientFunction, StoreClient};
 
 use self::client::RaftClient;
-pub(crate) use self::exchange::{SESSION_EXPIRED, to_completion, to_error_note, with_wire_request};
+pub(crate) use self::exchange::{
+    SESSION_EXPIRED, send_as_wire_request, to_completion, to_operation_error,
+};
 use super::program::TestedProgram;
 use super::quorum::{parse_node_status, parse_wall_clock};
 use super::wire::{WireReply, WireRequest, request_once};
 use super::{
-    AdminRequestOutcome, ElectionStatus, Member, MembershipView, NodeFiles, NodeStatus, Peers,
+    AdminRequestOutcome, ElectionStatus, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
     QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
-use crate::client::Bind;
+use crate::client::NodeBinding;
 use crate::client::StoreSession;
 use crate::codec;
 use crate::sandbox::launch::NodeCommandLine;
@@ -120,7 +122,7 @@ impl SystemSettings for RaftSettings {
         INFO.name
     }
 
-    fn nodes(&self) -> u32 {
+    fn n_nodes(&self) -> u32 {
         self.nodes
     }
 
@@ -128,7 +130,7 @@ impl SystemSettings for RaftSettings {
         PORT
     }
 
-    fn functions(&self) -> &'static [ClientFunction] {
+    fn supported_operations(&self) -> &'static [ClientFunction] {
         &ClientFunction::ALL
     }
 
@@ -136,7 +138,8 @@ impl SystemSettings for RaftSettings {
         Ok(())
     }
 
-    /// Transactions are strictly serializable, because each is a single log entry.
+    /// Returns strict serializability. Each transaction is a single Raft log entry, so it is
+    /// atomic.
     fn isolation_level(&self) -> Option<String> {
         Some("strong-ser".into())
     }
@@ -150,11 +153,11 @@ impl SystemSettings for RaftSettings {
         Ok(Box::new(RaftSystem { program, ..RaftSystem::new(self.clone(), latency_ms) }))
     }
 
-    fn default_bind(&self) -> Bind {
-        Bind::Follow
+    fn default_client_node_binding(&self) -> NodeBinding {
+        NodeBinding::Follow
     }
 
-    fn has_idempotency_keys(&self) -> bool {
+    fn supports_idempotency_keys(&self) -> bool {
         true
     }
 
@@ -193,7 +196,7 @@ impl SystemSettings for RaftSettings {
             }
             _ => {}
         }
-        super::validate_bug(self.bug, squall_node::bugs::BugStore::Raft)
+        super::validate_planted_bug(self.bug, squall_node::bugs::BugStore::Raft)
     }
 }
 
@@ -220,13 +223,13 @@ impl RaftSystem {
         RaftSystem { settings, program: None, election_ms, sessions: Mutex::default() }
     }
 
-    fn client_for(&self, member: &Member, name: &str) -> RaftClient {
+    fn new_client(&self, member: &Member, client_name: &str) -> RaftClient {
         let mut sessions = self.sessions.lock().expect("no holder of this lock panics");
         RaftClient {
             node: member.id.clone(),
             address: endpoint(member.address),
-            session: Arc::clone(sessions.entry(name.to_owned()).or_default()),
-            name: name.to_owned(),
+            session: Arc::clone(sessions.entry(client_name.to_owned()).or_default()),
+            name: client_name.to_owned(),
             connection: None,
         }
     }
@@ -249,7 +252,7 @@ impl System for RaftSystem {
         self.program.iter().cloned().collect()
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
+    fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let mut args: Vec<String> = ["node", "raft", "--id", &member.id].map(String::from).to_vec();
         args.extend(["--listen".into(), endpoint(member.address).to_string()]);
         for peer in peers.founders.iter().chain(peers.spares) {
@@ -279,7 +282,7 @@ impl System for RaftSystem {
         Box::pin(async move {
             let fields = query_status(member).await?;
             let mut status = parse_node_status(&fields);
-            status.ready &= is_serving(&fields);
+            status.ready &= is_voter_with_known_leader(&fields);
             Ok(status)
         })
     }
@@ -292,7 +295,7 @@ impl System for RaftSystem {
     }
 
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
-        Box::new(self.client_for(member, name))
+        Box::new(self.new_client(member, name))
     }
 
     fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
@@ -303,7 +306,7 @@ impl System for RaftSystem {
     }
 
     fn position<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
-        Box::pin(async move { Ok(parse_position(&query_status(member).await?)) })
+        Box::pin(async move { Ok(parse_election_status(&query_status(member).await?)) })
     }
 
     fn standing<'a>(
@@ -312,7 +315,7 @@ impl System for RaftSystem {
     ) -> SystemFuture<'a, Result<Option<MembershipView>>> {
         Box::pin(async move {
             let fields = serde_json::Value::Object(query_status(member).await?);
-            let fields: MembershipFields = codec::from_value(&fields)?;
+            let fields: RaftMembershipStatus = codec::from_value(&fields)?;
             Ok(Some(MembershipView {
                 leads: fields.role == "leader",
                 term: fields.term,
@@ -351,8 +354,9 @@ impl System for RaftSystem {
     }
 }
 
-/// Extracts candidacy and the last log position from a status. Pre-candidates count as candidates.
-fn parse_position(fields: &serde_json::Map<String, serde_json::Value>) -> ElectionStatus {
+/// Extracts from a node's status whether it is a candidate, and its last log position.
+/// Pre-candidates count as candidates.
+fn parse_election_status(fields: &serde_json::Map<String, serde_json::Value>) -> ElectionStatus {
     let number = |name| fields.get(name).and_then(serde_json::Value::as_u64);
     let role = fields.get("role").and_then(serde_json::Value::as_str);
     ElectionStatus {
@@ -361,9 +365,10 @@ fn parse_position(fields: &serde_json::Map<String, serde_json::Value>) -> Electi
     }
 }
 
-/// The fields of a node's status that describe its role and its view of the membership.
+/// The membership fields of a Raft node's status reply: its role, and the voters and learners that
+/// it knows.
 #[derive(Deserialize)]
-struct MembershipFields {
+struct RaftMembershipStatus {
     role: String,
     term: u64,
     voters: Vec<String>,
@@ -386,13 +391,13 @@ async fn send_admin_request(leader: &Member, request: WireRequest<'_>) -> AdminR
     }
 }
 
-/// Returns whether the node knows a leader and is a voter. A node that was removed and never added
-/// back must not count as recovered.
-fn is_serving(fields: &serde_json::Map<String, serde_json::Value>) -> bool {
-    let knows_a_leader = fields.get("leader").is_some_and(serde_json::Value::is_string);
-    let voters = fields.get("voters").and_then(serde_json::Value::as_array);
+/// Returns whether the node's status shows that it is a voter and knows a leader. Being a voter is
+/// required so that a node that was removed from the cluster does not count as recovered.
+fn is_voter_with_known_leader(status: &serde_json::Map<String, serde_json::Value>) -> bool {
+    let knows_a_leader = status.get("leader").is_some_and(serde_json::Value::is_string);
+    let voters = status.get("voters").and_then(serde_json::Value::as_array);
     let votes =
-        voters.zip(fields.get("member")).is_some_and(|(voters, member)| voters.contains(member));
+        voters.zip(status.get("member")).is_some_and(|(voters, member)| voters.contains(member));
     knows_a_leader && votes
 }
 
@@ -414,7 +419,9 @@ mod tests {
     #[test]
     fn a_node_serves_only_with_a_leader_and_as_a_voter() {
         let serves = |text: &str| {
-            is_serving(&serde_json::from_str(text).expect("the test's fields are JSON"))
+            is_voter_with_known_leader(
+                &serde_json::from_str(text).expect("the test's fields are JSON"),
+            )
         };
         assert!(serves(r#"{"member":"n2","leader":"n1","voters":["n1","n2"]}"#));
         assert!(!serves(r#"{"member":"n2","leader":null,"voters":["n1","n2"]}"#));
@@ -432,7 +439,7 @@ mod tests {
         let election_ms = |latency_ms: u64| {
             let raft = RaftSystem::new(RaftSettings::default(), latency_ms);
             let args =
-                raft.command(&member, Peers::from(std::slice::from_ref(&member)), &files).args;
+                raft.command(&member, NodePeers::from(std::slice::from_ref(&member)), &files).args;
             let flag = args.iter().position(|arg| arg == "--election-ms")?;
             args[flag + 1].parse::<u64>().ok()
         };

@@ -4,7 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-/// Minimum time for a new leader to serve before the old one returns.
+/// How long a fault must outlast the failover, so that the new leader serves requests before the
+/// old one returns.
 const NEW_LEADER_SERVES_MS: u64 = 1_000;
 
 /// Minimum fault duration, which is the default for stores with unknown recovery times.
@@ -16,8 +17,9 @@ const PAUSE_MS: u64 = 500;
 /// Minimum number of complete fault and recovery cycles in a run of default length.
 const CYCLES_MIN: u64 = 3;
 
-/// Factor by which a restart may exceed its normal time before that is a violation. MongoDB needs 4
-/// s after a kill, but a minute while other programs keep the disk busy.
+/// A restart that takes more than this many times its normal duration is a violation. The factor is
+/// large because restart times vary: MongoDB normally needs 4 s after a kill, but a minute on a
+/// busy disk.
 const RESTART_SLOWDOWN_MAX: u64 = 15;
 
 /// Minimum default duration of a run.
@@ -40,28 +42,31 @@ impl StoreRecoveryTimes {
     }
 
     /// Returns the time from the start of one fault to the start of the next.
-    pub(crate) fn cycle_ms(self) -> u64 {
+    pub(crate) fn time_between_fault_starts_ms(self) -> u64 {
         self.fault_duration_ms().end() + self.restart_ms + PAUSE_MS
     }
 
     /// Returns the extra time that this store gets to recover after the last fault is healed.
-    pub(crate) fn recovery_allowance_ms(self) -> u64 {
+    pub(crate) fn final_recovery_allowance_ms(self) -> u64 {
         self.restart_ms * RESTART_SLOWDOWN_MAX + 2 * self.failover_ms
     }
 
-    /// Returns the extra time that this store gets for any other step, such as startup or `setup`.
-    pub(crate) fn step_allowance_ms(self) -> u64 {
+    /// Returns the time added to the timeouts of steps such as node startup or the `setup` command,
+    /// to allow for this store's slow restarts and failovers.
+    pub(crate) fn timeout_extension_ms(self) -> u64 {
         3 * self.restart_ms + 2 * self.failover_ms
     }
 
-    /// Returns a run duration with room for `n_kinds` fault cycles, and at least three.
-    /// `fault_phase_ms` maps a run's duration to that of its fault phase.
-    pub(crate) fn run_duration_ms(
+    /// Returns how long a run must be to inject and heal one fault of each of `n_kinds` kinds, and
+    /// at least three faults in total. `fault_phase_ms` maps a run's duration to the part of it in
+    /// which faults are injected.
+    pub(crate) fn min_run_duration_ms(
         self,
         n_kinds: usize,
         fault_phase_ms: impl Fn(u64) -> u64,
     ) -> u64 {
-        let needed_ms = self.cycle_ms().saturating_mul(CYCLES_MIN.max(n_kinds as u64));
+        let needed_ms =
+            self.time_between_fault_starts_ms().saturating_mul(CYCLES_MIN.max(n_kinds as u64));
         let mut total_ms = TOTAL_MS_MIN;
         while fault_phase_ms(total_ms) < needed_ms {
             total_ms += 1_000;
@@ -79,21 +84,28 @@ mod tests {
         let fault_phase_ms = |total_ms: u64| total_ms - total_ms / 7 - total_ms / 6;
         let times = |restart_ms, failover_ms| StoreRecoveryTimes { restart_ms, failover_ms };
         assert_eq!(
-            times(0, 300).run_duration_ms(3, fault_phase_ms),
+            times(0, 300).min_run_duration_ms(3, fault_phase_ms),
             15_000,
             "a fast store needs no more"
         );
         let slow = times(2_000, 6_000);
-        assert!(*slow.fault_duration_ms().start() >= 7_000 && slow.cycle_ms() >= 9_000 + 2_000);
-        let total_ms = slow.run_duration_ms(1, fault_phase_ms);
-        assert!((3 * slow.cycle_ms()..60_000).contains(&total_ms), "{total_ms}");
         assert!(
-            slow.run_duration_ms(4, fault_phase_ms) > total_ms,
+            *slow.fault_duration_ms().start() >= 7_000
+                && slow.time_between_fault_starts_ms() >= 9_000 + 2_000
+        );
+        let total_ms = slow.min_run_duration_ms(1, fault_phase_ms);
+        assert!(
+            (3 * slow.time_between_fault_starts_ms()..60_000).contains(&total_ms),
+            "{total_ms}"
+        );
+        assert!(
+            slow.min_run_duration_ms(4, fault_phase_ms) > total_ms,
             "each kind that is named has its turn"
         );
         let slowest = times(30_000, 60_000);
         assert!(
-            fault_phase_ms(slowest.run_duration_ms(1, fault_phase_ms)) >= 3 * slowest.cycle_ms()
+            fault_phase_ms(slowest.min_run_duration_ms(1, fault_phase_ms))
+                >= 3 * slowest.time_between_fault_starts_ms()
         );
     }
 }

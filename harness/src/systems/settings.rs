@@ -16,7 +16,7 @@ use squall_workloads::ClientFunction;
 use super::program::{self, TestedProgram};
 use super::recovery_times::StoreRecoveryTimes;
 use super::{System, cluster_file, etcd, quorum, raft};
-use crate::client::Bind;
+use crate::client::NodeBinding;
 
 /// The properties of a system under test that follow from its settings. A new system implements
 /// this trait and adds a variant to [`SystemPlan`].
@@ -25,7 +25,7 @@ pub(crate) trait SystemSettings {
     fn name(&self) -> &'static str;
 
     /// Returns the number of nodes.
-    fn nodes(&self) -> u32;
+    fn n_nodes(&self) -> u32;
 
     /// Returns the port on which every node serves clients.
     fn port(&self) -> u16;
@@ -36,11 +36,12 @@ pub(crate) trait SystemSettings {
     /// One sentence that names the invalid values.
     fn validate(&self) -> Result<(), String>;
 
-    /// Returns the capabilities that faults can use. They do not depend on the host machine.
+    /// Returns the features of the system that faults rely on, such as being restartable or
+    /// reporting its leader. The result does not depend on the host machine.
     fn capabilities(&self) -> Vec<Capability>;
 
     /// Returns the single-object operations that the system's clients support.
-    fn functions(&self) -> &'static [ClientFunction];
+    fn supported_operations(&self) -> &'static [ClientFunction];
 
     /// Checks that the system's clients support transactions.
     ///
@@ -74,11 +75,12 @@ pub(crate) trait SystemSettings {
 
     /// Returns whether the system claims any guarantee for the workload. If not, no anomaly in it
     /// is a violation.
-    fn has_guarantee_for(&self, _workload: &str) -> bool {
+    fn claims_guarantee_for_workload(&self, _workload: &str) -> bool {
         true
     }
 
-    /// Returns the workloads declared for the system; `None` if they follow from `functions`.
+    /// Returns the workloads that the system's cluster file lists. `None` means that there is no
+    /// such list, and any workload whose operations the clients support can run.
     fn declared_workloads(&self) -> Option<Vec<&str>> {
         None
     }
@@ -137,11 +139,11 @@ pub(crate) trait SystemSettings {
     ///
     /// # Errors
     /// If the two versions cannot run in one cluster.
-    fn check_upgrade(&self, _from: &str, _to: &str) -> Result<bool, String> {
+    fn check_upgrade_and_rollback_support(&self, _from: &str, _to: &str) -> Result<bool, String> {
         Ok(true)
     }
 
-    /// Returns the file system durability rules that the system relies on.
+    /// Returns the system's assumptions about which file system operations survive a power failure.
     fn disk_rules(&self) -> DurabilityRules {
         DurabilityRules::PosixStrict
     }
@@ -157,49 +159,50 @@ pub(crate) trait SystemSettings {
     }
 
     /// Returns whether the system is defined by a cluster file.
-    fn is_cluster_file(&self) -> bool {
+    fn is_from_cluster_file(&self) -> bool {
         false
     }
 
     /// Returns whether the cluster is already running, so that Squall starts no nodes.
-    fn is_external(&self) -> bool {
+    fn is_existing_cluster(&self) -> bool {
         false
     }
 
-    /// Returns the limit in operations per second for a cluster that Squall does not own.
-    fn rate_max(&self) -> Option<u32> {
+    /// Returns the maximum request rate, in operations per second, or `None` for no limit. Only an
+    /// existing cluster, which Squall did not start, has a limit.
+    fn ops_per_second_max(&self) -> Option<u32> {
         None
     }
 
     /// Returns the kinds of fault that the system defines itself.
-    fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
+    fn user_defined_fault_kinds(&self) -> Vec<&'static FaultInfo> {
         Vec::new()
     }
 
     /// Returns how clients choose a node by default. In a leader-based store, a client pinned to
     /// one node would mostly be refused.
-    fn default_bind(&self) -> Bind {
-        Bind::Node
+    fn default_client_node_binding(&self) -> NodeBinding {
+        NodeBinding::Node
     }
 
-    /// For multi-value reads: returns whether a write supersedes all writes acknowledged before it
-    /// began.
-    fn writes_replace(&self) -> bool {
+    /// Returns whether a write replaces all values that were acknowledged before it began. Relevant
+    /// only if reads can return several concurrent values (siblings).
+    fn writes_supersede_siblings(&self) -> bool {
         false
     }
 
     /// Returns whether non-leader nodes may refuse all client requests.
-    fn replicas_may_refuse(&self) -> bool {
+    fn followers_may_refuse_requests(&self) -> bool {
         false
     }
 
     /// Returns whether the system deduplicates retried operations.
-    fn has_idempotency_keys(&self) -> bool {
+    fn supports_idempotency_keys(&self) -> bool {
         false
     }
 
     /// Returns whether a read yields all concurrently written values (siblings) rather than one.
-    fn reads_are_sets(&self) -> bool {
+    fn has_multi_value_reads(&self) -> bool {
         false
     }
 }
@@ -237,7 +240,7 @@ impl SystemPlan {
 
     /// Returns the number of nodes.
     pub fn nodes(&self) -> u32 {
-        self.settings().nodes()
+        self.settings().n_nodes()
     }
 
     /// Returns the port on which every node serves clients.
@@ -258,7 +261,8 @@ impl SystemPlan {
         self.settings().validate()
     }
 
-    /// Returns the capabilities that faults can use. They do not depend on the host machine.
+    /// Returns the features of the system that faults rely on, such as being restartable or
+    /// reporting its leader. The result does not depend on the host machine.
     pub fn capabilities(&self) -> Vec<Capability> {
         self.settings().capabilities()
     }
@@ -268,15 +272,17 @@ impl SystemPlan {
         self.settings().disk_rules()
     }
 
-    /// Returns why the system, with these settings, does not claim to tolerate `fault`; `None` if
-    /// it does. Such a fault is injected only when requested by name.
-    pub fn unsupported_mechanism_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
+    /// Returns why the system does not promise to survive this type of fault with its current
+    /// settings, or `None` if it does promise that. Such faults are injected only if the user asks
+    /// for them by name.
+    pub fn fault_not_tolerated_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
         self.settings().unsupported_mechanism_reason(fault)
     }
 
-    /// Returns the single-object operations that the system's clients support.
+    /// Returns the non-transactional operations that the system's clients support, such as read,
+    /// write and compare-and-set.
     pub fn functions(&self) -> &'static [ClientFunction] {
-        self.settings().functions()
+        self.settings().supported_operations()
     }
 
     /// Returns the isolation level that the system claims for transactions, if known.
@@ -285,8 +291,8 @@ impl SystemPlan {
     }
 
     /// Returns whether a read yields all concurrently written values (siblings) rather than one.
-    pub fn reads_are_sets(&self) -> bool {
-        self.settings().reads_are_sets()
+    pub fn has_multi_value_reads(&self) -> bool {
+        self.settings().has_multi_value_reads()
     }
 
     /// Builds the extra fields of a history's header: the number of clients, whether they retry,
@@ -296,19 +302,19 @@ impl SystemPlan {
         n_clients: u32,
         retries: bool,
     ) -> serde_json::Map<String, serde_json::Value> {
-        // `n_clients` is the stride of process numbers, which shows which processes are the same
+        // `seats` is the stride of process numbers, which shows which processes are the same
         // client.
         let mut extra = serde_json::Map::from_iter([
             ("seats".into(), n_clients.into()),
             ("retries".into(), retries.into()),
         ]);
-        if self.settings().replicas_may_refuse() {
+        if self.settings().followers_may_refuse_requests() {
             extra.insert(REPLICAS_REFUSE.into(), true.into());
         }
-        if self.reads_are_sets() {
+        if self.has_multi_value_reads() {
             extra.insert(READS.into(), READS_ARE_SETS.into());
         }
-        if self.settings().writes_replace() {
+        if self.settings().writes_supersede_siblings() {
             extra.insert(WRITES_REPLACE.into(), true.into());
         }
         extra

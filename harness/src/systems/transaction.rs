@@ -25,11 +25,14 @@ pub(super) fn parse_list(text: &str) -> ObservedValue {
     }
 }
 
-/// Returns the value that a micro-operation reads if its key holds `text`.
-pub(super) fn observed_value(micro: &ClientMicroOp, text: Option<&str>) -> ObservedValue {
-    match micro {
-        ClientMicroOp::Read { .. } => ObservedValue::from_text(text),
-        ClientMicroOp::ReadList { .. } => parse_list(text.unwrap_or_default()),
+/// Returns the value that a micro-operation reads if its key holds `stored_text`.
+pub(super) fn decode_read_value(
+    micro_op: &ClientMicroOp,
+    stored_text: Option<&str>,
+) -> ObservedValue {
+    match micro_op {
+        ClientMicroOp::Read { .. } => ObservedValue::from_text(stored_text),
+        ClientMicroOp::ReadList { .. } => parse_list(stored_text.unwrap_or_default()),
         _ => ObservedValue::Nothing,
     }
 }
@@ -43,8 +46,11 @@ pub(super) struct TxnEffects {
     pub(super) written: BTreeMap<Arc<str>, String>,
 }
 
-/// Evaluates a transaction on the client, for a store that can only compare and write. Returns
-/// `None` if a balance would become negative, overflows or is not a number.
+/// Computes a transaction's reads and writes on the client, for stores that only offer
+/// compare-and-write. `stored_value` looks up a key's current value.
+///
+/// Returns `None` if an addition fails, because the stored value is not a number or the sum is
+/// negative or overflows.
 pub(super) fn evaluate_locally(
     transaction: &ClientTransaction,
     stored_value: impl Fn(&str) -> Option<String>,
@@ -53,7 +59,7 @@ pub(super) fn evaluate_locally(
     for micro in transaction.micro_ops() {
         let key = micro.key();
         let before = effects.written.get(key).cloned().or_else(|| stored_value(key));
-        effects.observed.push(observed_value(micro, before.as_deref()));
+        effects.observed.push(decode_read_value(micro, before.as_deref()));
         let after = match micro {
             ClientMicroOp::Write { value, .. } => value.to_string(),
             ClientMicroOp::Append { value, .. } => {

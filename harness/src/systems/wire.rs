@@ -213,7 +213,7 @@ impl WireConnection {
     ) -> Result<WireConnection, WireError> {
         let stream = tokio::time::timeout(timeout, TcpStream::connect(address))
             .await
-            .map_err(|_| timed_out("connection"))??;
+            .map_err(|_| timeout_error("connection"))??;
         stream.set_nodelay(true)?;
         Ok(WireConnection {
             stream,
@@ -225,11 +225,11 @@ impl WireConnection {
     }
 
     /// Encodes a request; [`WireConnection::exchange`] sends it. A store with sessions uses
-    /// `session` and `stamp` to detect duplicate operations.
-    pub(crate) fn encode(
+    /// `session` and `idempotency_key` to detect duplicate operations.
+    pub(crate) fn encode_request(
         &mut self,
         request: &WireRequest<'_>,
-        stamp: IdempotencyKey,
+        idempotency_key: IdempotencyKey,
         session: Option<u64>,
         deadline: Duration,
     ) {
@@ -237,7 +237,7 @@ impl WireConnection {
         let header = WireRequestHeader {
             id: self.next_id,
             client: &self.client,
-            seq: stamp.0,
+            seq: idempotency_key.0,
             session,
             deadline_ms: u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX),
         };
@@ -269,9 +269,10 @@ impl WireConnection {
     }
 }
 
-/// Timeout of the first connection attempt; it doubles on each retry. It can be short because the
-/// kernel accepts even for a busy node, and retrying beats TCP's 1 s retransmission of a SYN that
-/// is lost while a link comes up.
+/// Timeout of the first connection attempt; it doubles on each retry.
+///
+/// It can be short, because the kernel accepts connections even if the node is busy. A SYN may be
+/// lost while a link comes up, and retrying is faster than waiting 1 s for TCP to resend it.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Sends one request on a new connection and waits for the reply, all within `timeout`.
@@ -282,11 +283,11 @@ pub(crate) async fn request_once(
 ) -> Result<WireReply, WireError> {
     tokio::time::timeout(timeout, async {
         let mut connection = connect_with_retries(address).await?;
-        connection.encode(request, IdempotencyKey(1), None, timeout);
+        connection.encode_request(request, IdempotencyKey(1), None, timeout);
         connection.exchange().await
     })
     .await
-    .map_err(|_| timed_out("response"))?
+    .map_err(|_| timeout_error("response"))?
 }
 
 /// Connects, retrying on timeouts rather than waiting for a retransmission. Other errors are final.
@@ -302,17 +303,19 @@ async fn connect_with_retries(address: SocketAddr) -> Result<WireConnection, Wir
     }
 }
 
-fn timed_out(what: &str) -> std::io::Error {
-    std::io::Error::new(std::io::ErrorKind::TimedOut, format!("timed out waiting for the {what}"))
+fn timeout_error(awaited: &str) -> std::io::Error {
+    std::io::Error::new(
+        std::io::ErrorKind::TimedOut,
+        format!("timed out waiting for the {awaited}"),
+    )
 }
 
 fn encode_frame(frame: &impl Serialize, out: &mut Vec<u8>) {
     out.clear();
     out.extend_from_slice(&[0; 4]);
     serde_json::to_writer(&mut *out, frame)
-        .expect("requests hold only strings and numbers, and a vector takes every write");
-    let length =
-        u32::try_from(out.len() - 4).expect("a key and a value were bounded by whoever typed them");
+        .expect("requests always serialise, and writing to a Vec cannot fail");
+    let length = u32::try_from(out.len() - 4).expect("a request is smaller than 4 GiB");
     out[..4].copy_from_slice(&length.to_be_bytes());
 }
 

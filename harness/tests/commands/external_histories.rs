@@ -10,7 +10,8 @@ const INVALID: i32 = 1;
 const UNKNOWN: i32 = 2;
 const USAGE: i32 = 254;
 
-/// A file with its options, the exit code, and the exit code after the first hint has been followed.
+/// A file with its options, the exit code, and the exit code after the first hint has been
+/// followed.
 const CASES: [(&str, i32, Option<i32>); 41] = [
     ("counter-one-final-read-is-short.edn --model g-counter", INVALID, None),
     ("counter-final-reads-one-after-another.edn --model g-counter", INVALID, None),

@@ -32,10 +32,11 @@ const ESTABLISHED: u8 = 3;
 /// `IPS_CONFIRMED | IPS_SEEN_REPLY | IPS_ASSURED`: an assured flow is not dropped early when the
 /// table is full.
 const STATUS_ASSURED: u32 = 0x0e;
-/// Lifetime of a dummy flow; longer than any fault.
+/// Lifetime of the fake conntrack entries that use up the SNAT ports. It is longer than any fault.
 const TIMEOUT_S: u32 = 24 * 3600;
 
-/// One direction of a TCP flow without NAT: a source and a destination endpoint.
+/// The source and destination addresses and ports of one direction of a TCP connection. No NAT is
+/// applied to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ConntrackTuple {
     pub(super) from: (Ipv4Addr, u16),
@@ -57,9 +58,9 @@ impl ConntrackTable {
         self.netlink.request("flush the conntrack table", netfilter_message(DELETE, 0)).map(drop)
     }
 
-    /// Creates an established entry for each flow whose port is still free, and returns how many
-    /// were created.
-    pub(super) fn occupy(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
+    /// Inserts each of `flows` into the table as an established connection, unless its source port
+    /// is already in use. Returns the number inserted.
+    pub(super) fn insert_missing_flows(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_made = 0;
         for flow in flows {
             // Look it up first, which evicts an expired entry. Such an entry would block this
@@ -76,7 +77,7 @@ impl ConntrackTable {
                 .nest(PROTOCOL_STATE, |info| {
                     info.nest(STATE_TCP, |tcp| tcp.attribute(TCP_STATE, &[ESTABLISHED]))
                 });
-            let is_made = self.request_tolerating(
+            let is_made = self.send_ignoring_errno(
                 nix::errno::Errno::EEXIST,
                 "occupy a port of the load balancer",
                 request,
@@ -86,13 +87,14 @@ impl ConntrackTable {
         Ok(n_made)
     }
 
-    /// Deletes the entries of `flows` that exist, and returns how many were deleted.
-    pub(super) fn free(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
+    /// Deletes `flows` from the table, which frees their ports. Returns how many of them were
+    /// present.
+    pub(super) fn delete_flows(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_freed = 0;
         for flow in flows {
             let request =
                 netfilter_message(DELETE, 0).nest(TUPLE_ORIGINAL, |tuple| flow.encode_into(tuple));
-            let is_freed = self.request_tolerating(
+            let is_freed = self.send_ignoring_errno(
                 nix::errno::Errno::ENOENT,
                 "free a port of the load balancer",
                 request,
@@ -111,8 +113,8 @@ impl ConntrackTable {
         Ok(n_standing)
     }
 
-    /// Counts the `flows` whose port is taken, by the flow itself or another with the same reply
-    /// tuple.
+    /// Counts the `flows` whose source port is in use. The port may be held by the flow itself, or
+    /// by a real connection that NAT mapped to the same port.
     pub(super) fn count_ports_taken(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_taken = 0;
         for flow in flows {
@@ -125,24 +127,23 @@ impl ConntrackTable {
     fn contains(&mut self, tuple_key: ConntrackTuple) -> Result<bool> {
         let request =
             netfilter_message(GET, 0).nest(TUPLE_ORIGINAL, |tuple| tuple_key.encode_into(tuple));
-        self.request_tolerating(
+        self.send_ignoring_errno(
             nix::errno::Errno::ENOENT,
             "look up a port of the load balancer",
             request,
         )
     }
 
-    /// Sends `request` and returns whether it succeeded; the `tolerated` errno yields `Ok(false)`.
-    fn request_tolerating(
+    /// Sends `request` and returns whether it succeeded. A failure with the `ignored` errno yields
+    /// `Ok(false)`.
+    fn send_ignoring_errno(
         &mut self,
-        tolerated: nix::errno::Errno,
-        what: &str,
+        ignored: nix::errno::Errno,
+        action: &str,
         request: NetlinkMessage,
     ) -> Result<bool> {
-        match self.netlink.request(what, request) {
-            Err(Error::Refused { source, .. })
-                if source.raw_os_error() == Some(tolerated as i32) =>
-            {
+        match self.netlink.request(action, request) {
+            Err(Error::Refused { source, .. }) if source.raw_os_error() == Some(ignored as i32) => {
                 Ok(false)
             }
             other => other.map(|_| true),
@@ -171,5 +172,5 @@ impl ConntrackTuple {
 
 /// Starts a message with its `struct nfgenmsg` header: family, version and resource ID.
 fn netfilter_message(kind: u16, flags: u16) -> NetlinkMessage {
-    NetlinkMessage::new(kind, flags).fixed(&[libc::AF_INET as u8, 0, 0, 0])
+    NetlinkMessage::new(kind, flags).append_struct(&[libc::AF_INET as u8, 0, 0, 0])
 }

@@ -37,7 +37,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::flows::ConntrackTable;
-pub use self::probe::{BalancedConnection, BalancerProbe, BalancerReport};
+pub use self::probe::{BalancerProbe, BalancerReport, BalancerTestConnection};
 use crate::compose::Compose;
 use crate::netlink::NetlinkSocket;
 use crate::{Error, Result, netns};
@@ -50,9 +50,10 @@ const FIRST_PORT: u16 = 20_000;
 /// The port on which the balancer probe listens on each node.
 pub const PROBE_PORT: u16 = 19_999;
 
-/// `nf_conntrack_tcp_*` settings that disable mid-stream pickup and free closed connections' ports
-/// within seconds. With the default of two minutes, clients that reconnect often would exhaust the
-/// ports without any fault.
+/// Values for the `nf_conntrack_tcp_*` sysctls. They stop conntrack from adopting connections whose
+/// handshake it has not seen, and make it free the ports of closed connections within seconds. The
+/// default is two minutes, so clients that reconnect often would run out of ports without any
+/// fault.
 const CONNTRACK_SYSCTLS: [(&str, &str); 7] = [
     ("loose", "0"),
     ("timeout_syn_sent", "5"),
@@ -63,16 +64,15 @@ const CONNTRACK_SYSCTLS: [(&str, &str); 7] = [
     ("timeout_close", "1"),
 ];
 
-/// What should be wrong with the balancer; by default nothing.
+/// The desired faults of the load balancer; none by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "BalancerTrouble")]
 pub struct BalancerFaultState {
-    /// How many flushes of its flow table were asked for. Each time the number rises the table is
-    /// flushed.
+    /// Number of flushes requested so far. Each increase flushes the conntrack table.
     #[serde(skip_serializing_if = "is_default")]
     pub flushes: u32,
-    /// Whether all of its ports are used up.
+    /// Whether the load balancer's ports are exhausted.
     #[serde(skip_serializing_if = "is_default")]
     pub no_ports: bool,
 }
@@ -120,27 +120,29 @@ struct AppliedBalancerState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BalancerChange {
-    /// Number of dummy flows that were created or deleted.
+    /// Number of fake conntrack entries that were created to use up the SNAT ports, or deleted to
+    /// free them.
     pub n_flows: usize,
     /// Time taken to apply the change, in microseconds.
     pub duration_us: u64,
 }
 
 impl LoadBalancer {
-    /// Installs the load balancer in the router's namespace.
+    /// Installs the load balancer's NAT rules and virtual IP in the network namespace
+    /// `config.router`.
     ///
     /// # Errors
     /// If the kernel or iptables does not support NAT.
     pub fn open(config: BalancerConfig, program_dirs: &[PathBuf]) -> Result<LoadBalancer> {
         netns::in_namespace(&config.router, || -> Result<()> {
-            rules::install(&config, program_dirs)?;
+            rules::install_nat_rules(&config, program_dirs)?;
             for (name, value) in CONNTRACK_SYSCTLS {
                 let path = format!("/proc/sys/net/netfilter/nf_conntrack_tcp_{name}");
                 std::fs::write(&path, value)
-                    .map_err(Error::system(format!("write {value} to {path}")))?;
+                    .map_err(Error::wrap_os_error(format!("write {value} to {path}")))?;
             }
             let mut netlink = NetlinkSocket::open()?;
-            let loopback = netlink.index("lo")?;
+            let loopback = netlink.interface_index("lo")?;
             netlink.add_address(loopback, config.address, 32)
         })??;
         Ok(LoadBalancer { config, state: Mutex::default() })
@@ -183,12 +185,12 @@ impl LoadBalancer {
             if flushes {
                 flows.flush()?;
             }
-            let dummies = self.dummy_flows();
+            let dummies = self.port_exhausting_flows();
             match (desired.no_ports, before.no_ports) {
                 // Occupy even if already exhausted: a flush removes the dummy flows, and closed
                 // connections free their ports.
-                (true, _) => flows.occupy(&dummies),
-                (false, true) => flows.free(&dummies),
+                (true, _) => flows.insert_missing_flows(&dummies),
+                (false, true) => flows.delete_flows(&dummies),
                 _ => Ok(0),
             }
         })??;
@@ -213,14 +215,15 @@ impl LoadBalancer {
             return Ok(0);
         }
         let n_reoccupied = netns::in_namespace(self.config.router.as_fd(), || {
-            ConntrackTable::open()?.occupy(&self.dummy_flows())
+            ConntrackTable::open()?.insert_missing_flows(&self.port_exhausting_flows())
         })??;
         state.n_reoccupied += n_reoccupied;
         Ok(n_reoccupied)
     }
 
-    /// Returns a dummy flow for every SNAT port to every node's service port and probe port.
-    fn dummy_flows(&self) -> Vec<flows::ConntrackTuple> {
+    /// Returns the fake connections that use up all SNAT ports. There is one for each combination
+    /// of source port, node and destination port (the service port or the probe port).
+    fn port_exhausting_flows(&self) -> Vec<flows::ConntrackTuple> {
         let ports = || FIRST_PORT..FIRST_PORT + N_PORTS;
         let to = self
             .config
@@ -236,6 +239,6 @@ impl LoadBalancer {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    BalancedConnection as Through, BalancerChange as Rebalanced, BalancerConfig as Setup,
-    BalancerFaultState as BalancerTrouble, LoadBalancer as Balancer,
+    BalancerChange as Rebalanced, BalancerConfig as Setup, BalancerFaultState as BalancerTrouble,
+    BalancerTestConnection as Through, LoadBalancer as Balancer,
 };

@@ -9,16 +9,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{BalancerFaultState, PROBE_PORT};
 use crate::deadline::AdaptiveDeadline;
-use crate::effect::MeasurementBound;
+use crate::effect::BoundedMeasurement;
 use crate::{Error, Result, TargetNode, netns};
 
 /// Timeout of a connection attempt that should succeed; allows for one SYN retransmission at 1 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Timeout of first attempts, and of attempts that should fail. Connecting takes 0.2 ms when idle.
+/// Connection timeout for the first attempt on each node, and for attempts that are expected to
+/// fail. On an idle machine, connecting takes 0.2 ms.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Makes test connections through the load balancer to its own listeners on all nodes.
+/// Checks the load balancer by connecting through it. The probe runs its own listener on every
+/// node, so it does not depend on the system under test.
 #[derive(Debug)]
 pub struct BalancerProbe {
     clients: TargetNode,
@@ -28,7 +30,7 @@ pub struct BalancerProbe {
 
 /// Both ends of a test connection through the load balancer.
 #[derive(Debug)]
-pub struct BalancedConnection {
+pub struct BalancerTestConnection {
     client: TcpStream,
     server: TcpStream,
 }
@@ -40,22 +42,22 @@ pub struct BalancerReport {
     /// Whether every measurement was within its bounds.
     pub ok: bool,
     /// The measurements, each with its expected range.
-    pub seen: Vec<MeasurementBound>,
+    pub seen: Vec<BoundedMeasurement>,
     /// Duration of the verification, in microseconds.
     pub took_us: u64,
 }
 
 const FORWARDED_LABEL: &str = "new connections forwarded";
 
-fn expect_none_forwarded(n_forwarded: usize) -> MeasurementBound {
-    MeasurementBound::new(FORWARDED_LABEL, n_forwarded as u64, (0, Some(0)))
+fn expect_none_forwarded(n_forwarded: usize) -> BoundedMeasurement {
+    BoundedMeasurement::new(FORWARDED_LABEL, n_forwarded as u64, (0, Some(0)))
 }
 
 impl BalancerReport {
     /// Builds the report of a verification that started at `began`.
-    pub(super) fn new(measurements: Vec<MeasurementBound>, began: Instant) -> BalancerReport {
+    pub(super) fn new(measurements: Vec<BoundedMeasurement>, began: Instant) -> BalancerReport {
         BalancerReport {
-            ok: measurements.iter().all(MeasurementBound::holds),
+            ok: measurements.iter().all(BoundedMeasurement::holds),
             seen: measurements,
             took_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
         }
@@ -76,13 +78,13 @@ impl BalancerProbe {
             let listener = netns::in_namespace(netns::open(&node.namespace)?, || {
                 TcpListener::bind((node.address, PROBE_PORT))
             })?;
-            let listener = listener.map_err(Error::system(format!(
+            let listener = listener.map_err(Error::wrap_os_error(format!(
                 "listen on {} for load balancer probes",
                 node.id
             )))?;
             listener
                 .set_nonblocking(true)
-                .map_err(Error::system("make a listening socket non-blocking"))?;
+                .map_err(Error::wrap_os_error("make a listening socket non-blocking"))?;
             Ok(listener)
         };
         Ok(BalancerProbe {
@@ -92,33 +94,37 @@ impl BalancerProbe {
         })
     }
 
-    /// Returns the time needed to reach a node even if other faults partition all the others from
-    /// the clients: one connection timeout per node, plus one.
+    /// Returns a timeout that is long enough to connect even if only one node is reachable: one
+    /// connection timeout per node, plus one.
     #[must_use]
-    pub fn reach_timeout(&self) -> Duration {
-        CONNECT_TIMEOUT * self.n_tries()
+    pub fn worst_case_connect_timeout(&self) -> Duration {
+        CONNECT_TIMEOUT * self.n_attempts_to_cover_all_nodes()
     }
 
-    /// Returns a number of connection attempts after which round robin has tried every node.
-    fn n_tries(&self) -> u32 {
+    /// Returns how many connection attempts it takes for the round-robin balancer to try every
+    /// node, plus one.
+    fn n_attempts_to_cover_all_nodes(&self) -> u32 {
         u32::try_from(self.listeners.len()).unwrap_or(u32::MAX).saturating_add(1)
     }
 
-    /// Opens a connection before a change, to observe the change's effect on it; `None` on timeout.
+    /// Opens a connection before a load balancer fault is injected or healed, so that the effect on
+    /// established connections can be observed. Returns `None` on timeout.
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered.
-    pub fn prepare(&self, timeout: Duration) -> Result<Option<BalancedConnection>> {
+    pub fn open_connection(&self, timeout: Duration) -> Result<Option<BalancerTestConnection>> {
         self.connect_with_retries(&AdaptiveDeadline::new(timeout))
     }
 
-    /// Retries until a connection succeeds. Each attempt goes to the next node, which another fault
-    /// may have partitioned, so every node first gets a short attempt.
+    /// Connects through the load balancer, retrying until `deadline`.
+    ///
+    /// Each attempt is routed to the next node, which another fault may have made unreachable. The
+    /// first round of attempts therefore uses a short timeout.
     fn connect_with_retries(
         &self,
         deadline: &AdaptiveDeadline,
-    ) -> Result<Option<BalancedConnection>> {
-        let mut short_tries = self.n_tries();
+    ) -> Result<Option<BalancerTestConnection>> {
+        let mut short_tries = self.n_attempts_to_cover_all_nodes();
         while !deadline.is_over() {
             let attempt_timeout = if short_tries > 0 { SHORT_TIMEOUT } else { CONNECT_TIMEOUT };
             short_tries = short_tries.saturating_sub(1);
@@ -139,7 +145,8 @@ impl BalancerProbe {
             })
         };
         std::thread::scope(|scope| {
-            let tries: Vec<_> = (0..self.n_tries()).map(|_| scope.spawn(try_one)).collect();
+            let tries: Vec<_> =
+                (0..self.n_attempts_to_cover_all_nodes()).map(|_| scope.spawn(try_one)).collect();
             let mut n_forwarded = 0;
             for one in tries {
                 let connected = one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -176,23 +183,23 @@ impl BalancerProbe {
         Ok(nodes.len())
     }
 
-    /// Verifies the transition from `before` to `now`, using a connection `established` before it.
-    /// `refill` occupies freed ports, since a closing connection holds its port for another second
-    /// or two.
+    /// Verifies that the load balancer went from fault state `before` to `after`.
+    /// `existing_connection` was opened before the change. `reoccupy_ports` is called to take ports
+    /// that become free, since a closing connection keeps its port for another second or two.
     ///
     /// # Errors
-    /// If the clients' namespace cannot be entered, or `refill` fails.
-    pub fn verify_transition(
+    /// If the clients' namespace cannot be entered, or `reoccupy_ports` fails.
+    pub fn verify_fault_state_change(
         &self,
-        (before, now): (BalancerFaultState, BalancerFaultState),
-        established: Option<BalancedConnection>,
+        (before, after): (BalancerFaultState, BalancerFaultState),
+        existing_connection: Option<BalancerTestConnection>,
         timeout: Duration,
-        refill: impl Fn() -> Result<()>,
+        reoccupy_ports: impl Fn() -> Result<()>,
     ) -> Result<BalancerReport> {
         let (began, deadline) = (Instant::now(), AdaptiveDeadline::new(timeout));
         let mut seen = Vec::new();
-        let flushed = now.flushes > before.flushes;
-        if let Some(mut connection) = established {
+        let flushed = after.flushes > before.flushes;
+        if let Some(mut connection) = existing_connection {
             let (what, expected) = if flushed {
                 ("established connections that were reset", (1, Some(1)))
             } else {
@@ -203,21 +210,21 @@ impl BalancerProbe {
             } else {
                 connection.delivers_data(timeout)
             };
-            seen.push(MeasurementBound::new(what, holds.into(), expected));
+            seen.push(BoundedMeasurement::new(what, holds.into(), expected));
         } else if flushed && !before.no_ports {
-            seen.push(MeasurementBound::new(
+            seen.push(BoundedMeasurement::new(
                 "connections established before the fault",
                 0,
                 (1, Some(1)),
             ));
         }
-        seen.push(if now.no_ports {
+        seen.push(if after.no_ports {
             let mut n_forwarded = self.count_forwarded()?;
             while n_forwarded > 0 && !deadline.is_over() {
                 // Retry slowly: each attempt holds a port for a while, and must not itself exhaust
                 // them.
                 std::thread::sleep(SHORT_TIMEOUT);
-                refill()?;
+                reoccupy_ports()?;
                 n_forwarded = self.count_forwarded()?;
             }
             expect_none_forwarded(n_forwarded)
@@ -228,17 +235,18 @@ impl BalancerProbe {
                 carries =
                     connection.is_some_and(|mut connection| connection.delivers_data(timeout));
             }
-            MeasurementBound::new(FORWARDED_LABEL, carries.into(), (1, Some(1)))
+            BoundedMeasurement::new(FORWARDED_LABEL, carries.into(), (1, Some(1)))
         });
         Ok(BalancerReport::new(seen, began))
     }
 
-    /// Makes one connection attempt and accepts its server end.
+    /// Makes one attempt to connect through the load balancer, and accepts the connection on
+    /// whichever node it reaches.
     fn connect(
         &self,
         deadline: &AdaptiveDeadline,
         attempt_timeout: Duration,
-    ) -> Result<Option<BalancedConnection>> {
+    ) -> Result<Option<BalancerTestConnection>> {
         // Discard connections left over from earlier attempts.
         while self.try_accept().is_some() {}
         let address = SocketAddr::from((self.address, PROBE_PORT));
@@ -253,9 +261,9 @@ impl BalancerProbe {
             if let Some(server) = self.try_accept() {
                 for end in [&client, &server] {
                     end.set_nonblocking(true)
-                        .map_err(Error::system("make a probe socket non-blocking"))?;
+                        .map_err(Error::wrap_os_error("make a probe socket non-blocking"))?;
                 }
-                return Ok(Some(BalancedConnection { client, server }));
+                return Ok(Some(BalancerTestConnection { client, server }));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -267,7 +275,7 @@ impl BalancerProbe {
     }
 }
 
-impl BalancedConnection {
+impl BalancerTestConnection {
     /// Returns whether data sent by the client reaches the server.
     fn delivers_data(&mut self, timeout: Duration) -> bool {
         let deadline = AdaptiveDeadline::new(timeout);

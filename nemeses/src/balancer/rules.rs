@@ -10,31 +10,34 @@ use super::{BalancerConfig, FIRST_PORT, N_PORTS, PROBE_PORT};
 use crate::program::{find_program, run_program};
 use crate::{Error, Result};
 
-/// Timeout of `iptables-restore`. A commit takes 3 ms, but a hundred times that under load.
+/// Timeout for `iptables-restore`. It normally takes 3 ms, but can take a hundred times as long
+/// under load.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHAIN: &str = "SQUALL-LB";
-/// A separate round-robin chain, so that n probes reach all n nodes whatever the clients do.
+/// Name of the iptables chain for test connections. It has its own round-robin counter, so n test
+/// connections reach all n nodes regardless of client traffic.
 const PROBES_CHAIN: &str = "SQUALL-LB-PROBES";
 
 /// Installs the rules in the calling thread's namespace.
-pub(super) fn install(config: &BalancerConfig, program_dirs: &[PathBuf]) -> Result<()> {
-    commit_with_any_variant(&nat_table(config), program_dirs)
+pub(super) fn install_nat_rules(config: &BalancerConfig, program_dirs: &[PathBuf]) -> Result<()> {
+    load_iptables_rules(&nat_table(config), program_dirs)
 }
 
 /// Routes new client connections only to `nodes`. With no nodes, they are refused.
 pub(super) fn set_backends(nodes: &[Ipv4Addr], program_dirs: &[PathBuf]) -> Result<()> {
     // Declaring a chain flushes it, and the whole update is atomic.
     let text = format!("*nat\n:{CHAIN} - [0:0]\n{}COMMIT\n", round_robin_rules(CHAIN, nodes));
-    commit_with_any_variant(&text, program_dirs)
+    load_iptables_rules(&text, program_dirs)
 }
 
-/// Commits `table` with the first `iptables-restore` variant that works, which never changes.
-fn commit_with_any_variant(table: &str, program_dirs: &[PathBuf]) -> Result<()> {
+/// Installs `rules` with `iptables-restore`, trying its legacy, nft and default variants in turn.
+/// The same variant succeeds every time on a given machine.
+fn load_iptables_rules(rules: &str, program_dirs: &[PathBuf]) -> Result<()> {
     let mut refused = Vec::new();
     // Plain `iptables-restore` is whichever variant the machine prefers.
     for name in ["iptables-legacy-restore", "iptables-nft-restore", "iptables-restore"] {
         let Some(program) = find_program(name, program_dirs) else { continue };
-        match commit(&program, table) {
+        match run_iptables_restore(&program, rules) {
             Ok(()) => return Ok(()),
             Err(error) => refused.push(format!("{name}: {error}")),
         }
@@ -49,8 +52,8 @@ fn commit_with_any_variant(table: &str, program_dirs: &[PathBuf]) -> Result<()> 
     )))
 }
 
-fn commit(program: &Path, table: &str) -> Result<()> {
-    run_program(program, &["--noflush", "-w", "3"], table, RESTORE_TIMEOUT).map(drop)
+fn run_iptables_restore(program: &Path, rules: &str) -> Result<()> {
+    run_program(program, &["--noflush", "-w", "3"], rules, RESTORE_TIMEOUT).map(drop)
 }
 
 /// Builds round-robin DNAT rules: of n nodes, the first takes every n-th connection, the second
@@ -72,7 +75,8 @@ fn nat_table(config: &BalancerConfig) -> String {
     let vip = config.address;
     let nodes: Vec<Ipv4Addr> = config.nodes.values().copied().collect();
     let mut text = format!("*nat\n:{CHAIN} - [0:0]\n:{PROBES_CHAIN} - [0:0]\n");
-    let mut line = |line: String| writeln!(text, "{line}").expect("a String takes everything");
+    let mut line =
+        |line: String| writeln!(text, "{line}").expect("writing to a String cannot fail");
     for (port, chain) in [(config.port, CHAIN), (PROBE_PORT, PROBES_CHAIN)] {
         line(format!("-A PREROUTING -d {vip}/32 -p tcp -m tcp --dport {port} -j {chain}"));
         line(round_robin_rules(chain, &nodes).trim_end().to_owned());

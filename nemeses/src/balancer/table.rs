@@ -7,30 +7,31 @@ use std::time::Instant;
 
 use super::flows::ConntrackTable;
 use super::{BalancerFaultState, BalancerProbe, BalancerReport, LoadBalancer, N_PORTS};
-use crate::effect::MeasurementBound;
+use crate::effect::BoundedMeasurement;
 use crate::{Result, netns};
 
 impl LoadBalancer {
-    /// Checks in the conntrack table that no port is free during exhaustion, and that no dummy flow
-    /// remains otherwise.
+    /// Checks that the conntrack table matches the `expected` fault state. During port exhaustion,
+    /// every SNAT port must be in use. At other times, none of the fake entries that use up the
+    /// ports may remain.
     ///
     /// # Errors
     /// If the conntrack table cannot be read.
     pub fn verify_table(&self, expected: BalancerFaultState) -> Result<BalancerReport> {
         let began = Instant::now();
-        let dummies = self.dummy_flows();
-        let count = || -> Result<MeasurementBound> {
+        let dummies = self.port_exhausting_flows();
+        let count = || -> Result<BoundedMeasurement> {
             let mut flows = ConntrackTable::open()?;
             Ok(if expected.no_ports {
                 let n_free = dummies.len() - flows.count_ports_taken(&dummies)?;
-                MeasurementBound::new(
+                BoundedMeasurement::new(
                     "free ports, according to the conntrack table",
                     n_free as u64,
                     (0, Some(0)),
                 )
             } else {
                 let n_used = flows.count_present(&dummies)?;
-                MeasurementBound::new(
+                BoundedMeasurement::new(
                     "occupied ports, according to the conntrack table",
                     n_used as u64,
                     (0, Some(0)),
@@ -41,20 +42,24 @@ impl LoadBalancer {
         Ok(BalancerReport::new(vec![seen], began))
     }
 
-    /// Verifies that port exhaustion still holds, given periodic calls to
-    /// [`LoadBalancer::reoccupy_ports`].
+    /// Verifies that the load balancer still has no free ports. The caller must have been calling
+    /// [`LoadBalancer::reoccupy_ports`] periodically.
     ///
-    /// Since the last call, no more ports may have been freed than closing connections explain, and
-    /// no new connection may be forwarded. Without a probe, the conntrack table is checked instead.
+    /// Checks that only a few ports became free since the last such call, as expected from closing
+    /// connections, and that no new connection is forwarded. Without a `probe`, the conntrack table
+    /// is checked instead of opening connections.
     ///
     /// # Errors
     /// If the conntrack table cannot be read or changed, or the probe fails.
-    pub fn prove_still_exhausted(&self, probe: Option<&BalancerProbe>) -> Result<BalancerReport> {
+    pub fn verify_ports_still_exhausted(
+        &self,
+        probe: Option<&BalancerProbe>,
+    ) -> Result<BalancerReport> {
         let began = Instant::now();
         let n_freed = self.reoccupy_ports()? as u64;
         // Clients hold fewer than `N_PORTS` ports, so freeing all of a node's ports exceeds this
         // bound.
-        let mut seen = vec![MeasurementBound::new(
+        let mut seen = vec![BoundedMeasurement::new(
             "ports that became free since Squall last occupied all free ports",
             n_freed,
             (0, Some(N_PORTS.into())),
@@ -75,7 +80,7 @@ impl LoadBalancer {
             }
         });
         let n_all = self.state.lock().expect("no holder of this lock panics").n_reoccupied as u64;
-        seen.push(MeasurementBound::new(
+        seen.push(BoundedMeasurement::new(
             "ports that became free during the fault and that Squall occupied again",
             n_all,
             (0, None),

@@ -31,13 +31,13 @@ impl ClockReading {
 
 /// The conclusion drawn from comparing a clock reading with the expected skew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadingVerdict {
-    /// The reading contradicts the expected skew.
+pub enum ClockReadingVerdict {
+    /// The reading does not match the skew that was injected.
     Unlike,
-    /// The reading fits both the expected skew and a correct clock: the skew is zero, or smaller
-    /// than the reading's uncertainty.
+    /// The reading matches the injected skew, but a correct clock could have shown it too. The skew
+    /// is zero, or too small to measure.
     PerhapsRight,
-    /// The reading fits the expected skew and rules out a correct clock.
+    /// The clock is certainly off, by an amount that matches the injected skew.
     Wrong,
 }
 
@@ -47,7 +47,8 @@ pub enum ReadingVerdict {
 pub enum ClockReadingSource {
     /// The node itself reported its time.
     Node,
-    /// A helper process that uses the same clock page; the node's own reads are not observed.
+    /// The time was read by a separate process that has the same clock skew as the node. This does
+    /// not prove that the node itself sees the skew.
     Proxy,
 }
 
@@ -55,16 +56,17 @@ pub enum ClockReadingSource {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClockEvidence {
-    /// Whether the clock matched the expected skew and, after an injection, was provably off.
+    /// Whether the node's clock showed the expected skew. When a fault is being injected, the clock
+    /// must also be measurably off.
     pub ok: bool,
     /// Name of the node whose clock was checked.
     pub node: String,
-    /// Whether the node itself or a helper process was read.
+    /// Which process read the clock: the node itself, or a separate process with the same skew.
     pub by: ClockReadingSource,
-    /// The clock's offset at the last reading, in microseconds.
+    /// How far the node's clock was from the real time when it was last read, in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub off_us: Option<i64>,
-    /// Number of readings taken.
+    /// Number of times that the node's clock was read.
     pub looks: u32,
     /// Time from the first reading to the conclusion, in microseconds.
     pub duration_us: u64,

@@ -22,7 +22,7 @@
 //!
 //! - [`ClockSkew`]: the desired skew, as plain data
 //! - [`ClockTrajectory`], [`ClockParams`]: the skewed time as a function of the true time
-//! - [`ReadingVerdict`]: the conclusion drawn from one clock reading
+//! - [`ClockReadingVerdict`]: the conclusion drawn from one clock reading
 //! - [`ClockPage`]: the parameters that a node's processes share
 //! - [`spawn`], [`LauncherTracer`]: installing the redirect at the exec stop
 //! - [`count_bypasses`]: detecting clock reads that bypass the redirect
@@ -41,7 +41,7 @@ mod redirect;
 mod redirect;
 
 pub use bypass::ClockBypasses;
-pub use evidence::{ClockEvidence, ClockReading, ClockReadingSource, ReadingVerdict};
+pub use evidence::{ClockEvidence, ClockReading, ClockReadingSource, ClockReadingVerdict};
 pub(crate) use page::read_active_params;
 pub use page::{ClockChange, ClockPage, true_time_ns};
 pub use redirect::{LauncherTracer, count_bypasses, spawn, supported};
@@ -56,7 +56,7 @@ pub const ARCHITECTURE: &str = "x86-64";
 #[doc(hidden)]
 pub use self::{
     ClockBypasses as Past, ClockChange as Set, ClockEvidence as Seen, ClockPage as Page,
-    ClockParams as Slot, ClockReading as Reading, ClockReadingSource as By, ClockSkew as Skew,
-    ClockTrajectory as Course, LauncherTracer as Follower, ReadingVerdict as Look,
-    count_bypasses as count_past, true_time_ns as true_ns,
+    ClockParams as Slot, ClockReading as Reading, ClockReadingSource as By,
+    ClockReadingVerdict as Look, ClockSkew as Skew, ClockTrajectory as Course,
+    LauncherTracer as Follower, count_bypasses as count_past, true_time_ns as true_ns,
 };

@@ -61,9 +61,9 @@ impl ClockPage {
             // Nodes must be able to read the file under any user ID.
             .mode(0o644)
             .open(path)
-            .map_err(Error::system(fail()))?;
-        file.set_len(PAGE_BYTES).map_err(Error::system(fail()))?;
-        file.write_all_at(MAGIC, 0).map_err(Error::system(fail()))?;
+            .map_err(Error::wrap_os_error(fail()))?;
+        file.set_len(PAGE_BYTES).map_err(Error::wrap_os_error(fail()))?;
+        file.write_all_at(MAGIC, 0).map_err(Error::wrap_os_error(fail()))?;
         Ok(ClockPage {
             file,
             path: path.to_owned(),
@@ -84,8 +84,8 @@ impl ClockPage {
         self.trajectory.skew()
     }
 
-    /// Applies `skew` atomically to all processes of the node, continuing from the previous skew as
-    /// [`ClockTrajectory::with_skew`] does.
+    /// Changes the clock skew of all the node's processes at once. [`ClockTrajectory::with_skew`]
+    /// describes how the new skew combines with the previous one.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -93,7 +93,7 @@ impl ClockPage {
         let start = Instant::now();
         let trajectory = self.trajectory.with_skew(skew, true_time_ns());
         let index = self.index.wrapping_add(1);
-        self.write(&trajectory.params().to_bytes(), slot_offset(index))?;
+        self.write(&trajectory.params().encode(), params_offset_in_file(index))?;
         self.write(&index.to_le_bytes(), INDEX_OFFSET)?;
         let duration_ns = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         (self.index, self.trajectory) = (index, trajectory);
@@ -106,7 +106,8 @@ impl ClockPage {
         self.trajectory.params()
     }
 
-    /// Returns the node's time at true time `true_time_ns`, both in ns since the Unix epoch.
+    /// Returns the node's time at the true time `true_ns`, both in nanoseconds since the Unix
+    /// epoch.
     #[must_use]
     pub fn skewed_time_ns(&self, true_ns: i64) -> i64 {
         self.trajectory.params().skewed_time_ns(true_ns)
@@ -114,7 +115,7 @@ impl ClockPage {
 
     fn write(&self, bytes: &[u8], at: u64) -> Result<()> {
         let fail = || format!("write the shared clock file {}", self.path.display());
-        self.file.write_all_at(bytes, at).map_err(Error::system(fail()))
+        self.file.write_all_at(bytes, at).map_err(Error::wrap_os_error(fail()))
     }
 }
 
@@ -126,18 +127,19 @@ pub(crate) fn read_active_params(page: &File) -> Option<ClockParams> {
     };
     loop {
         let (before, mut slot) = (index()?, [0; SLOT_BYTES]);
-        page.read_exact_at(&mut slot, slot_offset(before)).ok()?;
+        page.read_exact_at(&mut slot, params_offset_in_file(before)).ok()?;
         if index()? == before {
             return Some(ClockParams::from_bytes(&slot));
         }
     }
 }
 
-fn slot_offset(index: u32) -> u64 {
-    SLOTS_OFFSET + u64::from(index % 2) * SLOT_BYTES as u64
+fn params_offset_in_file(update_number: u32) -> u64 {
+    SLOTS_OFFSET + u64::from(update_number % 2) * SLOT_BYTES as u64
 }
 
-/// Returns the true time in ns since the Unix epoch. The caller's own clock must not be redirected.
+/// Returns the real, unskewed time in nanoseconds since the Unix epoch. Do not call it from a
+/// process that is subject to a clock fault.
 #[must_use]
 pub fn true_time_ns() -> i64 {
     let now = clock_gettime(ClockId::Realtime);
@@ -156,7 +158,7 @@ mod tests {
         let bytes = std::fs::read(path).unwrap();
         assert_eq!(&bytes[..8], MAGIC);
         let index = u32::from_le_bytes(bytes[8..12].try_into().unwrap());
-        let at = usize::try_from(slot_offset(index)).unwrap();
+        let at = usize::try_from(params_offset_in_file(index)).unwrap();
         ClockParams::from_bytes(bytes[at..at + SLOT_BYTES].try_into().unwrap())
     }
 
@@ -172,7 +174,7 @@ mod tests {
             assert_eq!((set.skew, page.skew()), (jump(offset_ms), &jump(offset_ms)));
             assert_eq!(active_params(&path).offset_ns, offset_ms * 1_000_000);
             let bytes = std::fs::read(&path).unwrap();
-            let other = usize::try_from(slot_offset(page.index + 1)).unwrap();
+            let other = usize::try_from(params_offset_in_file(page.index + 1)).unwrap();
             assert_eq!(
                 ClockParams::from_bytes(bytes[other..other + SLOT_BYTES].try_into().unwrap()),
                 before,

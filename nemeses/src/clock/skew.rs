@@ -5,11 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::compose::Compose;
 
-/// Ten years. Larger offsets test nothing new, and a sum of a few still fits in 64-bit nanoseconds.
+/// Maximum clock offset: ten years. Larger offsets test nothing new, and a sum of a few still fits
+/// in 64-bit nanoseconds.
 const OFFSET_MS_MAX: i64 = 10 * 365 * 24 * 3_600_000;
-/// Allows rates from almost stopped to double speed, far beyond any real clock's drift.
+/// Maximum clock drift. It allows rates from almost stopped to double speed, far beyond any real
+/// clock's drift.
 const DRIFT_PPM_MAX: i64 = 1_000_000;
-/// One hour; a strobe with a longer period is effectively a jump.
+/// Maximum period of a strobe, which flips the clock between two offsets: one hour. With a longer
+/// period, a run would see just a single jump.
 const PERIOD_MS_MAX: u32 = 3_600_000;
 
 /// The deviation of a node's wall clock from the true time. The default is no deviation.
@@ -40,7 +43,8 @@ pub struct Strobe {
     pub period_ms: u32,
 }
 
-/// Offsets and drifts add up within their limits, any freeze applies, and the later strobe wins.
+/// Combines two clock skews: offsets and drifts add up within their limits, the clock is frozen if
+/// either skew freezes it, and the strobe of `other` takes precedence.
 impl Compose for ClockSkew {
     fn and(&mut self, other: &ClockSkew) {
         self.offset_ms =
@@ -93,8 +97,8 @@ impl ClockSkew {
         }
     }
 
-    /// Returns whether two skews differ only in their offset, so that a drift or freeze can
-    /// continue.
+    /// Returns whether both skews have the same drift, strobe and freeze settings. If so, switching
+    /// between them does not restart those effects.
     pub(super) fn differs_only_in_offset(&self, other: &ClockSkew) -> bool {
         (self.drift_ppm, self.strobe, self.frozen) == (other.drift_ppm, other.strobe, other.frozen)
     }

@@ -3,25 +3,27 @@
 //! `redirect/routine.s` implements [`ClockParams::skewed_time_ns`] in machine code; a test checks
 //! that they agree.
 
-use super::evidence::{ClockReading, ReadingVerdict};
+use super::evidence::{ClockReading, ClockReadingVerdict};
 use super::skew::ClockSkew;
 
 /// Size of one parameter slot in the clock page.
 pub(super) const SLOT_BYTES: usize = 64;
 
-/// The parameters of a skewed clock, which shows `true + offset + drift since base`, with a second
-/// offset in the odd phases of a strobe. The default is a correct clock.
+/// The parameters of a skewed clock, which shows `true time + offset + drift`. With a strobe, the
+/// offset alternates between two values. The default is a correct clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockParams {
     /// The true time at which drift and strobe began, in ns since the Unix epoch.
     pub(super) base_ns: i64,
-    /// Offset during even strobe phases, or always if there is no strobe.
+    /// The clock's offset from the true time. A strobe alternates between this and `offset_odd_ns`.
     pub(super) offset_ns: i64,
-    /// Offset during odd strobe phases.
+    /// The second of the two offsets that a strobe alternates between.
     pub(super) offset_odd_ns: i64,
-    /// Nanoseconds gained per nanosecond, with 32 fractional bits; exactly -1 for a frozen clock.
+    /// Drift as a fraction of the elapsed true time, in fixed point with 32 fractional bits. A
+    /// frozen clock has a drift of exactly -1.
     pub(super) drift_q32: i64,
-    /// Strobe phases per nanosecond, with 64 fractional bits; 0 without a strobe.
+    /// How often a strobe switches offsets, in switches per nanosecond, as fixed point with 64
+    /// fractional bits. It is 0 without a strobe.
     pub(super) phases_q64: u64,
 }
 
@@ -40,7 +42,7 @@ impl ClockParams {
             drift_q32: if skew.frozen {
                 -(1 << 32)
             } else {
-                i64::try_from(drift_q32).expect("a drift of at most 1 has 33 bits")
+                i64::try_from(drift_q32).expect("a drift of at most 1 fits in 33 bits")
             },
             // A coarse clock can read just before the base, so the elapsed time wraps to nearly
             // 2^64. An odd rate maps that to an even phase, as before the strobe began.
@@ -57,18 +59,20 @@ impl ClockParams {
         let since = true_ns.wrapping_sub(self.base_ns).cast_unsigned();
         let phase = (u128::from(since) * u128::from(self.phases_q64)) >> 64;
         let offset_ns = if phase % 2 == 1 { self.offset_odd_ns } else { self.offset_ns };
-        self.time_with_offset(offset_ns, true_ns)
+        self.apply_offset_and_drift(offset_ns, true_ns)
     }
 
-    /// Returns the skewed time in a phase with this offset. It never decreases as `true_ns` grows.
-    fn time_with_offset(&self, offset_ns: i64, true_ns: i64) -> i64 {
+    /// Returns the time that the skewed clock shows at `true_ns`, given its current `offset_ns`.
+    /// Drift never makes the result run backwards.
+    fn apply_offset_and_drift(&self, offset_ns: i64, true_ns: i64) -> i64 {
         let since = true_ns.wrapping_sub(self.base_ns);
         let drifted = (i128::from(since) * i128::from(self.drift_q32)) >> 32;
         let drifted = i64::try_from(drifted).unwrap_or(0);
         true_ns.wrapping_add(offset_ns).wrapping_add(drifted).max(0)
     }
 
-    /// Returns whether the offset is constant over time, so that later readings add no information.
+    /// Returns whether the clock neither drifts nor strobes. Its offset is then constant, so
+    /// reading it once is enough to verify it.
     #[must_use]
     pub fn is_steady(&self) -> bool {
         self.drift_q32 == 0 && self.phases_q64 == 0
@@ -79,27 +83,28 @@ impl ClockParams {
         self.is_steady() && self.offset_ns == 0
     }
 
-    /// Compares a reading with these parameters and with the true time.
+    /// Checks whether a time that a node read is consistent with this skew. If so, also determines
+    /// whether it is distinguishable from the true time.
     #[must_use]
-    pub fn classify_reading(&self, reading: &ClockReading) -> ReadingVerdict {
+    pub fn classify_reading(&self, reading: &ClockReading) -> ClockReadingVerdict {
         let (first, last) = (reading.not_before_ns, reading.not_after_ns);
         let may_show = |offset_ns: &i64| {
-            let least = self.time_with_offset(*offset_ns, first) - reading.grain_ns;
-            (least..=self.time_with_offset(*offset_ns, last)).contains(&reading.shown_ns)
+            let least = self.apply_offset_and_drift(*offset_ns, first) - reading.grain_ns;
+            (least..=self.apply_offset_and_drift(*offset_ns, last)).contains(&reading.shown_ns)
         };
         let offsets = [self.offset_ns, self.offset_odd_ns];
         let n_offsets = if self.phases_q64 == 0 { 1 } else { 2 };
         if !offsets.iter().take(n_offsets).any(may_show) {
-            ReadingVerdict::Unlike
+            ClockReadingVerdict::Unlike
         } else if (first - reading.grain_ns..=last).contains(&reading.shown_ns) {
-            ReadingVerdict::PerhapsRight
+            ClockReadingVerdict::PerhapsRight
         } else {
-            ReadingVerdict::Wrong
+            ClockReadingVerdict::Wrong
         }
     }
 
     /// Serialises the parameters in the clock page's layout.
-    pub(super) fn to_bytes(&self) -> [u8; SLOT_BYTES] {
+    pub(super) fn encode(&self) -> [u8; SLOT_BYTES] {
         let mut bytes = [0; SLOT_BYTES];
         let fields = [
             self.base_ns.cast_unsigned(),
@@ -215,39 +220,39 @@ mod tests {
             })
         };
         let jump = |offset_ms| ClockSkew { offset_ms, ..ClockSkew::default() };
-        assert_eq!(classify(&jump(500), 9, 500, 0), ReadingVerdict::Wrong);
+        assert_eq!(classify(&jump(500), 9, 500, 0), ClockReadingVerdict::Wrong);
         assert_eq!(
             classify(&jump(500), 9, 0, 0),
-            ReadingVerdict::Unlike,
+            ClockReadingVerdict::Unlike,
             "a clock that stayed right"
         );
         assert_eq!(
             classify(&jump(0), 9, 500, 0),
-            ReadingVerdict::Unlike,
+            ClockReadingVerdict::Unlike,
             "a clock that was not healed"
         );
-        assert_eq!(classify(&jump(0), 9, 1, 0), ReadingVerdict::PerhapsRight);
+        assert_eq!(classify(&jump(0), 9, 1, 0), ClockReadingVerdict::PerhapsRight);
         assert_eq!(
             classify(&jump(-500), 9, -900, 1_000),
-            ReadingVerdict::PerhapsRight,
+            ClockReadingVerdict::PerhapsRight,
             "whole seconds tell nothing of half a one"
         );
-        assert_eq!(classify(&jump(-2_500), 9, -3_400, 1_000), ReadingVerdict::Wrong);
+        assert_eq!(classify(&jump(-2_500), 9, -3_400, 1_000), ClockReadingVerdict::Wrong);
         let drift = ClockSkew { drift_ppm: 10_000, ..ClockSkew::default() };
-        assert_eq!(classify(&drift, 100, 1, 0), ReadingVerdict::PerhapsRight, "too early");
-        assert_eq!(classify(&drift, 1_000, 10, 0), ReadingVerdict::Wrong);
+        assert_eq!(classify(&drift, 100, 1, 0), ClockReadingVerdict::PerhapsRight, "too early");
+        assert_eq!(classify(&drift, 1_000, 10, 0), ClockReadingVerdict::Wrong);
         let frozen = ClockSkew { frozen: true, ..ClockSkew::default() };
         assert_eq!(
             (classify(&frozen, 50, -50, 0), classify(&frozen, 50, 0, 0)),
-            (ReadingVerdict::Wrong, ReadingVerdict::Unlike)
+            (ClockReadingVerdict::Wrong, ClockReadingVerdict::Unlike)
         );
         let strobe = Strobe { offset_ms: 200, period_ms: 5 };
         let strobe = ClockSkew { strobe: Some(strobe), ..ClockSkew::default() };
         assert_eq!(
             (classify(&strobe, 50, 0, 0), classify(&strobe, 50, 200, 0)),
-            (ReadingVerdict::PerhapsRight, ReadingVerdict::Wrong)
+            (ClockReadingVerdict::PerhapsRight, ClockReadingVerdict::Wrong)
         );
-        assert_eq!(classify(&strobe, 50, 100, 0), ReadingVerdict::Unlike);
+        assert_eq!(classify(&strobe, 50, 100, 0), ClockReadingVerdict::Unlike);
     }
 
     #[test]
@@ -259,7 +264,7 @@ mod tests {
             frozen: false,
         };
         let slot = ClockParams::new(&skew, 0x0102);
-        let bytes = slot.to_bytes();
+        let bytes = slot.encode();
         assert_eq!(bytes[..10], [2, 1, 0, 0, 0, 0, 0, 0, 0x40, 0x42]);
         assert_eq!(bytes[16..24], 3_000_000u64.to_le_bytes());
         assert_eq!(bytes[24..32], (1u64 << 31).to_le_bytes());

@@ -4,7 +4,8 @@
 use super::skew::ClockSkew;
 use super::slot::ClockParams;
 
-/// A node's current skew and the time since which it has run. The default is a correct clock.
+/// A node's clock skew as it changes during a run. It remembers when the current drift or strobe
+/// began. The default is a correct clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClockTrajectory {
     skew: ClockSkew,
@@ -24,9 +25,9 @@ impl ClockTrajectory {
         self.params
     }
 
-    /// Returns the trajectory after applying `skew` at true time `now_ns` (since the Unix epoch).
-    /// Drift, strobe and freeze continue if none of them changed, and otherwise restart from
-    /// `now_ns`.
+    /// Returns the clock's state after switching to `skew` at true time `now_ns` (since the Unix
+    /// epoch). If only the offset changes, any drift, strobe or freeze carries on; otherwise they
+    /// start afresh at `now_ns`.
     #[must_use]
     pub fn with_skew(&self, skew: &ClockSkew, now_ns: i64) -> ClockTrajectory {
         let base_ns =

@@ -24,7 +24,7 @@ impl LauncherTracer {
     }
 }
 
-/// Checks whether clocks can be redirected on this architecture.
+/// Checks whether this architecture supports clock faults, which it does not.
 ///
 /// # Errors
 /// Always; the message names the supported architecture.
@@ -45,7 +45,7 @@ pub fn spawn(
     _page: &Path,
     _start: impl FnOnce(&mut Command) -> io::Result<Child>,
 ) -> Result<(Child, LauncherTracer)> {
-    supported().map(|()| unreachable!("it is not supported"))
+    supported().map(|()| unreachable!("`supported` always fails on this architecture"))
 }
 
 /// Fails without tracing anything, because this architecture is unsupported.

@@ -13,10 +13,10 @@ use fuser::{
     Request,
 };
 
-use super::core::{BLOCK_BYTES, CrashableFs, errno};
+use super::core::{BLOCK_BYTES, CrashSimulatingFs, errno};
 use super::fault_state::DiskOperation;
-use super::gate::{DeferredOp, FileAction, HoldScope};
-use super::hidden::entry_ttl;
+use super::gate::{BlockPredicateScope, DeferredOp, FileAction};
+use super::hidden::lookup_cache_ttl;
 use super::inode::{InodeKind, InodeOwner};
 use super::replies::{file_attr, reply_empty, reply_entry};
 use super::serve::{SharedDiskState, WriteCaching};
@@ -24,7 +24,8 @@ use super::serve::{SharedDiskState, WriteCaching};
 /// The FUSE request handler for one mount of a simulated disk.
 pub(super) struct FuseHandler {
     pub(super) shared: Arc<SharedDiskState>,
-    /// The disk's power cycle at mount time; requests fail after the next power cut.
+    /// The disk's epoch when it was mounted. Each power cut starts a new epoch, after which all
+    /// requests to this mount fail.
     pub(super) epoch: u64,
     pub(super) caching: WriteCaching,
     /// Snapshots of the open directories, each taken when reading it began.
@@ -45,28 +46,28 @@ impl FuseHandler {
 
     /// Runs `work` and passes its result to `respond`. Active faults may delay or fail the
     /// operation.
-    pub(super) fn dispatch<T: 'static>(
+    pub(super) fn run_with_faults<T: 'static>(
         &self,
         request: &Request,
-        op: OperationProfile,
-        work: impl FnOnce(&mut CrashableFs) -> io::Result<T> + Send + 'static,
+        op: DiskOpDescriptor,
+        work: impl FnOnce(&mut CrashSimulatingFs) -> io::Result<T> + Send + 'static,
         respond: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
-        self.dispatch_gated(None, is_from_node(request), op, work, respond);
+        self.run_pausable_with_faults(None, is_from_node(request), op, work, respond);
     }
 
-    /// Dispatches an operation that first passes the crash-point gate if `act` names an action and
-    /// a file.
-    pub(super) fn dispatch_gated<T: 'static>(
+    /// Runs a file operation under the active faults. If `pausable_action` is given, a fault
+    /// trigger may first block the operation, so that its fault is injected at exactly this point.
+    pub(super) fn run_pausable_with_faults<T: 'static>(
         &self,
-        act: Option<(FileAction, PathBuf)>,
+        pausable_action: Option<(FileAction, PathBuf)>,
         from_node: bool,
-        op: OperationProfile,
-        work: impl FnOnce(&mut CrashableFs) -> io::Result<T> + Send + 'static,
+        op: DiskOpDescriptor,
+        work: impl FnOnce(&mut CrashSimulatingFs) -> io::Result<T> + Send + 'static,
         respond: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
         let faults = self.shared.active_faults();
-        if faults.is_none() && act.is_none() {
+        if faults.is_none() && pausable_action.is_none() {
             return respond(self.run_without_faults(work));
         }
         let failure = faults.as_ref().and_then(|faults| {
@@ -74,56 +75,63 @@ impl FuseHandler {
                 (faults.packed && op.needed_bytes > self.shared.free_bytes())
                     .then_some(libc::ENOSPC)
             };
-            faults.errno_for(op.operation, op.grows).or_else(no_space)
+            faults.injected_errno(op.operation, op.grows).or_else(no_space)
         });
         let (shared, epoch) = (Arc::clone(&self.shared), self.epoch);
         if failure.is_some() {
-            self.shared.count_failure(from_node);
+            self.shared.count_injected_error(from_node);
         }
         let job: DeferredOp = Box::new(move || {
             respond(match failure {
                 Some(number) => Err(errno(number)),
-                None => shared.core_for_epoch(epoch).and_then(|mut core| work(&mut core)),
+                None => shared.lock_fs_for_mount(epoch).and_then(|mut core| work(&mut core)),
             });
         });
         let gated = Arc::clone(&self.shared);
-        let job = match act {
-            Some((act, file)) => Box::new(move || gated.gate().run_or_hold(act, &file, job)),
+        let job = match pausable_action {
+            Some((pausable_action, file)) => {
+                Box::new(move || gated.io_gate().run_or_block(pausable_action, &file, job))
+            }
             None => job,
         };
-        self.shared.schedule(faults.as_ref(), op.io_bytes, from_node, job);
+        self.shared.run_after_injected_delay(faults.as_ref(), op.io_bytes, from_node, job);
     }
 
-    /// Returns the action and path to report to the gate, if the gate is watching the node's
-    /// actions.
-    pub(super) fn gated_action(
+    /// Returns `action` and the file's path if a fault trigger may block this request. That is so
+    /// only if the request comes from the node and triggers are watching more than just syncs.
+    pub(super) fn action_if_pausable(
         &self,
         request: &Request,
-        act: FileAction,
+        action: FileAction,
         (ino, name): (INodeNo, Option<&OsStr>),
     ) -> Option<(FileAction, PathBuf)> {
-        if !is_from_node(request) || self.shared.gate().scope() != HoldScope::AllActions {
+        if !is_from_node(request)
+            || self.shared.io_gate().predicate_scope() != BlockPredicateScope::AllActions
+        {
             return None;
         }
-        let path = self.shared.path_for_gate(Some(ino.0));
+        let path = self.shared.path_for_blocking_decision(Some(ino.0));
         match name {
-            Some(name) if path == Path::new(".") => Some((act, name.into())),
-            Some(name) => Some((act, path.join(name))),
+            Some(name) if path == Path::new(".") => Some((action, name.into())),
+            Some(name) => Some((action, path.join(name))),
             // Skip unnamed files, which do not survive a crash anyway.
-            None => (!path.as_os_str().is_empty()).then_some((act, path)),
+            None => (!path.as_os_str().is_empty()).then_some((action, path)),
         }
     }
 
     pub(super) fn sync(&self, request: &Request, ino: INodeNo, only_data: bool, reply: ReplyEmpty) {
         let (shared, epoch, from_node) =
             (Arc::clone(&self.shared), self.epoch, is_from_node(request));
-        let job = move || reply_empty(reply, shared.sync(epoch, ino.0, only_data, from_node));
+        let job = move || reply_empty(reply, shared.fsync(epoch, ino.0, only_data, from_node));
         self.shared.schedule_sync(from_node, Some(ino.0), Box::new(job));
     }
 
-    /// Returns whether to hide the probe's file from this request. A probe inside the node's PID
-    /// namespace looks like the node, so nothing is hidden until a request has come from outside.
-    pub(super) fn hides_probe_from(&self, request: &Request) -> bool {
+    /// Returns whether this request must not see the probe file, which Squall uses to verify disk
+    /// faults.
+    ///
+    /// The file is hidden from the node, which is recognised by its PID namespace. Squall may share
+    /// that namespace, so hiding starts only after a request has come from outside it.
+    pub(super) fn should_hide_probe_file(&self, request: &Request) -> bool {
         if !is_from_node(request) {
             self.shared.has_outside_probe.store(true, Ordering::Relaxed);
         }
@@ -141,12 +149,12 @@ impl FuseHandler {
         reply: ReplyEntry,
     ) {
         let (name, owner) = (name.to_owned(), InodeOwner { uid: owner.uid, gid: owner.gid });
-        let work = move |core: &mut CrashableFs| {
+        let work = move |core: &mut CrashSimulatingFs| {
             let ino = core.create(parent.0, &name, kind, mode)?;
             core.init_owner(ino, parent.0, owner)?;
             file_attr(core, ino)
         };
-        self.dispatch(request, OperationProfile::for_new_entry(), work, |attr| {
+        self.run_with_faults(request, DiskOpDescriptor::for_new_dir_entry(), work, |attr| {
             reply_entry(reply, attr)
         });
     }
@@ -161,8 +169,9 @@ impl FuseHandler {
         mode: u32,
         reply: ReplyCreate,
     ) {
-        let (cached, name) = (entry_ttl(name.unwrap_or_default()), name.map(OsStr::to_owned));
-        let work = move |core: &mut CrashableFs| {
+        let (cached, name) =
+            (lookup_cache_ttl(name.unwrap_or_default()), name.map(OsStr::to_owned));
+        let work = move |core: &mut CrashSimulatingFs| {
             let ino = match name {
                 Some(name) => core.create(parent.0, &name, InodeKind::File, mode)?,
                 None => core.create_unnamed(mode)?,
@@ -171,26 +180,28 @@ impl FuseHandler {
             core.open_inode(ino)?;
             file_attr(core, ino)
         };
-        self.dispatch(request, OperationProfile::for_new_entry(), work, move |attr| match attr {
-            Ok(attr) => {
-                let handle = FileHandle(attr.ino.0);
-                reply.created(&cached, &attr, Generation(0), handle, FopenFlags::empty());
+        self.run_with_faults(request, DiskOpDescriptor::for_new_dir_entry(), work, move |attr| {
+            match attr {
+                Ok(attr) => {
+                    let handle = FileHandle(attr.ino.0);
+                    reply.created(&cached, &attr, Generation(0), handle, FopenFlags::empty());
+                }
+                Err(error) => reply.error(error.into()),
             }
-            Err(error) => reply.error(error.into()),
         });
     }
 
     pub(super) fn run_without_faults<T>(
         &self,
-        work: impl FnOnce(&mut CrashableFs) -> io::Result<T>,
+        work: impl FnOnce(&mut CrashSimulatingFs) -> io::Result<T>,
     ) -> io::Result<T> {
-        self.shared.core_for_epoch(self.epoch).and_then(|mut core| work(&mut core))
+        self.shared.lock_fs_for_mount(self.epoch).and_then(|mut core| work(&mut core))
     }
 }
 
 /// The properties of an operation that determine how disk faults affect it.
 #[derive(Clone, Copy)]
-pub(super) struct OperationProfile {
+pub(super) struct DiskOpDescriptor {
     pub(super) operation: DiskOperation,
     /// Whether the operation extends a file or creates an entry.
     pub(super) grows: bool,
@@ -200,30 +211,30 @@ pub(super) struct OperationProfile {
     pub(super) io_bytes: u64,
 }
 
-impl OperationProfile {
-    pub(super) fn new(operation: DiskOperation) -> OperationProfile {
-        OperationProfile { operation, grows: false, needed_bytes: 0, io_bytes: 0 }
+impl DiskOpDescriptor {
+    pub(super) fn new(operation: DiskOperation) -> DiskOpDescriptor {
+        DiskOpDescriptor { operation, grows: false, needed_bytes: 0, io_bytes: 0 }
     }
 
-    pub(super) fn for_new_entry() -> OperationProfile {
-        OperationProfile {
+    pub(super) fn for_new_dir_entry() -> DiskOpDescriptor {
+        DiskOpDescriptor {
             grows: true,
             needed_bytes: BLOCK_BYTES,
-            ..OperationProfile::new(DiskOperation::Names)
+            ..DiskOpDescriptor::new(DiskOperation::Names)
         }
     }
 
-    pub(super) fn for_read(io_bytes: u64) -> OperationProfile {
-        OperationProfile { io_bytes, ..OperationProfile::new(DiskOperation::Read) }
+    pub(super) fn for_read(io_bytes: u64) -> DiskOpDescriptor {
+        DiskOpDescriptor { io_bytes, ..DiskOpDescriptor::new(DiskOperation::Read) }
     }
 
     /// Describes a write. Even an overwrite needs free space, as on a copy-on-write file system.
-    pub(super) fn for_write(io_bytes: u64, grows: bool) -> OperationProfile {
-        OperationProfile {
-            grows,
+    pub(super) fn for_write(io_bytes: u64, extends_file: bool) -> DiskOpDescriptor {
+        DiskOpDescriptor {
+            grows: extends_file,
             needed_bytes: io_bytes.div_ceil(BLOCK_BYTES) * BLOCK_BYTES,
             io_bytes,
-            ..OperationProfile::new(DiskOperation::Write)
+            ..DiskOpDescriptor::new(DiskOperation::Write)
         }
     }
 }

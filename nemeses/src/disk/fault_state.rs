@@ -17,7 +17,7 @@ use crate::compose::Compose;
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Operation")]
 pub enum DiskOperation {
-    /// Reads of bytes.
+    /// Reads of file contents.
     Read,
     /// Writes, truncations and allocations.
     Write,
@@ -27,60 +27,61 @@ pub enum DiskOperation {
     Names,
 }
 
-/// What syncs do instead of their work.
+/// How `fsync` and `fdatasync` misbehave.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "SyncTrouble")]
 pub enum SyncFault {
-    /// They succeed and make nothing durable.
+    /// Syncs report success but make nothing durable.
     Lies,
-    /// The first after a write fails with `EIO` and marks the written pages clean, so that a second
-    /// one succeeds without them (Rebello et al., USENIX ATC 2020; "fsyncgate", PostgreSQL 2018).
+    /// The first sync after a write fails with `EIO` and marks the written pages clean, so that a
+    /// second sync succeeds without persisting them (Rebello et al., USENIX ATC 2020; "fsyncgate",
+    /// PostgreSQL 2018).
     Fails,
 }
 
-/// What is wrong with one disk; by default nothing.
+/// The faults of one disk; none by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "Trouble")]
 pub struct DiskFaultState {
-    /// It lost power this way, and has none.
+    /// The kind of power loss, while the disk is without power.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub power: Option<PowerCut>,
-    /// Syncs do not do their work.
+    /// The fault that affects syncs, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncFault>,
     /// Operations that fail with `EIO`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub broken: BTreeSet<DiskOperation>,
-    /// No room is left: what needs more fails with `ENOSPC`.
+    /// Whether the disk is full: operations that need more space fail with `ENOSPC`.
     #[serde(skip_serializing_if = "is_false")]
     pub full: bool,
-    /// It may hold no more than it holds when this begins. A write needs room for its bytes even
-    /// where it replaces others, as on a file system that copies on write; without it fails with
-    /// `ENOSPC`. What is removed or cut off gives room.
+    /// Whether the disk's capacity is limited to its usage when the fault starts. As on a
+    /// copy-on-write file system, even an overwrite needs free space, and fails with `ENOSPC`
+    /// without it. Removing or truncating a file frees space.
     #[serde(skip_serializing_if = "is_false")]
     pub packed: bool,
-    /// What would change anything fails with `EROFS`.
+    /// Whether all modifying operations fail with `EROFS`.
     #[serde(skip_serializing_if = "is_false")]
     pub read_only: bool,
-    /// Added to every operation, in microseconds.
+    /// Latency added to every operation, in microseconds.
     #[serde(skip_serializing_if = "is_zero")]
     pub delay_us: u64,
-    /// It reads and writes no more than this, one operation after the other.
+    /// Limit on combined read and write throughput. Operations are served one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_s: Option<NonZeroU64>,
-    /// Bits of durable bytes were flipped when this began. They stay flipped when it ends.
+    /// Bit flips in durable data, applied when the fault starts. Healing does not undo them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rot: Option<BitRot>,
-    /// Writes land in other places than they should. They stay there when this ends.
+    /// Sends writes to the wrong offsets. Healing does not undo those writes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub misdirects: Option<WriteMisdirection>,
+    pub misdirects: Option<MisdirectedWritesFault>,
 }
 
-/// Which bits are flipped.
+/// Selects the bits that bit rot flips.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Rot")]
@@ -95,16 +96,16 @@ pub struct BitRot {
     pub file: Option<String>,
 }
 
-/// Which writes land elsewhere.
+/// Selects the writes that are sent to the wrong offsets.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Misdirects")]
-pub struct WriteMisdirection {
+pub struct MisdirectedWritesFault {
     /// Seed that selects the offsets to which writes are misdirected.
     pub seed: u64,
-    /// The first write, and after it every so manyth.
+    /// Misdirect the first write, and then one write in every this many.
     pub every: NonZeroU32,
 }
 
@@ -147,10 +148,10 @@ impl DiskFaultState {
         self.full || self.packed || self.read_only || !self.broken.is_empty()
     }
 
-    /// Returns whether a power cut cannot be verified, because the probe cannot reliably write its
-    /// records to this disk.
+    /// Returns whether these faults keep Squall from verifying a power cut. To verify one, it must
+    /// be able to write and sync test records.
     #[must_use]
-    pub fn prevents_power_cut_probe(&self) -> bool {
+    pub fn prevents_power_cut_verification(&self) -> bool {
         self.refuses_writes() || self.sync == Some(SyncFault::Fails) || self.misdirects.is_some()
     }
 
@@ -177,9 +178,10 @@ impl DiskFaultState {
         self.rot.is_some() || self.misdirects.is_some()
     }
 
-    /// Returns whether a small overwrite succeeds, even if it is misdirected.
+    /// Returns whether a write that does not grow its file still reports success under these
+    /// faults. A misdirected write counts as a success.
     pub(super) fn allows_overwrites(&self) -> bool {
-        self.errno_for(DiskOperation::Write, false).is_none() && !self.packed
+        self.injected_errno(DiskOperation::Write, false).is_none() && !self.packed
     }
 
     /// Returns the minimum duration of an operation of `bytes` bytes.
@@ -188,8 +190,7 @@ impl DiskFaultState {
         transfer + Duration::from_micros(self.delay_us)
     }
 
-    /// Returns whether both states have the same delay and rate limit.
-    pub(super) fn has_same_slowdown(&self, other: &DiskFaultState) -> bool {
+    pub(super) fn has_same_delay_and_rate_limit(&self, other: &DiskFaultState) -> bool {
         (self.delay_us, self.bytes_per_s) == (other.delay_us, other.bytes_per_s)
     }
 
@@ -208,22 +209,26 @@ impl DiskFaultState {
         *self == slow && *self != DiskFaultState::default()
     }
 
-    /// Returns this state without its power cut, which does not apply to individual operations.
+    /// Returns a copy with the power cut removed, leaving the faults that affect individual
+    /// operations.
     #[must_use]
     pub fn without_power_cut(&self) -> DiskFaultState {
         DiskFaultState { power: None, ..self.clone() }
     }
 
-    /// Returns the errno with which `operation` fails, if any. `grows` says whether it needs more
-    /// space.
-    pub(super) fn errno_for(&self, operation: DiskOperation, grows: bool) -> Option<i32> {
+    /// Returns the errno with which these faults make `operation` fail, if any.
+    pub(super) fn injected_errno(
+        &self,
+        operation: DiskOperation,
+        needs_more_space: bool,
+    ) -> Option<i32> {
         if self.broken.contains(&operation) {
             Some(libc::EIO)
         } else if self.read_only && matches!(operation, DiskOperation::Write | DiskOperation::Names)
         {
             Some(libc::EROFS)
         } else {
-            (self.full && grows).then_some(libc::ENOSPC)
+            (self.full && needs_more_space).then_some(libc::ENOSPC)
         }
     }
 }
@@ -257,13 +262,13 @@ mod tests {
     #[test]
     fn a_full_disk_refuses_only_what_needs_room() {
         let full = DiskFaultState { full: true, ..DiskFaultState::default() };
-        assert_eq!(full.errno_for(DiskOperation::Write, false), None);
-        assert_eq!(full.errno_for(DiskOperation::Write, true), Some(libc::ENOSPC));
-        assert_eq!(full.errno_for(DiskOperation::Sync, false), None);
+        assert_eq!(full.injected_errno(DiskOperation::Write, false), None);
+        assert_eq!(full.injected_errno(DiskOperation::Write, true), Some(libc::ENOSPC));
+        assert_eq!(full.injected_errno(DiskOperation::Sync, false), None);
     }
 
     #[test]
-    fn of_two_rates_the_slower_counts_and_a_delay_is_added() {
+    fn merging_keeps_the_slower_rate_and_adds_the_delays() {
         let rate = |bytes_per_s| DiskFaultState {
             bytes_per_s: NonZeroU64::new(bytes_per_s),
             ..slow(5_000)
@@ -284,7 +289,7 @@ mod tests {
     #[test]
     fn a_read_only_disk_refuses_what_changes_anything_and_nothing_else() {
         let read_only = DiskFaultState { read_only: true, ..DiskFaultState::default() };
-        let refused = |operation| read_only.errno_for(operation, false);
+        let refused = |operation| read_only.injected_errno(operation, false);
         assert_eq!(
             [DiskOperation::Read, DiskOperation::Write, DiskOperation::Sync, DiskOperation::Names]
                 .map(refused),

@@ -30,102 +30,113 @@ pub enum FileAction {
     Remove,
 }
 
-/// Decides whether to hold an operation. The path is relative to the mount point, and may be empty
-/// if the scope does not include paths.
-pub(super) type DiskHoldPredicate = Arc<dyn Fn(FileAction, &Path) -> bool + Send + Sync>;
+/// Callback that decides whether to block a file operation, given its kind and path. The path is
+/// relative to the mount point. It may be empty if the scope is [`BlockPredicateScope::Syncs`].
+pub(super) type DiskBlockPredicate = Arc<dyn Fn(FileAction, &Path) -> bool + Send + Sync>;
 
-/// The operations that a hold predicate is called for.
+/// The file operations on which a [`DiskBlockPredicate`] is called.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum HoldScope {
-    /// Syncs only, without looking up their paths.
+pub(super) enum BlockPredicateScope {
+    /// The predicate is called for fsyncs only. The file's path is not looked up for it.
     #[default]
     Syncs,
-    /// Syncs only, with their paths.
+    /// The predicate is called for fsyncs only, and is given the file's path.
     SyncsWithPaths,
-    /// Every [`FileAction`], with its path.
+    /// The predicate is called for every [`FileAction`], and is given the file's path.
     AllActions,
 }
 
-/// Holds fsyncs until they are released, and optionally writes, renames and unlinks too.
+/// Blocks a node's fsyncs until they are released, so that a fault can strike while one is in
+/// progress. It can also block writes, renames and unlinks.
 #[derive(Default)]
-pub(super) struct DiskGate {
-    state: Mutex<DiskGateState>,
+pub(super) struct DiskOpBlocker {
+    state: Mutex<DiskOpBlockerState>,
     arrived: Condvar,
 }
 
 #[derive(Default)]
-struct DiskGateState {
-    /// Number of syncs to let through before holding starts; `None` if no hold is armed.
-    to_pass: Option<u64>,
-    /// Called for each operation in scope while no hold is armed.
-    predicate: Option<DiskHoldPredicate>,
-    scope: HoldScope,
-    held: Vec<(FileAction, DeferredOp)>,
-    /// Whether a held operation may keep the root directory locked in the kernel.
+struct DiskOpBlockerState {
+    /// Number of fsyncs that may still complete before operations are blocked. `None` if no
+    /// blocking has been requested.
+    n_syncs_to_allow: Option<u64>,
+    /// Callback that picks the first operation to block. It is not called while `n_syncs_to_allow`
+    /// is set.
+    predicate: Option<DiskBlockPredicate>,
+    scope: BlockPredicateScope,
+    blocked: Vec<(FileAction, DeferredOp)>,
+    /// Whether a rename, an unlink or an fsync of the root directory is blocked. The kernel may
+    /// keep the root directory locked until it completes.
     locks_root_dir: bool,
     /// Total number of syncs requested.
     n_syncs: u64,
 }
 
-impl DiskGate {
-    fn state(&self) -> MutexGuard<'_, DiskGateState> {
+impl DiskOpBlocker {
+    fn state(&self) -> MutexGuard<'_, DiskOpBlockerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Holds the `nth` sync from now (1 is the next) and all later ones.
-    pub(super) fn hold(&self, nth: u64) {
-        self.state().to_pass = Some(nth.saturating_sub(1));
+    /// Blocks the `nth` fsync from now, where 1 is the next one, and all later fsyncs.
+    pub(super) fn block_from_nth_sync(&self, nth: u64) {
+        self.state().n_syncs_to_allow = Some(nth.saturating_sub(1));
     }
 
-    /// Installs a predicate. The first operation that it selects is held, and so are all later
-    /// ones.
-    pub(super) fn set_predicate(&self, predicate: DiskHoldPredicate, scope: HoldScope) {
+    /// Sets the callback that picks the first operation to block. All operations after that one are
+    /// blocked too.
+    pub(super) fn set_block_predicate(
+        &self,
+        predicate: DiskBlockPredicate,
+        scope: BlockPredicateScope,
+    ) {
         let mut state = self.state();
         (state.predicate, state.scope) = (Some(predicate), scope);
     }
 
-    /// Returns the operations that the predicate is called for.
-    pub(super) fn scope(&self) -> HoldScope {
+    /// Returns the kinds of file operation on which the blocking predicate is called.
+    pub(super) fn predicate_scope(&self) -> BlockPredicateScope {
         self.state().scope
     }
 
-    /// Returns whether a held operation may keep the root directory locked in the kernel.
-    pub(super) fn locks_root_dir(&self) -> bool {
+    /// Returns whether a rename, an unlink or an fsync of the root directory is blocked. The kernel
+    /// may keep the root directory locked until it completes.
+    pub(super) fn is_root_dir_possibly_locked(&self) -> bool {
         self.state().locks_root_dir
     }
 
-    /// Waits up to `timeout` for an operation to be held, and returns whether one is.
-    pub(super) fn wait_held(&self, timeout: Duration) -> bool {
-        let waited =
-            self.arrived.wait_timeout_while(self.state(), timeout, |state| state.held.is_empty());
-        !waited.unwrap_or_else(PoisonError::into_inner).0.held.is_empty()
+    /// Waits until a file operation is blocked. Returns `false` if none is after `timeout`.
+    pub(super) fn wait_for_blocked_operation(&self, timeout: Duration) -> bool {
+        let waited = self
+            .arrived
+            .wait_timeout_while(self.state(), timeout, |state| state.blocked.is_empty());
+        !waited.unwrap_or_else(PoisonError::into_inner).0.blocked.is_empty()
     }
 
-    /// Stops holding, runs the held operations, and returns their number.
-    pub(super) fn release(&self) -> usize {
-        let held = self.take_held();
+    /// Stops blocking and runs all blocked file operations. Returns how many there were.
+    pub(super) fn release_all(&self) -> usize {
+        let held = self.take_blocked_operations();
         let n_held = held.len();
         held.into_iter().for_each(|(_, job)| job());
         n_held
     }
 
-    /// Runs the held syncs and discards the other held operations, whose process was killed first.
-    pub(super) fn release_syncs(&self) {
-        self.take_held()
+    /// Stops blocking after the node was killed. Blocked fsyncs still run, and all other blocked
+    /// operations are discarded.
+    pub(super) fn run_syncs_and_discard_others(&self) {
+        self.take_blocked_operations()
             .into_iter()
             .filter(|(action, _)| *action == FileAction::Sync)
             .for_each(|(_, job)| job());
     }
 
-    /// Discards all held operations, as a power cut does.
-    pub(super) fn abandon(&self) {
-        drop(self.take_held());
+    /// Discards all blocked file operations without running them, as a power cut would.
+    pub(super) fn discard_blocked_operations(&self) {
+        drop(self.take_blocked_operations());
     }
 
-    fn take_held(&self) -> Vec<(FileAction, DeferredOp)> {
+    fn take_blocked_operations(&self) -> Vec<(FileAction, DeferredOp)> {
         let mut state = self.state();
-        (state.to_pass, state.locks_root_dir) = (None, false);
-        std::mem::take(&mut state.held)
+        (state.n_syncs_to_allow, state.locks_root_dir) = (None, false);
+        std::mem::take(&mut state.blocked)
     }
 
     /// Returns the total number of syncs requested.
@@ -133,14 +144,15 @@ impl DiskGate {
         self.state().n_syncs
     }
 
-    /// Runs `job` now, or holds it if the gate is closed.
-    pub(super) fn run_or_hold(&self, action: FileAction, file: &Path, job: DeferredOp) {
+    /// Runs the file operation `job` now or, if it is to be blocked, stores it until it is
+    /// released.
+    pub(super) fn run_or_block(&self, action: FileAction, file: &Path, job: DeferredOp) {
         let mut state = self.state();
         state.n_syncs += u64::from(action == FileAction::Sync);
-        if state.should_hold(action, file) {
+        if state.should_block(action, file) {
             state.locks_root_dir |=
                 matches!(action, FileAction::Rename | FileAction::Remove) || file == Path::new(".");
-            state.held.push((action, job));
+            state.blocked.push((action, job));
             self.arrived.notify_all();
         } else {
             drop(state);
@@ -149,20 +161,20 @@ impl DiskGate {
     }
 }
 
-impl DiskGateState {
-    /// Returns whether to hold this operation. Once one is held, all are, because a later sync
-    /// would make the held one's data durable.
-    fn should_hold(&mut self, action: FileAction, file: &Path) -> bool {
-        if let Some(left @ 1..) = &mut self.to_pass {
+impl DiskOpBlockerState {
+    /// Returns whether to block this file operation. After the first blocked operation, all are
+    /// blocked. Otherwise a later fsync would make the first one's data durable.
+    fn should_block(&mut self, action: FileAction, file: &Path) -> bool {
+        if let Some(left @ 1..) = &mut self.n_syncs_to_allow {
             *left -= u64::from(action == FileAction::Sync);
             return false;
         }
-        if self.to_pass.is_none()
+        if self.n_syncs_to_allow.is_none()
             && self.predicate.as_ref().is_some_and(|predicate| predicate(action, file))
         {
-            self.to_pass = Some(0);
+            self.n_syncs_to_allow = Some(0);
         }
-        self.to_pass.is_some()
+        self.n_syncs_to_allow.is_some()
     }
 }
 
@@ -257,19 +269,19 @@ mod tests {
     #[test]
     fn the_gate_holds_the_selected_sync_and_all_later_ones_until_released() {
         let (gate, done, asked) =
-            (DiskGate::default(), Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+            (DiskOpBlocker::default(), Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let n_asked = Arc::clone(&asked);
-        gate.set_predicate(
+        gate.set_block_predicate(
             Arc::new(move |_, _| n_asked.fetch_add(1, Ordering::SeqCst) == 1),
-            HoldScope::Syncs,
+            BlockPredicateScope::Syncs,
         );
         let sync = || {
             let done = Arc::clone(&done);
             let add = move || {
                 done.fetch_add(1, Ordering::SeqCst);
             };
-            gate.run_or_hold(FileAction::Sync, Path::new("log"), Box::new(add));
-            gate.wait_held(Duration::ZERO)
+            gate.run_or_block(FileAction::Sync, Path::new("log"), Box::new(add));
+            gate.wait_for_blocked_operation(Duration::ZERO)
         };
         assert_eq!([sync(), sync(), sync()], [false, true, true]);
         assert_eq!(
@@ -277,7 +289,7 @@ mod tests {
             (1, 2),
             "who is held is not asked about"
         );
-        assert_eq!((gate.release(), done.load(Ordering::SeqCst)), (2, 3));
+        assert_eq!((gate.release_all(), done.load(Ordering::SeqCst)), (2, 3));
         assert!(!sync(), "the next one is asked about again, and passes");
         assert_eq!(asked.load(Ordering::SeqCst), 3);
     }
@@ -299,20 +311,20 @@ mod tests {
 
     #[test]
     fn a_kill_comes_before_a_held_write_and_after_a_held_sync() {
-        let (gate, (done, seen)) = (DiskGate::default(), mpsc::channel());
-        gate.set_predicate(
+        let (gate, (done, seen)) = (DiskOpBlocker::default(), mpsc::channel());
+        gate.set_block_predicate(
             Arc::new(|action, _| action == FileAction::Rename),
-            HoldScope::AllActions,
+            BlockPredicateScope::AllActions,
         );
         for action in [FileAction::Write, FileAction::Rename, FileAction::Write, FileAction::Sync] {
             let done = done.clone();
-            gate.run_or_hold(
+            gate.run_or_block(
                 action,
                 Path::new("log"),
                 Box::new(move || done.send(action).unwrap()),
             );
         }
-        gate.release_syncs();
+        gate.run_syncs_and_discard_others();
         assert_eq!(
             seen.try_iter().collect::<Vec<FileAction>>(),
             [FileAction::Write, FileAction::Sync]
@@ -322,14 +334,14 @@ mod tests {
 
     #[test]
     fn an_abandoned_sync_is_never_done() {
-        let (gate, done) = (DiskGate::default(), Arc::new(AtomicU64::new(0)));
-        gate.set_predicate(Arc::new(|_, _| true), HoldScope::Syncs);
+        let (gate, done) = (DiskOpBlocker::default(), Arc::new(AtomicU64::new(0)));
+        gate.set_block_predicate(Arc::new(|_, _| true), BlockPredicateScope::Syncs);
         let counted = Arc::clone(&done);
         let count = move || {
             counted.fetch_add(1, Ordering::SeqCst);
         };
-        gate.run_or_hold(FileAction::Sync, Path::new("log"), Box::new(count));
-        gate.abandon();
-        assert_eq!((gate.release(), done.load(Ordering::SeqCst)), (0, 0));
+        gate.run_or_block(FileAction::Sync, Path::new("log"), Box::new(count));
+        gate.discard_blocked_operations();
+        assert_eq!((gate.release_all(), done.load(Ordering::SeqCst)), (0, 0));
     }
 }

@@ -28,8 +28,9 @@ pub(super) struct InodeOwner {
 }
 
 impl InodeOwner {
-    /// Returns the IDs of the serving process. With an ID that is unmapped in the mount's
-    /// namespace, the kernel would refuse to create files in the directory.
+    /// Returns the effective user and group ID of this process, which serves the FUSE mount. If a
+    /// directory's owner were not mapped in the mount's user namespace, the kernel would refuse to
+    /// create files in it.
     pub(super) fn current() -> InodeOwner {
         InodeOwner {
             uid: rustix::process::geteuid().as_raw(),
@@ -49,8 +50,9 @@ pub(super) struct Inode {
     pub(super) mode: u16,
     pub(super) owner: InodeOwner,
     pub(super) xattrs: Xattrs,
-    /// The durable mode and extended attributes, and the sequence number of the first change to
-    /// them; `None` if they are unchanged.
+    /// The metadata to restore if a power cut loses the unsynced changes: the mode, the extended
+    /// attributes, and the sequence number of the first such change. `None` if there are no such
+    /// changes.
     pub(super) durable_metadata: Option<(u16, Xattrs, u64)>,
     /// Time of the inode's most recent creation, link or rename.
     pub(super) linked_at: Instant,
@@ -66,7 +68,8 @@ pub(super) struct Inode {
     pub(super) unsynced: Option<FileUndoLog>,
     /// Sequence number of the last change to the contents, size, mode or timestamps.
     pub(super) last_change: u64,
-    /// Whether the file was truncated to zero since it was last closed.
+    /// Whether the file was truncated to length zero since it was last closed. Under ext4's rules,
+    /// closing it then adds a journal entry that depends on the file's data.
     pub(super) truncated: bool,
     pub(super) accessed: SystemTime,
     pub(super) modified: SystemTime,
@@ -97,7 +100,7 @@ impl Inode {
     }
 
     /// Saves the durable metadata. Call this before changing the mode or an extended attribute.
-    pub(super) fn before_metadata_change(&mut self, sequence: u64) {
+    pub(super) fn save_metadata_before_change(&mut self, sequence: u64) {
         self.last_change = sequence;
         self.changed = now();
         self.durable_metadata.get_or_insert_with(|| (self.mode, self.xattrs.clone(), sequence));

@@ -11,19 +11,19 @@ use std::thread;
 
 use fuser::{INodeNo, Notifier};
 
-use super::core::StaleRange;
+use super::core::StalePageCacheRange;
 
 /// Invalidates the kernel's page cache for the current mount, if there is one.
 pub(super) struct CacheInvalidator {
     notifier: Arc<Mutex<Option<Notifier>>>,
-    queue: Sender<StaleRange>,
+    queue: Sender<StalePageCacheRange>,
 }
 
 impl CacheInvalidator {
     /// Starts the background invalidation thread, which exits when the returned value is dropped.
     pub(super) fn start() -> io::Result<CacheInvalidator> {
         let notifier: Arc<Mutex<Option<Notifier>>> = Arc::default();
-        let (queue, receiver) = mpsc::channel::<StaleRange>();
+        let (queue, receiver) = mpsc::channel::<StalePageCacheRange>();
         let thread_notifier = Arc::clone(&notifier);
         thread::Builder::new().name("disk-forget".into()).spawn(move || {
             for stale in receiver {
@@ -39,12 +39,12 @@ impl CacheInvalidator {
     }
 
     /// Invalidates the ranges and waits for the kernel to finish.
-    pub(super) fn invalidate_now(&self, stale: &[StaleRange]) {
+    pub(super) fn invalidate_now(&self, stale: &[StalePageCacheRange]) {
         stale.iter().for_each(|stale| invalidate_range(&self.notifier, stale));
     }
 
     /// Queues the ranges for the background thread; safe to call while a reply is pending.
-    pub(super) fn invalidate_later(&self, stale: &[StaleRange]) {
+    pub(super) fn invalidate_later(&self, stale: &[StalePageCacheRange]) {
         for stale in stale {
             // Sending cannot fail, because the thread lives as long as `self`.
             let _ = self.queue.send(*stale);
@@ -52,7 +52,7 @@ impl CacheInvalidator {
     }
 }
 
-fn invalidate_range(notifier: &Mutex<Option<Notifier>>, stale: &StaleRange) {
+fn invalidate_range(notifier: &Mutex<Option<Notifier>>, stale: &StalePageCacheRange) {
     let notifier = notifier.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let (offset, count) = (i64::try_from(stale.offset), i64::try_from(stale.count));
     if let (Some(notifier), Ok(offset), Ok(count)) = (notifier, offset, count) {

@@ -46,18 +46,18 @@ mod tests;
 pub use self::core::BitFlip;
 pub use self::core::LostFile;
 pub use self::core::PowerCutLoss;
-pub use fault_state::{BitRot, DiskFaultState, DiskOperation, SyncFault, WriteMisdirection};
+pub use fault_state::{BitRot, DiskFaultState, DiskOperation, MisdirectedWritesFault, SyncFault};
 pub use gate::FileAction;
 pub use mount::{duplicate_device, mount, open_device, unmount};
 pub use rules::{DurabilityRules, PowerCut};
-pub use serve::{ServedMount, SimulatedDisk, WriteCaching};
+pub use serve::{FuseServerHandle, SimulatedDisk, WriteCaching};
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
     BitFlip as Flip, BitRot as Rot, DiskFaultState as Trouble, DiskOperation as Operation,
-    DurabilityRules as Rules, FileAction as Act, PowerCut as Cut, PowerCutLoss as Lost,
-    ServedMount as Served, SimulatedDisk as Disk, SyncFault as SyncTrouble,
-    WriteCaching as Caching, WriteMisdirection as Misdirects, duplicate_device as share,
-    syncfs as whole,
+    DurabilityRules as Rules, FileAction as Act, FuseServerHandle as Served,
+    MisdirectedWritesFault as Misdirects, PowerCut as Cut, PowerCutLoss as Lost,
+    SimulatedDisk as Disk, SyncFault as SyncTrouble, WriteCaching as Caching,
+    duplicate_device as share, syncfs as whole,
 };

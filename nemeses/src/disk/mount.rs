@@ -24,7 +24,7 @@ pub(super) const FS_TYPE: &str = "fuse.squall";
 /// If the device is missing or this user may not open it.
 pub fn open_device() -> Result<OwnedFd> {
     let device = OpenOptions::new().read(true).write(true).open(FUSE_DEVICE);
-    device.map(OwnedFd::from).map_err(Error::system(format!("open {FUSE_DEVICE}")))
+    device.map(OwnedFd::from).map_err(Error::wrap_os_error(format!("open {FUSE_DEVICE}")))
 }
 
 /// Mounts a FUSE device on a directory. Access to it blocks until [`super::SimulatedDisk::serve`]
@@ -41,7 +41,7 @@ pub fn mount(device: &OwnedFd, mount_point: &Path) -> Result<()> {
         rustix::process::geteuid().as_raw(),
         rustix::process::getegid().as_raw(),
     );
-    let options = CString::new(options).expect("numbers and words hold no zero byte");
+    let options = CString::new(options).expect("mount options contain no NUL byte");
     rustix::mount::mount(
         "squall",
         mount_point,
@@ -49,7 +49,7 @@ pub fn mount(device: &OwnedFd, mount_point: &Path) -> Result<()> {
         MountFlags::NOSUID | MountFlags::NODEV,
         Some(options.as_c_str()),
     )
-    .map_err(Error::system(format!("mount a FUSE disk on {}", mount_point.display())))
+    .map_err(Error::wrap_os_error(format!("mount a FUSE disk on {}", mount_point.display())))
 }
 
 /// Detaches a mount immediately, even if it is still in use.
@@ -58,7 +58,7 @@ pub fn mount(device: &OwnedFd, mount_point: &Path) -> Result<()> {
 /// If umount2(2) fails.
 pub fn unmount(mount_point: &Path) -> Result<()> {
     rustix::mount::unmount(mount_point, rustix::mount::UnmountFlags::DETACH)
-        .map_err(Error::system(format!("unmount {}", mount_point.display())))
+        .map_err(Error::wrap_os_error(format!("unmount {}", mount_point.display())))
 }
 
 /// Duplicates the device descriptor, so that one copy can be served while the other is mounted.
@@ -66,7 +66,8 @@ pub fn unmount(mount_point: &Path) -> Result<()> {
 /// # Errors
 /// If the process has run out of file descriptors.
 pub fn duplicate_device(device: &OwnedFd) -> Result<OwnedFd> {
-    let file =
-        File::from(device.try_clone().map_err(Error::system("duplicate a file descriptor"))?);
+    let file = File::from(
+        device.try_clone().map_err(Error::wrap_os_error("duplicate a file descriptor"))?,
+    );
     Ok(OwnedFd::from(file))
 }

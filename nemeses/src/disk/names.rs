@@ -38,8 +38,10 @@ pub(super) struct DirEdit {
     pub(super) after: Option<Ino>,
 }
 
-/// An atomic change in the journal. An entry without edits stands for a resize or metadata change,
-/// which only an ordered journal records.
+/// One atomic change in the file system's journal, such as a rename.
+///
+/// An entry with no `edits` stands for a change of a file's size or metadata. Such entries exist
+/// only if the durability rules order these changes with directory changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FsJournalEntry {
     /// Position in the global order of file system operations.
@@ -105,7 +107,7 @@ impl DirectoryTree {
     }
 
     /// Adds a directory entry that is already durable, without journalling it.
-    pub(super) fn import(&mut self, slot: &DirSlot, ino: Ino) {
+    pub(super) fn add_durable_entry(&mut self, slot: &DirSlot, ino: Ino) {
         self.set(slot, Some(ino));
     }
 
@@ -118,7 +120,7 @@ impl DirectoryTree {
     }
 
     /// Returns whether an unsynced journal entry links or unlinks this inode.
-    pub(super) fn is_in_journal(&self, ino: Ino) -> bool {
+    pub(super) fn has_unsynced_link_change(&self, ino: Ino) -> bool {
         self.journal.iter().any(|entry| entry.refers_to(ino))
     }
 
@@ -128,8 +130,9 @@ impl DirectoryTree {
         self.journal.iter().any(|entry| entry.refers_to(ino) || entry.modifies_directory(ino))
     }
 
-    /// Returns the inode that `slot` would name after a clean power cut.
-    pub(super) fn durable_target(&self, slot: &DirSlot) -> Option<Ino> {
+    /// Returns the inode that the directory entry `slot` would refer to if all unsynced changes
+    /// were lost.
+    pub(super) fn durable_inode_at(&self, slot: &DirSlot) -> Option<Ino> {
         let first =
             self.journal.iter().flat_map(|entry| &entry.edits).find(|edit| edit.slot == *slot);
         first.map_or_else(|| self.get(slot.dir, &slot.name), |edit| edit.before)
@@ -161,8 +164,9 @@ impl DirectoryTree {
         done.into_iter().map(|(entry, _)| entry).collect()
     }
 
-    /// Chooses which journal entries survive a power cut, within what `rules` allow.
-    pub(super) fn sample_survivors(
+    /// Randomly chooses which journal entries survive a power cut, as far as `rules` permit.
+    /// Returns one flag per entry, which is `true` if it survives.
+    pub(super) fn choose_entries_surviving_power_cut(
         &self,
         rules: DurabilityRules,
         rng: &mut SurvivalRng,

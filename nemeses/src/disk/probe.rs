@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use self::checks::{
-    DiskProbeOp, can_test_sync_durability, describe_errno, expected_results, to_errno,
+    DiskProbeOp, allows_write_and_sync, describe_errno, expected_results, to_errno,
 };
 use super::{BitFlip, BitRot, DiskFaultState, PowerCutLoss, SimulatedDisk};
 use crate::error::{Error, Result};
@@ -27,17 +27,20 @@ pub const FILE: &str = ".squall-probe";
 const RECORD_BYTES: usize = 512;
 /// Offset of the record that is never synced, in a different block from the synced one.
 const UNSYNCED_OFFSET: u64 = 4_096;
-/// Offset of the record that tests whether fsync really makes data durable.
+/// Offset in the probe file of the record that is written and then synced, to test whether fsync
+/// makes data durable.
 const SYNCED_OFFSET: u64 = 512;
-/// Maximum number of bytes read from the probe file, which grows by a record with each probe.
+/// Maximum number of bytes to read from the probe file. A limit is needed because each probe makes
+/// the file longer.
 const PROBE_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a timed read or write. It fits in one FUSE request of at most 128 KiB (fuse(4)),
 /// so that the delay applies only once.
 const TIMED_BYTES_MAX: u64 = 64 << 10;
-/// Attempts to observe that a disk is fast again; other processes can delay any single one.
+/// Maximum number of timed operations when verifying that a disk is fast again. Many are allowed,
+/// because other processes can delay any one of them.
 const FAST_ATTEMPTS: u32 = 20;
-/// Attempts to observe that a disk is slow: more than one to rule out chance, but few as each is
-/// slow.
+/// Maximum number of timed operations when verifying that a disk is slow. One could be slow by
+/// chance, and many would take too long.
 const SLOW_ATTEMPTS: u32 = 2;
 
 /// The result of probing a node's disk.
@@ -48,7 +51,7 @@ pub struct DiskReport {
     pub ok: bool,
     /// Name of the node that owns the disk.
     pub node: String,
-    /// A one-line summary of the observations.
+    /// A one-line summary of the probe's results, for people to read.
     pub said: String,
     /// The changes that a power cut discarded, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,11 +81,12 @@ pub struct PowerCutProbe {
 }
 
 impl DiskReport {
-    /// Reports whether any of the node's own writes was misdirected. Probe writes always are, so
-    /// they show only that the fault is active.
+    /// Builds a report on whether the disk has misdirected any of the node's own writes to a wrong
+    /// offset. The probe's writes are not counted: they are always misdirected, so they show only
+    /// that the fault is active.
     #[must_use]
     pub fn from_misdirected_writes(node: &str, disk: &SimulatedDisk) -> DiskReport {
-        let n_misplaced = disk.n_misplaced();
+        let n_misplaced = disk.n_misdirected_writes();
         DiskReport {
             ok: n_misplaced > 0,
             node: node.to_owned(),
@@ -121,17 +125,21 @@ impl DiskProbe {
         Ok(DiskProbe {
             node: node.to_owned(),
             disk: disk.clone(),
-            root_dir: root_dir.map_err(Error::system(format!("open the disk of {node}")))?,
+            root_dir: root_dir.map_err(Error::wrap_os_error(format!("open the disk of {node}")))?,
             stamp,
         })
     }
 
-    /// Verifies that the disk shows exactly `faults`, and no longer those in `before`. Call
-    /// [`DiskProbe::prepare`] first, while the disk is healthy.
+    /// Tests that the disk behaves as `faults` require, and that any other faults in
+    /// `previous_faults` are gone. Call [`DiskProbe::prepare`] first, while the disk is healthy.
     ///
     /// # Errors
     /// If the probe cannot run at all.
-    pub fn verify(&self, faults: &DiskFaultState, before: &DiskFaultState) -> Result<DiskReport> {
+    pub fn verify_faults(
+        &self,
+        faults: &DiskFaultState,
+        previous_faults: &DiskFaultState,
+    ) -> Result<DiskReport> {
         let began = Instant::now();
         let mut findings = Vec::new();
         let mut ok = true;
@@ -146,8 +154,8 @@ impl DiskProbe {
             ok &= actual == check.expected || (actual.is_none() && has_room());
             findings.push(format!("{} {}", check.operation.name(), describe_errno(actual)));
         }
-        if !is_only_slow && can_test_sync_durability(faults) {
-            let is_durable = self.is_sync_durable()?;
+        if !is_only_slow && allows_write_and_sync(faults) {
+            let is_durable = self.test_sync_durability()?;
             ok &= is_durable == faults.sync.is_none();
             findings.push(
                 if is_durable {
@@ -158,8 +166,8 @@ impl DiskProbe {
                 .into(),
             );
         }
-        ok &= self.verify_speed(faults, before, &mut findings)?;
-        if faults.misdirects != before.misdirects && faults.allows_overwrites() {
+        ok &= self.verify_speed(faults, previous_faults, &mut findings)?;
+        if faults.misdirects != previous_faults.misdirects && faults.allows_overwrites() {
             let landed = self.locate_test_write()?;
             ok &= landed
                 == if faults.misdirects.is_some() {
@@ -172,21 +180,24 @@ impl DiskProbe {
         Ok(self.report(ok, &findings.join(", "), began))
     }
 
-    /// Verifies that I/O is as slow as `faults` requires, and faster than `before` if the slowdown
-    /// was reduced. If writes may be rejected it times a read, which is delayed even when it fails.
+    /// Times an operation, and returns whether the disk is as slow as `faults` require. If
+    /// `previous_faults` made it slower, it must also be faster than it was then.
+    ///
+    /// The operation is normally a write. If the disk may reject writes, it is a read, which is
+    /// delayed even when it fails.
     fn verify_speed(
         &self,
         faults: &DiskFaultState,
-        before: &DiskFaultState,
+        previous_faults: &DiskFaultState,
         findings: &mut Vec<String>,
     ) -> Result<bool> {
-        if !faults.is_slow() && !before.is_slow() {
+        if !faults.is_slow() && !previous_faults.is_slow() {
             return Ok(true);
         }
-        let rates = [faults.bytes_per_s, before.bytes_per_s];
-        let bytes = rates.into_iter().flatten().min().map_or(RECORD_BYTES, timed_bytes);
+        let rates = [faults.bytes_per_s, previous_faults.bytes_per_s];
+        let bytes = rates.into_iter().flatten().min().map_or(RECORD_BYTES, speed_test_size_bytes);
         let (least, previous) =
-            (faults.min_latency(bytes as u64), before.min_latency(bytes as u64));
+            (faults.min_latency(bytes as u64), previous_faults.min_latency(bytes as u64));
         let is_faster = previous > least;
         let reads = faults.refuses_writes();
         let mut fastest = Duration::MAX;
@@ -201,7 +212,7 @@ impl DiskProbe {
             "{} {}{} took {} us",
             if is_faster { "the fastest" } else { "a" },
             if reads { "read" } else { "write" },
-            size_suffix(bytes),
+            format_size_suffix(bytes),
             fastest.as_micros()
         ));
         Ok(fastest >= least && (!is_faster || fastest < previous))
@@ -221,8 +232,10 @@ impl DiskProbe {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map(|_| bytes)
             });
-            bytes
-                .map_err(Error::system(format!("read the probe file on the disk of {}", self.node)))
+            bytes.map_err(Error::wrap_os_error(format!(
+                "read the probe file on the disk of {}",
+                self.node
+            )))
         };
         let before = read()?;
         self.disk.flip_bits(&own)?;
@@ -242,14 +255,16 @@ impl DiskProbe {
 
     /// Overwrites the probe file's first record and reports where the data ended up.
     fn locate_test_write(&self) -> Result<WriteLocation> {
-        let new = encode_record(!self.stamp);
+        let new = build_probe_record(!self.stamp);
         let write = || -> io::Result<(Vec<u8>, Vec<u8>)> {
             let before = self.read_direct()?;
             self.open_for_write()?.write_all_at(&new, 0)?;
             Ok((before, self.read_direct()?))
         };
-        let written = write()
-            .map_err(Error::system(format!("write the probe file on the disk of {}", self.node)));
+        let written = write().map_err(Error::wrap_os_error(format!(
+            "write the probe file on the disk of {}",
+            self.node
+        )));
         let (before, after) = written?;
         let is_elsewhere = || after.chunks(RECORD_BYTES).skip(1).any(|record| record == new);
         Ok(match () {
@@ -261,7 +276,8 @@ impl DiskProbe {
         })
     }
 
-    /// Reads the probe file with `O_DIRECT`; the page cache may still show the intended write.
+    /// Reads the probe file with `O_DIRECT`. A cached read could return the data that was written
+    /// even though the disk corrupted or misplaced it.
     fn read_direct(&self) -> io::Result<Vec<u8>> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE))?;
@@ -280,8 +296,8 @@ impl DiskProbe {
         let make = || -> io::Result<()> {
             let file = self.open_for_write()?;
             // Write everything that is overwritten later, because a full disk lets no file grow.
-            file.write_all_at(&self.record(), 0)?;
-            file.write_all_at(&self.record(), SYNCED_OFFSET)?;
+            file.write_all_at(&self.record_to_write(), 0)?;
+            file.write_all_at(&self.record_to_write(), SYNCED_OFFSET)?;
             // Make the file long enough for timed reads, which are used if the disk rejects writes.
             if file.metadata()?.len() < TIMED_BYTES_MAX {
                 file.set_len(TIMED_BYTES_MAX)?;
@@ -289,7 +305,10 @@ impl DiskProbe {
             file.sync_all()?;
             self.root_dir.sync_all()
         };
-        make().map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))
+        make().map_err(Error::wrap_os_error(format!(
+            "write the probe file on the disk of {}",
+            self.node
+        )))
     }
 
     /// Makes everything that the node has written so far durable, as `sync` does.
@@ -297,16 +316,17 @@ impl DiskProbe {
     /// # Errors
     /// If the sync fails.
     pub fn flush(&self) -> Result<()> {
-        let shared = self.disk.shared();
-        let open_files = shared.core().open_files();
+        let shared = self.disk.shared_state();
+        let open_files = shared.lock_fs().open_files();
         // Closing a file writes back the node's changes to its memory mappings.
         open_files.iter().for_each(|file| drop(File::open(self.path("").join(file))));
         let flushed = shared.sync_filesystem(shared.epoch());
-        flushed.map_err(Error::system(format!("flush the disk of {}", self.node)))
+        flushed.map_err(Error::wrap_os_error(format!("flush the disk of {}", self.node)))
     }
 
-    /// Writes a synced record that a power cut must keep and an unsynced one that it should lose,
-    /// then releases the mount.
+    /// Writes two records to the probe file, and syncs only the first. A power cut must keep that
+    /// one and should lose the other. Consumes the probe, so that it no longer keeps the mount
+    /// open.
     ///
     /// # Errors
     /// If a disk operation fails.
@@ -315,10 +335,12 @@ impl DiskProbe {
         let write = self.open_for_write().and_then(|file| {
             file.set_len(UNSYNCED_OFFSET)?;
             file.sync_all()?;
-            file.write_all_at(&encode_record(!self.stamp), UNSYNCED_OFFSET)
+            file.write_all_at(&build_probe_record(!self.stamp), UNSYNCED_OFFSET)
         });
-        write
-            .map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))?;
+        write.map_err(Error::wrap_os_error(format!(
+            "write the probe file on the disk of {}",
+            self.node
+        )))?;
         Ok(PowerCutProbe { stamp: self.stamp, node: self.node, disk: self.disk })
     }
 
@@ -332,10 +354,12 @@ impl DiskProbe {
                     .open(self.path(FILE))?;
                 direct.read_at(&mut [0; RECORD_BYTES], 0).map(drop)
             }
-            DiskProbeOp::Overwrite => self.open_for_write()?.write_all_at(&self.record(), 0),
+            DiskProbeOp::Overwrite => {
+                self.open_for_write()?.write_all_at(&self.record_to_write(), 0)
+            }
             DiskProbeOp::Append => {
                 let file = self.open_for_write()?;
-                file.write_all_at(&self.record(), file.metadata()?.len())
+                file.write_all_at(&self.record_to_write(), file.metadata()?.len())
             }
             DiskProbeOp::Sync => self.open_for_read()?.sync_all(),
             DiskProbeOp::Create => {
@@ -352,9 +376,9 @@ impl DiskProbe {
     }
 
     /// Returns whether data that was just synced would survive a power cut.
-    fn is_sync_durable(&self) -> Result<bool> {
+    fn test_sync_durability(&self) -> Result<bool> {
         // Use a record that differs from the one already there.
-        let bytes = encode_record(!self.stamp);
+        let bytes = build_probe_record(!self.stamp);
         let sync = || -> io::Result<()> {
             let file = self.open_for_write()?;
             file.write_all_at(&bytes, SYNCED_OFFSET)?;
@@ -363,8 +387,10 @@ impl DiskProbe {
             // renames.
             self.root_dir.sync_all()
         };
-        sync()
-            .map_err(Error::system(format!("sync the probe file on the disk of {}", self.node)))?;
+        sync().map_err(Error::wrap_os_error(format!(
+            "sync the probe file on the disk of {}",
+            self.node
+        )))?;
         Ok(self
             .disk
             .durable_bytes(Path::new(FILE))?
@@ -372,32 +398,39 @@ impl DiskProbe {
     }
 
     fn time_write(&self, bytes: usize) -> Result<Duration> {
-        let file = self
-            .open_for_write()
-            .map_err(Error::system(format!("open the probe file on the disk of {}", self.node)))?;
-        let bytes = self.record().repeat(bytes.div_ceil(RECORD_BYTES));
+        let file = self.open_for_write().map_err(Error::wrap_os_error(format!(
+            "open the probe file on the disk of {}",
+            self.node
+        )))?;
+        let bytes = self.record_to_write().repeat(bytes.div_ceil(RECORD_BYTES));
         let (took, done) = self.time_operation(|| file.write_all_at(&bytes, 0));
-        done.map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))?;
+        done.map_err(Error::wrap_os_error(format!(
+            "write the probe file on the disk of {}",
+            self.node
+        )))?;
         Ok(took)
     }
 
-    /// Times an `O_DIRECT` read. Its result is ignored here, because another check covers that.
+    /// Returns how long an `O_DIRECT` read of `bytes` bytes takes, whether or not it succeeds. A
+    /// separate check verifies the outcome of reads.
     fn time_read(&self, bytes: usize) -> Result<Duration> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE));
-        let direct = direct
-            .map_err(Error::system(format!("open the probe file on the disk of {}", self.node)))?;
+        let direct = direct.map_err(Error::wrap_os_error(format!(
+            "open the probe file on the disk of {}",
+            self.node
+        )))?;
         let mut bytes = vec![0; bytes];
         Ok(self.time_operation(|| direct.read_at(&mut bytes, 0)).0)
     }
 
     /// Times `operation`, excluding the time that it spends queued behind the node's I/O.
     fn time_operation<T>(&self, operation: impl FnOnce() -> T) -> (Duration, T) {
-        self.disk.take_queue_time();
+        self.disk.take_probe_wait_time();
         let began = Instant::now();
         let done = operation();
         let took = began.elapsed();
-        (took.saturating_sub(self.disk.take_queue_time()), done)
+        (took.saturating_sub(self.disk.take_probe_wait_time()), done)
     }
 
     fn open_for_write(&self) -> io::Result<File> {
@@ -414,8 +447,8 @@ impl DiskProbe {
         Path::new("/proc/self/fd").join(self.root_dir.as_raw_fd().to_string()).join(name)
     }
 
-    fn record(&self) -> [u8; RECORD_BYTES] {
-        encode_record(self.stamp)
+    fn record_to_write(&self) -> [u8; RECORD_BYTES] {
+        build_probe_record(self.stamp)
     }
 
     fn report(&self, ok: bool, summary: &str, began: Instant) -> DiskReport {
@@ -431,8 +464,9 @@ impl DiskProbe {
 }
 
 impl PowerCutProbe {
-    /// Cuts the power and checks which probe records survived. `syncs_ignored` says whether the
-    /// disk was ignoring syncs.
+    /// Simulates a power cut, and checks that the right records of the probe file survived.
+    /// `syncs_ignored` says that a fault made the disk ignore fsyncs, so that even the synced
+    /// record may be lost.
     ///
     /// # Errors
     /// If the backing store fails.
@@ -441,8 +475,8 @@ impl PowerCutProbe {
         let lost = self.disk.cut_power(cut)?;
         let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         let bytes = self.disk.durable_bytes(Path::new(FILE))?.unwrap_or_default();
-        let kept = has_record_at(&bytes, 0, &encode_record(self.stamp));
-        let survived = has_record_at(&bytes, UNSYNCED_OFFSET, &encode_record(!self.stamp));
+        let kept = has_record_at(&bytes, 0, &build_probe_record(self.stamp));
+        let survived = has_record_at(&bytes, UNSYNCED_OFFSET, &build_probe_record(!self.stamp));
         let may_survive = matches!(cut, super::PowerCut::Torn(_));
         let summary = format!(
             "synced bytes are {}, unsynced bytes are {}",
@@ -463,15 +497,15 @@ impl PowerCutProbe {
     }
 }
 
-/// Returns whether `bytes` contains `record` at `offset`.
-fn has_record_at(bytes: &[u8], offset: u64, record: &[u8; RECORD_BYTES]) -> bool {
-    let offset = usize::try_from(offset).expect("places are small");
-    bytes.get(offset..offset + RECORD_BYTES) == Some(&record[..])
+/// Returns whether `file_contents` contains `record` at `offset`.
+fn has_record_at(file_contents: &[u8], offset: u64, record: &[u8; RECORD_BYTES]) -> bool {
+    let offset = usize::try_from(offset).expect("probe offsets fit in usize");
+    file_contents.get(offset..offset + RECORD_BYTES) == Some(&record[..])
 }
 
-fn encode_record(stamp: u64) -> [u8; RECORD_BYTES] {
+fn build_probe_record(probe_id: u64) -> [u8; RECORD_BYTES] {
     let mut record = [0x5a; RECORD_BYTES];
-    record[..8].copy_from_slice(&stamp.to_be_bytes());
+    record[..8].copy_from_slice(&probe_id.to_be_bytes());
     record
 }
 
@@ -493,17 +527,17 @@ impl WriteLocation {
     }
 }
 
-/// Returns an I/O size that takes about 50 ms at `rate`, between one record and 64 KiB.
-fn timed_bytes(rate: NonZeroU64) -> usize {
-    let bytes = (rate.get() / 20).clamp(RECORD_BYTES as u64, TIMED_BYTES_MAX);
-    usize::try_from(bytes).expect("at most 64 KiB").next_multiple_of(RECORD_BYTES)
+/// Returns an I/O size that takes about 50 ms at `bytes_per_s`, between one record and 64 KiB.
+fn speed_test_size_bytes(bytes_per_s: NonZeroU64) -> usize {
+    let bytes = (bytes_per_s.get() / 20).clamp(RECORD_BYTES as u64, TIMED_BYTES_MAX);
+    usize::try_from(bytes).expect("the size is at most 64 KiB").next_multiple_of(RECORD_BYTES)
 }
 
 /// Returns the suffix " of N bytes" for a report, or an empty string for a single record.
-fn size_suffix(bytes: usize) -> String {
-    match bytes {
+fn format_size_suffix(n_bytes: usize) -> String {
+    match n_bytes {
         RECORD_BYTES => String::new(),
-        _ => format!(" of {bytes} bytes"),
+        _ => format!(" of {n_bytes} bytes"),
     }
 }
 

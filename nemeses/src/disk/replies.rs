@@ -8,15 +8,16 @@ use fuser::{
     Errno, FileAttr, FileType, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyXattr,
 };
 
-use super::core::CrashableFs;
+use super::core::CrashSimulatingFs;
 use super::hidden::is_probe_file;
 use super::inode::{Inode, InodeKind};
 
-/// How long the kernel may cache entries and attributes; every change goes through the kernel.
+/// How long the kernel may cache directory entries and attributes. It can be long, because every
+/// change passes through the kernel, which updates its cache.
 pub(super) const CACHE_TTL: Duration = Duration::from_secs(3_600);
 
 pub(super) fn list_directory(
-    core: &CrashableFs,
+    core: &CrashSimulatingFs,
     dir: u64,
 ) -> io::Result<Vec<(u64, FileType, OsString)>> {
     let entries = core.entries(dir)?.into_iter().filter(|(_, name)| !is_probe_file(name));
@@ -33,7 +34,7 @@ fn file_type(inode: &Inode) -> FileType {
     }
 }
 
-pub(super) fn file_attr(core: &CrashableFs, ino: u64) -> io::Result<FileAttr> {
+pub(super) fn file_attr(core: &CrashSimulatingFs, ino: u64) -> io::Result<FileAttr> {
     let inode = core.inode(ino)?;
     let size = match &inode.kind {
         InodeKind::Symlink(target) => target.len() as u64,

@@ -13,11 +13,11 @@ use fuser::{
     Request, TimeOrNow, WriteFlags,
 };
 
-use super::core::{BLOCK_BYTES, CrashableFs, errno};
-use super::dispatch::{FuseHandler, OperationProfile, is_from_node};
+use super::core::{BLOCK_BYTES, CrashSimulatingFs, errno};
+use super::dispatch::{DiskOpDescriptor, FuseHandler, is_from_node};
 use super::fault_state::DiskOperation;
 use super::gate::FileAction;
-use super::hidden::{entry_ttl, is_probe_file};
+use super::hidden::{is_probe_file, lookup_cache_ttl};
 use super::inode::{InodeKind, now};
 use super::replies::{
     file_attr, list_directory, reply_attr, reply_empty, reply_entry, reply_xattr,
@@ -47,11 +47,11 @@ impl Filesystem for FuseHandler {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        if is_probe_file(name) && self.hides_probe_from(request) {
+        if is_probe_file(name) && self.should_hide_probe_file(request) {
             return reply.error(Errno::ENOENT);
         }
         match self.run_without_faults(|core| file_attr(core, core.lookup(parent.0, name)?)) {
-            Ok(found) => reply.entry(&entry_ttl(name), &found, Generation(0)),
+            Ok(found) => reply.entry(&lookup_cache_ttl(name), &found, Generation(0)),
             Err(error) => reply.error(error.into()),
         }
     }
@@ -67,17 +67,19 @@ impl Filesystem for FuseHandler {
         reply: ReplyEmpty,
     ) {
         let (name, value) = (name.to_owned(), value.to_vec());
-        let work = move |core: &mut CrashableFs| core.set_xattr(ino.0, &name, Some(value), flags);
-        self.dispatch(request, OperationProfile::for_new_entry(), work, |set| {
+        let work =
+            move |core: &mut CrashSimulatingFs| core.set_xattr(ino.0, &name, Some(value), flags);
+        self.run_with_faults(request, DiskOpDescriptor::for_new_dir_entry(), work, |set| {
             reply_empty(reply, set)
         });
     }
 
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        let work =
-            move |core: &mut CrashableFs| core.set_xattr(ino.0, &name, None, libc::XATTR_REPLACE);
-        self.dispatch(request, OperationProfile::new(DiskOperation::Names), work, |set| {
+        let work = move |core: &mut CrashSimulatingFs| {
+            core.set_xattr(ino.0, &name, None, libc::XATTR_REPLACE)
+        };
+        self.run_with_faults(request, DiskOpDescriptor::new(DiskOperation::Names), work, |set| {
             reply_empty(reply, set)
         });
     }
@@ -131,7 +133,7 @@ impl Filesystem for FuseHandler {
             TimeOrNow::Now => now(),
         };
         let (accessed, modified) = (accessed.map(time), modified.map(time));
-        let work = move |core: &mut CrashableFs| {
+        let work = move |core: &mut CrashSimulatingFs| {
             if let Some(mode) = mode {
                 core.set_mode(ino.0, mode)?;
             }
@@ -143,7 +145,7 @@ impl Filesystem for FuseHandler {
             file_attr(core, ino.0)
         };
         let operation = if size.is_some() { DiskOperation::Write } else { DiskOperation::Names };
-        self.dispatch(request, OperationProfile::new(operation), work, |set| {
+        self.run_with_faults(request, DiskOpDescriptor::new(operation), work, |set| {
             reply_attr(reply, set)
         });
     }
@@ -218,13 +220,13 @@ impl Filesystem for FuseHandler {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let act = self.gated_action(request, FileAction::Remove, (parent, Some(name)));
+        let act = self.action_if_pausable(request, FileAction::Remove, (parent, Some(name)));
         let name = name.to_owned();
-        let work = move |core: &mut CrashableFs| core.remove(parent.0, &name, false);
-        self.dispatch_gated(
+        let work = move |core: &mut CrashSimulatingFs| core.remove(parent.0, &name, false);
+        self.run_pausable_with_faults(
             act,
             is_from_node(request),
-            OperationProfile::new(DiskOperation::Names),
+            DiskOpDescriptor::new(DiskOperation::Names),
             work,
             |removed| reply_empty(reply, removed),
         );
@@ -232,10 +234,13 @@ impl Filesystem for FuseHandler {
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        let work = move |core: &mut CrashableFs| core.remove(parent.0, &name, true);
-        self.dispatch(request, OperationProfile::new(DiskOperation::Names), work, |removed| {
-            reply_empty(reply, removed)
-        });
+        let work = move |core: &mut CrashSimulatingFs| core.remove(parent.0, &name, true);
+        self.run_with_faults(
+            request,
+            DiskOpDescriptor::new(DiskOperation::Names),
+            work,
+            |removed| reply_empty(reply, removed),
+        );
     }
 
     fn rename(
@@ -249,9 +254,9 @@ impl Filesystem for FuseHandler {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let act = self.gated_action(request, FileAction::Rename, (to, Some(new_name)));
+        let act = self.action_if_pausable(request, FileAction::Rename, (to, Some(new_name)));
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
-        let work = move |core: &mut CrashableFs| {
+        let work = move |core: &mut CrashSimulatingFs| {
             let (from, to) = ((from.0, name.as_os_str()), (to.0, new_name.as_os_str()));
             match flags {
                 RenameFlags::RENAME_EXCHANGE => core.exchange(from, to),
@@ -260,10 +265,10 @@ impl Filesystem for FuseHandler {
                 _ => Err(errno(libc::EINVAL)),
             }
         };
-        self.dispatch_gated(
+        self.run_pausable_with_faults(
             act,
             is_from_node(request),
-            OperationProfile::new(DiskOperation::Names),
+            DiskOpDescriptor::new(DiskOperation::Names),
             work,
             |renamed| reply_empty(reply, renamed),
         );
@@ -278,11 +283,11 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        let work = move |core: &mut CrashableFs| {
+        let work = move |core: &mut CrashSimulatingFs| {
             core.link(ino.0, parent.0, &name)?;
             file_attr(core, ino.0)
         };
-        self.dispatch(request, OperationProfile::for_new_entry(), work, |linked| {
+        self.run_with_faults(request, DiskOpDescriptor::for_new_dir_entry(), work, |linked| {
             reply_entry(reply, linked)
         });
     }
@@ -297,7 +302,7 @@ impl Filesystem for FuseHandler {
     ) {
         let is_to_write = flags.0 & libc::O_ACCMODE != libc::O_RDONLY;
         if is_to_write && self.shared.active_faults().is_some_and(|faults| faults.read_only) {
-            self.shared.count_failure(is_from_node(request));
+            self.shared.count_injected_error(is_from_node(request));
             return reply.error(Errno::EROFS);
         }
         match self.run_without_faults(|core| core.open_inode(ino.0)) {
@@ -346,21 +351,18 @@ impl Filesystem for FuseHandler {
         _lock: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let work = move |core: &mut CrashableFs| {
+        let work = move |core: &mut CrashSimulatingFs| {
             let mut bytes = vec![0; usize::try_from(size).map_err(|_| errno(libc::EINVAL))?];
             let count = core.read(ino.0, offset, &mut bytes)?;
             bytes.truncate(count);
             Ok(bytes)
         };
-        self.dispatch(
-            request,
-            OperationProfile::for_read(u64::from(size)),
-            work,
-            |read| match read {
+        self.run_with_faults(request, DiskOpDescriptor::for_read(u64::from(size)), work, |read| {
+            match read {
                 Ok(bytes) => reply.data(&bytes),
                 Err(error) => reply.error(error.into()),
-            },
-        );
+            }
+        });
     }
 
     fn write(
@@ -390,13 +392,13 @@ impl Filesystem for FuseHandler {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let work = move |core: &mut CrashableFs| core.allocate(ino.0, offset, length, mode);
+        let work = move |core: &mut CrashSimulatingFs| core.allocate(ino.0, offset, length, mode);
         let grows = mode & libc::FALLOC_FL_PUNCH_HOLE == 0;
-        let op = OperationProfile {
+        let op = DiskOpDescriptor {
             io_bytes: 0,
-            ..OperationProfile::for_write(if grows { length } else { 0 }, grows)
+            ..DiskOpDescriptor::for_write(if grows { length } else { 0 }, grows)
         };
-        self.dispatch(request, op, work, |done| reply_empty(reply, done));
+        self.run_with_faults(request, op, work, |done| reply_empty(reply, done));
     }
 
     fn release(
@@ -490,7 +492,7 @@ impl Filesystem for FuseHandler {
             let files = self
                 .run_without_faults(|core| core.backing_statvfs())
                 .map_or((0, 0), |stats| (stats.f_files, stats.f_ffree));
-            let block = u32::try_from(BLOCK_BYTES).expect("4096");
+            let block = u32::try_from(BLOCK_BYTES).expect("the block size fits in u32");
             return reply.statfs(all, free, free, files.0, files.1, block, 255, block);
         }
         let is_full = faults.full;

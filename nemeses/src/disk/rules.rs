@@ -25,7 +25,7 @@ pub enum DurabilityRules {
     Ext4Ordered,
 }
 
-/// How the power goes.
+/// The effect of a power loss on data that is not yet durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Cut")]
@@ -33,7 +33,7 @@ pub enum PowerCut {
     /// Everything that is not durable is lost.
     #[default]
     Clean,
-    /// A part of it survives, drawn from this seed among what the rules allow: torn and reordered
-    /// writes.
+    /// Torn and reordered writes: some unsynced data survives, selected by this seed from the
+    /// outcomes that the durability rules allow.
     Torn(u64),
 }

@@ -29,7 +29,7 @@ impl BackingStore {
         Ok(BackingStore { objects: objects.to_owned(), mirror: mirror.to_owned() })
     }
 
-    pub(super) fn mirror(&self) -> &Path {
+    pub(super) fn mirror_dir(&self) -> &Path {
         &self.mirror
     }
 
@@ -45,8 +45,9 @@ impl BackingStore {
         fs::remove_file(self.object_path(ino))
     }
 
-    /// Registers a file that already exists in the mirror as the contents of `ino`.
-    pub(super) fn adopt(&self, ino: Ino, path: &Path) -> io::Result<()> {
+    /// Makes the existing file at `path` in the mirror directory the contents of `ino`, by
+    /// hard-linking it.
+    pub(super) fn register_existing_file(&self, ino: Ino, path: &Path) -> io::Result<()> {
         fs::hard_link(self.mirror.join(path), self.object_path(ino))
     }
 
@@ -80,7 +81,7 @@ impl BackingStore {
         fs::rename(self.mirror.join(from), self.mirror.join(to))
     }
 
-    pub(super) fn clear_mirror(&self) -> io::Result<()> {
+    pub(super) fn empty_mirror_dir(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.mirror)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {

@@ -24,7 +24,8 @@ impl SurvivalRng {
         self.torn.as_mut().is_some_and(|(rng, survival_rate)| rng.random_bool(*survival_rate))
     }
 
-    /// Returns a random subset of the bit mask `bits`: the sectors that survive.
+    /// Chooses which sectors of a page survive a power cut. `bits` has one bit for each candidate
+    /// sector, and the result keeps a random subset of them.
     pub(super) fn surviving_bits(&mut self, bits: u8) -> u8 {
         (0..8)
             .filter(|bit| bits & 1 << bit != 0 && self.survives())

@@ -28,14 +28,15 @@ struct DirtyPage {
     old: Option<Box<[u8]>>,
     /// Bit mask of the sectors that were written.
     written: u8,
-    /// End of the written data in each sector, as an offset in the page. If the sector survives,
-    /// the file reaches at least that far.
+    /// For each sector, the offset in the page at which its written data ends. If the sector
+    /// survives a power cut, the file must be long enough to include that data.
     ends: [u64; 8],
-    /// Sequence number of the first unsynced write; `last` is that of the latest.
-    first: u64,
-    last: u64,
-    /// Whether a failed fsync marked the page clean, so that reads see it but it never becomes
-    /// durable.
+    /// Sequence number of the first unsynced write to this page.
+    first_write: u64,
+    /// Sequence number of the latest write to this page.
+    last_write: u64,
+    /// Whether a failed fsync marked the page clean without writing it. Reads still see the new
+    /// contents, but they never become durable.
     dropped: bool,
 }
 
@@ -45,7 +46,7 @@ pub(super) struct FileUndoLog {
     durable_length: u64,
     /// The file's minimum length since the last sync; data beyond it was truncated.
     lowest_length: u64,
-    /// The length set by the last resize, ignoring later appends.
+    /// The file length that the last resize set. Appends after that resize are not included.
     resized_length: u64,
     /// Sequence numbers of the first and last unsynced resize.
     resized: Option<(u64, u64)>,
@@ -54,13 +55,15 @@ pub(super) struct FileUndoLog {
     pub(super) since: Instant,
 }
 
-/// Constraints that the journal's surviving entries place on a file's state after a power cut.
+/// Constraints on which of a file's unsynced changes may survive a power cut. They keep the file
+/// consistent with the part of the file system's journal that survived.
 pub(super) struct CrashConstraints {
     /// Whether the file's resizes survive; `None` to decide at random.
     pub(super) keeps_resizes: Option<bool>,
-    /// Writes with a lower sequence number always survive.
+    /// Writes whose sequence number is below this value always survive the power cut.
     pub(super) durable_before: u64,
-    /// Sequence number of the first lost entry of an ordered journal; blocks added later are lost.
+    /// Sequence number at which the surviving part of an ordered journal ends. Blocks that were
+    /// added to the file from then on are lost in the power cut.
     pub(super) journal_end: u64,
     pub(super) rules: DurabilityRules,
 }
@@ -85,18 +88,18 @@ impl FileUndoLog {
         }
     }
 
-    /// Returns the length of the prefix that is certain to survive a power cut.
+    /// Returns the number of bytes that the file is sure to have after a power cut.
     pub(super) fn durable_length(&self) -> u64 {
         self.durable_length.min(self.lowest_length)
     }
 
     /// Returns whether a power cut would leave this byte range unchanged.
-    pub(super) fn is_clean(&self, offset: u64, count: u64) -> bool {
+    pub(super) fn is_range_durable(&self, offset: u64, count: u64) -> bool {
         let pages = offset / PAGE_BYTES..(offset + count).div_ceil(PAGE_BYTES);
         offset + count <= self.durable_length() && self.pages.range(pages).next().is_none()
     }
 
-    /// Returns the total size of the saved previous contents.
+    /// Returns the memory, in bytes, that the saved old contents of pages take up.
     pub(super) fn undo_bytes(&self) -> usize {
         self.pages.values().filter_map(|page| page.old.as_ref()).map(|old| old.len()).sum()
     }
@@ -107,13 +110,13 @@ impl FileUndoLog {
     }
 
     /// Returns the sequence numbers of the first and last unsynced resize.
-    pub(super) fn resize_sequences(&self) -> Option<(u64, u64)> {
+    pub(super) fn unsynced_resize_range(&self) -> Option<(u64, u64)> {
         self.resized
     }
 
     /// Returns whether the file's size has unsynced changes, which `fdatasync` must commit too.
-    pub(super) fn has_unsynced_length(&self, length: u64) -> bool {
-        self.resized.is_some() || length != self.durable_length
+    pub(super) fn has_unsynced_size_change(&self, current_length: u64) -> bool {
+        self.resized.is_some() || current_length != self.durable_length
     }
 
     /// Records a write before it is applied, and returns how many bytes of undo data it saved.
@@ -127,19 +130,20 @@ impl FileUndoLog {
         let end = offset + count;
         let mut saved = 0;
         for number in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
-            saved += self.save_page(file, number)?;
-            let page = self.pages.get_mut(&number).expect("it was just saved");
+            saved += self.save_old_page_contents(file, number)?;
+            let page = self.pages.get_mut(&number).expect("the page was just saved");
             let start = number * PAGE_BYTES;
             let (from, to) = (offset.max(start) - start, end.min(start + PAGE_BYTES) - start);
             if page.written == 0 {
-                page.first = sequence;
+                page.first_write = sequence;
             }
-            page.written |= mask(from / SECTOR_BYTES, to.div_ceil(SECTOR_BYTES));
+            page.written |= bit_range_mask(from / SECTOR_BYTES, to.div_ceil(SECTOR_BYTES));
             for sector in from / SECTOR_BYTES..to.div_ceil(SECTOR_BYTES) {
-                let end = &mut page.ends[usize::try_from(sector).expect("one of eight")];
+                let end =
+                    &mut page.ends[usize::try_from(sector).expect("a page has eight sectors")];
                 *end = (*end).max(to.min((sector + 1) * SECTOR_BYTES));
             }
-            page.last = sequence;
+            page.last_write = sequence;
             page.dropped = false;
         }
         Ok(saved)
@@ -155,11 +159,11 @@ impl FileUndoLog {
     ) -> io::Result<()> {
         if to < from {
             for number in to / PAGE_BYTES..from.min(self.durable_length).div_ceil(PAGE_BYTES) {
-                self.save_page(file, number)?;
+                self.save_old_page_contents(file, number)?;
             }
             for (number, page) in self.pages.range_mut(to / PAGE_BYTES..) {
                 let first_gone = to.saturating_sub(number * PAGE_BYTES).div_ceil(SECTOR_BYTES);
-                page.written &= !mask(first_gone.min(8), 8);
+                page.written &= !bit_range_mask(first_gone.min(8), 8);
                 let left = to.saturating_sub(number * PAGE_BYTES);
                 page.ends.iter_mut().for_each(|end| *end = (*end).min(left));
             }
@@ -171,18 +175,18 @@ impl FileUndoLog {
         Ok(())
     }
 
-    fn save_page(&mut self, file: &File, number: u64) -> io::Result<usize> {
-        if self.pages.contains_key(&number) {
+    fn save_old_page_contents(&mut self, file: &File, page_number: u64) -> io::Result<usize> {
+        if self.pages.contains_key(&page_number) {
             return Ok(0);
         }
-        let start = number * PAGE_BYTES;
+        let start = page_number * PAGE_BYTES;
         let mut old = None;
         let mut saved = 0;
         if start < self.durable_length {
             let mut bytes = vec![
                 0;
                 usize::try_from(PAGE_BYTES.min(self.durable_length - start))
-                    .expect("at most a page")
+                    .expect("the length is at most one page")
             ];
             file.read_exact_at(&mut bytes, start)?;
             if bytes.iter().any(|&byte| byte != 0) {
@@ -190,27 +194,35 @@ impl FileUndoLog {
                 old = Some(bytes.into_boxed_slice());
             }
         }
-        let page =
-            DirtyPage { old, written: 0, ends: [0; 8], first: u64::MAX, last: 0, dropped: false };
-        self.pages.insert(number, page);
+        let page = DirtyPage {
+            old,
+            written: 0,
+            ends: [0; 8],
+            first_write: u64::MAX,
+            last_write: 0,
+            dropped: false,
+        };
+        self.pages.insert(page_number, page);
         Ok(saved)
     }
 
-    /// Applies a successful fsync. Returns the pages that an earlier failed fsync dropped, which
-    /// stay unsynced, or `None` if there are none.
-    pub(super) fn commit(mut self, length: u64) -> Option<FileUndoLog> {
+    /// Updates the log after a successful fsync. Returns `None` if the whole file is now durable.
+    ///
+    /// Pages that an earlier failed fsync marked clean are not written, so the returned log keeps
+    /// those.
+    pub(super) fn apply_successful_fsync(mut self, file_length: u64) -> Option<FileUndoLog> {
         let lowest = self.lowest_length;
         self.pages.retain(|_, page| page.dropped && page.written != 0);
         for (number, page) in &mut self.pages {
-            page.truncate_old(lowest.saturating_sub(number * PAGE_BYTES));
+            page.zero_old_contents_after(lowest.saturating_sub(number * PAGE_BYTES));
         }
-        self.set_durable_length(length);
+        self.set_durable_length(file_length);
         (!self.pages.is_empty()).then_some(self)
     }
 
     /// Applies a failed fsync: marks every dirty page clean without writing it (Rebello et al.,
     /// USENIX ATC 2020). Returns `false` if no page was dirty.
-    pub(super) fn drop_pages(&mut self) -> bool {
+    pub(super) fn apply_failed_fsync(&mut self) -> bool {
         let mut any = false;
         for page in self.pages.values_mut().filter(|page| page.written != 0 && !page.dropped) {
             page.dropped = true;
@@ -219,15 +231,19 @@ impl FileUndoLog {
         any
     }
 
-    /// Evicts the dropped pages in this range and returns their offsets and on-disk contents. A
-    /// read that reaches the disk means that the page cache no longer has them.
-    pub(super) fn evict_dropped(
+    /// Simulates the eviction from the page cache of pages that a failed fsync marked clean without
+    /// writing them. Returns the offset and old on-disk contents of each such page in the range;
+    /// reads see those from now on.
+    ///
+    /// Call this when a read reaches the disk, since that shows that the kernel no longer caches
+    /// the range.
+    pub(super) fn evict_pages_lost_by_failed_fsync(
         &mut self,
         offset: u64,
-        count: u64,
-        length: u64,
+        n_bytes: u64,
+        file_length: u64,
     ) -> Vec<(u64, Vec<u8>)> {
-        let range = offset / PAGE_BYTES..(offset + count).div_ceil(PAGE_BYTES);
+        let range = offset / PAGE_BYTES..(offset + n_bytes).div_ceil(PAGE_BYTES);
         let dropped: Vec<u64> = self
             .pages
             .range(range)
@@ -238,22 +254,25 @@ impl FileUndoLog {
         for number in dropped {
             let Some(page) = self.pages.remove(&number) else { continue };
             let start = number * PAGE_BYTES;
-            let count = length.saturating_sub(start).min(PAGE_BYTES);
+            let n_bytes = file_length.saturating_sub(start).min(PAGE_BYTES);
             // Data that was truncated in the meantime reads as zeros.
-            let mut bytes = page.old_bytes(0, count);
-            let kept = usize::try_from(self.lowest_length.saturating_sub(start).min(count))
-                .expect("within a page");
+            let mut bytes = page.old_bytes(0, n_bytes);
+            let kept = usize::try_from(self.lowest_length.saturating_sub(start).min(n_bytes))
+                .expect("the offset or length is at most one page");
             bytes[kept..].fill(0);
             on_disk.push((start, bytes));
         }
         on_disk
     }
 
-    /// Applies a journal commit caused by another file: resizes and the writes before
-    /// `durable_before` become durable. Returns `None` if nothing unsynced remains.
-    pub(super) fn commit_journal(
+    /// Updates the log after the file system's journal was committed by an fsync of another file.
+    /// Returns `None` if the whole file is now durable.
+    ///
+    /// The commit makes this file's resizes durable, and also its writes whose sequence number is
+    /// below `durable_before`.
+    pub(super) fn apply_journal_commit(
         mut self,
-        length: u64,
+        file_length: u64,
         durable_before: u64,
     ) -> Option<FileUndoLog> {
         let mut durable = self.durable_length;
@@ -261,18 +280,18 @@ impl FileUndoLog {
             durable = self.resized_length;
             let lowest = self.lowest_length;
             for (number, page) in &mut self.pages {
-                page.truncate_old(lowest.saturating_sub(number * PAGE_BYTES));
+                page.zero_old_contents_after(lowest.saturating_sub(number * PAGE_BYTES));
             }
         }
         self.pages.retain(|number, page| {
-            let on_disk = page.written == 0 || (page.first < durable_before && !page.dropped);
+            let on_disk = page.written == 0 || (page.first_write < durable_before && !page.dropped);
             if on_disk && page.written != 0 {
-                durable = durable.max(number * PAGE_BYTES + page.written_end(page.written));
+                durable = durable.max(number * PAGE_BYTES + page.end_of_written_data(page.written));
             }
             !on_disk
         });
-        self.set_durable_length(durable.min(length));
-        (!self.pages.is_empty() || self.durable_length != length).then_some(self)
+        self.set_durable_length(durable.min(file_length));
+        (!self.pages.is_empty() || self.durable_length != file_length).then_some(self)
     }
 
     fn set_durable_length(&mut self, length: u64) {
@@ -282,18 +301,19 @@ impl FileUndoLog {
         self.resized = None;
     }
 
-    /// Returns the sequence number of the last write to any page first written before
-    /// `durable_before`.
-    pub(super) fn last_write_of_pages_before(&self, durable_before: u64) -> Option<u64> {
+    /// Returns the sequence number of the latest write that reaches the disk if all writes before
+    /// `durable_before` do. It can be higher than `durable_before`, because pages are written
+    /// whole.
+    pub(super) fn last_write_flushed_with_older_writes(&self, durable_before: u64) -> Option<u64> {
         let pages = self
             .pages
             .values()
-            .filter(|page| page.first < durable_before && !page.dropped && page.written != 0);
-        pages.map(|page| page.last).max()
+            .filter(|page| page.first_write < durable_before && !page.dropped && page.written != 0);
+        pages.map(|page| page.last_write).max()
     }
 
     /// Computes the effect of a power cut on the file, whose current size is `length`.
-    pub(super) fn compute_rollback(
+    pub(super) fn compute_power_cut_rollback(
         &self,
         length: u64,
         constraints: &CrashConstraints,
@@ -309,9 +329,10 @@ impl FileUndoLog {
         for (&number, page) in &self.pages {
             let (kept, lengthens) =
                 self.sample_surviving_sectors(number, page, base, constraints, rng);
-            page.restore_lost_sectors(number, kept, self.lowest_length, &mut patch);
+            page.undo_lost_writes(number, kept, self.lowest_length, &mut patch);
             if lengthens && kept != 0 {
-                patch.length = patch.length.max(number * PAGE_BYTES + page.written_end(kept));
+                patch.length =
+                    patch.length.max(number * PAGE_BYTES + page.end_of_written_data(kept));
             }
         }
         // The new length may reach the disk before the data, leaving zeros at the end of the file.
@@ -325,31 +346,35 @@ impl FileUndoLog {
         patch
     }
 
-    /// Chooses which of a page's written sectors survive, and whether they may extend the file.
+    /// Chooses which of a page's written sectors survive a power cut. Returns their bit mask, and
+    /// whether they may extend the file beyond `base_length`.
     fn sample_surviving_sectors(
         &self,
-        number: u64,
+        page_number: u64,
         page: &DirtyPage,
-        base: u64,
+        base_length: u64,
         constraints: &CrashConstraints,
         rng: &mut SurvivalRng,
     ) -> (u8, bool) {
         if page.dropped {
             return (0, false);
         }
-        if page.first < constraints.durable_before {
+        if page.first_write < constraints.durable_before {
             return (page.written, true);
         }
         let inside = page.written
-            & mask(0, base.saturating_sub(number * PAGE_BYTES).div_ceil(SECTOR_BYTES).min(8));
-        let stays_inside =
-            page.written == inside && number * PAGE_BYTES + page.written_end(page.written) <= base;
+            & bit_range_mask(
+                0,
+                base_length.saturating_sub(page_number * PAGE_BYTES).div_ceil(SECTOR_BYTES).min(8),
+            );
+        let stays_inside = page.written == inside
+            && page_number * PAGE_BYTES + page.end_of_written_data(page.written) <= base_length;
         if constraints.rules == DurabilityRules::PosixStrict || stays_inside {
             return (rng.surviving_bits(page.written), true);
         }
         // A newly allocated block appears atomically with its journal entry; only existing data can
         // be torn.
-        if page.last < constraints.journal_end && rng.survives() {
+        if page.last_write < constraints.journal_end && rng.survives() {
             (page.written, true)
         } else {
             (rng.surviving_bits(inside), false)
@@ -382,7 +407,7 @@ impl FileUndoLog {
                 journal_end: 0,
                 rules: DurabilityRules::PosixStrict,
             };
-            self.compute_rollback(
+            self.compute_power_cut_rollback(
                 current.len() as u64,
                 &constraints,
                 &mut SurvivalRng::new(super::rules::PowerCut::Clean),
@@ -390,32 +415,34 @@ impl FileUndoLog {
         };
         let mut bytes = current.to_vec();
         for (offset, old) in patch.writes {
-            let start = usize::try_from(offset).expect("it fits into memory");
+            let start = usize::try_from(offset).expect("the file fits in memory");
             let end = start + old.len();
             bytes.resize(bytes.len().max(end), 0);
             bytes[start..end].copy_from_slice(&old);
         }
-        bytes.resize(usize::try_from(patch.length).expect("it fits into memory"), 0);
+        bytes.resize(usize::try_from(patch.length).expect("the file fits in memory"), 0);
         bytes
     }
 }
 
 impl DirtyPage {
-    /// Returns the end of the data written to `sectors`, as an offset in the page; 0 if there is
-    /// none.
-    fn written_end(&self, sectors: u8) -> u64 {
+    /// Returns the offset in the page at which the data written to the sectors in `sector_mask`
+    /// ends; 0 if there is none.
+    fn end_of_written_data(&self, sector_mask: u8) -> u64 {
         (0..8)
-            .filter(|sector| sectors & 1 << sector != 0)
+            .filter(|sector| sector_mask & 1 << sector != 0)
             .map(|sector| self.ends[sector])
             .max()
             .unwrap_or(0)
     }
 
-    /// Returns `count` bytes of the previous contents from sector `from`, padded with zeros.
-    fn old_bytes(&self, from: u64, count: u64) -> Vec<u8> {
+    /// Returns `count` bytes of the page's last durable contents, starting at `first_sector`.
+    /// Missing bytes are zeros.
+    fn old_bytes(&self, first_sector: u64, count: u64) -> Vec<u8> {
         let (start, count) = (
-            usize::try_from(from * SECTOR_BYTES).expect("within a page"),
-            usize::try_from(count).expect("within a page"),
+            usize::try_from(first_sector * SECTOR_BYTES)
+                .expect("the offset or length is at most one page"),
+            usize::try_from(count).expect("the offset or length is at most one page"),
         );
         let old = self.old.as_deref().unwrap_or_default().get(start..).unwrap_or_default();
         let mut bytes = old[..old.len().min(count)].to_vec();
@@ -423,23 +450,34 @@ impl DirtyPage {
         bytes
     }
 
-    /// Zeroes the saved previous contents from offset `keep` on.
-    fn truncate_old(&mut self, keep: u64) {
+    /// Zeroes the page's saved old contents after the first `kept_len` bytes, to reflect a
+    /// truncation of the file.
+    fn zero_old_contents_after(&mut self, kept_len: u64) {
         if let Some(old) = &mut self.old
-            && keep < old.len() as u64
+            && kept_len < old.len() as u64
         {
-            let keep = usize::try_from(keep).expect("within a page");
-            old[keep..].fill(0);
+            let kept_len =
+                usize::try_from(kept_len).expect("the offset or length is at most one page");
+            old[kept_len..].fill(0);
         }
     }
 
-    /// Adds writes to `patch` that restore the written sectors that are not in the mask `kept`.
-    fn restore_lost_sectors(&self, number: u64, kept: u8, lowest: u64, patch: &mut RollbackPatch) {
-        for sector in (0..8).filter(|sector| self.written & !kept & 1 << sector != 0) {
-            let start = number * PAGE_BYTES + sector * SECTOR_BYTES;
+    /// Extends `patch` so that it restores the old contents of the sectors whose writes a power cut
+    /// lost. Those are the written sectors that are not in `surviving_mask`.
+    ///
+    /// Bytes past `lowest_length` become zeros, because the file was truncated to that length.
+    fn undo_lost_writes(
+        &self,
+        page_number: u64,
+        surviving_mask: u8,
+        lowest_length: u64,
+        patch: &mut RollbackPatch,
+    ) {
+        for sector in (0..8).filter(|sector| self.written & !surviving_mask & 1 << sector != 0) {
+            let start = page_number * PAGE_BYTES + sector * SECTOR_BYTES;
             let mut bytes = self.old_bytes(sector, SECTOR_BYTES);
-            let n_valid = usize::try_from(lowest.saturating_sub(start).min(SECTOR_BYTES))
-                .expect("within a sector");
+            let n_valid = usize::try_from(lowest_length.saturating_sub(start).min(SECTOR_BYTES))
+                .expect("the length is at most one sector");
             bytes[n_valid..].fill(0);
             patch.writes.push((start, bytes));
             patch.sectors_lost += 1;
@@ -448,7 +486,8 @@ impl DirtyPage {
 }
 
 /// Returns a byte in which the bits `from..to` are set.
-fn mask(from: u64, to: u64) -> u8 {
-    let ones = |n: u64| u8::try_from((1u16 << n.min(8)) - 1).expect("at most eight ones");
+fn bit_range_mask(from: u64, to: u64) -> u8 {
+    let ones =
+        |n: u64| u8::try_from((1u16 << n.min(8)) - 1).expect("the mask has at most eight bits");
     ones(to) & !ones(from)
 }

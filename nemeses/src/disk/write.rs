@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use fuser::{INodeNo, ReplyWrite, Request};
 
-use super::core::{CrashableFs, MisdirectedWrite};
-use super::dispatch::{FuseHandler, OperationProfile};
+use super::core::{CrashSimulatingFs, WriteToMisdirect};
+use super::dispatch::{DiskOpDescriptor, FuseHandler};
 use super::gate::FileAction;
 use super::names::ROOT;
 use super::probe::FILE as PROBE_FILE;
@@ -17,7 +17,8 @@ pub(super) struct WriteRequest<'a> {
     pub(super) ino: INodeNo,
     pub(super) offset: u64,
     pub(super) data: &'a [u8],
-    /// The flags of the open file, with those of this call, such as `RWF_DSYNC`.
+    /// The file's open flags, combined with any flags of this particular write, such as
+    /// `RWF_DSYNC`.
     pub(super) open_flags: i32,
     /// Whether this is page-cache write-back, for example of mapped memory.
     pub(super) is_write_back: bool,
@@ -33,7 +34,8 @@ impl FuseHandler {
     ) {
         let WriteRequest { ino, offset, data, open_flags, is_write_back } = *write;
         let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
-        let write = move |core: &mut CrashableFs, data: &[u8]| core.write(ino.0, offset, data);
+        let write =
+            move |core: &mut CrashSimulatingFs, data: &[u8]| core.write(ino.0, offset, data);
         let is_from_node = self.is_write_from_node(request.pid(), ino, is_write_back);
         let answer =
             self.sync_before_reply(open_flags, ino, is_from_node, move |written| match written {
@@ -42,7 +44,7 @@ impl FuseHandler {
             });
         // Write-back carries data that the node wrote earlier, so a kill cannot prevent it.
         let act = (!is_write_back)
-            .then(|| self.gated_action(request, FileAction::Write, (ino, None)))
+            .then(|| self.action_if_pausable(request, FileAction::Write, (ino, None)))
             .flatten();
         let fault_state = self.shared.active_faults();
         if fault_state.is_none() && act.is_none() {
@@ -54,15 +56,15 @@ impl FuseHandler {
         let grows = fault_state.full
             && self.run_without_faults(|core| Ok(core.inode(ino.0)?.length < end)).unwrap_or(true);
         let data = data.to_vec();
-        let misdirect_seed = self.shared.misdirection_seed(&fault_state, is_from_node);
+        let misdirect_seed = self.shared.decide_write_misdirection(&fault_state, is_from_node);
         let shared = Arc::clone(&self.shared);
-        let work = move |core: &mut CrashableFs| {
+        let work = move |core: &mut CrashSimulatingFs| {
             let bytes = data.as_slice();
             match misdirect_seed {
                 Some(seed)
-                    if shared.misdirect(
+                    if shared.write_to_wrong_location(
                         core,
-                        &MisdirectedWrite { ino: ino.0, offset, bytes },
+                        &WriteToMisdirect { ino: ino.0, offset, bytes },
                         seed,
                         is_from_node,
                     )? =>
@@ -72,17 +74,18 @@ impl FuseHandler {
                 _ => write(core, bytes),
             }
         };
-        self.dispatch_gated(
+        self.run_pausable_with_faults(
             act,
             is_from_node,
-            OperationProfile::for_write(u64::from(count), grows),
+            DiskOpDescriptor::for_write(u64::from(count), grows),
             work,
             answer,
         );
     }
 
-    /// Wraps the reply callback so that a write with `O_DSYNC`, `O_SYNC` or `RWF_DSYNC` is synced
-    /// before the reply. Like any sync, this one can be stalled, fail or be hit by a power loss.
+    /// Returns a callback that syncs the file before it calls `reply`, if the write has `O_DSYNC`,
+    /// `O_SYNC` or `RWF_DSYNC`. Disk faults affect this sync like any other: it can stall, fail or
+    /// be hit by a power cut.
     fn sync_before_reply<A: FnOnce(io::Result<()>) + Send + 'static>(
         &self,
         flags: i32,
@@ -95,15 +98,16 @@ impl FuseHandler {
         move |written| match shared.filter(|_| written.is_ok()) {
             Some(shared) => {
                 let own = Arc::clone(&shared);
-                let job = move || reply(own.sync(age, ino.0, only_data, is_from_node));
+                let job = move || reply(own.fsync(age, ino.0, only_data, is_from_node));
                 shared.schedule_sync(is_from_node, Some(ino.0), Box::new(job));
             }
             None => reply(written),
         }
     }
 
-    /// Returns whether the write comes from the node rather than a probe. Most kernels send
-    /// write-back of mapped memory without a pid, so write-back is attributed by its inode.
+    /// Returns whether the write comes from the node, rather than from the harness probing the
+    /// disk. Most kernels send write-back of mapped memory without a pid, so write-back is
+    /// attributed by its inode.
     fn is_write_from_node(&self, pid: u32, ino: INodeNo, is_write_back: bool) -> bool {
         if !is_write_back {
             return pid != 0;
@@ -126,7 +130,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (objects, mirror) = (dir.path().join("objects"), dir.path().join("mirror"));
         let disk = SimulatedDisk::open(&objects, &mirror, DurabilityRules::Ext4Ordered).unwrap();
-        let requests = FuseHandler::new(disk.shared(), WriteCaching::Through);
+        let requests = FuseHandler::new(disk.shared_state(), WriteCaching::Through);
         let [log, probe] = ["log", PROBE_FILE].map(|name| {
             INodeNo(
                 requests

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::link_quality::{BurstLoss, CERTAIN_PPM, LinkQuality};
 
 const TOLERANCE_STD_DEVS: f64 = 5.0;
-/// Minimum number of datagrams in a flow that measures a probability. A low probability needs a
-/// longer flow, so that about sixty datagrams are affected.
+/// Minimum number of datagrams sent to measure a probability, such as a link's loss rate. More are
+/// sent for a low probability, so that about sixty of them are affected.
 const FLOW_LENGTH_MIN: u32 = 1000;
 const FLOW_LENGTH_MAX: u32 = 10_000;
 const EXPECTED_HITS: u32 = 60;
@@ -19,7 +19,7 @@ const EXPECTED_HITS: u32 = 60;
 /// A measured value and the inclusive range in which it is expected to lie.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MeasurementBound {
+pub struct BoundedMeasurement {
     /// Name of the measured quantity, with its unit.
     pub what: String,
     /// The measured value.
@@ -31,13 +31,13 @@ pub struct MeasurementBound {
     pub most: Option<u64>,
 }
 
-impl MeasurementBound {
+impl BoundedMeasurement {
     pub(crate) fn new(
         quantity: &str,
         measured: u64,
         (least, most): (u64, Option<u64>),
-    ) -> MeasurementBound {
-        MeasurementBound { what: quantity.into(), seen: measured, least, most }
+    ) -> BoundedMeasurement {
+        BoundedMeasurement { what: quantity.into(), seen: measured, least, most }
     }
 
     /// Returns whether the measured value lies within the expected range.
@@ -47,9 +47,12 @@ impl MeasurementBound {
     }
 }
 
-/// Returns the number of datagrams needed to measure all given probabilities, or 0 if all are 0.
-/// Each entry is a probability in ppm and its variance factor.
-pub(super) fn required_flow_length(probabilities: &[(u32, f64)]) -> u32 {
+/// Returns how many datagrams to send in order to measure a link's fault probabilities, such as its
+/// loss rate; 0 if they are all 0.
+///
+/// Each entry is a probability in parts per million, and the factor by which bursts increase its
+/// variance.
+pub(super) fn required_datagram_count(probabilities: &[(u32, f64)]) -> u32 {
     let nonzero = probabilities.iter().filter(|(share_ppm, _)| *share_ppm > 0);
     let lengths = nonzero.map(|(share_ppm, variance)| {
         f64::from(EXPECTED_HITS) * variance * f64::from(CERTAIN_PPM) / f64::from(*share_ppm)
@@ -84,9 +87,11 @@ pub(super) fn burst_variance_factor(burst: Option<BurstLoss>) -> f64 {
     ((2.0 - transition_sum) / transition_sum.max(f64::EPSILON)).max(1.0)
 }
 
-/// Returns the expected range of the median one-way latency, in microseconds. A heal must remove at
-/// least half of the delay it should. An injection has no upper bound, because a slow machine adds
-/// delay of its own.
+/// Returns the range, in microseconds, in which a link's median one-way latency must lie after its
+/// settings change from `before` to `after`.
+///
+/// If the delay was reduced, at least half of the reduction must show. Otherwise there is no upper
+/// bound, because a slow machine adds delay of its own.
 pub(super) fn latency_range(before: &LinkQuality, after: &LinkQuality) -> (u64, Option<u64>) {
     let spread = 3 * after.jitter_us;
     let least = after.delay_us.saturating_sub(spread);
@@ -97,7 +102,8 @@ pub(super) fn latency_range(before: &LinkQuality, after: &LinkQuality) -> (u64, 
     (least, most.filter(|_| !has_unpredictable_delay(after)))
 }
 
-/// Returns whether a rate limit, flap or stall can drop or delay packets by an unknown amount.
+/// Returns whether the link is rate-limited, goes up and down, or stalls. Each of these drops or
+/// delays packets by an unknown amount.
 pub(super) fn has_unpredictable_delay(quality: &LinkQuality) -> bool {
     quality.rate.is_some() || quality.flap.is_some() || quality.stall.is_some()
 }
@@ -114,13 +120,13 @@ mod tests {
     #[test]
     fn loss_range_does_not_overlap_no_loss_range() {
         for share in [10_000, 20_000, 100_000, 500_000, 990_000] {
-            let n = required_flow_length(&[(share, 1.0), (0, 9.0)]);
+            let n = required_datagram_count(&[(share, 1.0), (0, 9.0)]);
             let (least, _) = binomial_range(n, share, 1.0);
             let (_, none) = binomial_range(n, 0, 1.0);
             assert!(n >= 1000 && least > none.unwrap(), "{share}: {n}, {least}");
         }
-        assert_eq!(required_flow_length(&[(0, 1.0)]), 0);
-        let n = required_flow_length(&[(100_000, 9.0)]);
+        assert_eq!(required_datagram_count(&[(0, 1.0)]), 0);
+        let n = required_datagram_count(&[(100_000, 9.0)]);
         assert!(binomial_range(n, 100_000, 9.0).0 > binomial_range(n, 0, 1.0).1.unwrap(), "{n}");
     }
 
@@ -144,8 +150,8 @@ mod tests {
 
     #[test]
     fn bounds_are_inclusive() {
-        let holds = |seen| MeasurementBound::new("x", seen, (2, Some(4))).holds();
+        let holds = |seen| BoundedMeasurement::new("x", seen, (2, Some(4))).holds();
         assert_eq!([1, 2, 4, 5].map(holds), [false, true, true, false]);
-        assert!(MeasurementBound::new("x", u64::MAX, (2, None)).holds());
+        assert!(BoundedMeasurement::new("x", u64::MAX, (2, None)).holds());
     }
 }

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A TCP connection from a link's sender to its receiver. The prober owns both sockets.
 #[derive(Debug)]
-pub struct ResetProbe {
+pub struct TcpResetProbe {
     streams: [TcpStream; 2],
     address: SocketAddrV4,
     listener: TcpListener,
@@ -25,10 +25,10 @@ pub struct ResetProbe {
 #[derive(Debug)]
 pub enum ConnectOutcome {
     /// The connection is established.
-    Open(ResetProbe),
+    Open(TcpResetProbe),
     /// The connection was refused or reset.
     Refused,
-    /// The attempt timed out, or failed for a reason other than a refusal.
+    /// The connection attempt timed out, or failed with an error other than a refusal or a reset.
     Late,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn find_endpoint<'a>(endpoints: &'a [TargetNode], id: &str) -> Result
     found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
 }
 
-impl ResetProbe {
+impl TcpResetProbe {
     /// Tries to open a TCP connection over the link `pair`.
     ///
     /// # Errors
@@ -49,9 +49,9 @@ impl ResetProbe {
         let listener = netns::in_namespace(netns::open(&to.namespace)?, || {
             TcpListener::bind((to.address, 0))
         })?;
-        let listener = listener.map_err(Error::system(what("listen")))?;
+        let listener = listener.map_err(Error::wrap_os_error(what("listen")))?;
         let SocketAddr::V4(address) =
-            listener.local_addr().map_err(Error::system(what("listen")))?
+            listener.local_addr().map_err(Error::wrap_os_error(what("listen")))?
         else {
             return Err(Error::Unusable(what("no IPv4 address")));
         };
@@ -62,16 +62,16 @@ impl ResetProbe {
         };
         // The client is connected, so the connection is in the accept queue, or will be once a lost
         // final ACK is retransmitted.
-        listener.set_nonblocking(true).map_err(Error::system(what("listen")))?;
+        listener.set_nonblocking(true).map_err(Error::wrap_os_error(what("listen")))?;
         let deadline = AdaptiveDeadline::new(CONNECT_TIMEOUT);
         while !deadline.is_over() {
             if let Ok((server, _)) = listener.accept() {
                 let endpoints = [client, server];
                 for end in &endpoints {
                     end.set_read_timeout(Some(POLL_INTERVAL))
-                        .map_err(Error::system(what("set a timeout")))?;
+                        .map_err(Error::wrap_os_error(what("set a timeout")))?;
                 }
-                return Ok(ConnectOutcome::Open(ResetProbe {
+                return Ok(ConnectOutcome::Open(TcpResetProbe {
                     streams: endpoints,
                     address,
                     listener,
@@ -108,12 +108,12 @@ impl ResetProbe {
     ///
     /// # Errors
     /// If the namespace cannot be entered.
-    pub fn is_refused(
+    pub fn is_new_connection_refused(
         &self,
         endpoints: &[TargetNode],
-        pair: &DirectedLink,
+        link: &DirectedLink,
     ) -> Result<Option<bool>> {
-        let from = find_endpoint(endpoints, &pair.from)?;
+        let from = find_endpoint(endpoints, &link.from)?;
         let outcome = netns::in_namespace(netns::open(&from.namespace)?, || {
             TcpStream::connect_timeout(&self.address.into(), CONNECT_TIMEOUT)
         })?;
@@ -171,7 +171,7 @@ fn can_deliver(from: &mut TcpStream, to: &mut TcpStream, timeout: Duration) -> b
     false
 }
 
-impl Drop for ResetProbe {
+impl Drop for TcpResetProbe {
     fn drop(&mut self) {
         for end in &self.streams {
             // An error only means that the connection is already closed.

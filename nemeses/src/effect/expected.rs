@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use super::bound::{
-    MeasurementBound, binomial_range, burst_variance_factor, has_random_loss,
-    has_unpredictable_delay, latency_range, required_flow_length,
+    BoundedMeasurement, binomial_range, burst_variance_factor, has_random_loss,
+    has_unpredictable_delay, latency_range, required_datagram_count,
 };
 use super::measurement::FlowMeasurement;
-use super::prober::QualityChange;
+use super::prober::LinkQualityChange;
 use crate::link_quality::{GateSchedule, LinkQuality};
 
 /// Size of the smallest probe datagram, as an IP packet.
@@ -25,13 +25,16 @@ pub(super) const DEFAULT_SPACING: Duration = Duration::from_micros(100);
 pub(super) const ARRIVAL_GRACE: Duration = Duration::from_millis(50);
 
 /// Returns whether the change adds jitter that stands out from the noise of a busy machine.
-pub(super) fn adds_measurable_jitter(QualityChange { before, now }: &QualityChange) -> bool {
+pub(super) fn adds_measurable_jitter(
+    LinkQualityChange { before, now }: &LinkQualityChange,
+) -> bool {
     now.jitter_us.max(JITTER_US_MIN) > before.jitter_us.max(JITTER_US_MIN)
         && !now.cut
         && !has_unpredictable_delay(now)
 }
 
-/// Parameters of the flow of small datagrams needed to verify a change.
+/// Parameters for probing a link with small UDP datagrams: how many to send, how far apart, and how
+/// long to wait.
 pub(super) struct SmallPacketProbe {
     pub(super) n: u32,
     pub(super) spacing: Duration,
@@ -39,8 +42,8 @@ pub(super) struct SmallPacketProbe {
 }
 
 impl SmallPacketProbe {
-    pub(super) fn from_change(change: &QualityChange) -> Option<SmallPacketProbe> {
-        let QualityChange { before, now } = change;
+    pub(super) fn from_change(change: &LinkQualityChange) -> Option<SmallPacketProbe> {
+        let LinkQualityChange { before, now } = change;
         let changed = fault_probabilities(before)
             .into_iter()
             .zip(fault_probabilities(now))
@@ -49,8 +52,11 @@ impl SmallPacketProbe {
         // The jitter probe also measures latency.
         let needs_short_flow = (before.delay_us != now.delay_us && !adds_measurable_jitter(change))
             || before.cut != now.cut;
-        let n =
-            required_flow_length(&shares).max(if needs_short_flow { SHORT_FLOW_LENGTH } else { 0 });
+        let n = required_datagram_count(&shares).max(if needs_short_flow {
+            SHORT_FLOW_LENGTH
+        } else {
+            0
+        });
         let reorder_spacing = now.reorder.map(|reorder| Duration::from_micros(reorder.by_us / 4));
         // Send at half the rate limit, because other traffic shares the link.
         let rate_spacing = now.rate.map(|rate| {
@@ -63,14 +69,14 @@ impl SmallPacketProbe {
     }
 
     pub(super) fn compute_bounds(
-        change: &QualityChange,
+        change: &LinkQualityChange,
         measured: &FlowMeasurement,
-    ) -> Vec<MeasurementBound> {
-        let QualityChange { before, now } = change;
+    ) -> Vec<BoundedMeasurement> {
+        let LinkQualityChange { before, now } = change;
         let n = measured.n_sent();
         if now.cut || before.cut {
             let expected = if now.cut { (0, Some(0)) } else { (1, None) };
-            return vec![MeasurementBound::new(
+            return vec![BoundedMeasurement::new(
                 "datagrams that arrived",
                 measured.n_arrived().into(),
                 expected,
@@ -79,7 +85,11 @@ impl SmallPacketProbe {
         let mut bounds = Vec::new();
         let mut add = |what: &str, measured: u64, changed: bool, expected| {
             bounds.extend(changed.then(|| {
-                MeasurementBound::new(&format!("{what}, out of {n} datagrams"), measured, expected)
+                BoundedMeasurement::new(
+                    &format!("{what}, out of {n} datagrams"),
+                    measured,
+                    expected,
+                )
             }));
         };
         let [loss, duplicate, corrupt, reorder] = fault_probabilities(now);
@@ -120,7 +130,8 @@ impl SmallPacketProbe {
     }
 }
 
-/// Parameters and expected result of the flow that probes a flap or stall.
+/// How to detect that a link periodically drops packets (a flap) or holds them back (a stall): how
+/// long to send datagrams, and what outage to expect.
 pub(super) struct OutageProbe {
     /// Whether packets sent during the outage are dropped rather than delayed.
     pub(super) drops_packets: bool,
@@ -130,7 +141,7 @@ pub(super) struct OutageProbe {
 }
 
 impl OutageProbe {
-    pub(super) fn from_change(change: &QualityChange) -> Option<OutageProbe> {
+    pub(super) fn from_change(change: &LinkQualityChange) -> Option<OutageProbe> {
         let changed = |of: fn(&LinkQuality) -> Option<GateSchedule>| {
             let (before, now) = (of(&change.before), of(&change.now));
             (before != now).then_some((before, now))
@@ -165,8 +176,9 @@ impl OutageProbe {
     }
 }
 
-/// Returns the expected range of the throughput of a flood, in kbit/s.
-pub(super) fn throughput_range(change: &QualityChange) -> (u64, Option<u64>) {
+/// Returns the throughput expected when the link is flooded, as `(minimum, maximum if any)` in
+/// kbit/s.
+pub(super) fn throughput_range(change: &LinkQualityChange) -> (u64, Option<u64>) {
     match (change.now.rate, change.before.rate) {
         // Allow 20% more: a slow machine timestamps the first arrival late.
         (Some(now), _) => (1, Some(now.kbit_per_s + now.kbit_per_s / 5)),
@@ -174,8 +186,9 @@ pub(super) fn throughput_range(change: &QualityChange) -> (u64, Option<u64>) {
     }
 }
 
-/// Returns the probabilities (ppm) of loss, duplication, corruption and reordering, each with its
-/// variance factor.
+/// Returns the probabilities of loss, duplication, corruption and reordering, in parts per million.
+/// Each comes with the factor by which bursts raise its variance, which is 1 for independent
+/// events.
 fn fault_probabilities(quality: &LinkQuality) -> [(u32, f64); 4] {
     [
         (quality.mean_loss_ppm(), burst_variance_factor(quality.burst)),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 /// One datagram that arrived intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,8 @@ impl FlowMeasurement {
     /// Returns the number of distinct datagrams that arrived intact.
     #[must_use]
     pub fn n_arrived(&self) -> u32 {
-        self.arrivals.iter().map(|arrival| arrival.number).gather::<BTreeSet<_>>().len() as u32
+        self.arrivals.iter().map(|arrival| arrival.number).collect_btree::<BTreeSet<_>>().len()
+            as u32
     }
 
     /// Returns the number of datagrams that never arrived. Each corrupted arrival accounts for one
@@ -94,23 +95,23 @@ impl FlowMeasurement {
     /// also delimit gaps.
     #[must_use]
     pub fn longest_silence_us(&self) -> u64 {
-        self.arrival_gaps_ns().map(|(from, to)| to - from).max().unwrap_or(0) / 1000
+        self.intervals_between_arrivals_ns().map(|(from, to)| to - from).max().unwrap_or(0) / 1000
     }
 
     /// Returns the longest arrival gap caused by the link, in microseconds. The sender's longest
     /// pause within each gap is subtracted, because a stalled host sends nothing.
-    pub(super) fn longest_link_gap_us(&self) -> u64 {
+    pub(super) fn longest_gap_caused_by_link_us(&self) -> u64 {
         let of_link = |(from, to): (u64, u64)| {
             let first = self.sent_ns.partition_point(|sent| *sent <= from).saturating_sub(1);
             let pauses = self.sent_ns[first..].windows(2).take_while(|sent| sent[0] < to);
             let within = pauses.map(|sent| sent[1].min(to).saturating_sub(sent[0].max(from)));
             to - from - within.max().unwrap_or(0)
         };
-        self.arrival_gaps_ns().map(of_link).max().unwrap_or(0) / 1000
+        self.intervals_between_arrivals_ns().map(of_link).max().unwrap_or(0) / 1000
     }
 
     /// Returns the start and end time of each gap between arrivals.
-    fn arrival_gaps_ns(&self) -> impl Iterator<Item = (u64, u64)> {
+    fn intervals_between_arrivals_ns(&self) -> impl Iterator<Item = (u64, u64)> {
         let flow = self.sent_ns.first().zip(self.sent_ns.last());
         flow.into_iter().flat_map(|(first, last)| {
             let moments = self.arrivals.iter().map(|arrival| arrival.arrived_ns).chain([*last]);
@@ -126,7 +127,8 @@ impl FlowMeasurement {
     /// the first one's send time to the last one's.
     #[must_use]
     pub fn longest_loss_us(&self) -> u64 {
-        let arrived: BTreeSet<u32> = self.arrivals.iter().map(|arrival| arrival.number).gather();
+        let arrived: BTreeSet<u32> =
+            self.arrivals.iter().map(|arrival| arrival.number).collect_btree();
         let (mut first_lost, mut longest) = (None, 0);
         for (number, sent_ns) in (0..).zip(&self.sent_ns) {
             if arrived.contains(&number) {
@@ -141,11 +143,11 @@ impl FlowMeasurement {
     /// Returns the IP-level throughput after the first arrival, ignoring duplicates, or `None` if
     /// fewer than three datagrams arrived.
     #[must_use]
-    pub fn kbit_per_s(&self, bytes: usize) -> Option<u64> {
+    pub fn kbit_per_s(&self, datagram_bytes: usize) -> Option<u64> {
         let (first, last) = (self.arrivals.first()?, self.arrivals.last()?);
         let span_ns = last.arrived_ns.saturating_sub(first.arrived_ns).max(1);
         let n = u64::from(self.n_arrived());
-        let bits = (n - 1) * bytes as u64 * 8;
+        let bits = (n - 1) * datagram_bytes as u64 * 8;
         (n >= 3).then(|| (u128::from(bits) * 1_000_000 / u128::from(span_ns)) as u64)
     }
 }
@@ -209,10 +211,10 @@ mod tests {
         let sent = [0, 10, 460, 470, 480, 490];
         // The second datagram is in flight when the host stalls.
         let well = flow(sent, [1, 460, 461, 471, 481, 491]);
-        assert_eq!((well.longest_silence_us(), well.longest_link_gap_us()), (459, 9));
+        assert_eq!((well.longest_silence_us(), well.longest_gap_caused_by_link_us()), (459, 9));
         let held = flow(sent, [1, 11, 461, 620, 620, 620]);
-        assert_eq!(held.longest_link_gap_us(), 149);
-        assert_eq!(FlowMeasurement::default().longest_link_gap_us(), 0);
+        assert_eq!(held.longest_gap_caused_by_link_us(), 149);
+        assert_eq!(FlowMeasurement::default().longest_gap_caused_by_link_us(), 0);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::measurement::{DatagramArrival, FlowMeasurement};
 use crate::deadline::AdaptiveDeadline;
 use crate::link_quality::DirectedLink;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::{Error, Result, TargetNode, netns};
 
 /// Size of the probe header: magic, nonce, sequence number, sender index, receiver index.
@@ -29,14 +29,14 @@ const POLL_TIMEOUT_MAX: Duration = Duration::from_millis(10);
 
 /// Parameters of the stream of probe datagrams sent over each link.
 #[derive(Clone, Copy, Debug)]
-pub struct ProbeFlow {
-    /// Number of datagrams.
+pub struct ProbeFlowConfig {
+    /// Number of datagrams to send over each link.
     pub n: u32,
     /// Size of each datagram as an IP packet; at least 52.
     pub bytes: usize,
     /// Interval between consecutive datagrams.
     pub spacing: Duration,
-    /// Time to wait for missing datagrams after the last send.
+    /// How long to keep waiting for missing datagrams after the last one is sent.
     pub patience: Duration,
 }
 
@@ -56,7 +56,7 @@ struct MeterEndpoint {
 }
 
 /// The measurement in progress on one link.
-struct ActiveFlow {
+struct LinkMeasurementState {
     pair: DirectedLink,
     from: usize,
     to: usize,
@@ -80,7 +80,7 @@ impl LinkMeter {
     pub fn measure(
         &mut self,
         links: impl IntoIterator<Item = DirectedLink>,
-        flow: ProbeFlow,
+        flow: ProbeFlowConfig,
     ) -> Result<BTreeMap<DirectedLink, FlowMeasurement>> {
         self.nonce += 1;
         self.longest_stall = Duration::ZERO;
@@ -111,20 +111,21 @@ impl LinkMeter {
         while !deadline.is_over() && flows.iter().any(|link| link.measurement.n_lost() > 0) {
             self.receive(&mut flows, start, Instant::now() + deadline.remaining(), flow)?;
         }
-        Ok(flows.into_iter().map(|link| (link.pair, link.measurement)).gather())
+        Ok(flows.into_iter().map(|link| (link.pair, link.measurement)).collect_btree())
     }
 
-    /// Returns the longest host stall during the last flow; a stall inflates measured latencies.
+    /// Returns the longest time for which the host machine paused this process during the last
+    /// measurement. Such a pause inflates the measured latencies.
     pub(super) fn longest_stall(&self) -> Duration {
         self.longest_stall
     }
 
-    fn start_flow(&self, pair: DirectedLink) -> Result<ActiveFlow> {
+    fn start_flow(&self, pair: DirectedLink) -> Result<LinkMeasurementState> {
         let index_of = |id: &String| {
             let found = self.endpoints.iter().position(|end| end.id == *id);
             found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
         };
-        Ok(ActiveFlow {
+        Ok(LinkMeasurementState {
             from: index_of(&pair.from)?,
             to: index_of(&pair.to)?,
             pair,
@@ -133,25 +134,30 @@ impl LinkMeter {
     }
 
     /// Builds a datagram whose whole content is deterministic, so that a bit flip is detected.
-    fn build_datagram(&self, link: &ActiveFlow, number: u32, flow: ProbeFlow) -> Vec<u8> {
-        let length = flow.bytes.saturating_sub(IP_AND_UDP_BYTES).max(HEADER_BYTES);
+    fn build_datagram(
+        &self,
+        link: &LinkMeasurementState,
+        sequence_number: u32,
+        config: ProbeFlowConfig,
+    ) -> Vec<u8> {
+        let length = config.bytes.saturating_sub(IP_AND_UDP_BYTES).max(HEADER_BYTES);
         let mut datagram = Vec::with_capacity(length);
         datagram.extend_from_slice(&MAGIC);
         datagram.extend_from_slice(&self.nonce.to_be_bytes());
-        datagram.extend_from_slice(&number.to_be_bytes());
+        datagram.extend_from_slice(&sequence_number.to_be_bytes());
         datagram.extend_from_slice(&(link.from as u16).to_be_bytes());
         datagram.extend_from_slice(&(link.to as u16).to_be_bytes());
-        datagram.resize(length, number as u8);
+        datagram.resize(length, sequence_number as u8);
         datagram
     }
 
     /// Waits for datagrams, at most until `until`, and records those that arrive.
     fn receive(
         &mut self,
-        flows: &mut [ActiveFlow],
+        flows: &mut [LinkMeasurementState],
         start: Instant,
         until: Instant,
-        flow: ProbeFlow,
+        flow: ProbeFlowConfig,
     ) -> Result<()> {
         let now = Instant::now();
         let left = until.saturating_duration_since(now).min(POLL_TIMEOUT_MAX);
@@ -164,14 +170,19 @@ impl LinkMeter {
             self.endpoints.iter().map(|end| PollFd::new(&end.socket, PollFlags::IN)).collect();
         match poll(&mut polled, Some(&left)) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(Error::system("wait for datagrams")(error)),
+            Err(error) => return Err(Error::wrap_os_error("wait for datagrams")(error)),
         }
         self.longest_stall = self.longest_stall.max(due.elapsed());
         self.drain_sockets(flows, start, flow);
         Ok(())
     }
 
-    fn drain_sockets(&self, flows: &mut [ActiveFlow], start: Instant, flow: ProbeFlow) {
+    fn drain_sockets(
+        &self,
+        flows: &mut [LinkMeasurementState],
+        start: Instant,
+        flow: ProbeFlowConfig,
+    ) {
         let mut datagram = [0; 1 << 16];
         for (to, end) in self.endpoints.iter().enumerate() {
             while let Ok((length, SocketAddr::V4(sender))) = end.socket.recv_from(&mut datagram) {
@@ -189,10 +200,10 @@ impl LinkMeter {
     /// are ignored.
     fn record_datagram(
         &self,
-        link: &mut ActiveFlow,
+        link: &mut LinkMeasurementState,
         datagram: &[u8],
         arrived_ns: u64,
-        flow: ProbeFlow,
+        flow: ProbeFlowConfig,
     ) {
         let field = |range: std::ops::Range<usize>| datagram.get(range);
         let earlier = field(0..8) == Some(&MAGIC[..])
@@ -229,8 +240,8 @@ impl MeterEndpoint {
         };
         let namespace = netns::open(&target.namespace)?;
         let opened = netns::in_namespace(namespace, open)?;
-        let (socket, bound) =
-            opened.map_err(Error::system(format!("open a probe socket at `{}`", target.id)))?;
+        let (socket, bound) = opened
+            .map_err(Error::wrap_os_error(format!("open a probe socket at `{}`", target.id)))?;
         Ok(MeterEndpoint {
             id: target.id.clone(),
             address: SocketAddrV4::new(address, bound.port()),
@@ -254,7 +265,7 @@ mod tests {
         LinkMeter { endpoints: vec![end("n1"), end("n2")], nonce: 0, longest_stall: Duration::ZERO }
     }
 
-    const FLOW: ProbeFlow = ProbeFlow {
+    const FLOW: ProbeFlowConfig = ProbeFlowConfig {
         n: 50,
         bytes: 100,
         spacing: Duration::from_micros(50),

@@ -3,7 +3,7 @@
 //! - [`LinkProber`]: chooses the measurements for a change of links and builds the report
 //! - `bound`: statistical bounds on the measured values
 //! - [`LinkMeter`], [`FlowMeasurement`]: UDP probe flows and their results
-//! - [`ResetProbe`]: a TCP connection that detects resets
+//! - [`TcpResetProbe`]: a TCP connection that detects resets
 //! - `ports`: UDP probes of blocked ports
 
 mod bound;
@@ -15,16 +15,17 @@ mod parallel;
 mod ports;
 mod prober;
 
-pub use bound::MeasurementBound;
-pub use connections::{ConnectOutcome, ResetProbe};
+pub use bound::BoundedMeasurement;
+pub use connections::{ConnectOutcome, TcpResetProbe};
 pub use measurement::{DatagramArrival, FlowMeasurement};
-pub use meter::{LinkMeter, ProbeFlow};
-pub use prober::{EffectReport, LinkProber, PreparedConnections, QualityChange};
+pub use meter::{LinkMeter, ProbeFlowConfig};
+pub use prober::{ConnectionsAwaitingReset, LinkEffectReport, LinkProber, LinkQualityChange};
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    ConnectOutcome as Opening, DatagramArrival as Arrival, FlowMeasurement as Seen,
-    LinkMeter as Meter, MeasurementBound as Bound, PreparedConnections as Prepared,
-    ProbeFlow as Flow, QualityChange as Turn, ResetProbe as Connection,
+    BoundedMeasurement as Bound, ConnectOutcome as Opening, ConnectionsAwaitingReset as Prepared,
+    DatagramArrival as Arrival, FlowMeasurement as Seen, LinkEffectReport as EffectReport,
+    LinkMeter as Meter, LinkQualityChange as Turn, ProbeFlowConfig as Flow,
+    TcpResetProbe as Connection,
 };

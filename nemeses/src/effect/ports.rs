@@ -27,7 +27,7 @@ pub(super) fn is_port_reachable(
         netns::in_namespace(netns::open(&at.namespace)?, || UdpSocket::bind((address, port)))
     };
     let any = |at: &TargetNode| {
-        bind(at, 0)?.map_err(Error::system(format!("open a socket to probe link {pair}")))
+        bind(at, 0)?.map_err(Error::wrap_os_error(format!("open a socket to probe link {pair}")))
     };
     let (sender, receiver) = match (bind(to, port)?, bind(from, port)?) {
         (Ok(receiver), _) => (any(from)?, receiver),
@@ -35,9 +35,9 @@ pub(super) fn is_port_reachable(
         (Err(_), Err(_)) => return Ok(None),
     };
     let fail = || format!("probe port {port} of link {pair}");
-    let address = receiver.local_addr().map_err(Error::system(fail()))?;
+    let address = receiver.local_addr().map_err(Error::wrap_os_error(fail()))?;
     let wait = (timeout / TRIES as u32).max(Duration::from_millis(1));
-    receiver.set_read_timeout(Some(wait)).map_err(Error::system(fail()))?;
+    receiver.set_read_timeout(Some(wait)).map_err(Error::wrap_os_error(fail()))?;
     for _ in 0..TRIES {
         // A failed send counts as a lost datagram.
         let _ = sender.send_to(b"squall", address);

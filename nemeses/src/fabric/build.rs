@@ -20,7 +20,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use super::LeafRouter;
 use crate::link_quality::{CLIENTS, DirectedLink};
 use crate::netlink::NetlinkSocket;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::topology::Topology;
 use crate::topology::subnets::{AddressPlan, Cidr};
 use crate::{Error, Result, netns};
@@ -45,7 +45,7 @@ pub struct FabricLayout {
     pub leaves: Vec<LeafRouter>,
     /// The namespaces of the spine routers, in order.
     pub spines: Vec<OwnedFd>,
-    /// The nodes in rack order, followed by the clients.
+    /// The network's endpoints: the nodes, rack by rack, and then the clients.
     pub ends: Vec<FabricEndpoint>,
     /// The address reserved for a load balancer at the border router.
     pub balancer: Ipv4Addr,
@@ -67,10 +67,11 @@ const ROUTER_SYSCTLS: [(&str, &str); 4] = [
 pub fn make_router() -> Result<()> {
     for (name, value) in ROUTER_SYSCTLS {
         let path = format!("/proc/sys/net/ipv4/{name}");
-        std::fs::write(&path, value).map_err(Error::system(format!("write {value} to {path}")))?;
+        std::fs::write(&path, value)
+            .map_err(Error::wrap_os_error(format!("write {value} to {path}")))?;
     }
     let mut netlink = NetlinkSocket::open()?;
-    let loopback = netlink.index("lo")?;
+    let loopback = netlink.interface_index("lo")?;
     netlink.set_link(loopback, true)
 }
 
@@ -103,9 +104,10 @@ pub fn build(topology: &Topology) -> Result<FabricLayout> {
             nodes,
         };
         layout.ends.extend(netns::in_namespace(&namespace, || builder.build(&layout.spines))??);
-        layout
-            .leaves
-            .push(LeafRouter { namespace, ends: nodes.iter().cloned().gather::<BTreeSet<_>>() });
+        layout.leaves.push(LeafRouter {
+            namespace,
+            ends: nodes.iter().cloned().collect_btree::<BTreeSet<_>>(),
+        });
     }
     Ok(layout)
 }
@@ -147,11 +149,11 @@ impl LeafBuilder<'_> {
         for (number, (namespace, spine)) in (1..).zip(spines.iter().zip(&self.plan.spines)) {
             let (up, down) = (format!("up{number}"), format!("down{}", self.leaf_index + 1));
             netlink.add_veth(&up, &down, namespace.as_fd())?;
-            let index = netlink.index(&up)?;
+            let index = netlink.interface_index(&up)?;
             netlink.add_address(index, gateway, 32)?;
             netns::in_namespace(namespace, || -> Result<()> {
                 let mut netlink = NetlinkSocket::open()?;
-                let index = netlink.index(&down)?;
+                let index = netlink.interface_index(&down)?;
                 netlink.set_link(index, true)?;
                 netlink.add_address(index, *spine, 32)?;
                 netlink.add_route((self.subnet.network(), self.subnet.prefix_len()), gateway, index)
@@ -161,8 +163,9 @@ impl LeafBuilder<'_> {
         Ok(uplinks)
     }
 
-    /// Adds a route to each endpoint on another leaf. All local endpoints share these routes, so
-    /// the first one determines the spine.
+    /// Adds a route, through a spine, to each endpoint on another leaf. All nodes of this leaf
+    /// share its routing table, so the spine is the one that the topology assigns to its first
+    /// node.
     fn add_remote_routes(&self, netlink: &mut NetlinkSocket, uplinks: &[u32]) -> Result<()> {
         let Some(local) = self.nodes.first() else { return Ok(()) };
         for (id, address) in &self.plan.ends {

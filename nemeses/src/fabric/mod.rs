@@ -18,7 +18,9 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use crate::link_control::{AddressCuts, AppliedLinks, BackEnd, LinkController, Shaping};
+use crate::link_control::{
+    BackEnd, BlockedAddressPairs, LinkChangeSummary, LinkController, ShapingMechanism,
+};
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use crate::network::{Network, NetworkKind};
 use crate::{Error, Result};
@@ -30,7 +32,7 @@ pub use self::build::{FabricEndpoint, FabricLayout, build, make_router};
 pub struct LeafRouter {
     /// The router's network namespace.
     pub namespace: OwnedFd,
-    /// IDs of the endpoints attached to this router.
+    /// IDs of the endpoints (nodes, or the clients) attached to this router.
     pub ends: BTreeSet<String>,
 }
 
@@ -42,12 +44,12 @@ pub struct Fabric {
     /// Source address of client traffic forwarded by the load balancer, if there is one.
     balancer: Option<Ipv4Addr>,
     /// The cuts last applied to each leaf, kept for rollback.
-    applied: Mutex<Vec<AddressCuts>>,
+    applied: Mutex<Vec<BlockedAddressPairs>>,
 }
 
 impl Fabric {
-    /// Sets up link control on every leaf, using the best back end that works on the first.
-    /// `addresses` maps each endpoint ID to its address.
+    /// Prepares every leaf router for cutting links. The back end is the best one that works on the
+    /// first router. `addresses` maps each endpoint ID to its address.
     ///
     /// # Errors
     /// If no back end works.
@@ -62,12 +64,22 @@ impl Fabric {
         let first = leaves.next().ok_or_else(|| {
             Error::Unusable("a leaf-spine network needs at least one leaf router".into())
         })?;
-        let links = LinkController::open_for(n_endpoints, &first.namespace, None, program_dirs)?;
+        let links = LinkController::open_for_cluster_size(
+            n_endpoints,
+            &first.namespace,
+            None,
+            program_dirs,
+        )?;
         let choice = Some(links.back_end());
         let rest: Vec<LeafRouter> = leaves.collect();
         // Opening a leaf spawns programs, so open the remaining leaves in parallel.
         let open = |leaf: &LeafRouter| {
-            LinkController::open_for(n_endpoints, &leaf.namespace, choice, program_dirs)
+            LinkController::open_for_cluster_size(
+                n_endpoints,
+                &leaf.namespace,
+                choice,
+                program_dirs,
+            )
         };
         let others =
             parallel_map(&rest, open).into_iter().collect::<Result<Vec<LinkController>>>()?;
@@ -75,23 +87,25 @@ impl Fabric {
         let leaves: Vec<_> =
             std::iter::once((links, first.ends)).chain(others.into_iter().zip(ends)).collect();
         Ok(Fabric {
-            applied: Mutex::new(vec![AddressCuts::new(); leaves.len()]),
+            applied: Mutex::new(vec![BlockedAddressPairs::new(); leaves.len()]),
             leaves,
             addresses,
             balancer: None,
         })
     }
 
-    /// Makes cuts of client links also apply to traffic from the load balancer at `address`.
+    /// Registers the load balancer's address, so that cutting a node off from the clients also cuts
+    /// it off from the load balancer.
     #[must_use]
-    pub fn with_balancer(self, address: Ipv4Addr) -> Fabric {
-        Fabric { balancer: Some(address), ..self }
+    pub fn with_balancer(self, balancer_address: Ipv4Addr) -> Fabric {
+        Fabric { balancer: Some(balancer_address), ..self }
     }
 
-    /// Returns the preferred back ends that do not work on this host, each with the reason.
+    /// Returns the back ends for cutting links that were tried first but do not work on this host,
+    /// each with the reason.
     #[must_use]
-    pub fn refused(&self) -> &[(BackEnd, String)] {
-        self.leaves[0].0.refused()
+    pub fn unavailable_back_ends(&self) -> &[(BackEnd, String)] {
+        self.leaves[0].0.unavailable_back_ends()
     }
 
     fn address(&self, id: &str) -> Result<Ipv4Addr> {
@@ -103,8 +117,8 @@ impl Fabric {
     fn cuts_by_leaf(
         &self,
         links: &BTreeMap<DirectedLink, LinkQuality>,
-    ) -> Result<Vec<AddressCuts>> {
-        let mut cuts = vec![AddressCuts::new(); self.leaves.len()];
+    ) -> Result<Vec<BlockedAddressPairs>> {
+        let mut cuts = vec![BlockedAddressPairs::new(); self.leaves.len()];
         for pair in links.iter().filter(|(_, quality)| quality.cut).map(|(pair, _)| pair) {
             let leaf = self.leaves.iter().position(|(_, ends)| ends.contains(&pair.to));
             let leaf = leaf.ok_or_else(|| {
@@ -118,7 +132,7 @@ impl Fabric {
     }
 
     /// Applies the cuts to all leaves in parallel and returns each leaf's result.
-    fn apply_all(&self, cuts: &[AddressCuts]) -> Vec<Result<AppliedLinks>> {
+    fn apply_all(&self, cuts: &[BlockedAddressPairs]) -> Vec<Result<LinkChangeSummary>> {
         parallel_map(self.leaves.iter().zip(cuts), |((links, _), cuts)| links.apply(cuts))
     }
 }
@@ -149,7 +163,7 @@ impl Network for Fabric {
         self.leaves[0].0.back_end()
     }
 
-    fn shaping(&self) -> Option<Shaping> {
+    fn shaping(&self) -> Option<ShapingMechanism> {
         None
     }
 
@@ -162,7 +176,7 @@ impl Network for Fabric {
         })
     }
 
-    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks> {
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkChangeSummary> {
         if let Some(why) = links.iter().find_map(|(pair, quality)| self.refuses(pair, quality)) {
             return Err(Error::Unusable(why));
         }
@@ -176,7 +190,7 @@ impl Network for Fabric {
         }
         let n_cuts = links.values().filter(|quality| quality.cut).count();
         *applied = cuts;
-        Ok(AppliedLinks {
+        Ok(LinkChangeSummary {
             back_end: self.back_end(),
             shaping: None,
             n_cuts,
@@ -200,7 +214,7 @@ impl Network for Fabric {
         };
         let mut dropped: BTreeMap<DirectedLink, u64> = BTreeMap::new();
         for (links, _) in &self.leaves {
-            for ((from, to), packets) in links.installed_cuts()? {
+            for ((from, to), packets) in links.list_cut_links()? {
                 if let (Some(from), Some(to), Some(packets)) = (name(from), name(to), packets) {
                     *dropped.entry(DirectedLink::new(from, to)).or_default() += packets;
                 }

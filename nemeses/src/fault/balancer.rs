@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::behaviour::{FaultBehaviour, FaultContext, hits_no_target};
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::balancer::BalancerFaultState;
-use crate::target::{SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const LB_FLUSH: FaultInfo = FaultInfo {
@@ -27,7 +27,7 @@ pub(super) const LB_PORTS: FaultInfo = FaultInfo {
     needs: &[],
     nodes_min: 1,
     mechanism: FaultMechanism::Balancer,
-    draw: |_| Fault::LbPorts(LbPortsFault {}),
+    draw: |_| Fault::LbPorts(PortExhaustionFault {}),
 };
 
 /// Flushes the load balancer's conntrack table once.
@@ -40,7 +40,7 @@ pub struct LbFlushFault {}
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "LbPorts")]
-pub struct LbPortsFault {}
+pub struct PortExhaustionFault {}
 
 fn resolve_balancer_fault(balancer: BalancerFaultState) -> ResolvedFault {
     ResolvedFault {
@@ -50,12 +50,12 @@ fn resolve_balancer_fault(balancer: BalancerFaultState) -> ResolvedFault {
     }
 }
 
-/// Skips the fault if clients can reach no node, because it is verified with connections through
-/// the balancer.
-fn require_reachable_node(context: &FaultContext<'_>) -> Result<(), SkipReason> {
-    match context.now.is_reached_by_clients(context.nodes) {
+/// Returns a reason to skip the fault if clients cannot reach any node. Verifying the fault needs
+/// connections through the load balancer.
+fn require_reachable_node(context: &FaultContext<'_>) -> Result<(), FaultSkipReason> {
+    match context.now.can_clients_reach_any(context.nodes) {
         true => Ok(()),
-        false => Err(SkipReason(
+        false => Err(FaultSkipReason(
             "other faults have cut all nodes off from the clients, so this fault cannot be \
              verified"
                 .into(),
@@ -70,10 +70,10 @@ impl FaultBehaviour for LbFlushFault {
 
     hits_no_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         require_reachable_node(context)?;
         if context.now.balancer.no_ports {
-            return Err(SkipReason(
+            return Err(FaultSkipReason(
                 "another fault has exhausted the load balancer's ports, so this fault cannot be \
                  verified"
                     .into(),
@@ -86,17 +86,17 @@ impl FaultBehaviour for LbFlushFault {
     }
 }
 
-impl FaultBehaviour for LbPortsFault {
+impl FaultBehaviour for PortExhaustionFault {
     fn info(&self) -> &'static FaultInfo {
         &LB_PORTS
     }
 
     hits_no_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         require_reachable_node(context)?;
         if context.now.balancer.no_ports {
-            return Err(SkipReason(
+            return Err(FaultSkipReason(
                 "another fault has already exhausted the load balancer's ports".into(),
             ));
         }
@@ -109,7 +109,7 @@ impl FaultBehaviour for LbPortsFault {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{LbFlushFault as LbFlush, LbPortsFault as LbPorts};
+pub use self::{LbFlushFault as LbFlush, PortExhaustionFault as LbPorts};
 
 #[cfg(test)]
 mod tests {
@@ -122,7 +122,7 @@ mod tests {
     fn resolve(
         fault: &dyn FaultBehaviour,
         links: &[DirectedLink],
-    ) -> Result<ResolvedFault, SkipReason> {
+    ) -> Result<ResolvedFault, FaultSkipReason> {
         let nodes = ["n1", "n2"].map(String::from);
         let links = links.iter().map(|pair| (pair.clone(), LinkQuality::cut()));
         let now = DesiredState { links: BTreeMap::from_iter(links), ..DesiredState::default() };
@@ -139,7 +139,7 @@ mod tests {
     fn is_skipped_only_if_clients_reach_no_node() {
         let (to_first, from_second) =
             (DirectedLink::new(CLIENTS, "n1"), DirectedLink::new("n2", CLIENTS));
-        for fault in [&LbFlushFault {} as &dyn FaultBehaviour, &LbPortsFault {}] {
+        for fault in [&LbFlushFault {} as &dyn FaultBehaviour, &PortExhaustionFault {}] {
             assert!(resolve(fault, &[]).is_ok());
             assert!(resolve(fault, std::slice::from_ref(&to_first)).is_ok());
             assert!(resolve(fault, &[to_first.clone(), DirectedLink::new("n1", "n2")]).is_ok());

@@ -6,38 +6,48 @@ use super::{DutyCycle, FaultInfo, ResolvedFault};
 use crate::capability::Capability;
 use crate::disk::DiskFaultState;
 use crate::link_quality::LinkQuality;
-use crate::target::{ObservedRoles, SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, ObservedRoles, TargetChoice};
 use crate::topology::Topology;
 use crate::world::DesiredState;
 
-/// The roles that the harness must look up before a fault can be resolved.
+/// What the harness must find out about the running cluster before it can choose a fault's targets,
+/// such as which node is the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RoleQuery {
-    /// Whether the current leader is needed.
+pub struct NodeRoleQuery {
+    /// Whether to look up the current leader.
     pub leader: bool,
-    /// Whether the current election candidates are needed.
+    /// Whether to look up the nodes that are currently candidates in an election.
     pub candidate: bool,
-    /// Whether the length of each node's log is needed.
+    /// Whether to look up the length of each node's replicated log.
     pub logs: bool,
     /// Index of the key whose replicas are needed, modulo the number of keys in use.
     pub key_pick: Option<u32>,
-    /// Whether the node that emitted the fault's trigger event is needed.
+    /// Whether to look up the node that triggered the fault. This applies to faults that are
+    /// injected in response to an event on a node.
     pub source: bool,
 }
 
-impl RoleQuery {
+impl NodeRoleQuery {
     /// A query for the leader only.
-    pub const LEADER: RoleQuery =
-        RoleQuery { leader: true, candidate: false, logs: false, key_pick: None, source: false };
+    pub const LEADER: NodeRoleQuery = NodeRoleQuery {
+        leader: true,
+        candidate: false,
+        logs: false,
+        key_pick: None,
+        source: false,
+    };
 
-    /// Returns a query for only the coordinator and replicas of the key that `key_pick` selects.
+    /// Returns a query for only the coordinator and replicas of one key. `key_index` is taken
+    /// modulo the number of keys in use.
     #[must_use]
-    pub fn for_key(key_pick: u32) -> RoleQuery {
-        RoleQuery { key_pick: Some(key_pick), ..RoleQuery::default() }
+    pub fn for_key(key_index: u32) -> NodeRoleQuery {
+        NodeRoleQuery { key_pick: Some(key_index), ..NodeRoleQuery::default() }
     }
 
-    /// Returns the capabilities needed to answer this query. A key needs only its replicas, because
-    /// in some systems any node can coordinate.
+    /// Returns the capabilities that the system under test needs in order to answer this query.
+    ///
+    /// A query about a key needs only [`Capability::Replicas`]. The system does not have to name
+    /// the key's coordinator, because in some systems any node can coordinate.
     #[must_use]
     pub fn required_capabilities(&self) -> Vec<Capability> {
         let queried = [
@@ -55,14 +65,15 @@ impl RoleQuery {
 pub struct ClusterLayout<'a> {
     /// Names of all nodes.
     pub nodes: &'a [String],
-    /// Spare nodes, disjoint from `nodes`. When resolving a fault, only the available ones, with
-    /// those that never ran first.
+    /// The spare nodes, none of which is in `nodes`. When a fault is being resolved, this lists
+    /// only the available ones, starting with those that never ran.
     pub spares: &'a [String],
     /// The nodes' racks, zones and regions, if configured.
     pub topology: Option<&'a Topology>,
 }
 
-/// The features of a deployment that determine which fault kinds are possible.
+/// The optional parts of a deployment that some fault kinds require: a topology, a load balancer
+/// and spare nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeploymentFeatures<'a> {
     /// The nodes' racks, zones and regions, if configured.
@@ -85,7 +96,7 @@ impl<'a> From<&'a Vec<String>> for ClusterLayout<'a> {
     }
 }
 
-/// The cluster state against which a fault is resolved.
+/// The current state of the cluster, from which a fault chooses its target nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultContext<'a> {
     /// The initial nodes and the spare nodes that have joined.
@@ -94,7 +105,8 @@ pub struct FaultContext<'a> {
     pub spares: &'a [String],
     /// The nodes' failure domains, if configured.
     pub topology: Option<&'a Topology>,
-    /// The current desired state, plus nodes that are down for other reasons.
+    /// The combined effect of the faults that are currently active. Nodes that exited for other
+    /// reasons are also marked as down.
     pub now: &'a DesiredState,
     /// The answers to the fault's role query.
     pub roles: &'a ObservedRoles,
@@ -102,7 +114,7 @@ pub struct FaultContext<'a> {
 
 impl FaultContext<'_> {
     /// Returns the first of `nodes` whose disk fault state satisfies `predicate`.
-    pub(super) fn find_node_by_disk_fault<'n>(
+    pub(super) fn find_node_with_disk_fault<'n>(
         &self,
         nodes: &'n [String],
         predicate: impl Fn(&DiskFaultState) -> bool,
@@ -116,32 +128,35 @@ pub(super) trait FaultBehaviour {
     /// Returns the static description of this fault kind.
     fn info(&self) -> &'static FaultInfo;
 
-    /// Returns the fault's target choice, if it has one.
+    /// Returns the rule for choosing the fault's target nodes, such as "the leader", if the fault
+    /// has one.
     fn target(&self) -> Option<&TargetChoice>;
 
-    /// Returns the target choice mutably, to fill in defaults that a plan omits.
+    /// Returns the rule for choosing the fault's target nodes, mutably, so that settings omitted
+    /// from the plan can be filled in.
     fn target_mut(&mut self) -> Option<&mut TargetChoice>;
 
-    /// Returns the node order used to select targets, if any. An order that the plan omits is
-    /// generated at random.
-    fn order_mut(&mut self) -> Option<&mut Vec<String>> {
-        self.target_mut().and_then(TargetChoice::order_mut)
+    /// Returns the list of nodes, in order of preference, from which the fault picks its targets,
+    /// if it has one. If the plan omits the list, it is generated at random.
+    fn target_order_mut(&mut self) -> Option<&mut Vec<String>> {
+        self.target_mut().and_then(TargetChoice::preference_order_mut)
     }
 
     fn allows_multiple_targets(&self) -> bool {
         true
     }
 
-    /// Chooses the target nodes and computes the state that the fault imposes.
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason>;
+    /// Chooses the target nodes and returns them with the fault's effect, such as the links to cut.
+    /// Fails if the fault has to be skipped.
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason>;
 
     /// Returns the on/off cycle of an intermittent fault.
-    fn pulse(&self) -> Option<DutyCycle> {
+    fn duty_cycle(&self) -> Option<DutyCycle> {
         None
     }
 
     /// Returns the quality that the fault imposes on its links, if it is a link fault.
-    fn quality(&self) -> Option<LinkQuality> {
+    fn link_quality(&self) -> Option<LinkQuality> {
         None
     }
 
@@ -154,7 +169,7 @@ pub(super) trait FaultBehaviour {
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
         self.validate_parameters()?;
         let Some(target) = self.target() else { return Ok(()) };
-        match target.group_name().filter(|_| !self.allows_multiple_targets()) {
+        match target.minority_or_majority_label().filter(|_| !self.allows_multiple_targets()) {
             Some(name) => Err(format!(
                 "the target `{name}` selects several nodes, but a `{}` fault can target only one",
                 self.info().name
@@ -163,15 +178,15 @@ pub(super) trait FaultBehaviour {
         }
     }
 
-    /// Like [`FaultBehaviour::validate`], for kinds that also depend on the topology or spare
-    /// nodes.
+    /// Validates a hand-written fault against the cluster's nodes, topology and spare nodes. By
+    /// default, only the nodes are used.
     fn validate_for_cluster(&self, cluster: ClusterLayout<'_>) -> Result<(), String> {
         self.validate(cluster.nodes)
     }
 
     /// Returns the roles that must be looked up before the fault can be resolved.
-    fn role_query(&self) -> RoleQuery {
-        self.target().map_or_else(RoleQuery::default, TargetChoice::required_roles)
+    fn role_query(&self) -> NodeRoleQuery {
+        self.target().map_or_else(NodeRoleQuery::default, TargetChoice::required_roles)
     }
 }
 

@@ -7,8 +7,8 @@ use super::behaviour::{FaultBehaviour, FaultContext, hits_target};
 use super::resolve::exclude_down_or_paused;
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const CERTIFICATES: FaultInfo = FaultInfo {
@@ -18,7 +18,7 @@ pub(super) const CERTIFICATES: FaultInfo = FaultInfo {
     needs: &[Capability::Certificates, Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: FaultMechanism::Certificates,
-    draw: |dice| Fault::Certificates(CertificatesFault { target: dice.random_target() }),
+    draw: |dice| Fault::Certificates(CertificatesFault { target: dice.random_target_node() }),
 };
 
 /// Restarts a node with an expired TLS certificate.
@@ -37,16 +37,18 @@ impl FaultBehaviour for CertificatesFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let has_expired = |node: &str| context.now.expired.contains(node);
         let ineligible = |node: &str| {
             exclude_down_or_paused(context.now)(node)
                 .or_else(|| has_expired(node).then_some("already using an expired certificate"))
         };
         let nodes = self.target.resolve(context, ineligible)?;
-        let state =
-            DesiredState { expired: nodes.iter().cloned().gather(), ..DesiredState::default() };
-        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
+        let state = DesiredState {
+            expired: nodes.iter().cloned().collect_btree(),
+            ..DesiredState::default()
+        };
+        Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
 

@@ -8,8 +8,8 @@ use super::resolve::exclude_down;
 use super::rng::FaultRng;
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::clock::{ClockSkew, Strobe};
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const CLOCK: FaultInfo = FaultInfo {
@@ -20,7 +20,10 @@ pub(super) const CLOCK: FaultInfo = FaultInfo {
     nodes_min: 1,
     mechanism: FaultMechanism::Clocks,
     draw: |dice| {
-        Fault::Clock(ClockFault { target: dice.random_target(), shape: generate_shape(dice) })
+        Fault::Clock(ClockFault {
+            target: dice.random_target_node(),
+            shape: generate_clock_fault_kind(dice),
+        })
     },
 };
 
@@ -42,13 +45,14 @@ pub struct ClockFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// How the clock is changed.
-    pub shape: ClockShape,
+    pub shape: ClockFaultKind,
 }
 
-/// What happens to the clock.
+/// The kind of change that a clock fault makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum ClockShape {
+#[schemars(rename = "ClockShape")]
+pub enum ClockFaultKind {
     /// The clock jumps by a fixed offset.
     Jump {
         /// The offset in ms: positive is ahead, negative is behind.
@@ -65,39 +69,41 @@ pub enum ClockShape {
     Freeze,
 }
 
-impl ClockShape {
-    /// Returns the clock skew that implements this shape.
+impl ClockFaultKind {
+    /// Returns the clock skew parameters that produce this kind of clock fault.
     #[must_use]
     pub fn skew(&self) -> ClockSkew {
         let none = ClockSkew::default();
         match *self {
-            ClockShape::Jump { offset_ms } => ClockSkew { offset_ms, ..none },
-            ClockShape::Drift { ppm } => ClockSkew { drift_ppm: ppm, ..none },
-            ClockShape::Strobe(strobe) => ClockSkew { strobe: Some(strobe), ..none },
-            ClockShape::Freeze => ClockSkew { frozen: true, ..none },
+            ClockFaultKind::Jump { offset_ms } => ClockSkew { offset_ms, ..none },
+            ClockFaultKind::Drift { ppm } => ClockSkew { drift_ppm: ppm, ..none },
+            ClockFaultKind::Strobe(strobe) => ClockSkew { strobe: Some(strobe), ..none },
+            ClockFaultKind::Freeze => ClockSkew { frozen: true, ..none },
         }
     }
 }
 
 /// Generates a random clock fault. Jumps are the most common in practice (manual changes, a first
 /// NTP sync), so they have probability 2/5.
-fn generate_shape(rng: &mut FaultRng<'_>) -> ClockShape {
+fn generate_clock_fault_kind(rng: &mut FaultRng<'_>) -> ClockFaultKind {
     let sign = if rng.random_below(2) == 0 { 1 } else { -1 };
     match rng.random_below(5) {
-        0 => ClockShape::Drift { ppm: sign * pick_by_intensity(rng, &DRIFTS_PPM) },
-        1 => ClockShape::Strobe(Strobe {
-            offset_ms: sign * pick_by_intensity(rng, &STROBES_MS),
-            period_ms: pick_by_intensity(rng, &PERIODS_MS),
+        0 => ClockFaultKind::Drift { ppm: sign * pick_by_fault_intensity(rng, &DRIFTS_PPM) },
+        1 => ClockFaultKind::Strobe(Strobe {
+            offset_ms: sign * pick_by_fault_intensity(rng, &STROBES_MS),
+            period_ms: pick_by_fault_intensity(rng, &PERIODS_MS),
         }),
-        2 => ClockShape::Freeze,
-        _ => ClockShape::Jump { offset_ms: sign * pick_by_intensity(rng, &JUMPS_MS) },
+        2 => ClockFaultKind::Freeze,
+        _ => ClockFaultKind::Jump { offset_ms: sign * pick_by_fault_intensity(rng, &JUMPS_MS) },
     }
 }
 
-/// Picks one of `values`, which are ordered from mildest to harshest, by the configured intensity.
-fn pick_by_intensity<T: Copy>(rng: &mut FaultRng<'_>, values: &[T]) -> T {
-    let last = u32::try_from(values.len() - 1).expect("a few figures");
-    values[rng.between(0, last) as usize]
+/// Picks a value at random. The higher the configured fault intensity, the harsher the value tends
+/// to be.
+fn pick_by_fault_intensity<T: Copy>(rng: &mut FaultRng<'_>, mildest_to_harshest: &[T]) -> T {
+    let last =
+        u32::try_from(mildest_to_harshest.len() - 1).expect("the number of values fits in u32");
+    mildest_to_harshest[rng.sample_fault_parameter(0, last) as usize]
 }
 
 impl FaultBehaviour for ClockFault {
@@ -111,16 +117,16 @@ impl FaultBehaviour for ClockFault {
         self.shape.skew().validate()
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let nodes = self.target.resolve(context, exclude_down(context.now))?;
         let state = DesiredState {
-            clocks: nodes.iter().map(|node| (node.clone(), self.shape.skew())).gather(),
+            clocks: nodes.iter().map(|node| (node.clone(), self.shape.skew())).collect_btree(),
             ..DesiredState::default()
         };
-        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
+        Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::ClockFault as Clock;
+pub use self::{ClockFault as Clock, ClockFaultKind as ClockShape};

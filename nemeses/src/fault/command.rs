@@ -1,7 +1,7 @@
 //! Defines user-defined faults, which are injected and healed by running commands.
 //!
 //! This crate never sees the commands, only the fault names. The code that reads the cluster file
-//! must register each name with [`define`] first.
+//! must register each name with [`register_user_fault`] first.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::behaviour::{FaultBehaviour, FaultContext};
 use super::resolve::exclude_down_or_paused;
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
-use crate::target::{SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 /// Runs a user-defined command to inject a fault, and a second command to heal it.
@@ -43,7 +43,7 @@ fn lock_user_faults() -> MutexGuard<'static, Vec<UserFaultKind>> {
 
 /// Registers a user-defined fault kind. If `is_per_node`, its commands run for each target node
 /// rather than once for the cluster.
-pub fn define(name: &str, is_per_node: bool) -> &'static FaultInfo {
+pub fn register_user_fault(name: &str, is_per_node: bool) -> &'static FaultInfo {
     let mut registry = lock_user_faults();
     if let Some(known) = registry.iter_mut().find(|known| known.info.name == name) {
         known.is_per_node = is_per_node;
@@ -58,7 +58,10 @@ pub fn define(name: &str, is_per_node: bool) -> &'static FaultInfo {
         mechanism: FaultMechanism::Commands,
         // A function pointer cannot capture the name; `Fault::generate` supplies it.
         draw: |rng| {
-            Fault::Command(CommandFault { name: String::new(), target: Some(rng.random_target()) })
+            Fault::Command(CommandFault {
+                name: String::new(),
+                target: Some(rng.random_target_node()),
+            })
         },
     }));
     registry.push(UserFaultKind { info, is_per_node });
@@ -67,21 +70,23 @@ pub fn define(name: &str, is_per_node: bool) -> &'static FaultInfo {
 
 /// Returns the user-defined fault kind called `name`, or `None` if it is not registered.
 #[must_use]
-pub fn defined(name: &str) -> Option<&'static FaultInfo> {
+pub fn find_user_fault(name: &str) -> Option<&'static FaultInfo> {
     lock_user_faults().iter().find(|known| known.info.name == name).map(|known| known.info)
 }
 
-/// Generates a fault of a registered kind. It always samples a target, so that all kinds advance
-/// the RNG equally.
-pub(super) fn generate(name: &str, rng: &mut super::FaultRng<'_>) -> Option<Fault> {
+/// Generates a fault of the user-defined kind `name`, or `None` if that kind is not registered. A
+/// random target is drawn even if the kind needs none, so that every kind consumes the same random
+/// numbers.
+pub(super) fn generate_user_fault(name: &str, rng: &mut super::FaultRng<'_>) -> Option<Fault> {
     let is_per_node = lock_user_faults().iter().find(|known| known.info.name == name)?.is_per_node;
-    let target = Some(rng.random_target()).filter(|_| is_per_node);
+    let target = Some(rng.random_target_node()).filter(|_| is_per_node);
     Some(Fault::Command(CommandFault { name: name.to_owned(), target }))
 }
 
 impl FaultBehaviour for CommandFault {
     fn info(&self) -> &'static FaultInfo {
-        defined(&self.name).unwrap_or_else(|| define(&self.name, self.target.is_some()))
+        find_user_fault(&self.name)
+            .unwrap_or_else(|| register_user_fault(&self.name, self.target.is_some()))
     }
 
     fn target(&self) -> Option<&TargetChoice> {
@@ -92,18 +97,20 @@ impl FaultBehaviour for CommandFault {
         self.target.as_mut()
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let entry = |node: &str| (self.name.clone(), node.to_owned());
         let is_active = |node: &str| context.now.commands.contains(&entry(node));
         let (nodes, key) = match &self.target {
-            None if is_active("") => return Err(SkipReason("this fault is already active".into())),
+            None if is_active("") => {
+                return Err(FaultSkipReason("this fault is already active".into()));
+            }
             None => (Vec::new(), None),
             Some(target) => {
                 let ineligible = |node: &str| {
                     exclude_down_or_paused(context.now)(node)
                         .or_else(|| is_active(node).then_some("already targeted by this fault"))
                 };
-                (target.resolve(context, ineligible)?, target.key_roles(context.roles))
+                (target.resolve(context, ineligible)?, target.targeted_key_placement(context.roles))
             }
         };
         let mut state = DesiredState::default();
@@ -117,7 +124,9 @@ impl FaultBehaviour for CommandFault {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::CommandFault as Command;
+pub use self::{
+    CommandFault as Command, find_user_fault as defined, register_user_fault as define,
+};
 
 #[cfg(test)]
 mod tests {
@@ -130,7 +139,7 @@ mod tests {
 
     #[test]
     fn per_node_fault_skips_nodes_where_it_is_active() {
-        define("vacuum", true);
+        register_user_fault("vacuum", true);
         let (nodes, roles) = (nodes(), ObservedRoles::default());
         let any = TargetChoice::Any { order: nodes.clone() };
         let fault = Fault::Command(CommandFault { name: "vacuum".into(), target: Some(any) });
@@ -143,7 +152,7 @@ mod tests {
 
     #[test]
     fn cluster_wide_fault_begins_and_ends_without_a_target() {
-        define("fail-over", false);
+        register_user_fault("fail-over", false);
         let fault = Fault::Command(CommandFault { name: "fail-over".into(), target: None });
         let (nodes, roles) = (nodes(), ObservedRoles::default());
         let hit = fault.resolve(&nodes, &DesiredState::default(), &roles).unwrap();

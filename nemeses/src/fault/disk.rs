@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use super::behaviour::{FaultBehaviour, FaultContext, hits_no_target, hits_target};
 use super::resolve::{check_node_names, exclude_down};
-use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault, RoleQuery};
+use super::{Fault, FaultInfo, FaultMechanism, NodeRoleQuery, ResolvedFault};
 use crate::capability::Capability;
 use crate::compose::Compose;
 use crate::disk::{DiskFaultState, DiskOperation, SyncFault};
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 const KILL_AND_RESTART: &[Capability] = &[Capability::Kill, Capability::Restart];
@@ -31,7 +31,7 @@ pub(super) const FSYNC: FaultInfo = FaultInfo {
     needs: KILL_AND_RESTART,
     nodes_min: 1,
     mechanism: FaultMechanism::Disks,
-    draw: |dice| Fault::Fsync(FsyncFault { target: dice.random_target() }),
+    draw: |dice| Fault::Fsync(FsyncFault { target: dice.random_target_node() }),
 };
 
 pub(super) const EIO: FaultInfo = FaultInfo {
@@ -50,8 +50,8 @@ pub(super) const EIO: FaultInfo = FaultInfo {
         ];
         let operations = dice.choose(OPERATION_SETS).unwrap_or(&[DiskOperation::Write]);
         Fault::Eio(EioFault {
-            target: dice.random_target(),
-            operations: operations.iter().copied().gather(),
+            target: dice.random_target_node(),
+            operations: operations.iter().copied().collect_btree(),
         })
     },
 };
@@ -62,7 +62,7 @@ pub(super) const ENOSPC: FaultInfo = FaultInfo {
     needs: KILL_AND_RESTART,
     nodes_min: 1,
     mechanism: FaultMechanism::Disks,
-    draw: |dice| Fault::Enospc(EnospcFault { target: dice.random_target() }),
+    draw: |dice| Fault::Enospc(EnospcFault { target: dice.random_target_node() }),
 };
 
 pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
@@ -74,8 +74,8 @@ pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
     // Ranges from a busy disk to one slow enough to cause election timeouts.
     draw: |dice| {
         Fault::SlowDisk(SlowDiskFault {
-            target: dice.random_target(),
-            delay_ms: dice.between(5, 200).into(),
+            target: dice.random_target_node(),
+            delay_ms: dice.sample_fault_parameter(5, 200).into(),
         })
     },
 };
@@ -140,23 +140,23 @@ pub struct LyingFsyncFault {
     pub order: Vec<String>,
 }
 
-/// Resolves `target` to running nodes whose disks can take `fault_state` on top of their active
-/// faults.
+/// Chooses the nodes for a disk fault according to `target`. A node is eligible if it is running
+/// and `fault_state` does not conflict with a fault that is already active on its disk.
 fn resolve_disk_fault(
     target: &TargetChoice,
     context: &FaultContext<'_>,
     fault_state: DiskFaultState,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let conflict = |node: &str| {
         context.now.disks.get(node).and_then(|active| conflict_reason(active, &fault_state))
     };
     let nodes = target
         .resolve(context, |node| exclude_down(context.now)(node).or_else(|| conflict(node)))?;
     let state = DesiredState {
-        disks: nodes.iter().map(|node| (node.clone(), fault_state.clone())).gather(),
+        disks: nodes.iter().map(|node| (node.clone(), fault_state.clone())).collect_btree(),
         ..DesiredState::default()
     };
-    Ok(ResolvedFault { nodes, key: target.key_roles(context.roles), state })
+    Ok(ResolvedFault { nodes, key: target.targeted_key_placement(context.roles), state })
 }
 
 /// Returns why `added` cannot be combined with the `active` faults of a disk, or `None` if it can.
@@ -186,7 +186,7 @@ impl FaultBehaviour for FsyncFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state =
             DiskFaultState { sync: Some(SyncFault::Fails), ..DiskFaultState::default() };
         resolve_disk_fault(&self.target, context, fault_state)
@@ -207,7 +207,7 @@ impl FaultBehaviour for EioFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state =
             DiskFaultState { broken: self.operations.clone(), ..DiskFaultState::default() };
         resolve_disk_fault(&self.target, context, fault_state)
@@ -221,7 +221,7 @@ impl FaultBehaviour for EnospcFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state = DiskFaultState { full: true, ..DiskFaultState::default() };
         resolve_disk_fault(&self.target, context, fault_state)
     }
@@ -245,7 +245,7 @@ impl FaultBehaviour for SlowDiskFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state =
             DiskFaultState { delay_us: self.delay_ms * 1_000, ..DiskFaultState::default() };
         resolve_disk_fault(&self.target, context, fault_state)
@@ -259,7 +259,7 @@ impl FaultBehaviour for LyingFsyncFault {
 
     hits_no_target!();
 
-    fn order_mut(&mut self) -> Option<&mut Vec<String>> {
+    fn target_order_mut(&mut self) -> Option<&mut Vec<String>> {
         Some(&mut self.order)
     }
 
@@ -271,25 +271,25 @@ impl FaultBehaviour for LyingFsyncFault {
         }
     }
 
-    fn role_query(&self) -> RoleQuery {
-        RoleQuery::default()
+    fn role_query(&self) -> NodeRoleQuery {
+        NodeRoleQuery::default()
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let lies = DiskFaultState { sync: Some(SyncFault::Lies), ..DiskFaultState::default() };
         if self.order.iter().all(|node| context.now.down.contains(node)) {
-            return Err(SkipReason("all nodes are down".into()));
+            return Err(FaultSkipReason("all nodes are down".into()));
         }
         let lies_already =
             |node: &String| context.now.disks.get(node).is_some_and(DiskFaultState::ignores_syncs);
         if self.order.iter().all(lies_already) {
-            return Err(SkipReason("this fault is already active on all nodes".into()));
+            return Err(FaultSkipReason("this fault is already active on all nodes".into()));
         }
         // Verifying a lying fsync needs successful writes, which the final power cut then discards.
         if let Some(node) =
-            context.find_node_by_disk_fault(&self.order, DiskFaultState::may_crash_node)
+            context.find_node_with_disk_fault(&self.order, DiskFaultState::may_crash_node)
         {
-            return Err(SkipReason(format!(
+            return Err(FaultSkipReason(format!(
                 "another fault makes the disk of {node} fail, so this fault cannot be verified"
             )));
         }
@@ -298,7 +298,7 @@ impl FaultBehaviour for LyingFsyncFault {
             nodes: self.order.iter().filter(runs).cloned().collect(),
             key: None,
             state: DesiredState {
-                disks: self.order.iter().map(|node| (node.clone(), lies.clone())).gather(),
+                disks: self.order.iter().map(|node| (node.clone(), lies.clone())).collect_btree(),
                 ..DesiredState::default()
             },
         })

@@ -7,11 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::behaviour::{ClusterLayout, FaultBehaviour, FaultContext, hits_no_target};
-use super::links::{Delay, LinkKind, check_measurable, resolve_link_fault};
+use super::links::{Delay, LinkKind, check_fault_is_verifiable, resolve_link_fault};
 use super::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault};
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::topology::{DomainTier, Topology};
 use crate::world::DesiredState;
 
@@ -23,7 +23,7 @@ pub(super) const RACK_DOWN: FaultInfo = FaultInfo {
     nodes_min: 1,
     mechanism: FaultMechanism::Cuts,
     draw: |dice| {
-        let domain = random_domain(dice, |_| DomainTier::Rack);
+        let domain = random_failure_domain(dice, |_| DomainTier::Rack);
         Fault::RackDown(RackDownFault { domain })
     },
 };
@@ -36,7 +36,7 @@ pub(super) const SPINE_CUT: FaultInfo = FaultInfo {
     nodes_min: 1,
     mechanism: FaultMechanism::Cuts,
     draw: |dice| {
-        let busy = dice.topology.map_or_else(Vec::new, busy_spines);
+        let busy = dice.topology.map_or_else(Vec::new, spines_carrying_traffic);
         Fault::SpineCut(SpineCutFault { spine: dice.choose(&busy).unwrap_or(1) })
     },
 };
@@ -49,10 +49,10 @@ pub(super) const REGION_SLOW: FaultInfo = FaultInfo {
     nodes_min: 2,
     mechanism: FaultMechanism::Links,
     draw: |dice| {
-        let domain = random_domain(dice, |topology| {
-            topology.largest_split_tier().unwrap_or(DomainTier::Rack)
+        let domain = random_failure_domain(dice, |topology| {
+            topology.widest_tier_with_several_domains().unwrap_or(DomainTier::Rack)
         });
-        let delay_us = u64::from(dice.between(20_000, 400_000));
+        let delay_us = u64::from(dice.sample_fault_parameter(20_000, 400_000));
         let jitter_us = delay_us / dice.choose(&[u64::MAX, 10, 4]).unwrap_or(u64::MAX);
         let quality = LinkQuality { delay_us, jitter_us, ..LinkQuality::default() };
         Fault::RegionSlow(RegionSlowFault { domain, quality })
@@ -88,22 +88,27 @@ pub struct RegionSlowFault {
     pub quality: LinkQuality,
 }
 
-/// Returns why the fault `kind` cannot be injected with this topology, or `None` if it can.
-pub(super) fn unsupported_reason(kind: &str, topology: Option<&Topology>) -> Option<String> {
+/// Returns why faults of `fault_kind` cannot be injected with this topology, or `None` if they can.
+pub(super) fn unsupported_reason(fault_kind: &str, topology: Option<&Topology>) -> Option<String> {
     let Some(topology) = topology else {
         return Some("this fault needs failure domains; add them with `--topology 3x2`".into());
     };
-    let has_no_link = kind == REGION_SLOW.name && topology.largest_split_tier().is_none();
+    let has_no_link =
+        fault_kind == REGION_SLOW.name && topology.widest_tier_with_several_domains().is_none();
     has_no_link.then(|| "all nodes are in one rack, so there is no link to slow down".into())
 }
 
-fn random_domain(rng: &mut FaultRng<'_>, tier: impl Fn(&Topology) -> DomainTier) -> String {
-    let domains = rng.topology.map_or_else(Vec::new, |topology| topology.domains(tier(topology)));
+fn random_failure_domain(
+    rng: &mut FaultRng<'_>,
+    choose_tier: impl Fn(&Topology) -> DomainTier,
+) -> String {
+    let domains =
+        rng.topology.map_or_else(Vec::new, |topology| topology.domains(choose_tier(topology)));
     rng.choose(&domains).unwrap_or_default().to_owned()
 }
 
 /// Returns the 1-based numbers of the spines that carry traffic.
-fn busy_spines(topology: &Topology) -> Vec<u32> {
+fn spines_carrying_traffic(topology: &Topology) -> Vec<u32> {
     (1..=topology.spines).filter(|spine| topology.is_spine_used(spine - 1)).collect()
 }
 
@@ -118,35 +123,35 @@ fn check_domain(domain: &str, cluster: ClusterLayout<'_>, kind: &str) -> Result<
     Err(format!("unknown failure domain `{domain}`; the domains are {}", known.join(", ")))
 }
 
-/// Returns the state that cuts `links`: node links as partition cuts, client links through their
-/// link quality.
-fn state_with_cuts(links: Vec<DirectedLink>) -> DesiredState {
+/// Returns the fault state that cuts `links`. Node-to-node links are stored as a partition, and
+/// client links as a `LinkQuality` that drops everything.
+fn state_with_links_cut(links: Vec<DirectedLink>) -> DesiredState {
     let is_client_link = |pair: &DirectedLink| pair.from == CLIENTS || pair.to == CLIENTS;
     let (clients, nodes): (Vec<DirectedLink>, Vec<DirectedLink>) =
         links.into_iter().partition(is_client_link);
     DesiredState {
-        cuts: nodes.into_iter().map(|pair| (pair.from, pair.to)).gather(),
-        links: clients.into_iter().map(|pair| (pair, LinkQuality::cut())).gather(),
+        cuts: nodes.into_iter().map(|pair| (pair.from, pair.to)).collect_btree(),
+        links: clients.into_iter().map(|pair| (pair, LinkQuality::cut())).collect_btree(),
         ..DesiredState::default()
     }
 }
 
 /// Resolves a fault that only cuts links. It is skipped if all are already cut, because it would
 /// have no observable effect.
-fn resolve_cuts(
+fn resolve_link_cut_fault(
     state: DesiredState,
     context: &FaultContext<'_>,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let is_cut =
         |pair: &DirectedLink| context.now.links.get(pair).is_some_and(|quality| quality.cut);
     if state.cuts.is_subset(&context.now.cuts) && state.links.keys().all(is_cut) {
-        return Err(SkipReason("other faults have already cut all of these links".into()));
+        return Err(FaultSkipReason("other faults have already cut all of these links".into()));
     }
     Ok(ResolvedFault { nodes: Vec::new(), key: None, state })
 }
 
-fn require_topology<'a>(context: &FaultContext<'a>) -> Result<&'a Topology, SkipReason> {
-    context.topology.ok_or_else(|| SkipReason("the cluster has no failure domains".into()))
+fn require_topology<'a>(context: &FaultContext<'a>) -> Result<&'a Topology, FaultSkipReason> {
+    context.topology.ok_or_else(|| FaultSkipReason("the cluster has no failure domains".into()))
 }
 
 impl FaultBehaviour for RackDownFault {
@@ -160,9 +165,9 @@ impl FaultBehaviour for RackDownFault {
         check_domain(&self.domain, cluster, RACK_DOWN.name)
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
-        resolve_cuts(
-            state_with_cuts(require_topology(context)?.links_of_domain(&self.domain)),
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
+        resolve_link_cut_fault(
+            state_with_links_cut(require_topology(context)?.links_of_domain(&self.domain)),
             context,
         )
     }
@@ -194,9 +199,9 @@ impl FaultBehaviour for SpineCutFault {
         Ok(())
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
-        resolve_cuts(
-            state_with_cuts(
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
+        resolve_link_cut_fault(
+            state_with_links_cut(
                 require_topology(context)?.links_by_spine(self.spine.saturating_sub(1)),
             ),
             context,
@@ -220,7 +225,7 @@ impl FaultBehaviour for RegionSlowFault {
             );
         }
         self.quality.validate()?;
-        check_measurable(&self.quality)
+        check_fault_is_verifiable(&self.quality)
     }
 
     fn validate_for_cluster(&self, cluster: ClusterLayout<'_>) -> Result<(), String> {
@@ -235,10 +240,13 @@ impl FaultBehaviour for RegionSlowFault {
         })
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let slow = |pair: DirectedLink| (pair, self.quality.clone());
-        let links: BTreeMap<DirectedLink, LinkQuality> =
-            require_topology(context)?.links_across(&self.domain).into_iter().map(slow).gather();
+        let links: BTreeMap<DirectedLink, LinkQuality> = require_topology(context)?
+            .links_crossing_domain(&self.domain)
+            .into_iter()
+            .map(slow)
+            .collect_btree();
         resolve_link_fault(Vec::new(), None, links, context)
     }
 }

@@ -8,8 +8,8 @@ use super::resolve::exclude_down;
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
 use crate::limits::{CgroupController, ResourceLimits};
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const CPU: FaultInfo = FaultInfo {
@@ -21,7 +21,10 @@ pub(super) const CPU: FaultInfo = FaultInfo {
     mechanism: FaultMechanism::Limits,
     // At 20% the bundled stores slow down; at 1% they miss every deadline.
     draw: |dice| {
-        Fault::Cpu(CpuLimitFault { target: dice.random_target(), percent: dice.between(20, 1) })
+        Fault::Cpu(CpuLimitFault {
+            target: dice.random_target_node(),
+            percent: dice.sample_fault_parameter(20, 1),
+        })
     },
 };
 
@@ -34,8 +37,8 @@ pub(super) const MEMORY: FaultInfo = FaultInfo {
     mechanism: FaultMechanism::Limits,
     draw: |dice| {
         Fault::Memory(MemoryLimitFault {
-            target: dice.random_target(),
-            spare_kib: dice.between(8 << 10, 1 << 10),
+            target: dice.random_target_node(),
+            spare_kib: dice.sample_fault_parameter(8 << 10, 1 << 10),
         })
     },
 };
@@ -48,7 +51,10 @@ pub(super) const FD: FaultInfo = FaultInfo {
     nodes_min: 1,
     mechanism: FaultMechanism::Limits,
     draw: |dice| {
-        Fault::Fd(FdLimitFault { target: dice.random_target(), spare: dice.between(4, 0) })
+        Fault::Fd(FdLimitFault {
+            target: dice.random_target_node(),
+            spare: dice.sample_fault_parameter(4, 0),
+        })
     },
 };
 
@@ -97,21 +103,22 @@ pub struct FdLimitFault {
     pub spare: u32,
 }
 
-/// Maximum number of spare descriptors. A larger value is no effective limit, and this one stays
-/// well below the kernel's default `fs.nr_open` of about a million.
+/// Upper limit for `spare`, the number of further file descriptors that a process may open under
+/// this fault. A larger value would not restrict anything. This one is well below the kernel's
+/// default `fs.nr_open` of about a million.
 const SPARE_DESCRIPTORS_MAX: u32 = 100_000;
 
-fn resolve_limits(
+fn resolve_resource_limit_fault(
     nodes: Vec<String>,
     target: &TargetChoice,
     context: &FaultContext<'_>,
     limits: &ResourceLimits,
 ) -> ResolvedFault {
     let state = DesiredState {
-        limits: nodes.iter().map(|node| (node.clone(), limits.clone())).gather(),
+        limits: nodes.iter().map(|node| (node.clone(), limits.clone())).collect_btree(),
         ..DesiredState::default()
     };
-    ResolvedFault { nodes, key: target.key_roles(context.roles), state }
+    ResolvedFault { nodes, key: target.targeted_key_placement(context.roles), state }
 }
 
 impl FaultBehaviour for CpuLimitFault {
@@ -128,7 +135,7 @@ impl FaultBehaviour for CpuLimitFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let limits =
             ResourceLimits { cpu_percent: Some(self.percent), ..ResourceLimits::default() };
         let is_limited = |node: &str| {
@@ -139,7 +146,7 @@ impl FaultBehaviour for CpuLimitFault {
                 .or_else(|| is_limited(node).then_some("already under a resource limit"))
         };
         let nodes = self.target.resolve(context, ineligible)?;
-        Ok(resolve_limits(nodes, &self.target, context, &limits))
+        Ok(resolve_resource_limit_fault(nodes, &self.target, context, &limits))
     }
 }
 
@@ -150,14 +157,14 @@ impl FaultBehaviour for MemoryLimitFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let limits =
             ResourceLimits { spare_memory_kib: Some(self.spare_kib), ..ResourceLimits::default() };
         let nodes = self.target.resolve(context, exclude_down(context.now))?;
-        let mut resolved = resolve_limits(nodes, &self.target, context, &limits);
+        let mut resolved = resolve_resource_limit_fault(nodes, &self.target, context, &limits);
         // Keep the targets down until the heal, so that nothing restarts them without enough
         // memory.
-        resolved.state.down = resolved.nodes.iter().cloned().gather();
+        resolved.state.down = resolved.nodes.iter().cloned().collect_btree();
         Ok(resolved)
     }
 }
@@ -176,7 +183,7 @@ impl FaultBehaviour for FdLimitFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let limits =
             ResourceLimits { spare_descriptors: Some(self.spare), ..ResourceLimits::default() };
         let is_limited = |node: &str| {
@@ -187,7 +194,7 @@ impl FaultBehaviour for FdLimitFault {
                 .or_else(|| is_limited(node).then_some("already under a resource limit"))
         };
         let nodes = self.target.resolve(context, ineligible)?;
-        Ok(resolve_limits(nodes, &self.target, context, &limits))
+        Ok(resolve_resource_limit_fault(nodes, &self.target, context, &limits))
     }
 }
 

@@ -8,32 +8,35 @@ use std::marker::PhantomData;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::behaviour::{FaultBehaviour, FaultContext, RoleQuery, hits_no_target};
+use super::behaviour::{FaultBehaviour, FaultContext, NodeRoleQuery, hits_no_target};
 use super::resolve::{check_target_choice, exclude_down};
 use super::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault};
 use crate::link_quality::{
     BurstLoss, CLIENTS, DirectedLink, GateSchedule, LinkQuality, RateLimit, ReorderSettings,
 };
-use crate::ordered::Gather;
-use crate::target::{KeyRoles, SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, KeyPlacement, TargetChoice};
 use crate::world::DesiredState;
 
-/// Range of per-packet probabilities. A probe of a few thousand packets detects 1%; above the
-/// maximum, the fault amounts to a cut.
+/// Minimum per-packet probability of a link fault: 1 %, which a probe of a few thousand packets can
+/// detect.
 const PROBABILITY_PPM_MIN: u64 = 10_000;
+/// Maximum per-packet probability of a link fault; above it, the fault amounts to a cut.
 const PROBABILITY_PPM_MAX: u64 = 990_000;
 /// Minimum delay; it exceeds the latency of a healthy link on a loaded machine.
 const DELAY_US_MIN: u64 = 5_000;
-/// Minimum outage; it exceeds the scheduling delay on a loaded machine.
-const GATE_US_MIN: u64 = 30_000;
-/// Maximum length of a gate's open or closed phase. A probe must observe both phases, and other
-/// faults wait for the probe.
-const GATE_US_MAX: u64 = 2_000_000;
-/// Range of rate limits: high enough for a probe to receive some packets, and low enough to differ
-/// from an unlimited link.
+/// Minimum time for which a flapping or stalling link stays down. It is longer than the scheduling
+/// delays on a loaded machine.
+const LINK_PHASE_US_MIN: u64 = 30_000;
+/// Maximum time for which a flapping or stalling link stays up, or stays down. Verifying the fault
+/// requires seeing both states, and other faults must wait until then.
+const LINK_PHASE_US_MAX: u64 = 2_000_000;
+/// Lowest rate limit; high enough for a probe to receive some packets.
 const KBIT_PER_S_MIN: u64 = 256;
+/// Highest rate limit; low enough for a probe to tell it from an unlimited link.
 const KBIT_PER_S_MAX: u64 = 100_000;
-/// Minimum queue length, so that a few full-size packets fit at the lowest rate.
+/// Minimum queue size of a rate-limited link, as the time in microseconds needed to drain it. Even
+/// at the lowest rate, this is room for a few full-size packets.
 const QUEUE_US_MIN: u64 = 200_000;
 /// Largest MTU that has an effect, as ordinary packets are at most 1500 bytes.
 const MTU_MAX: u64 = 1_499;
@@ -97,8 +100,8 @@ pub trait LinkKind: Clone + std::fmt::Debug + PartialEq + Eq + 'static {
     /// Returns the static description of this fault kind.
     fn info() -> &'static FaultInfo;
 
-    /// Returns `quality` with only the fields that this kind may set; the others have their
-    /// defaults.
+    /// Returns a copy of `quality` with only the settings that belong to this kind of fault. All
+    /// other settings are reset to their defaults.
     fn part(quality: &LinkQuality) -> LinkQuality;
 }
 
@@ -123,7 +126,7 @@ impl<K: LinkKind> FaultBehaviour for LinkFault<K> {
         self.on.target_mut()
     }
 
-    fn quality(&self) -> Option<LinkQuality> {
+    fn link_quality(&self) -> Option<LinkQuality> {
         Some(self.quality.clone())
     }
 
@@ -142,19 +145,20 @@ impl<K: LinkKind> FaultBehaviour for LinkFault<K> {
             ));
         }
         self.quality.validate()?;
-        check_measurable(&self.quality)
+        check_fault_is_verifiable(&self.quality)
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let (nodes, pairs) = self.on.resolve(context)?;
-        let links = pairs.into_iter().map(|pair| (pair, self.quality.clone())).gather();
-        let key = self.on.target().and_then(|target| target.key_roles(context.roles));
+        let links = pairs.into_iter().map(|pair| (pair, self.quality.clone())).collect_btree();
+        let key = self.on.target().and_then(|target| target.targeted_key_placement(context.roles));
         resolve_link_fault(nodes, key, links, context)
     }
 }
 
-/// Rejects a quality that a probe could not distinguish from a healthy link or from a cut.
-pub(super) fn check_measurable(quality: &LinkQuality) -> Result<(), String> {
+/// Rejects link settings that are too mild or too severe to verify. Test packets could not tell
+/// such a link from a healthy one or from a cut one.
+pub(super) fn check_fault_is_verifiable(quality: &LinkQuality) -> Result<(), String> {
     let LinkQuality { reorder, rate, burst, .. } = quality;
     let gates = [("flap", quality.flap), ("stall", quality.stall)];
     let probabilities = [
@@ -167,35 +171,40 @@ pub(super) fn check_measurable(quality: &LinkQuality) -> Result<(), String> {
     ];
     for (name, probability) in probabilities.into_iter().filter(|(_, probability)| *probability > 0)
     {
-        check_measurable_range(name, probability.into(), PROBABILITY_PPM_MIN, PROBABILITY_PPM_MAX)?;
+        check_setting_in_range(name, probability.into(), PROBABILITY_PPM_MIN, PROBABILITY_PPM_MAX)?;
     }
     for (name, gate) in gates.into_iter().filter_map(|(name, gate)| Some((name, gate?))) {
-        check_measurable_range(
+        check_setting_in_range(
             &format!("{name}.closed_us"),
             gate.closed_us,
-            GATE_US_MIN,
-            GATE_US_MAX,
+            LINK_PHASE_US_MIN,
+            LINK_PHASE_US_MAX,
         )?;
-        check_measurable_range(&format!("{name}.open_us"), gate.open_us, 0, GATE_US_MAX)?;
+        check_setting_in_range(&format!("{name}.open_us"), gate.open_us, 0, LINK_PHASE_US_MAX)?;
     }
     if quality.delay_us > 0 {
-        check_measurable_range("delay_us", quality.delay_us, DELAY_US_MIN, u64::MAX)?;
+        check_setting_in_range("delay_us", quality.delay_us, DELAY_US_MIN, u64::MAX)?;
     }
     rate.map_or(Ok(()), |rate| {
-        check_measurable_range("rate.kbit_per_s", rate.kbit_per_s, KBIT_PER_S_MIN, KBIT_PER_S_MAX)?;
-        check_measurable_range("rate.queue_us", rate.queue_us, QUEUE_US_MIN, u64::MAX)
+        check_setting_in_range("rate.kbit_per_s", rate.kbit_per_s, KBIT_PER_S_MIN, KBIT_PER_S_MAX)?;
+        check_setting_in_range("rate.queue_us", rate.queue_us, QUEUE_US_MIN, u64::MAX)
     })?;
-    quality.mtu.map_or(Ok(()), |mtu| check_measurable_range("mtu", mtu.into(), 0, MTU_MAX))
+    quality.mtu.map_or(Ok(()), |mtu| check_setting_in_range("mtu", mtu.into(), 0, MTU_MAX))
 }
 
-fn check_measurable_range(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
+fn check_setting_in_range(
+    setting_name: &str,
+    value: u64,
+    min: u64,
+    max: u64,
+) -> Result<(), String> {
     match value {
         small if small < min => Err(format!(
-            "`{name}` is {value}; it must be at least {min}, otherwise Squall cannot verify \
+            "`{setting_name}` is {value}; it must be at least {min}, otherwise Squall cannot verify \
              that the fault took effect"
         )),
         large if large > max => Err(format!(
-            "`{name}` is {value}; it must be at most {max}, otherwise Squall cannot verify that \
+            "`{setting_name}` is {value}; it must be at most {max}, otherwise Squall cannot verify that \
              the fault took effect"
         )),
         _ => Ok(()),
@@ -206,14 +215,14 @@ fn check_measurable_range(name: &str, value: u64, min: u64, max: u64) -> Result<
 /// already cut or degrade all its links.
 pub(super) fn resolve_link_fault(
     nodes: Vec<String>,
-    key: Option<KeyRoles>,
+    key: Option<KeyPlacement>,
     links: BTreeMap<DirectedLink, LinkQuality>,
     context: &FaultContext<'_>,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let is_cut =
         |pair: &DirectedLink| context.now.cuts.contains(&(pair.from.clone(), pair.to.clone()));
     if links.is_empty() {
-        return Err(SkipReason(format!(
+        return Err(FaultSkipReason(format!(
             "a cluster of {} nodes has none of the links that this fault targets",
             context.nodes.len()
         )));
@@ -223,14 +232,16 @@ pub(super) fn resolve_link_fault(
         is_cut(pair) || ((quality.resets > 0 || quality.refuse) && is_cut(&pair.reversed()))
     };
     if links.iter().all(is_hidden) {
-        return Err(SkipReason("another fault has already cut all of these links".into()));
+        return Err(FaultSkipReason("another fault has already cut all of these links".into()));
     }
     let changes = |(pair, quality): (&DirectedLink, &LinkQuality)| {
         let now = context.now.links.get(pair).cloned().unwrap_or_default();
-        now.with(quality) != now
+        now.combined_with(quality) != now
     };
     if !links.iter().any(changes) {
-        return Err(SkipReason("other faults already degrade these links at least as much".into()));
+        return Err(FaultSkipReason(
+            "other faults already degrade these links at least as much".into(),
+        ));
     }
     let state = DesiredState { links, ..DesiredState::default() };
     Ok(ResolvedFault { nodes, key, state })
@@ -242,9 +253,9 @@ impl LinkSelector {
     fn generate(rng: &mut FaultRng<'_>) -> LinkSelector {
         match rng.random_below(4) {
             0 => LinkSelector::Everywhere,
-            1 => LinkSelector::From(rng.random_target()),
-            2 => LinkSelector::To(rng.random_target()),
-            _ => LinkSelector::Around(rng.random_target()),
+            1 => LinkSelector::From(rng.random_target_node()),
+            2 => LinkSelector::To(rng.random_target_node()),
+            _ => LinkSelector::Around(rng.random_target_node()),
         }
     }
 
@@ -279,7 +290,7 @@ impl LinkSelector {
     fn resolve(
         &self,
         context: &FaultContext<'_>,
-    ) -> Result<(Vec<String>, BTreeSet<DirectedLink>), SkipReason> {
+    ) -> Result<(Vec<String>, BTreeSet<DirectedLink>), FaultSkipReason> {
         let chosen = match self.target() {
             Some(target) => target.resolve(context, exclude_down(context.now))?,
             None => Vec::new(),
@@ -302,9 +313,9 @@ impl LinkSelector {
             }
         };
         let pairs = match self {
-            LinkSelector::Everywhere => all_links(context.nodes).into_iter().gather(),
-            LinkSelector::Links(links) => links.iter().cloned().gather(),
-            _ => chosen.iter().flat_map(links_of).gather(),
+            LinkSelector::Everywhere => all_links(context.nodes).into_iter().collect_btree(),
+            LinkSelector::Links(links) => links.iter().cloned().collect_btree(),
+            _ => chosen.iter().flat_map(links_of).collect_btree(),
         };
         Ok((chosen, pairs))
     }
@@ -336,7 +347,8 @@ fn check_links<'a>(
 /// Declares link fault kinds: for each, the marker type, its `FaultInfo`, the quality fields that
 /// it may set and its random generator.
 macro_rules! link_kinds {
-    ($($(#[$doc:meta])* $kind:ident $info:ident $name:literal $about:literal [$($field:ident),+] $on:expr, $draw:expr;)*) => {$(
+    ($($(#[$doc:meta])* $kind:ident $info:ident $name:literal $about:literal
+        [$($field:ident),+] $on:expr, $draw:expr;)*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $kind;
@@ -347,11 +359,11 @@ macro_rules! link_kinds {
             needs: &[],
             nodes_min: 2,
             mechanism: FaultMechanism::Links,
-            draw: |dice| {
+            draw: |rng| {
                 let on: fn(&mut FaultRng<'_>) -> LinkSelector = $on;
                 let quality: fn(&mut FaultRng<'_>) -> LinkQuality = $draw;
-                let on = on(dice);
-                Fault::$kind(LinkFault::new(on, quality(dice)))
+                let on = on(rng);
+                Fault::$kind(LinkFault::new(on, quality(rng)))
             },
         };
 
@@ -372,68 +384,129 @@ macro_rules! link_kinds {
 
 link_kinds! {
     /// The link fault that delays packets.
-    Delay DELAY "delay" "delay packets by a fixed time, optionally with jitter; packet order is preserved" [delay_us, jitter_us] LinkSelector::generate, |dice| {
-        let delay_us = u64::from(dice.between(20_000, 400_000));
-        LinkQuality { delay_us, jitter_us: delay_us / pick(dice, &[u64::MAX, 10, 4]), ..LinkQuality::default() }
-    };
+    Delay DELAY "delay"
+        "delay packets by a fixed time, optionally with jitter; packet order is preserved"
+        [delay_us, jitter_us] LinkSelector::generate, |rng| {
+            let delay_us = u64::from(rng.sample_fault_parameter(20_000, 400_000));
+            LinkQuality {
+                delay_us, jitter_us: delay_us / pick(rng, &[u64::MAX, 10, 4]),
+                ..LinkQuality::default()
+            }
+        };
     /// The link fault that drops packets.
-    Loss LOSS "loss" "drop packets, individually or in bursts" [loss_ppm, burst] LinkSelector::generate, |dice| match dice.random_below(3) {
-        // Mean loss of 9% to 50%, in bursts of four to ten packets.
-        0 => LinkQuality { burst: Some(BurstLoss {
-            enter_ppm: dice.between(25_000, 100_000),
-            leave_ppm: pick(dice, &[100_000, 250_000]),
-            loss_ppm: 1_000_000,
-        }), ..LinkQuality::default() },
-        _ => LinkQuality { loss_ppm: dice.between(50_000, 500_000), ..LinkQuality::default() },
-    };
+    Loss LOSS "loss"
+        "drop packets, individually or in bursts"
+        [loss_ppm, burst] LinkSelector::generate, |rng| match rng.random_below(3) {
+            // Mean loss of 9% to 50%, in bursts of four to ten packets.
+            0 => LinkQuality { burst: Some(BurstLoss {
+                enter_ppm: rng.sample_fault_parameter(25_000, 100_000),
+                leave_ppm: pick(rng, &[100_000, 250_000]),
+                loss_ppm: 1_000_000,
+            }), ..LinkQuality::default() },
+            _ => LinkQuality {
+                loss_ppm: rng.sample_fault_parameter(50_000, 500_000), ..LinkQuality::default()
+            },
+        };
     /// The link fault that duplicates packets.
-    Duplicate DUPLICATE "duplicate" "duplicate packets" [duplicate_ppm] LinkSelector::generate, |dice| {
-        LinkQuality { duplicate_ppm: dice.between(50_000, 500_000), ..LinkQuality::default() }
-    };
+    Duplicate DUPLICATE "duplicate"
+        "duplicate packets"
+        [duplicate_ppm] LinkSelector::generate, |rng| {
+            LinkQuality {
+                duplicate_ppm: rng.sample_fault_parameter(50_000, 500_000), ..LinkQuality::default()
+            }
+        };
     /// The link fault that reorders packets.
-    Reordering REORDER "reorder" "reorder packets by delaying some so that later ones overtake them" [reorder] LinkSelector::generate, |dice| {
-        let share_ppm = dice.between(50_000, 250_000);
-        LinkQuality { reorder: Some(ReorderSettings { share_ppm, by_us: dice.between(2_000, 20_000).into() }), ..LinkQuality::default() }
-    };
+    Reordering REORDER "reorder"
+        "reorder packets by delaying some so that later ones overtake them"
+        [reorder] LinkSelector::generate, |rng| {
+            let share_ppm = rng.sample_fault_parameter(50_000, 250_000);
+            LinkQuality {
+                reorder: Some(
+                    ReorderSettings {
+                        share_ppm, by_us: rng.sample_fault_parameter(2_000, 20_000).into()
+                    }
+                ), ..LinkQuality::default()
+            }
+        };
     /// The link fault that corrupts packets, so that their checksums fail.
-    Corrupt CORRUPT "corrupt" "flip bits in packets; the receiver's kernel detects the bad checksum and drops them" [corrupt_ppm] LinkSelector::generate, |dice| {
-        LinkQuality { corrupt_ppm: dice.between(50_000, 300_000), ..LinkQuality::default() }
-    };
+    Corrupt CORRUPT "corrupt"
+        "flip bits in packets; the receiver's kernel detects the bad checksum and drops them"
+        [corrupt_ppm] LinkSelector::generate, |rng| {
+            LinkQuality {
+                corrupt_ppm: rng.sample_fault_parameter(50_000, 300_000), ..LinkQuality::default()
+            }
+        };
     /// The link fault that corrupts payloads but keeps their checksums valid.
-    CorruptPastChecksum CORRUPT_PAST_CHECKSUM "corrupt-past-checksum" "flip bits in packet payloads and fix up the checksum, so that only the application can \
+    CorruptPastChecksum CORRUPT_PAST_CHECKSUM "corrupt-past-checksum"
+        "flip bits in packet payloads and fix up the checksum, so that only the application can \
          detect the corruption"
-    [corrupt_past_checksum_ppm] LinkSelector::generate, |dice| {
-        LinkQuality { corrupt_past_checksum_ppm: dice.between(50_000, 200_000), ..LinkQuality::default() }
-    };
+        [corrupt_past_checksum_ppm] LinkSelector::generate, |rng| {
+            LinkQuality {
+                corrupt_past_checksum_ppm: rng.sample_fault_parameter(50_000, 200_000),
+                ..LinkQuality::default()
+            }
+        };
     /// The link fault that limits bandwidth.
-    Narrow RATE "rate" "limit the bandwidth of links; excess packets are queued" [rate] LinkSelector::generate, |dice| {
-        let kbit_per_s = dice.between(10_000, 512).into();
-        LinkQuality { rate: Some(RateLimit { kbit_per_s, queue_us: pick(dice, &[300_000, 800_000]) }), ..LinkQuality::default() }
-    };
+    Narrow RATE "rate"
+        "limit the bandwidth of links; excess packets are queued"
+        [rate] LinkSelector::generate, |rng| {
+            let kbit_per_s = rng.sample_fault_parameter(10_000, 512).into();
+            LinkQuality {
+                rate: Some(RateLimit { kbit_per_s, queue_us: pick(rng, &[300_000, 800_000]) }),
+                ..LinkQuality::default()
+            }
+        };
     /// The link fault that resets TCP connections.
-    Reset RESET "reset" "reset TCP connections at both ends, either once or throughout the fault (on the `kernel` \
-         network, each end is reset when it next sends a packet)" [resets, refuse] LinkSelector::generate, |dice| match dice.random_below(4) {
-        0 => LinkQuality { refuse: true, ..LinkQuality::default() },
-        _ => LinkQuality { resets: 1, ..LinkQuality::default() },
-    };
+    Reset RESET "reset"
+        "reset TCP connections at both ends, either once or throughout the fault (on the `kernel` \
+         network, each end is reset when it next sends a packet)"
+        [resets, refuse] LinkSelector::generate, |rng| match rng.random_below(4) {
+            0 => LinkQuality { refuse: true, ..LinkQuality::default() },
+            _ => LinkQuality { resets: 1, ..LinkQuality::default() },
+        };
     /// The link fault that drops large packets (a path MTU black hole).
-    BlackHole MTU "mtu" "silently drop large packets (a path MTU black hole)" [mtu] LinkSelector::generate, |dice| {
-        LinkQuality { mtu: u16::try_from(dice.between(1400, 576)).ok(), ..LinkQuality::default() }
-    };
+    BlackHole MTU "mtu"
+        "silently drop large packets (a path MTU black hole)"
+        [mtu] LinkSelector::generate, |rng| {
+            LinkQuality {
+                mtu: u16::try_from(rng.sample_fault_parameter(1400, 576)).ok(),
+                ..LinkQuality::default()
+            }
+        };
     /// The link fault that buffers a node's incoming packets and delivers them in bursts.
-    SlowReceiver SLOW_RECEIVER "slow-receiver" "buffer the packets sent to a node and deliver them in bursts" [stall] |dice| LinkSelector::To(dice.random_target()), |dice| {
-        let closed_us = dice.between(100_000, 600_000).into();
-        LinkQuality { stall: Some(GateSchedule { first_us: 0, closed_us, open_us: pick(dice, &[20_000, 50_000, 100_000]) }), ..LinkQuality::default() }
-    };
+    SlowReceiver SLOW_RECEIVER "slow-receiver"
+        "buffer the packets sent to a node and deliver them in bursts"
+        [stall] |rng| LinkSelector::To(rng.random_target_node()),
+        |rng| {
+            let closed_us = rng.sample_fault_parameter(100_000, 600_000).into();
+            LinkQuality {
+                stall: Some(
+                    GateSchedule {
+                        first_us: 0, closed_us, open_us: pick(rng, &[20_000, 50_000, 100_000])
+                    }
+                ), ..LinkQuality::default()
+            }
+        };
     /// The link fault that repeatedly cuts and restores links.
-    Flapping FLAPPING "flapping" "repeatedly cut and restore links" [flap] LinkSelector::generate, |dice| {
-        let closed_us = dice.between(60_000, 300_000).into();
-        LinkQuality { flap: Some(GateSchedule { first_us: 0, closed_us, open_us: pick(dice, &[60_000, 200_000, 400_000]) }), ..LinkQuality::default() }
-    };
+    Flapping FLAPPING "flapping"
+        "repeatedly cut and restore links"
+        [flap] LinkSelector::generate, |rng| {
+            let closed_us = rng.sample_fault_parameter(60_000, 300_000).into();
+            LinkQuality {
+                flap: Some(
+                    GateSchedule {
+                        first_us: 0, closed_us, open_us: pick(rng, &[60_000, 200_000, 400_000])
+                    }
+                ), ..LinkQuality::default()
+            }
+        };
     /// The link fault that cuts a node off from the clients.
-    ClientCut CLIENT_CUT "client-cut" "cut a node off from the clients, but not from the other nodes" [cut, cut_ports] |dice| LinkSelector::Clients(dice.random_target()), |_| {
-        LinkQuality::cut()
-    };
+    ClientCut CLIENT_CUT "client-cut"
+        "cut a node off from the clients, but not from the other nodes"
+        [cut, cut_ports] |rng| LinkSelector::Clients(rng.random_target_node()),
+        |_| {
+            LinkQuality::cut()
+        };
 }
 
 /// Returns a random element, or the default value if `choices` is empty.
@@ -450,9 +523,10 @@ pub(super) const SWIZZLE: FaultInfo = FaultInfo {
     draw: |dice| Fault::Swizzle(SwizzleFault::generate(dice)),
 };
 
-/// Interval between consecutive cuts, and between consecutive heals.
+/// Time between two consecutive link cuts in a swizzle, and between two consecutive heals.
 const SWIZZLE_STEP_US: u64 = 40_000;
-/// Additional time during which all selected links are cut together.
+/// Extra time between the last link cut of a swizzle and its first heal, during which all its links
+/// are down.
 const SWIZZLE_ALL_US: u64 = 150_000;
 
 /// Cuts links one by one and heals them one by one.
@@ -465,7 +539,8 @@ pub struct SwizzleFault {
 }
 
 impl SwizzleFault {
-    /// Generates a swizzle of the links between a few nodes and all others, in both directions.
+    /// Generates a swizzle, which cuts links one by one and then heals them in a random order. It
+    /// affects both directions between a few nodes and all others.
     fn generate(rng: &mut FaultRng<'_>) -> SwizzleFault {
         let order = rng.shuffled_nodes();
         let n_targets = 1 + rng.random_below((order.len() as u32 / 2).max(1)) as usize;
@@ -487,7 +562,7 @@ impl SwizzleFault {
             .into_iter()
             .zip(gates)
             .flat_map(|(pair, gate)| [(pair.reversed(), gate), (pair, gate)]);
-        SwizzleFault { links: links.gather() }
+        SwizzleFault { links: links.collect_btree() }
     }
 }
 
@@ -498,7 +573,7 @@ impl FaultBehaviour for SwizzleFault {
 
     hits_no_target!();
 
-    fn quality(&self) -> Option<LinkQuality> {
+    fn link_quality(&self) -> Option<LinkQuality> {
         self.link_qualities().into_values().next()
     }
 
@@ -507,11 +582,11 @@ impl FaultBehaviour for SwizzleFault {
         self.link_qualities().values().try_for_each(LinkQuality::validate)
     }
 
-    fn role_query(&self) -> RoleQuery {
-        RoleQuery::default()
+    fn role_query(&self) -> NodeRoleQuery {
+        NodeRoleQuery::default()
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         resolve_link_fault(Vec::new(), None, self.link_qualities(), context)
     }
 }
@@ -520,7 +595,7 @@ impl SwizzleFault {
     fn link_qualities(&self) -> BTreeMap<DirectedLink, LinkQuality> {
         let quality =
             |gate: &GateSchedule| LinkQuality { flap: Some(*gate), ..LinkQuality::default() };
-        self.links.iter().map(|(pair, gate)| (pair.clone(), quality(gate))).gather()
+        self.links.iter().map(|(pair, gate)| (pair.clone(), quality(gate))).collect_btree()
     }
 }
 

@@ -4,15 +4,15 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::behaviour::{FaultBehaviour, FaultContext, RoleQuery, hits_no_target, hits_target};
+use super::behaviour::{FaultBehaviour, FaultContext, NodeRoleQuery, hits_no_target, hits_target};
 use super::resolve::{
-    check_node_names, check_order_complete, exclude_down_or_paused, exclude_spare,
+    check_node_names, check_order_complete, exclude_down_or_paused, exclude_temporary_members,
 };
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::partition;
-use crate::target::{SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const TRANSFER: FaultInfo = FaultInfo {
@@ -34,7 +34,7 @@ pub(super) const MEMBERSHIP: FaultInfo = FaultInfo {
     needs: &[Capability::Membership],
     nodes_min: 3,
     mechanism: FaultMechanism::System,
-    draw: |dice| Fault::Membership(MembershipFault { target: dice.random_target() }),
+    draw: |dice| Fault::Membership(MembershipFault { target: dice.random_target_node() }),
 };
 
 pub(super) const SHRINK: FaultInfo = FaultInfo {
@@ -47,7 +47,7 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
         let most = u32::try_from(dice.nodes.len()).unwrap_or(u32::MAX).saturating_sub(1);
         // At the highest intensity a majority is removed, and the remaining cluster tolerates no
         // failure.
-        let to = dice.between(most, 1).clamp(1, most.max(1));
+        let to = dice.sample_fault_parameter(most, 1).clamp(1, most.max(1));
         Fault::Shrink(ShrinkFault { order: dice.shuffled_nodes(), to })
     },
 };
@@ -99,11 +99,12 @@ pub struct ShrinkFault {
     pub to: u32,
 }
 
-/// Skips a fault that removes members while another such fault is active. With two of three members
-/// removed, the third would be a cluster of its own.
-fn require_no_removed_members(current: &DesiredState) -> Result<(), SkipReason> {
+/// Returns a reason to skip this fault if another active fault has already removed members.
+/// Otherwise two faults could remove two of three members, and leave the third as a cluster of its
+/// own.
+fn require_no_removed_members(current: &DesiredState) -> Result<(), FaultSkipReason> {
     match current.removed.first() {
-        Some(removed) => Err(SkipReason(format!(
+        Some(removed) => Err(FaultSkipReason(format!(
             "another fault has removed {removed}, and only one fault at a time may remove members"
         ))),
         None => Ok(()),
@@ -117,18 +118,21 @@ impl FaultBehaviour for SecedeFault {
 
     hits_no_target!();
 
-    fn role_query(&self) -> RoleQuery {
-        RoleQuery::LEADER
+    fn role_query(&self) -> NodeRoleQuery {
+        NodeRoleQuery::LEADER
     }
 
-    /// Resolves to the cuts only, because the membership request is expected to fail.
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    /// Returns a partition that isolates the leader. The fault also asks the leader to remove the
+    /// other members, but that is expected to fail, so the returned state has no membership change.
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         require_no_removed_members(context.now)?;
         let ineligible = |node: &str| {
-            exclude_spare(context.now)(node).or_else(|| exclude_down_or_paused(context.now)(node))
+            exclude_temporary_members(context.now)(node)
+                .or_else(|| exclude_down_or_paused(context.now)(node))
         };
         let nodes = TargetChoice::Leader.resolve(context, ineligible)?;
-        let cuts = nodes.iter().flat_map(|alone| partition::isolate(alone, context.nodes)).gather();
+        let cuts =
+            nodes.iter().flat_map(|alone| partition::isolate(alone, context.nodes)).collect_btree();
         Ok(ResolvedFault {
             nodes,
             key: None,
@@ -144,7 +148,7 @@ impl FaultBehaviour for ShrinkFault {
 
     hits_no_target!();
 
-    fn order_mut(&mut self) -> Option<&mut Vec<String>> {
+    fn target_order_mut(&mut self) -> Option<&mut Vec<String>> {
         Some(&mut self.order)
     }
 
@@ -161,7 +165,7 @@ impl FaultBehaviour for ShrinkFault {
 
     /// Chooses running nodes as the remaining members, so that they form a working cluster. Nodes
     /// that are down or paused are removed instead.
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         require_no_removed_members(context.now)?;
         let is_unavailable = |node: &&String| exclude_down_or_paused(context.now)(node).is_some();
         let (unavailable, running): (Vec<&String>, Vec<&String>) =
@@ -171,15 +175,17 @@ impl FaultBehaviour for ShrinkFault {
         let stays = |node: &&&String| replayed.as_ref().is_none_or(|gone| !gone.contains(node));
         let n_running = running.iter().filter(stays).count();
         if n_running < to {
-            return Err(SkipReason(format!(
+            return Err(FaultSkipReason(format!(
                 "the fault would shrink the cluster to {to} members, but only {n_running} of the \
                  members that could remain are running"
             )));
         }
         let nodes = replayed
             .unwrap_or_else(|| running.into_iter().skip(to).chain(unavailable).cloned().collect());
-        let state =
-            DesiredState { removed: nodes.iter().cloned().gather(), ..DesiredState::default() };
+        let state = DesiredState {
+            removed: nodes.iter().cloned().collect_btree(),
+            ..DesiredState::default()
+        };
         Ok(ResolvedFault { nodes, key: None, state })
     }
 }
@@ -195,12 +201,13 @@ impl FaultBehaviour for TransferFault {
         false
     }
 
-    /// Queries the leader, so that it is not chosen as the target of the transfer.
-    fn role_query(&self) -> RoleQuery {
-        RoleQuery::LEADER
+    /// Asks for the current leader to be looked up, so that leadership is not transferred to the
+    /// node that already has it.
+    fn role_query(&self) -> NodeRoleQuery {
+        NodeRoleQuery::LEADER
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let FaultContext { now, roles, .. } = *context;
         let ineligible = |node: &str| match node {
             _ if now.removed.contains(node) => Some("not currently a member"),
@@ -224,12 +231,14 @@ impl FaultBehaviour for MembershipFault {
         false
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         require_no_removed_members(context.now)?;
-        let nodes = self.target.resolve(context, exclude_spare(context.now))?;
-        let state =
-            DesiredState { removed: nodes.iter().cloned().gather(), ..DesiredState::default() };
-        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
+        let nodes = self.target.resolve(context, exclude_temporary_members(context.now))?;
+        let state = DesiredState {
+            removed: nodes.iter().cloned().collect_btree(),
+            ..DesiredState::default()
+        };
+        Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
 

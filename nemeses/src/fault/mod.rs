@@ -32,9 +32,9 @@ mod tests;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::balancer::{LbFlushFault, LbPortsFault};
+use self::balancer::{LbFlushFault, PortExhaustionFault};
 use self::behaviour::FaultBehaviour;
-pub use self::behaviour::{ClusterLayout, DeploymentFeatures, FaultContext, RoleQuery};
+pub use self::behaviour::{ClusterLayout, DeploymentFeatures, FaultContext, NodeRoleQuery};
 use self::certificates::CertificatesFault;
 use self::clock::ClockFault;
 use self::command::CommandFault;
@@ -55,7 +55,7 @@ pub use self::resolved::{DutyCycle, ResolvedFault};
 pub use self::rng::FaultRng;
 use self::spare::{GrowFault, ReplaceFault};
 use crate::capability::Capability;
-use crate::target::{ObservedRoles, SkipReason};
+use crate::target::{FaultSkipReason, ObservedRoles};
 use crate::world::DesiredState;
 
 /// Static description of a fault kind.
@@ -69,49 +69,55 @@ pub struct FaultInfo {
     pub needs: &'static [Capability],
     /// Minimum cluster size.
     pub nodes_min: u32,
-    /// The part of the desired state that this kind sets.
+    /// The mechanism by which faults of this kind are injected and verified.
     pub mechanism: FaultMechanism,
-    /// Generates a random fault of this kind. It targets a role only if the system reports that
-    /// role.
+    /// Generates a random fault of this kind. The fault targets a node by its role, such as the
+    /// leader, only if the system under test can report which node has that role.
     pub draw: fn(&mut FaultRng<'_>) -> Fault,
 }
 
-/// The part of the desired state that a fault sets, which determines how it is applied, verified
-/// and healed.
+/// What a fault acts on, such as links, processes or disks. This determines how it is injected,
+/// verified and healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FaultMechanism {
-    /// [`DesiredState::cuts`]: verified by sending datagrams between every pair of nodes.
+    /// Cuts links ([`DesiredState::cuts`]). Verified by sending datagrams between every pair of
+    /// nodes.
     Cuts,
-    /// [`DesiredState::links`]: verified with probe datagrams and probe connections.
+    /// Degrades links ([`DesiredState::links`]). Verified with probe datagrams and probe
+    /// connections.
     Links,
-    /// [`DesiredState::down`]: verified by the exit and restart of the node's processes.
+    /// Kills nodes ([`DesiredState::down`]). Verified by the exit and restart of their processes.
     Life,
-    /// [`DesiredState::paused`]: verified by the states of the node's threads.
+    /// Freezes node processes ([`DesiredState::paused`]). Verified by checking the scheduler state
+    /// of their threads.
     Motion,
-    /// [`DesiredState::clocks`]: verified by reading the node's wall clock.
+    /// Skews clocks ([`DesiredState::clocks`]). Verified by reading the node's wall clock.
     Clocks,
-    /// [`DesiredState::limits`]: verified by a probe process in the node's cgroup and by kernel
-    /// counters.
+    /// Limits resources ([`DesiredState::limits`]). Verified by a probe process in the node's
+    /// cgroup and by kernel counters.
     Limits,
-    /// [`DesiredState::disks`]: verified by the content of a probe file and the results of
-    /// operations on it.
+    /// Impairs disks ([`DesiredState::disks`]). Verified by the content of a probe file and the
+    /// results of operations on it.
     Disks,
-    /// [`DesiredState::balancer`]: verified with probe connections through the load balancer.
+    /// Disrupts the load balancer ([`DesiredState::balancer`]). Verified with probe connections
+    /// through it.
     Balancer,
-    /// [`DesiredState::expired`]: verified by the certificate that a node presents in a TLS
-    /// handshake.
+    /// Gives nodes an expired TLS certificate ([`DesiredState::expired`]). Verified by inspecting
+    /// the certificate that the node presents in a handshake.
     Certificates,
-    /// [`DesiredState::removed`], [`DesiredState::joined`] and [`DesiredState::led_by`]: requested
-    /// from the system under test, which may refuse; verified by querying its leader.
+    /// Asks the system under test to change its members or its leader, which it may refuse.
+    /// Verified by querying the leader. See [`DesiredState::removed`], [`DesiredState::joined`] and
+    /// [`DesiredState::led_by`].
     System,
-    /// [`DesiredState::commands`]: verified by the commands' exit status and by a check command.
+    /// Runs user-defined commands ([`DesiredState::commands`]). Verified by their exit status and
+    /// by a separate check command.
     Commands,
 }
 
 impl FaultMechanism {
-    /// Returns whether the effect is verified on each target node, rather than on links or by
-    /// querying the system.
+    /// Returns whether faults of this mechanism are verified separately on each target node. The
+    /// others are verified on links or for the cluster as a whole.
     #[must_use]
     pub fn is_per_node(self) -> bool {
         match self {
@@ -271,7 +277,7 @@ pub enum Fault {
     /// Flush the load balancer's conntrack table.
     LbFlush(LbFlushFault),
     /// Exhaust the load balancer's ports.
-    LbPorts(LbPortsFault),
+    LbPorts(PortExhaustionFault),
     /// Add spare nodes to the cluster.
     Grow(GrowFault),
     /// Replace a member with a spare node.
@@ -394,7 +400,7 @@ impl Fault {
     pub fn generate(kind: &str, rng: &mut FaultRng<'_>) -> Fault {
         match FAULTS.iter().find(|info| info.name == kind) {
             Some(info) => (info.draw)(rng),
-            None => command::generate(kind, rng)
+            None => command::generate_user_fault(kind, rng)
                 .unwrap_or_else(|| panic!("`{kind}` is not a known fault")),
         }
     }
@@ -419,7 +425,7 @@ impl Fault {
         self.info().name
     }
 
-    /// Returns the part of the desired state that the fault sets.
+    /// Returns what the fault acts on, such as links, processes or disks.
     #[must_use]
     pub fn mechanism(&self) -> FaultMechanism {
         self.info().mechanism
@@ -428,11 +434,11 @@ impl Fault {
     /// Returns how many of `n_members` members are certain to be unavailable (not running, isolated
     /// or unable to write) for the whole duration of the fault.
     #[must_use]
-    pub fn n_unavailable(&self, n_members: usize) -> usize {
+    pub fn n_unavailable_members(&self, n_members: usize) -> usize {
         let is_steady = matches!(
             self.mechanism(),
             FaultMechanism::Life | FaultMechanism::Motion | FaultMechanism::Cuts
-        ) && self.pulse().is_none();
+        ) && self.duty_cycle().is_none();
         match self {
             Fault::Power(PowerLossFault { hits }) | Fault::Torn(TornWriteFault { hits, .. }) => {
                 hits.n_targets(n_members)
@@ -453,16 +459,16 @@ impl Fault {
         matches!(self, Fault::Transfer(_) | Fault::LbFlush(_))
     }
 
-    /// Returns the node order for target selection if the plan left it empty, so that the caller
-    /// can fill it.
-    pub fn unset_order_mut(&mut self) -> Option<&mut Vec<String>> {
-        self.behaviour_mut().order_mut().filter(|order| order.is_empty())
+    /// Returns the fault's list of preferred target nodes if the plan left it empty, so that the
+    /// caller can fill it in. Returns `None` if the list is already filled or the fault has none.
+    pub fn unset_target_order_mut(&mut self) -> Option<&mut Vec<String>> {
+        self.behaviour_mut().target_order_mut().filter(|order| order.is_empty())
     }
 
-    /// Caps the number of spare nodes that the fault uses at `spares`.
-    pub fn limit_spares(&mut self, spares: u32) {
+    /// Caps the number of spare nodes that the fault adds to the cluster at `max_spare_nodes`.
+    pub fn limit_spares(&mut self, max_spare_nodes: u32) {
         if let Fault::Grow(fault) = self {
-            fault.by = fault.by.min(spares);
+            fault.by = fault.by.min(max_spare_nodes);
         }
     }
 
@@ -487,15 +493,15 @@ impl Fault {
 
     /// Returns the on/off cycle of an intermittent fault, or `None` for a steady one.
     #[must_use]
-    pub fn pulse(&self) -> Option<DutyCycle> {
-        self.behaviour().pulse()
+    pub fn duty_cycle(&self) -> Option<DutyCycle> {
+        self.behaviour().duty_cycle()
     }
 
     /// Returns the quality that the fault imposes on its links, or `None` if it is not a link
     /// fault.
     #[must_use]
-    pub fn quality(&self) -> Option<crate::link_quality::LinkQuality> {
-        self.behaviour().quality()
+    pub fn link_quality(&self) -> Option<crate::link_quality::LinkQuality> {
+        self.behaviour().link_quality()
     }
 
     /// Validates a hand-written fault against the cluster.
@@ -508,23 +514,29 @@ impl Fault {
 
     /// Returns the roles that must be looked up before the fault can be resolved.
     #[must_use]
-    pub fn role_query(&self) -> RoleQuery {
+    pub fn role_query(&self) -> NodeRoleQuery {
         self.behaviour().role_query()
     }
 
-    /// Returns the roles to look up when replaying the fault against the targets of an earlier run.
-    /// Only a leadership transfer needs any, as it has no effect on the current leader.
+    /// Returns the node roles to look up before this fault is replayed.
+    ///
+    /// A replay reuses the earlier run's targets, so most faults need no roles. A leadership
+    /// transfer needs the current leader, because transferring to that node would do nothing.
     #[must_use]
-    pub fn replay_role_query(&self) -> RoleQuery {
+    pub fn role_query_for_replay(&self) -> NodeRoleQuery {
         match self {
-            Fault::Transfer(_) => RoleQuery::LEADER,
-            _ => RoleQuery::default(),
+            Fault::Transfer(_) => NodeRoleQuery::LEADER,
+            _ => NodeRoleQuery::default(),
         }
     }
 
-    /// Chooses the fault's target nodes. `current` is the current desired state, plus nodes that
-    /// are down for other reasons. `roles` answers [`Fault::role_query`]; in a replay, it holds the
-    /// earlier targets and answers [`Fault::replay_role_query`].
+    /// Chooses the nodes that the fault will target.
+    ///
+    /// - `current` is the combined effect of the active faults. It also marks nodes that are down
+    ///   for other reasons.
+    /// - `roles` tells which nodes have the roles that [`Fault::role_query`] asked about, such as
+    ///   the leader. In a replay it answers [`Fault::role_query_for_replay`] instead, and also
+    ///   holds the earlier run's targets.
     ///
     /// # Errors
     /// If there is no eligible target.
@@ -533,12 +545,12 @@ impl Fault {
         cluster: impl Into<ClusterLayout<'a>>,
         current: &DesiredState,
         roles: &ObservedRoles,
-    ) -> Result<ResolvedFault, SkipReason> {
+    ) -> Result<ResolvedFault, FaultSkipReason> {
         let ClusterLayout { nodes, spares, topology } = cluster.into();
         let replayed =
             roles.struck.as_ref().map(|targets| targets.spares.as_slice()).unwrap_or_default();
         if let Some(spare) = replayed.iter().find(|spare| !spares.contains(spare)) {
-            return Err(SkipReason(format!("the spare node {spare} is in use")));
+            return Err(FaultSkipReason(format!("the spare node {spare} is in use")));
         }
         let spares = if replayed.is_empty() { spares } else { replayed };
         self.behaviour().resolve(&FaultContext { nodes, spares, topology, now: current, roles })
@@ -549,5 +561,6 @@ impl Fault {
 #[doc(hidden)]
 pub use self::{
     ClusterLayout as Ground, DeploymentFeatures as Site, DutyCycle as Pulse, FaultContext as Scene,
-    FaultMechanism as Mechanism, FaultRng as Dice, ResolvedFault as Resolved, RoleQuery as Asks,
+    FaultMechanism as Mechanism, FaultRng as Dice, NodeRoleQuery as Asks,
+    ResolvedFault as Resolved,
 };

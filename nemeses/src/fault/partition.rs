@@ -3,16 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::behaviour::{FaultBehaviour, FaultContext, RoleQuery};
+use super::behaviour::{FaultBehaviour, FaultContext, NodeRoleQuery};
 use super::resolve::{
-    check_node_names, check_order_complete, check_target_choice, exclude_down, first_eligible,
-    no_key_in_use, order_with_joined_nodes,
+    check_node_names, check_order_complete, check_target_choice, exclude_down,
+    first_targetable_node, order_with_joined_nodes, skip_for_no_active_key,
 };
 use super::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault};
 use crate::capability::Capability;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::partition::{self, NodeCuts};
-use crate::target::{SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const PARTITION: FaultInfo = FaultInfo {
@@ -81,29 +81,31 @@ pub enum PartitionShape {
 }
 
 impl PartitionShape {
-    /// Generates a random shape. A single isolated node is the most common in practice, so it has a
-    /// probability of at least 2/7.
+    /// Generates a random partition shape. At least two times in seven it isolates a single node,
+    /// because that is the most common partition in practice.
     fn generate(rng: &mut FaultRng<'_>) -> PartitionShape {
         let order = rng.shuffled_nodes();
         // A ring or a bridge needs at least three nodes.
         let many = rng.nodes.len() > 2;
         match rng.random_below(7) {
             // With a fixed target, always isolate that target.
-            _ if rng.aim.is_some() => PartitionShape::IsolateOne { target: rng.random_target() },
+            _ if rng.aim.is_some() => {
+                PartitionShape::IsolateOne { target: rng.random_target_node() }
+            }
             0 => PartitionShape::Halves { order },
             1 if many => PartitionShape::MajoritiesRing { order },
             2 if many => PartitionShape::Bridge { order },
             3 => PartitionShape::OneWay { muted: random_muted_nodes(order, rng) },
-            4 if rng.has_capability(Capability::Replicas) => {
+            4 if rng.system_has_capability(Capability::Replicas) => {
                 PartitionShape::CutCoordinator { key_pick: rng.random_key_index(), order }
             }
-            _ => PartitionShape::IsolateOne { target: rng.random_target() },
+            _ => PartitionShape::IsolateOne { target: rng.random_target_node() },
         }
     }
 }
 
-/// Chooses the nodes that cannot send in a one-way partition: one, all but one, or half. These are
-/// the most disruptive asymmetries.
+/// Chooses the nodes whose outgoing traffic a one-way partition drops. It picks one node, all but
+/// one, or half of them, because these cases are the most disruptive.
 fn random_muted_nodes(order: Vec<String>, rng: &mut FaultRng<'_>) -> Vec<String> {
     let n = order.len();
     let n_muted = rng.choose(&[1, n.saturating_sub(1), n / 2]).unwrap_or(1).max(1);
@@ -129,9 +131,9 @@ impl FaultBehaviour for PartitionFault {
         }
     }
 
-    fn order_mut(&mut self) -> Option<&mut Vec<String>> {
+    fn target_order_mut(&mut self) -> Option<&mut Vec<String>> {
         match &mut self.shape {
-            PartitionShape::IsolateOne { target } => target.order_mut(),
+            PartitionShape::IsolateOne { target } => target.preference_order_mut(),
             PartitionShape::OneWay { .. } => None,
             PartitionShape::Halves { order }
             | PartitionShape::MajoritiesRing { order }
@@ -155,15 +157,15 @@ impl FaultBehaviour for PartitionFault {
         }
     }
 
-    fn role_query(&self) -> RoleQuery {
+    fn role_query(&self) -> NodeRoleQuery {
         match &self.shape {
             PartitionShape::IsolateOne { target } => target.required_roles(),
-            PartitionShape::CutCoordinator { key_pick, .. } => RoleQuery::for_key(*key_pick),
-            _ => RoleQuery::default(),
+            PartitionShape::CutCoordinator { key_pick, .. } => NodeRoleQuery::for_key(*key_pick),
+            _ => NodeRoleQuery::default(),
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let FaultContext { nodes, now, roles, .. } = *context;
         let mut targets = Vec::new();
         let mut key = None;
@@ -181,14 +183,14 @@ impl FaultBehaviour for PartitionFault {
             PartitionShape::OneWay { muted } => partition::one_way(muted, nodes),
             PartitionShape::IsolateOne { target } => {
                 targets = target.resolve(context, exclude_down(now))?;
-                targets.iter().flat_map(|alone| partition::isolate(alone, nodes)).gather()
+                targets.iter().flat_map(|alone| partition::isolate(alone, nodes)).collect_btree()
             }
             PartitionShape::CutCoordinator { order, .. } => {
-                let served = roles.key.as_ref().ok_or_else(no_key_in_use)?;
+                let served = roles.key.as_ref().ok_or_else(skip_for_no_active_key)?;
                 let replayed = roles.struck.as_ref().and_then(|struck| struck.nodes.first());
                 let coordinator = replayed.or(served.coordinator.as_ref()).cloned();
-                let coordinator =
-                    coordinator.map_or_else(|| first_eligible(order, exclude_down(now)), Ok)?;
+                let coordinator = coordinator
+                    .map_or_else(|| first_targetable_node(order, exclude_down(now)), Ok)?;
                 let mut replicas = served.replicas.clone();
                 replicas.sort_by_key(|replica| order.iter().position(|ordered| ordered == replica));
                 let cuts = partition::cut_coordinator(&coordinator, &replicas);
@@ -201,9 +203,9 @@ impl FaultBehaviour for PartitionFault {
         let cuts: NodeCuts = cuts
             .into_iter()
             .filter(|(from, to)| nodes.contains(from) && nodes.contains(to))
-            .gather();
+            .collect_btree();
         if cuts.is_empty() {
-            return Err(SkipReason(format!(
+            return Err(FaultSkipReason(format!(
                 "this partition shape cuts no link in a cluster of {} nodes",
                 nodes.len()
             )));

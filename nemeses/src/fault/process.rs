@@ -7,8 +7,8 @@ use super::behaviour::{FaultBehaviour, FaultContext, hits_target};
 use super::resolve::{exclude_down, exclude_down_or_paused};
 use super::{DutyCycle, Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const KILL: FaultInfo = FaultInfo {
@@ -17,7 +17,7 @@ pub(super) const KILL: FaultInfo = FaultInfo {
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: FaultMechanism::Life,
-    draw: |dice| Fault::Kill(KillFault { target: dice.random_target() }),
+    draw: |dice| Fault::Kill(KillFault { target: dice.random_target_node() }),
 };
 
 pub(super) const PAUSE: FaultInfo = FaultInfo {
@@ -26,7 +26,7 @@ pub(super) const PAUSE: FaultInfo = FaultInfo {
     needs: &[Capability::Pause],
     nodes_min: 1,
     mechanism: FaultMechanism::Motion,
-    draw: |dice| Fault::Pause(PauseFault { target: dice.random_target() }),
+    draw: |dice| Fault::Pause(PauseFault { target: dice.random_target_node() }),
 };
 
 pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
@@ -39,9 +39,9 @@ pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
     // from just started to just serving again.
     draw: |dice| {
         Fault::RestartStorm(RestartStormFault {
-            target: dice.random_target(),
-            up_ms: dice.between(500, 50).into(),
-            down_ms: dice.between(100, 1).into(),
+            target: dice.random_target_node(),
+            up_ms: dice.sample_fault_parameter(500, 50).into(),
+            down_ms: dice.sample_fault_parameter(100, 1).into(),
         })
     },
 };
@@ -56,9 +56,9 @@ pub(super) const STUTTER: FaultInfo = FaultInfo {
     // little time to catch up in between.
     draw: |dice| {
         Fault::Stutter(StutterFault {
-            target: dice.random_target(),
-            stop_ms: dice.between(20, 400).into(),
-            run_ms: dice.between(200, 20).into(),
+            target: dice.random_target_node(),
+            stop_ms: dice.sample_fault_parameter(20, 400).into(),
+            run_ms: dice.sample_fault_parameter(200, 20).into(),
         })
     },
 };
@@ -110,19 +110,21 @@ pub struct StutterFault {
 fn resolve_kill(
     target: &TargetChoice,
     context: &FaultContext<'_>,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let nodes = target.resolve(context, exclude_down(context.now))?;
-    let state = DesiredState { down: nodes.iter().cloned().gather(), ..DesiredState::default() };
-    Ok(ResolvedFault { nodes, key: target.key_roles(context.roles), state })
+    let state =
+        DesiredState { down: nodes.iter().cloned().collect_btree(), ..DesiredState::default() };
+    Ok(ResolvedFault { nodes, key: target.targeted_key_placement(context.roles), state })
 }
 
 fn resolve_pause(
     target: &TargetChoice,
     context: &FaultContext<'_>,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let nodes = target.resolve(context, exclude_down_or_paused(context.now))?;
-    let state = DesiredState { paused: nodes.iter().cloned().gather(), ..DesiredState::default() };
-    Ok(ResolvedFault { nodes, key: target.key_roles(context.roles), state })
+    let state =
+        DesiredState { paused: nodes.iter().cloned().collect_btree(), ..DesiredState::default() };
+    Ok(ResolvedFault { nodes, key: target.targeted_key_placement(context.roles), state })
 }
 
 fn check_nonzero_durations(durations_ms: [(&str, u64); 2]) -> Result<(), String> {
@@ -139,7 +141,7 @@ impl FaultBehaviour for KillFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         resolve_kill(&self.target, context)
     }
 }
@@ -151,7 +153,7 @@ impl FaultBehaviour for PauseFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         resolve_pause(&self.target, context)
     }
 }
@@ -163,7 +165,7 @@ impl FaultBehaviour for RestartStormFault {
 
     hits_target!();
 
-    fn pulse(&self) -> Option<DutyCycle> {
+    fn duty_cycle(&self) -> Option<DutyCycle> {
         Some(DutyCycle { on_ms: self.down_ms, off_ms: self.up_ms })
     }
 
@@ -171,7 +173,7 @@ impl FaultBehaviour for RestartStormFault {
         check_nonzero_durations([("down_ms", self.down_ms), ("up_ms", self.up_ms)])
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         resolve_kill(&self.target, context)
     }
 }
@@ -183,7 +185,7 @@ impl FaultBehaviour for StutterFault {
 
     hits_target!();
 
-    fn pulse(&self) -> Option<DutyCycle> {
+    fn duty_cycle(&self) -> Option<DutyCycle> {
         Some(DutyCycle { on_ms: self.stop_ms, off_ms: self.run_ms })
     }
 
@@ -191,7 +193,7 @@ impl FaultBehaviour for StutterFault {
         check_nonzero_durations([("stop_ms", self.stop_ms), ("run_ms", self.run_ms)])
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         resolve_pause(&self.target, context)
     }
 }

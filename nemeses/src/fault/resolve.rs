@@ -3,59 +3,66 @@
 
 use std::collections::BTreeSet;
 
-use super::{FaultContext, RoleQuery};
-use crate::ordered::Gather;
-use crate::target::{GroupChoice, KeyRoles, ObservedRoles, SkipReason, TargetChoice};
+use super::{FaultContext, NodeRoleQuery};
+use crate::ordered::CollectByInsertion;
+use crate::target::{
+    FaultSkipReason, KeyPlacement, ObservedRoles, TargetChoice, TargetNodeSelection,
+};
 use crate::world::DesiredState;
 
 impl TargetChoice {
-    /// Resolves the choice to one node, or to several for a minority or majority. `exclusion`
-    /// returns the reason why a node cannot be targeted at present.
+    /// Returns the names of the nodes to target: one node, or several for a minority or majority.
+    /// `why_ineligible` returns a reason, such as "already down", for each node that must not be
+    /// chosen.
     pub(crate) fn resolve(
         &self,
         context: &FaultContext<'_>,
-        exclusion: impl Fn(&str) -> Option<&'static str>,
-    ) -> Result<Vec<String>, SkipReason> {
+        why_ineligible: impl Fn(&str) -> Option<&'static str>,
+    ) -> Result<Vec<String>, FaultSkipReason> {
         let members =
             || context.nodes.iter().filter(|node| !context.now.removed.contains(*node)).count();
         match (&context.roles.struck, self) {
-            (Some(struck), _) => require_all_eligible(&struck.nodes, exclusion),
+            (Some(struck), _) => require_all_eligible(&struck.nodes, why_ineligible),
             (None, TargetChoice::Minority(minority)) => {
-                minority.resolve(minority_size(members()), context, exclusion)
+                minority.resolve(minority_size(members()), context, why_ineligible)
             }
             (None, TargetChoice::Majority(majority)) => {
-                majority.resolve(majority_size(members()), context, exclusion)
+                majority.resolve(majority_size(members()), context, why_ineligible)
             }
             (None, single) => {
-                single.resolve_single(context.roles, exclusion).map(|node| vec![node])
+                single.resolve_to_one_node(context.roles, why_ineligible).map(|node| vec![node])
             }
         }
     }
 
-    fn resolve_single(
+    fn resolve_to_one_node(
         &self,
         roles: &ObservedRoles,
-        exclusion: impl Fn(&str) -> Option<&'static str>,
-    ) -> Result<String, SkipReason> {
-        let if_eligible = |node: &String, role: &str| match exclusion(node) {
+        why_ineligible: impl Fn(&str) -> Option<&'static str>,
+    ) -> Result<String, FaultSkipReason> {
+        let if_eligible = |node: &String, role: &str| match why_ineligible(node) {
             None => Ok(node.clone()),
-            Some(why) => Err(SkipReason(format!("{role} {node} is {why}"))),
+            Some(why) => Err(FaultSkipReason(format!("{role} {node} is {why}"))),
         };
         match self {
             TargetChoice::Node(node) => if_eligible(node, "node"),
             // `resolve` handles minorities and majorities before they get here.
             TargetChoice::Any { order }
-            | TargetChoice::Minority(GroupChoice { order, .. })
-            | TargetChoice::Majority(GroupChoice { order, .. }) => first_eligible(order, exclusion),
+            | TargetChoice::Minority(TargetNodeSelection { order, .. })
+            | TargetChoice::Majority(TargetNodeSelection { order, .. }) => {
+                first_targetable_node(order, why_ineligible)
+            }
             TargetChoice::Leader => if_eligible(require_leader(roles)?, "leader"),
             TargetChoice::Follower { order } => {
                 let leader = require_leader(roles)?;
                 let is_leader = |node: &str| (leader == node).then_some("the leader");
-                first_eligible(order, |node| exclusion(node).or_else(|| is_leader(node)))
+                first_targetable_node(order, |node| {
+                    why_ineligible(node).or_else(|| is_leader(node))
+                })
             }
             TargetChoice::Candidate => match &roles.candidate {
                 Some(candidate) => if_eligible(candidate, "candidate"),
-                None => Err(SkipReason("no node is an election candidate".into())),
+                None => Err(FaultSkipReason("no node is an election candidate".into())),
             },
             TargetChoice::Newest { order } => match roles.logs.values().max() {
                 Some(newest) => {
@@ -63,44 +70,50 @@ impl TargetChoice {
                         (roles.logs.get(node) != Some(newest))
                             .then_some("not the node with the most recent log")
                     };
-                    first_eligible(order, |node| is_older(node).or_else(|| exclusion(node)))
+                    first_targetable_node(order, |node| {
+                        is_older(node).or_else(|| why_ineligible(node))
+                    })
                 }
-                None => Err(SkipReason("no node reports the length of its log".into())),
+                None => Err(FaultSkipReason("no node reports the length of its log".into())),
             },
             TargetChoice::Source => match &roles.source {
                 Some(source) => if_eligible(source, "source"),
-                None => Err(SkipReason(
+                None => Err(FaultSkipReason(
                     "the fault's target is `source` (the node that triggered the fault), but no \
                      node triggered this fault"
                         .into(),
                 )),
             },
             TargetChoice::Coordinator { order, .. } => {
-                match roles.key.as_ref().ok_or_else(no_key_in_use)?.coordinator.as_ref() {
+                match roles.key.as_ref().ok_or_else(skip_for_no_active_key)?.coordinator.as_ref() {
                     Some(coordinator) => if_eligible(coordinator, "coordinator"),
-                    None => first_eligible(order, exclusion),
+                    None => first_targetable_node(order, why_ineligible),
                 }
             }
         }
     }
 
-    /// Returns the roles that the harness must query before the choice can be resolved.
-    pub(crate) fn required_roles(&self) -> RoleQuery {
+    /// Returns what the harness must find out about the cluster, such as who the leader is, before
+    /// it can pick the target nodes.
+    pub(crate) fn required_roles(&self) -> NodeRoleQuery {
         match self {
-            TargetChoice::Leader | TargetChoice::Follower { .. } => RoleQuery::LEADER,
+            TargetChoice::Leader | TargetChoice::Follower { .. } => NodeRoleQuery::LEADER,
             TargetChoice::Minority(several) | TargetChoice::Majority(several) => {
                 several.required_roles()
             }
-            TargetChoice::Candidate => RoleQuery { candidate: true, ..RoleQuery::default() },
-            TargetChoice::Newest { .. } => RoleQuery { logs: true, ..RoleQuery::default() },
-            TargetChoice::Coordinator { key_pick, .. } => RoleQuery::for_key(*key_pick),
-            TargetChoice::Source => RoleQuery { source: true, ..RoleQuery::default() },
-            TargetChoice::Node(_) | TargetChoice::Any { .. } => RoleQuery::default(),
+            TargetChoice::Candidate => {
+                NodeRoleQuery { candidate: true, ..NodeRoleQuery::default() }
+            }
+            TargetChoice::Newest { .. } => NodeRoleQuery { logs: true, ..NodeRoleQuery::default() },
+            TargetChoice::Coordinator { key_pick, .. } => NodeRoleQuery::for_key(*key_pick),
+            TargetChoice::Source => NodeRoleQuery { source: true, ..NodeRoleQuery::default() },
+            TargetChoice::Node(_) | TargetChoice::Any { .. } => NodeRoleQuery::default(),
         }
     }
 
-    /// Returns the selected key and its nodes if the target is a key's coordinator.
-    pub(crate) fn key_roles(&self, roles: &ObservedRoles) -> Option<KeyRoles> {
+    /// For a fault that targets the coordinator of a key, returns that key and the nodes
+    /// responsible for it. Otherwise returns `None`.
+    pub(crate) fn targeted_key_placement(&self, roles: &ObservedRoles) -> Option<KeyPlacement> {
         self.required_roles().key_pick.and_then(|_| roles.key.clone())
     }
 
@@ -114,8 +127,9 @@ impl TargetChoice {
         }
     }
 
-    /// Returns "minority" or "majority" for a choice that targets a group of nodes.
-    pub(crate) fn group_name(&self) -> Option<&'static str> {
+    /// Returns "minority" or "majority" if the fault targets that share of the cluster, and `None`
+    /// if it targets one node.
+    pub(crate) fn minority_or_majority_label(&self) -> Option<&'static str> {
         match self {
             TargetChoice::Minority(_) => Some("minority"),
             TargetChoice::Majority(_) => Some("majority"),
@@ -123,14 +137,15 @@ impl TargetChoice {
         }
     }
 
-    /// Returns the order in which nodes are considered, if the choice has one.
-    pub(crate) fn order(&self) -> Option<&[String]> {
+    /// Returns the candidate nodes in order of preference; `None` for a choice that has no such
+    /// list, such as the leader.
+    pub(crate) fn preference_order(&self) -> Option<&[String]> {
         match self {
             TargetChoice::Any { order }
             | TargetChoice::Follower { order }
             | TargetChoice::Newest { order }
-            | TargetChoice::Minority(GroupChoice { order, .. })
-            | TargetChoice::Majority(GroupChoice { order, .. })
+            | TargetChoice::Minority(TargetNodeSelection { order, .. })
+            | TargetChoice::Majority(TargetNodeSelection { order, .. })
             | TargetChoice::Coordinator { order, .. } => Some(order),
             TargetChoice::Node(_)
             | TargetChoice::Leader
@@ -139,14 +154,15 @@ impl TargetChoice {
         }
     }
 
-    /// Returns the node order mutably, so that an omitted order can be generated.
-    pub(crate) fn order_mut(&mut self) -> Option<&mut Vec<String>> {
+    /// Returns the list of candidate nodes, most preferred first. It is mutable so that the caller
+    /// can fill it in if the user omitted it.
+    pub(crate) fn preference_order_mut(&mut self) -> Option<&mut Vec<String>> {
         match self {
             TargetChoice::Any { order }
             | TargetChoice::Follower { order }
             | TargetChoice::Newest { order }
-            | TargetChoice::Minority(GroupChoice { order, .. })
-            | TargetChoice::Majority(GroupChoice { order, .. })
+            | TargetChoice::Minority(TargetNodeSelection { order, .. })
+            | TargetChoice::Majority(TargetNodeSelection { order, .. })
             | TargetChoice::Coordinator { order, .. } => Some(order),
             TargetChoice::Node(_)
             | TargetChoice::Leader
@@ -155,11 +171,12 @@ impl TargetChoice {
         }
     }
 
-    /// Returns every node that the choice mentions.
+    /// Returns the node names listed in this target: either one fixed node, or the candidates in
+    /// order of preference.
     pub(crate) fn node_names(&self) -> &[String] {
         match self {
             TargetChoice::Node(node) => std::slice::from_ref(node),
-            _ => self.order().unwrap_or(&[]),
+            _ => self.preference_order().unwrap_or(&[]),
         }
     }
 }
@@ -173,30 +190,31 @@ fn majority_size(n_members: usize) -> usize {
     n_members / 2 + 1
 }
 
-impl GroupChoice {
-    fn required_roles(&self) -> RoleQuery {
+impl TargetNodeSelection {
+    fn required_roles(&self) -> NodeRoleQuery {
         match self.leader {
-            Some(_) => RoleQuery::LEADER,
-            None => RoleQuery::default(),
+            Some(_) => NodeRoleQuery::LEADER,
+            None => NodeRoleQuery::default(),
         }
     }
 
-    /// Returns the first `n` eligible members in the order, honouring the `leader` setting.
+    /// Picks the `n_nodes` most preferred nodes that can be targeted. The leader is always included
+    /// if `self.leader` is `Some(true)`, and never if it is `Some(false)`.
     fn resolve(
         &self,
-        n: usize,
+        n_nodes: usize,
         context: &FaultContext<'_>,
-        exclusion: impl Fn(&str) -> Option<&'static str>,
-    ) -> Result<Vec<String>, SkipReason> {
-        if n == 0 {
-            return Err(SkipReason("the cluster is too small to have a minority".into()));
+        why_ineligible: impl Fn(&str) -> Option<&'static str>,
+    ) -> Result<Vec<String>, FaultSkipReason> {
+        if n_nodes == 0 {
+            return Err(FaultSkipReason("the cluster is too small to have a minority".into()));
         }
         let (mut nodes, excluded_leader) = match self.leader {
             None => (Vec::new(), None),
             Some(true) => (
                 require_all_eligible(
                     std::slice::from_ref(require_leader(context.roles)?),
-                    &exclusion,
+                    &why_ineligible,
                 )?,
                 None,
             ),
@@ -206,18 +224,18 @@ impl GroupChoice {
         for node in order_with_joined_nodes(&self.order, context.nodes) {
             let is_out = context.now.removed.contains(&node).then_some("not currently a member");
             let is_leader = || (excluded_leader == Some(&node)).then_some("the leader");
-            match is_out.or_else(|| exclusion(&node)).or_else(is_leader) {
-                _ if nodes.contains(&node) || nodes.len() == n => {}
+            match is_out.or_else(|| why_ineligible(&node)).or_else(is_leader) {
+                _ if nodes.contains(&node) || nodes.len() == n_nodes => {}
                 None => nodes.push(node),
                 Some(why) => {
                     first_exclusion = first_exclusion.or_else(|| Some(format!(": {node} is {why}")))
                 }
             }
         }
-        if nodes.len() < n {
+        if nodes.len() < n_nodes {
             let (n_eligible, why) = (nodes.len(), first_exclusion.unwrap_or_default());
-            return Err(SkipReason(format!(
-                "the fault needs {n} nodes at once, but only {n_eligible} can be targeted{why}"
+            return Err(FaultSkipReason(format!(
+                "the fault needs {n_nodes} nodes at once, but only {n_eligible} can be targeted{why}"
             )));
         }
         Ok(nodes)
@@ -234,46 +252,49 @@ pub(crate) fn order_with_joined_nodes(order: &[String], nodes: &[String]) -> Vec
 fn require_all_eligible(
     nodes: &[String],
     exclusion: impl Fn(&str) -> Option<&'static str>,
-) -> Result<Vec<String>, SkipReason> {
+) -> Result<Vec<String>, FaultSkipReason> {
     match nodes.iter().find_map(|node| Some((node, exclusion(node)?))) {
-        Some((node, why)) => Err(SkipReason(format!("node {node} is {why}"))),
+        Some((node, why)) => Err(FaultSkipReason(format!("node {node} is {why}"))),
         None => Ok(nodes.to_vec()),
     }
 }
 
-fn require_leader(roles: &ObservedRoles) -> Result<&String, SkipReason> {
-    let no_leader = || SkipReason("no node reports itself as the leader".into());
+fn require_leader(roles: &ObservedRoles) -> Result<&String, FaultSkipReason> {
+    let no_leader = || FaultSkipReason("no node reports itself as the leader".into());
     roles.leader.as_ref().ok_or_else(no_leader)
 }
 
-pub(crate) fn first_eligible(
-    order: &[String],
-    exclusion: impl Fn(&str) -> Option<&'static str>,
-) -> Result<String, SkipReason> {
-    let eligible = order.iter().find(|node| exclusion(node).is_none());
+pub(crate) fn first_targetable_node(
+    candidates: &[String],
+    why_ineligible: impl Fn(&str) -> Option<&'static str>,
+) -> Result<String, FaultSkipReason> {
+    let eligible = candidates.iter().find(|node| why_ineligible(node).is_none());
     eligible.cloned().ok_or_else(|| {
-        let why = order.first().and_then(|node| exclusion(node)).unwrap_or("unknown");
-        SkipReason(format!(
+        let why = candidates.first().and_then(|node| why_ineligible(node)).unwrap_or("unknown");
+        FaultSkipReason(format!(
             "no node can be targeted: {} is {why}",
-            order.first().map_or("nobody", String::as_str)
+            candidates.first().map_or("nobody", String::as_str)
         ))
     })
 }
 
-pub(crate) fn no_key_in_use() -> SkipReason {
-    SkipReason(
+pub(crate) fn skip_for_no_active_key() -> FaultSkipReason {
+    FaultSkipReason(
         "the fault targets the coordinator or replicas of a key, but no key is in use yet".into(),
     )
 }
 
-/// Returns an exclusion rule for kills and isolation: the node is already down.
+/// Returns a filter that rules out nodes which are already down as targets of a kill or isolation.
+/// It returns the reason for such a node, and otherwise `None`.
 pub(crate) fn exclude_down(state: &DesiredState) -> impl Fn(&str) -> Option<&'static str> {
     |node| state.down.contains(node).then_some("already down")
 }
 
-/// Returns an exclusion rule for member removal: a spare node leaves only when the fault that added
-/// it is healed.
-pub(crate) fn exclude_spare(state: &DesiredState) -> impl Fn(&str) -> Option<&'static str> {
+/// Returns a filter that stops a fault from removing a spare node which another fault added. Such a
+/// node leaves only when that other fault is healed.
+pub(crate) fn exclude_temporary_members(
+    state: &DesiredState,
+) -> impl Fn(&str) -> Option<&'static str> {
     |node| {
         state
             .joined
@@ -282,7 +303,8 @@ pub(crate) fn exclude_spare(state: &DesiredState) -> impl Fn(&str) -> Option<&'s
     }
 }
 
-/// Returns an exclusion rule for pauses: the node is already down or paused.
+/// Returns a filter that rules out nodes which are already down or paused. It returns the reason
+/// for such a node, and otherwise `None`.
 pub(crate) fn exclude_down_or_paused(
     state: &DesiredState,
 ) -> impl Fn(&str) -> Option<&'static str> {
@@ -292,14 +314,14 @@ pub(crate) fn exclude_down_or_paused(
     }
 }
 
-/// Checks that a target choice lists at least one node, and no unknown or duplicate nodes. A
-/// minority or majority must list every node and be non-empty.
+/// Checks that `target` lists at least one node, and no unknown or duplicate ones. For a minority
+/// or majority, its preference order must list every node, and the group must not be empty.
 pub(crate) fn check_target_choice(target: &TargetChoice, nodes: &[String]) -> Result<(), String> {
-    if target.order().is_some_and(<[String]>::is_empty) {
+    if target.preference_order().is_some_and(<[String]>::is_empty) {
         return Err("`order` is empty, so no node can be targeted".into());
     }
     check_node_names(target.node_names(), nodes)?;
-    let Some(group_name) = target.group_name() else { return Ok(()) };
+    let Some(group_name) = target.minority_or_majority_label() else { return Ok(()) };
     if target.n_targets(nodes.len()) == 0 {
         return Err(format!(
             "a cluster of {} nodes is too small for the target `{group_name}`, which needs at least 3",
@@ -314,7 +336,7 @@ pub(crate) fn check_node_names(names: &[String], nodes: &[String]) -> Result<(),
     if let Some(unknown) = names.iter().find(|name| !nodes.contains(name)) {
         return Err(format!("unknown node `{unknown}`; the nodes are {}", nodes.join(", ")));
     }
-    let distinct: BTreeSet<&String> = names.iter().gather();
+    let distinct: BTreeSet<&String> = names.iter().collect_btree();
     if distinct.len() != names.len() {
         return Err(format!("the list {} contains the same node twice", names.join(", ")));
     }

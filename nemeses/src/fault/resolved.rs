@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::target::KeyRoles;
+use crate::target::KeyPlacement;
 use crate::world::DesiredState;
 
 /// The on/off cycle of an intermittent fault.
@@ -15,7 +15,8 @@ pub struct DutyCycle {
     pub off_ms: u64,
 }
 
-/// A fault with concrete targets; it holds enough to replay the same injection.
+/// A fault whose target nodes have been chosen. It has everything needed to replay the same
+/// injection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResolvedFault {
@@ -30,7 +31,7 @@ pub struct ResolvedFault {
     pub nodes: Vec<String>,
     /// The key whose coordinator or replicas are targeted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<KeyRoles>,
+    pub key: Option<KeyPlacement>,
     /// The state that the fault imposes.
     pub state: DesiredState,
 }

@@ -14,21 +14,24 @@ use crate::topology::Topology;
 pub struct FaultRng<'a> {
     /// Names of all nodes.
     pub nodes: &'a [String],
-    /// The nodes' failure domains; without them, no domain fault is generated.
+    /// The nodes' failure domains. If `None`, no faults that target a whole failure domain are
+    /// generated.
     pub topology: Option<&'a Topology>,
-    /// Capabilities of the system; roles that it cannot report are never targeted.
+    /// Features of the system under test. For example, faults target the leader only if the system
+    /// can report which node that is.
     pub capabilities: &'a [Capability],
-    /// Range of fault intensity in percent, from a kind's mildest parameters (0) to its harshest
-    /// (100).
+    /// The range from which each fault's intensity is sampled, in percent. 0 gives the fault its
+    /// mildest parameters and 100 its harshest.
     pub intensity: RangeInclusive<u32>,
-    /// Fixed target for all single-node faults, or `None` to choose at random.
+    /// If set, every fault that affects a single node uses this target. Otherwise targets are
+    /// chosen at random.
     pub aim: Option<TargetChoice>,
     /// The source of randomness.
     pub rng: &'a mut dyn Rng,
 }
 
 impl<'a> FaultRng<'a> {
-    /// Creates a generator with the full intensity range, no topology and no fixed target.
+    /// Creates a generator for faults of any intensity, with random targets and no failure domains.
     pub fn new(
         nodes: &'a [String],
         capabilities: &'a [Capability],
@@ -37,16 +40,16 @@ impl<'a> FaultRng<'a> {
         FaultRng { nodes, topology: None, capabilities, intensity: 0..=100, aim: None, rng }
     }
 
-    /// Samples an intensity and interpolates between `mildest` and `hardest`, either of which may
-    /// be larger.
-    pub fn between(&mut self, mildest: u32, hardest: u32) -> u32 {
+    /// Returns a random value for a fault parameter, such as a delay. Samples an intensity, and
+    /// maps 0 % to `mildest` and 100 % to `harshest`. `mildest` may be the larger number.
+    pub fn sample_fault_parameter(&mut self, mildest: u32, harshest: u32) -> u32 {
         let percent = i64::from(self.rng.random_range(self.intensity.clone()).min(100));
-        let (mildest, hardest) = (i64::from(mildest), i64::from(hardest));
-        let value = mildest + (hardest - mildest) * percent / 100;
-        u32::try_from(value).expect("it lies between two figures of 32 bits")
+        let (mildest, harshest) = (i64::from(mildest), i64::from(harshest));
+        let value = mildest + (harshest - mildest) * percent / 100;
+        u32::try_from(value).expect("the result lies between two u32 values")
     }
 
-    pub(super) fn has_capability(&self, capability: Capability) -> bool {
+    pub(super) fn system_has_capability(&self, capability: Capability) -> bool {
         self.capabilities.contains(&capability)
     }
 
@@ -62,7 +65,8 @@ impl<'a> FaultRng<'a> {
         items
     }
 
-    /// Returns a random index that selects a key in use, modulo the number of keys.
+    /// Returns a random number for choosing a key. When the fault is injected, it is taken modulo
+    /// the number of keys in use.
     pub(super) fn random_key_index(&mut self) -> u32 {
         self.rng.random_range(0..1 << 16)
     }
@@ -79,15 +83,15 @@ impl<'a> FaultRng<'a> {
 
     /// Chooses a fault target. Half of the time it is the leader or coordinator, if the system
     /// reports one, because those nodes enforce the guarantees.
-    pub(super) fn random_target(&mut self) -> TargetChoice {
+    pub(super) fn random_target_node(&mut self) -> TargetChoice {
         let order = self.shuffled_nodes();
         let key_pick = self.random_key_index();
         let targets_role = self.rng.random_bool(0.5);
         if let Some(aim) = &self.aim {
             aim.clone()
-        } else if targets_role && self.has_capability(Capability::Leader) {
+        } else if targets_role && self.system_has_capability(Capability::Leader) {
             TargetChoice::Leader
-        } else if targets_role && self.has_capability(Capability::Replicas) {
+        } else if targets_role && self.system_has_capability(Capability::Replicas) {
             TargetChoice::Coordinator { key_pick, order }
         } else {
             TargetChoice::Any { order }

@@ -12,11 +12,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::behaviour::{ClusterLayout, FaultBehaviour, FaultContext, hits_no_target, hits_target};
-use super::resolve::{exclude_down, exclude_spare};
+use super::resolve::{exclude_down, exclude_temporary_members};
 use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
-use crate::ordered::Gather;
-use crate::target::{SkipReason, TargetChoice};
+use crate::ordered::CollectByInsertion;
+use crate::target::{FaultSkipReason, TargetChoice};
 use crate::world::DesiredState;
 
 pub(super) const GROW: FaultInfo = FaultInfo {
@@ -26,7 +26,7 @@ pub(super) const GROW: FaultInfo = FaultInfo {
     nodes_min: 1,
     mechanism: FaultMechanism::System,
     // Add one or two nodes, so that a cluster of three sometimes has an even number of members.
-    draw: |dice| Fault::Grow(GrowFault { by: dice.between(1, 3).min(2) }),
+    draw: |dice| Fault::Grow(GrowFault { by: dice.sample_fault_parameter(1, 3).min(2) }),
 };
 
 pub(super) const REPLACE: FaultInfo = FaultInfo {
@@ -36,7 +36,7 @@ pub(super) const REPLACE: FaultInfo = FaultInfo {
     needs: &[Capability::Grow, Capability::Membership, Capability::Kill, Capability::Restart],
     nodes_min: 3,
     mechanism: FaultMechanism::System,
-    draw: |dice| Fault::Replace(ReplaceFault { target: dice.random_target() }),
+    draw: |dice| Fault::Replace(ReplaceFault { target: dice.random_target_node() }),
 };
 
 /// Adds spare nodes to the cluster.
@@ -58,8 +58,8 @@ pub struct ReplaceFault {
     pub target: TargetChoice,
 }
 
-fn no_spare_error() -> SkipReason {
-    SkipReason("no spare node is available".into())
+fn no_spare_node_skip_reason() -> FaultSkipReason {
+    FaultSkipReason("no spare node is available".into())
 }
 
 impl FaultBehaviour for GrowFault {
@@ -78,11 +78,11 @@ impl FaultBehaviour for GrowFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let joined: BTreeSet<String> =
-            context.spares.iter().take(self.by as usize).cloned().gather();
+            context.spares.iter().take(self.by as usize).cloned().collect_btree();
         if joined.is_empty() {
-            return Err(no_spare_error());
+            return Err(no_spare_node_skip_reason());
         }
         Ok(ResolvedFault {
             nodes: Vec::new(),
@@ -103,25 +103,25 @@ impl FaultBehaviour for ReplaceFault {
         false
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         // As for `membership`, only one member is removed at a time.
         if let Some(removed) = context.now.removed.first() {
-            return Err(SkipReason(format!(
+            return Err(FaultSkipReason(format!(
                 "another fault has removed {removed}, and only one fault at a time may replace members"
             )));
         }
-        let spare = context.spares.first().ok_or_else(no_spare_error)?;
+        let spare = context.spares.first().ok_or_else(no_spare_node_skip_reason)?;
         let ineligible = |node: &str| {
-            exclude_spare(context.now)(node).or_else(|| exclude_down(context.now)(node))
+            exclude_temporary_members(context.now)(node).or_else(|| exclude_down(context.now)(node))
         };
         let nodes = self.target.resolve(context, ineligible)?;
         let state = DesiredState {
-            removed: nodes.iter().cloned().gather(),
-            down: nodes.iter().cloned().gather(),
+            removed: nodes.iter().cloned().collect_btree(),
+            down: nodes.iter().cloned().collect_btree(),
             joined: BTreeSet::from([spare.clone()]),
             ..DesiredState::default()
         };
-        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
+        Ok(ResolvedFault { nodes, key: self.target.targeted_key_placement(context.roles), state })
     }
 }
 

@@ -24,11 +24,11 @@ pub struct DescriptorLimiter {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptorLimits {
-    /// Whether at least one process exists and each has the requested limit, with at most `spare`
-    /// free descriptors below it.
+    /// Whether the change took effect: every process has the requested limit, and can open at most
+    /// `spare` more descriptors. `false` if the node has no processes.
     pub ok: bool,
-    /// Number of descriptors that each process may still open, or `None` if the limits were
-    /// restored.
+    /// Number of additional file descriptors that each process may open. `None` if the change
+    /// restored the original limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spare: Option<u32>,
     /// The soft limit of each process, by PID in the caller's namespace.
@@ -36,17 +36,19 @@ pub struct DescriptorLimits {
 }
 
 impl DescriptorLimiter {
-    /// Limits each process of the node to `spare` more descriptors, or restores the original limits
-    /// if `spare` is `None`.
+    /// Limits each process of the node to `n_spare_fds` more descriptors, or restores the original
+    /// limits if `n_spare_fds` is `None`.
     ///
     /// # Errors
     /// If `prlimit` fails, unless the process has exited.
-    pub fn limit(&mut self, init_pid: u32, spare: Option<u32>) -> Result<DescriptorLimits> {
+    pub fn limit(&mut self, init_pid: u32, n_spare_fds: Option<u32>) -> Result<DescriptorLimits> {
         let mut soft = BTreeMap::new();
         let mut ok = true;
         for pid in namespace_pids(init_pid)? {
             let Some(open) = open_descriptors(pid) else { continue };
-            let Some(desired) = self.desired_soft_limit(pid, &open, spare) else { continue };
+            let Some(desired) = self.compute_new_soft_limit(pid, &open, n_spare_fds) else {
+                continue;
+            };
             if !set_soft_limit(pid, desired)? {
                 continue; // the process has exited
             }
@@ -54,28 +56,31 @@ impl DescriptorLimiter {
             let free =
                 |limit: u64| (0..limit).filter(|number| !open.contains(number)).count() as u64;
             ok &= actual == desired.unwrap_or(u64::MAX)
-                && spare.is_none_or(|spare| free(actual) <= u64::from(spare));
+                && n_spare_fds.is_none_or(|n_spare_fds| free(actual) <= u64::from(n_spare_fds));
             soft.insert(pid, actual);
         }
-        if spare.is_none() {
+        if n_spare_fds.is_none() {
             self.original.clear();
         }
-        Ok(DescriptorLimits { ok: ok && !soft.is_empty(), spare, soft })
+        Ok(DescriptorLimits { ok: ok && !soft.is_empty(), spare: n_spare_fds, soft })
     }
 
-    /// Returns the soft limit to set for a process, or `None` if it has exited. On a heal, a
-    /// process that inherited a lowered limit gets the original limit of another process.
-    fn desired_soft_limit(
+    /// Returns the soft `RLIMIT_NOFILE` to set for `pid`: `Some(None)` for unlimited, or `None` if
+    /// the process has exited.
+    ///
+    /// If `n_spare_fds` is `None`, this is the saved original limit. A process that started during
+    /// the fault has none, and gets another process's.
+    fn compute_new_soft_limit(
         &mut self,
         pid: u32,
-        open: &BTreeSet<u64>,
-        spare: Option<u32>,
+        open_fds: &BTreeSet<u64>,
+        n_spare_fds: Option<u32>,
     ) -> Option<Option<u64>> {
         let Rlimit { current, .. } = read_limits(pid)?;
-        Some(match spare {
-            Some(spare) => {
+        Some(match n_spare_fds {
+            Some(n_spare_fds) => {
                 self.original.entry(pid).or_insert(current);
-                Some(limit_with_spare(open, spare))
+                Some(limit_leaving_free_fds(open_fds, n_spare_fds))
             }
             None => *self
                 .original
@@ -86,10 +91,11 @@ impl DescriptorLimiter {
     }
 }
 
-/// Returns the limit below which exactly `spare` descriptor numbers are free.
-fn limit_with_spare(open: &BTreeSet<u64>, spare: u32) -> u64 {
+/// Returns the `RLIMIT_NOFILE` value that lets a process open exactly `n_free` more descriptors,
+/// given the ones in `open`.
+fn limit_leaving_free_fds(open: &BTreeSet<u64>, n_free: u32) -> u64 {
     let mut free = (0..).filter(|number| !open.contains(number));
-    free.nth(spare as usize).expect("there are more numbers than descriptors")
+    free.nth(n_free as usize).expect("only finitely many descriptors are open")
 }
 
 /// Returns the open descriptor numbers of a process, or `None` if it has exited.
@@ -109,7 +115,7 @@ fn set_soft_limit(pid: u32, soft: Option<u64>) -> Result<bool> {
         Ok(_) => Ok(true),
         Err(rustix::io::Errno::SRCH) => Ok(false),
         Err(error) => {
-            Err(Error::system(format!("limit the file descriptors of process {pid}"))(error))
+            Err(Error::wrap_os_error(format!("limit the file descriptors of process {pid}"))(error))
         }
     }
 }
@@ -146,8 +152,11 @@ mod tests {
     #[test]
     fn the_limit_leaves_just_so_many_numbers_free() {
         let open = BTreeSet::from([0, 1, 2, 5, 6]);
-        assert_eq!([0, 1, 2, 3, 4].map(|spare| limit_with_spare(&open, spare)), [3, 4, 7, 8, 9]);
-        assert_eq!(limit_with_spare(&BTreeSet::new(), 0), 0);
+        assert_eq!(
+            [0, 1, 2, 3, 4].map(|spare| limit_leaving_free_fds(&open, spare)),
+            [3, 4, 7, 8, 9]
+        );
+        assert_eq!(limit_leaving_free_fds(&BTreeSet::new(), 0), 0);
     }
 
     #[test]

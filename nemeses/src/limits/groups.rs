@@ -62,7 +62,7 @@ pub struct CgroupDirectory {
 pub struct RunCgroups {
     /// The cgroup of each available controller.
     pub folders: BTreeMap<CgroupController, CgroupDirectory>,
-    /// The reason why each remaining controller is unavailable.
+    /// The controllers for which no cgroup could be created, each with the reason.
     pub refused: BTreeMap<CgroupController, String>,
 }
 
@@ -100,7 +100,8 @@ impl RunCgroups {
         Ok(groups)
     }
 
-    /// Removes the cgroups of dead owners and returns their paths.
+    /// Removes the cgroups left behind by Squall processes that have exited, and returns their
+    /// paths.
     ///
     /// # Errors
     /// Only if the cgroup hierarchies cannot be read from `/proc`.
@@ -228,7 +229,9 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<()> {
                 pause = (pause * 2).min(RETRY_MAX);
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(Error::system(format!("remove the cgroup {}", path.display()))(error));
+                return Err(Error::wrap_os_error(format!("remove the cgroup {}", path.display()))(
+                    error,
+                ));
             }
             _ => return Ok(()),
         }

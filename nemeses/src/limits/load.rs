@@ -1,8 +1,8 @@
 //! Verifies cgroup limits with load processes: a CPU burner and a memory hog.
 //!
-//! The caller starts each as a separate process that only runs [`burn`] or [`hog`] and joins the
-//! node's cgroup itself. They act as a noisy neighbour and also show that the limit holds, because
-//! an idle node would never reach its quota.
+//! The caller starts each as a separate process that only runs [`burn_cpu`] or [`hog_memory`] and
+//! joins the node's cgroup itself. They act as a noisy neighbour and also show that the limit
+//! holds, because an idle node would never reach its quota.
 
 use std::fs::{self, OpenOptions};
 use std::hint::black_box;
@@ -20,13 +20,14 @@ use crate::pidfd::Pidfd;
 use crate::process_table::namespace_pids;
 use crate::{Error, Result};
 
-/// Duration of one CPU burn: three scheduler periods, so that it always covers a complete one.
+/// How long the CPU load process spins. This is three CPU quota periods, so that it spans at least
+/// one whole period.
 pub const BURN_DURATION: Duration = Duration::from_millis(300);
 
 /// Size of each allocation of the memory hog.
 const CHUNK_BYTES: usize = 1 << 20;
-/// How far beyond the limit the hog allocates. The cap protects the host if the limit is not
-/// enforced.
+/// Number of bytes that the memory load process allocates beyond the cgroup's limit. It stops
+/// there, to protect the host in case the limit is not enforced.
 const HOG_EXCESS_BYTES: u64 = 64 << 20;
 /// Interval for polling the hog and the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -40,17 +41,17 @@ const OOM_SCORE_ADJ_DEFAULT: &str = "0";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CpuLimitReport {
-    /// With a limit, whether the kernel enforced it on the burner. Without one, whether no quota
-    /// was enforced.
+    /// Whether the kernel behaved as requested: it enforced a CPU quota if `percent` is set, and no
+    /// quota otherwise.
     pub ok: bool,
-    /// The limit in percent of one CPU, or `None` after a heal.
+    /// The limit in percent of one CPU, or `None` if the limit was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     /// Number of scheduler periods in which the cgroup was throttled during the burn.
     pub throttled: u64,
     /// CPU time that the burner received, in microseconds.
     pub cpu_us: u64,
-    /// Wall-clock duration of the burner, in microseconds.
+    /// Wall-clock time for which the CPU load process ran, in microseconds.
     pub wall_us: u64,
 }
 
@@ -62,9 +63,9 @@ pub struct OomKillReport {
     pub ok: bool,
     /// The memory limit that was set.
     pub limit_bytes: u64,
-    /// Number of processes in the cgroup that the OOM killer killed during the probe.
+    /// Number of processes in the cgroup that the OOM killer killed after the limit was set.
     pub oom_kills: u64,
-    /// Time from setting the limit to the end of the probe, in microseconds.
+    /// Time from setting the limit until the node died or the attempt timed out, in microseconds.
     pub duration_us: u64,
 }
 
@@ -72,7 +73,7 @@ pub struct OomKillReport {
 ///
 /// # Errors
 /// If a cgroup cannot be joined.
-pub fn burn(procs_files: &[PathBuf], duration: Duration) -> Result<Duration> {
+pub fn burn_cpu(procs_files: &[PathBuf], duration: Duration) -> Result<Duration> {
     join_cgroups(procs_files)?;
     let (began, mut number) = (Instant::now(), 0_u64);
     while began.elapsed() < duration {
@@ -88,7 +89,7 @@ pub fn burn(procs_files: &[PathBuf], duration: Duration) -> Result<Duration> {
 ///
 /// # Errors
 /// If a cgroup cannot be joined.
-pub fn hog(procs_files: &[PathBuf], bytes: u64) -> Result<()> {
+pub fn hog_memory(procs_files: &[PathBuf], bytes: u64) -> Result<()> {
     // The hog may inherit a score as high as the node's from a shell, service or pod, and the
     // larger process would then be killed first. Lowering the score needs privilege; a failure is
     // harmless.
@@ -107,14 +108,16 @@ fn join_cgroups(procs_files: &[PathBuf]) -> Result<()> {
     for file in procs_files {
         let joined =
             OpenOptions::new().write(true).open(file).and_then(|mut file| file.write_all(b"0"));
-        joined.map_err(Error::system(format!("join the cgroup of {}", file.display())))?;
+        joined.map_err(Error::wrap_os_error(format!("join the cgroup of {}", file.display())))?;
     }
     Ok(())
 }
 
-/// Verifies a CPU limit, or its absence. `burner` builds a command that runs [`burn`] for
-/// [`BURN_DURATION`] and prints its CPU time in microseconds. It is rerun until the result matches
-/// or `timeout` expires.
+/// Checks that the kernel enforces the CPU limit `percent` on `group`, or no limit if it is `None`.
+/// Repeats the measurement until it agrees or `timeout` expires.
+///
+/// `burner` builds the measuring command, which must run [`burn_cpu`] for [`BURN_DURATION`] and
+/// print its CPU time in microseconds.
 ///
 /// # Errors
 /// If the burner cannot be started or prints no number, or the cgroup's statistics cannot be read.
@@ -127,12 +130,12 @@ pub fn verify_cpu_limit(
     let began = Instant::now();
     loop {
         let (before, start) = (group.times_throttled()?, Instant::now());
-        let periods_before = group.enforced_periods()?;
+        let periods_before = group.n_cpu_quota_periods()?;
         let output = burner()
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
-            .map_err(Error::system("start the CPU load process"))?;
+            .map_err(Error::wrap_os_error("start the CPU load process"))?;
         let cpu_us = String::from_utf8_lossy(&output.stdout).trim().parse();
         let cpu_us: u64 = cpu_us.map_err(|_| {
             Error::Unusable(format!(
@@ -142,9 +145,9 @@ pub fn verify_cpu_limit(
         })?;
         let throttled = group.times_throttled()?.saturating_sub(before);
         let wall_us = to_micros(start.elapsed());
-        // A busy machine may give the group less than its quota. It is then never throttled, but the
-        // kernel still counts the periods in which it enforces the quota.
-        let is_enforced = group.enforced_periods()? > periods_before;
+        // A busy machine may give the group less than its quota. It is then never throttled, but
+        // the kernel still counts the periods in which it enforces the quota.
+        let is_enforced = group.n_cpu_quota_periods()? > periods_before;
         let ok = match percent {
             Some(percent) => {
                 let is_within_quota = cpu_us <= wall_us.saturating_mul(u64::from(percent)) / 100;
@@ -158,9 +161,9 @@ pub fn verify_cpu_limit(
     }
 }
 
-/// Gets a node OOM-killed: limits its memory to the current usage plus `spare_kib`, then runs a hog
-/// in its cgroup. `hog` builds a command that runs [`hog`] for the given number of bytes; that
-/// process does not outlive this call.
+/// Gets a node OOM-killed: limits its memory to the current usage plus `spare_kib`, then runs a
+/// memory-hungry process in its cgroup. `hog` builds a command that runs [`hog_memory`] for the
+/// given number of bytes; that process does not outlive this call.
 ///
 /// # Errors
 /// If the limit cannot be set, the hog cannot be started, or the cgroup's statistics cannot be
@@ -181,7 +184,7 @@ pub fn exhaust_memory(
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()
-            .map_err(Error::system("start the memory load process"))?;
+            .map_err(Error::wrap_os_error("start the memory load process"))?;
         // If the OOM killer kills the hog instead, the outer loop starts another.
         while !dead && !deadline.is_over() && matches!(running.try_wait(), Ok(None)) {
             for pid in namespace_pids(init_pid)? {
@@ -195,7 +198,7 @@ pub fn exhaust_memory(
         }
         // Ignore errors: the hog may already be dead.
         let _ = running.kill();
-        running.wait().map_err(Error::system("wait for the memory load process"))?;
+        running.wait().map_err(Error::wrap_os_error("wait for the memory load process"))?;
     }
     let oom_kills = group.times_out_of_memory()?.saturating_sub(before);
     Ok(OomKillReport {
@@ -213,6 +216,6 @@ fn to_micros(duration: Duration) -> u64 {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    BURN_DURATION as BURN, CpuLimitReport as Burnt, OomKillReport as Exhausted,
-    exhaust_memory as exhaust, verify_cpu_limit as prove_cpu,
+    BURN_DURATION as BURN, CpuLimitReport as Burnt, OomKillReport as Exhausted, burn_cpu as burn,
+    exhaust_memory as exhaust, hog_memory as hog, verify_cpu_limit as prove_cpu,
 };

@@ -22,7 +22,8 @@ pub struct CgroupHierarchy {
 /// # Errors
 /// If `/proc/self/mountinfo` or `/proc/self/cgroup` cannot be read.
 pub fn mounted_hierarchies(v2: bool) -> Result<Vec<CgroupHierarchy>> {
-    let read = |path: &str| fs::read_to_string(path).map_err(Error::system(format!("read {path}")));
+    let read =
+        |path: &str| fs::read_to_string(path).map_err(Error::wrap_os_error(format!("read {path}")));
     Ok(parse_hierarchies(&read("/proc/self/mountinfo")?, &read("/proc/self/cgroup")?, v2))
 }
 
@@ -55,8 +56,9 @@ fn parse_hierarchies(mountinfo: &str, own_cgroups: &str, v2: bool) -> Vec<Cgroup
         .collect()
 }
 
-/// Parses a line of `/proc/self/cgroup` into (controllers, path), if it belongs to the hierarchy
-/// mounted with the superblock `options`.
+/// Parses a line of `/proc/self/cgroup` into `(controllers, path)`. Returns `None` unless the line
+/// is for the wanted hierarchy: cgroup v2 if `v2`, or else the v1 mount with the mount options
+/// `options`.
 fn parse_cgroup_line<'a>(line: &'a str, options: &str, v2: bool) -> Option<(&'a str, &'a str)> {
     let mut parts = line.splitn(3, ':');
     let (controllers, path) = (parts.nth(1)?, parts.next()?);

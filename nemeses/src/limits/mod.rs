@@ -50,7 +50,7 @@ pub struct ResourceLimits {
 
 /// A node's resource limits before and after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LimitsChange {
+pub struct ResourceLimitsChange {
     /// The limits before the change.
     pub before: ResourceLimits,
     /// The limits after the change.
@@ -73,7 +73,7 @@ fn tighter_limit(one: Option<u32>, other: Option<u32>) -> Option<u32> {
 #[doc(hidden)]
 pub use self::{
     CgroupController as Controller, CgroupDirectory as Folder, CgroupVersion as Version,
-    LimitsChange as Relimited, NodeCgroup as NodeGroup, ResourceLimits as Limits,
+    NodeCgroup as NodeGroup, ResourceLimits as Limits, ResourceLimitsChange as Relimited,
     RunCgroups as Groups, location as place,
 };
 

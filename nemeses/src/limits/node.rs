@@ -18,16 +18,14 @@ pub struct NodeCgroup {
 }
 
 impl NodeCgroup {
-    /// Creates a node's cgroups below the run's cgroups, which must be visible at their host paths.
-    ///
-    /// # Errors
-    /// If a directory cannot be created.
+    /// Creates a node's cgroups as children of the run's cgroups. The caller must see the cgroup
+    /// file system at the same path as the host does.
     pub fn create(groups: &RunCgroups, node: &str) -> Result<NodeCgroup> {
         let mut directories = BTreeMap::new();
         for (controller, dir) in &groups.folders {
             let path = dir.path.join(node);
             fs::create_dir_all(&path)
-                .map_err(Error::system(format!("create the cgroup {}", path.display())))?;
+                .map_err(Error::wrap_os_error(format!("create the cgroup {}", path.display())))?;
             let version = dir.version;
             directories.insert(*controller, CgroupDirectory { version, path });
         }
@@ -77,9 +75,9 @@ impl NodeCgroup {
         read_counter(&dir.path, "cpu.stat", "nr_throttled")
     }
 
-    /// Returns the number of periods in which the kernel enforced a quota. The count grows whenever
-    /// a cgroup with a quota is active, however little CPU time it gets.
-    pub(super) fn enforced_periods(&self) -> Result<u64> {
+    /// Returns `nr_periods` from `cpu.stat`, the number of elapsed CPU quota periods. It grows only
+    /// while the cgroup has a quota and is active, even if it is never throttled.
+    pub(super) fn n_cpu_quota_periods(&self) -> Result<u64> {
         let dir = self.directory(CgroupController::Cpu)?;
         read_counter(&dir.path, "cpu.stat", "nr_periods")
     }
@@ -150,7 +148,8 @@ impl NodeCgroup {
 
 fn write_control_file(group: &Path, file: &str, value: impl ToString) -> Result<()> {
     let (path, value) = (group.join(file), value.to_string());
-    fs::write(&path, &value).map_err(Error::system(format!("write {value} to {}", path.display())))
+    fs::write(&path, &value)
+        .map_err(Error::wrap_os_error(format!("write {value} to {}", path.display())))
 }
 
 /// Writes a control file if it exists; the swap files exist only with swap accounting.
@@ -160,7 +159,7 @@ fn write_if_exists(group: &Path, file: &str, value: impl ToString) -> Result<()>
 
 fn read_control_file(group: &Path, file: &str) -> Result<String> {
     let path = group.join(file);
-    fs::read_to_string(&path).map_err(Error::system(format!("read {}", path.display())))
+    fs::read_to_string(&path).map_err(Error::wrap_os_error(format!("read {}", path.display())))
 }
 
 fn read_number(group: &Path, file: &str) -> Result<u64> {

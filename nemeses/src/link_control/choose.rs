@@ -5,16 +5,18 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 
-use super::{AddressCuts, BackEnd, LinkBackEnd, LinkController, iptables, nftables, policy_rules};
-use crate::ordered::Gather;
+use super::{
+    BackEnd, BlockedAddressPairs, LinkBackEnd, LinkController, iptables, nftables, policy_rules,
+};
+use crate::ordered::CollectByInsertion;
 use crate::{Error, Result, netns};
 
-/// Cluster size that suffices to test whether a back end works at all.
+/// Number of nodes with which to test whether a back end works on this host.
 pub(super) const SELF_TEST_NODES: u8 = 2;
 
 /// The result of testing one back end.
 #[derive(Debug)]
-pub struct BackEndAvailability {
+pub struct BackEndProbeResult {
     /// The tested back end.
     pub back_end: BackEnd,
     /// `Ok`, or the reason why the back end does not work on this host.
@@ -26,11 +28,11 @@ pub struct BackEndAvailability {
 ///
 /// # Errors
 /// If a network namespace cannot be created.
-pub fn detect(program_dirs: &[PathBuf]) -> Result<Vec<BackEndAvailability>> {
+pub fn detect(program_dirs: &[PathBuf]) -> Result<Vec<BackEndProbeResult>> {
     let mut found = Vec::new();
     for back_end in BackEnd::OF_ROUTER {
         let namespace = netns::new_namespace()?;
-        found.push(BackEndAvailability {
+        found.push(BackEndProbeResult {
             back_end,
             outcome: LinkController::start(
                 namespace.as_fd(),
@@ -78,9 +80,9 @@ fn self_test(back_end: &mut dyn LinkBackEnd, n_nodes: u8) -> Result<()> {
     let pairs = (0..n_nodes)
         .flat_map(|from| (0..n_nodes).map(move |to| (from, to)))
         .filter(|(from, to)| from != to);
-    let every_cut = pairs.map(|(from, to)| (node(from), node(to))).gather();
-    for cuts in [every_cut, AddressCuts::new()] {
-        back_end.apply(&cuts)?;
+    let every_cut = pairs.map(|(from, to)| (node(from), node(to))).collect_btree();
+    for cuts in [every_cut, BlockedAddressPairs::new()] {
+        back_end.replace_cuts(&cuts)?;
         let installed = back_end.installed_cuts()?;
         if !installed.keys().eq(cuts.iter()) {
             return Err(Error::Unusable(format!(

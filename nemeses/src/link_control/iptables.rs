@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::rules::FilterRule;
-use super::{AddressCuts, BackEnd, InstalledCuts, LinkBackEnd};
-use crate::ordered::Gather;
+use super::{BackEnd, BlockedAddressPairs, DropCountsByAddressPair, LinkBackEnd};
+use crate::ordered::CollectByInsertion;
 use crate::program::{find_program, run_program};
 use crate::{Error, Result};
 
@@ -46,15 +46,19 @@ impl IptablesBackEnd {
 }
 
 impl LinkBackEnd for IptablesBackEnd {
-    fn apply(&mut self, cuts: &AddressCuts) -> Result<()> {
-        self.apply_with_rules(cuts, &[])
+    fn replace_cuts(&mut self, cuts: &BlockedAddressPairs) -> Result<()> {
+        self.replace_cuts_and_rules(cuts, &[])
     }
 
-    fn apply_with_rules(&mut self, cuts: &AddressCuts, rules: &[FilterRule]) -> Result<()> {
+    fn replace_cuts_and_rules(
+        &mut self,
+        cuts: &BlockedAddressPairs,
+        rules: &[FilterRule],
+    ) -> Result<()> {
         let mut lines = String::new();
         for (from, to) in cuts {
             writeln!(lines, "-A {CHAIN} -s {from} -d {to} -j DROP")
-                .expect("a String takes everything");
+                .expect("writing to a String cannot fail");
         }
         for rule in rules {
             rule.write(CHAIN, &mut lines);
@@ -62,14 +66,14 @@ impl LinkBackEnd for IptablesBackEnd {
         self.commit(&lines)
     }
 
-    fn installed_cuts(&mut self) -> Result<InstalledCuts> {
+    fn installed_cuts(&mut self) -> Result<DropCountsByAddressPair> {
         let listing = run_program(&self.save, &["-c", "-t", "filter"], "", PROGRAM_TIMEOUT)?;
         if !listing.lines().any(|line| line.ends_with(&format!("-A FORWARD -j {CHAIN}"))) {
             return Err(Error::Unusable(format!(
                 "the iptables chain FORWARD has no rule that jumps to the chain {CHAIN}"
             )));
         }
-        Ok(listing.lines().filter_map(parse_rule).gather())
+        Ok(listing.lines().filter_map(parse_rule).collect_btree())
     }
 
     fn remove(&mut self) {
@@ -89,8 +93,9 @@ fn parse_rule(line: &str) -> Option<((std::net::Ipv4Addr, std::net::Ipv4Addr), O
     Some(((address(from)?, address(to)?), Some(packets)))
 }
 
-/// Finds the programs of `variant` by their specific name, or as `iptables-restore` if that is the
-/// same variant.
+/// Finds the programs of one iptables variant (legacy or nft). Looks for a name such as
+/// `iptables-nft-restore` first, and falls back on `iptables-restore` if that is the wanted
+/// variant.
 fn find_variant(variant: BackEnd, program_dirs: &[PathBuf]) -> Result<IptablesBackEnd> {
     let own_name = format!("{}-restore", variant.name());
     let restore = match find_program(&own_name, program_dirs) {

@@ -13,7 +13,7 @@
 //!
 //! All three drop silently: a peer sees a stall, never a reset or an ICMP error.
 //!
-//! Other link faults are implemented by [`Shaping`]: netem, or an emulation of it.
+//! Other link faults are implemented by [`ShapingMechanism`]: netem, or an emulation of it.
 //!
 //! - `choose`: detects the working back ends by trying them
 //! - `router`: the thread that runs in the router's namespace
@@ -36,23 +36,24 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-pub use choose::{BackEndAvailability, detect};
+pub use choose::{BackEndProbeResult, detect};
 pub use router::LinkController;
 pub use shape::{AddressPair, RouterPort};
-pub use shaping::{Shaping, ShapingCapabilities};
+pub use shaping::{ShapingCapabilities, ShapingMechanism};
 
 use crate::{Error, Result};
 use rules::FilterRule;
 
 /// The directed address pairs (source, destination) whose packets are dropped.
-pub type AddressCuts = BTreeSet<(Ipv4Addr, Ipv4Addr)>;
+pub type BlockedAddressPairs = BTreeSet<(Ipv4Addr, Ipv4Addr)>;
 
 /// The cuts installed in the kernel, each with the number of packets dropped since it was applied,
 /// or `None` if the back end does not count.
-pub type InstalledCuts = BTreeMap<(Ipv4Addr, Ipv4Addr), Option<u64>>;
+pub type DropCountsByAddressPair = BTreeMap<(Ipv4Addr, Ipv4Addr), Option<u64>>;
 
-/// A mechanism for cutting links, in order of preference. The switch is a separate kind of network
-/// ([`crate::Network`]).
+/// A mechanism for dropping packets between nodes. The first four work in the kernel, and are
+/// listed in order of preference. `Switch` is never tried as a fallback, because it needs a
+/// different kind of [`crate::Network`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BackEnd {
@@ -69,11 +70,13 @@ pub enum BackEnd {
 }
 
 impl BackEnd {
-    /// The back ends of the kernel router, in order of preference.
+    /// The back ends that make the kernel drop packets (all except `Switch`), in order of
+    /// preference.
     pub const OF_ROUTER: [BackEnd; 4] =
         [BackEnd::IptablesLegacy, BackEnd::IptablesNft, BackEnd::Nftables, BackEnd::PolicyRules];
 
-    /// Returns the name used in plans, flags and receipts.
+    /// Returns the name that appears in plans, command-line flags and output, such as
+    /// `iptables-nft`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -92,15 +95,16 @@ impl fmt::Display for BackEnd {
     }
 }
 
-/// A summary of one applied change of link qualities.
+/// A summary of one change to the network links, such as a partition or added packet loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct AppliedLinks {
+pub struct LinkChangeSummary {
     /// The back end that made the change.
     pub back_end: BackEnd,
-    /// The mechanism for faults other than cuts, on the kernel network.
+    /// The mechanism that delays or otherwise degrades packets, such as netem. Set only for the
+    /// `kernel` network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shaping: Option<Shaping>,
+    pub shaping: Option<ShapingMechanism>,
     /// Number of directed links that are cut after the change.
     pub n_cuts: usize,
     /// Number of links that are degraded but not cut.
@@ -109,7 +113,8 @@ pub struct AppliedLinks {
     /// Number of connections that the change reset.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub n_reset: u32,
-    /// Seed of the random per-packet decisions, if they are seeded.
+    /// Seed for random decisions such as which packets to drop. `None` if the back end uses no
+    /// seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
     /// Time that the back end took to apply the change, in microseconds.
@@ -120,22 +125,27 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A mechanism for cutting links. The thread that uses it opens it in the router's namespace.
+/// A mechanism for dropping the packets between nodes. It must be opened by the thread that uses
+/// it, in the router's network namespace.
 trait LinkBackEnd {
     /// Atomically replaces all cuts with `cuts`.
-    fn apply(&mut self, cuts: &AddressCuts) -> Result<()>;
+    fn replace_cuts(&mut self, cuts: &BlockedAddressPairs) -> Result<()>;
 
-    /// Atomically replaces all cuts and the filter rules that follow them. Only iptables supports
-    /// rules.
-    fn apply_with_rules(&mut self, cuts: &AddressCuts, rules: &[FilterRule]) -> Result<()> {
+    /// Atomically replaces the set of cut links, and the packet filter `rules` that are evaluated
+    /// after the cuts. Fails if there are `rules` and the back end is not iptables.
+    fn replace_cuts_and_rules(
+        &mut self,
+        cuts: &BlockedAddressPairs,
+        rules: &[FilterRule],
+    ) -> Result<()> {
         if rules.is_empty() {
-            return self.apply(cuts);
+            return self.replace_cuts(cuts);
         }
         Err(Error::Unusable("iptables is missing or does not work".into()))
     }
 
     /// Reads the installed cuts from the kernel.
-    fn installed_cuts(&mut self) -> Result<InstalledCuts>;
+    fn installed_cuts(&mut self) -> Result<DropCountsByAddressPair>;
 
     /// Removes everything that this back end installed. Errors are ignored, because some parts may
     /// never have been installed.
@@ -145,6 +155,7 @@ trait LinkBackEnd {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    AppliedLinks as Applied, BackEndAvailability as Detected, InstalledCuts as Standing,
-    LinkController as Links, RouterPort as Arm, ShapingCapabilities as Abilities,
+    BackEndProbeResult as Detected, BlockedAddressPairs as AddressCuts,
+    DropCountsByAddressPair as Standing, LinkChangeSummary as Applied, LinkController as Links,
+    RouterPort as Arm, ShapingCapabilities as Abilities, ShapingMechanism as Shaping,
 };

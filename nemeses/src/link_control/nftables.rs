@@ -8,12 +8,12 @@
 
 use std::net::Ipv4Addr;
 
-use super::{AddressCuts, InstalledCuts, LinkBackEnd};
+use super::{BlockedAddressPairs, DropCountsByAddressPair, LinkBackEnd};
 use crate::Result;
 use crate::netlink::NetlinkSocket;
 use crate::netlink::socket::{APPEND, CREATE, DUMP};
 use crate::netlink::wire::{self, NetlinkMessage, NetlinkReply};
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 const TABLE: &str = "squall";
 const CHAIN: &str = "cuts";
@@ -67,8 +67,9 @@ const NETWORK_HEADER: u32 = 1;
 const EQUAL: u32 = 0;
 const REGISTER_VERDICT: u32 = 0;
 const REGISTER_1: u32 = 1;
-/// Offsets of the addresses in the IPv4 header (RFC 791, section 3.1).
+/// Offset of the source address in the IPv4 header (RFC 791, section 3.1).
 const SOURCE_OFFSET: u32 = 12;
+/// Offset of the destination address in the IPv4 header.
 const DESTINATION_OFFSET: u32 = 16;
 
 pub(super) struct NftablesBackEnd {
@@ -84,18 +85,20 @@ impl NftablesBackEnd {
     fn commit(&mut self, action: &str, changes: Vec<NetlinkMessage>) -> Result<()> {
         let last_change = changes.len();
         let mut batch = vec![
-            NetlinkMessage::new(BATCH_BEGIN, 0).fixed(&encode_nfgenmsg(libc::AF_UNSPEC, SUBSYSTEM)),
+            NetlinkMessage::new(BATCH_BEGIN, 0)
+                .append_struct(&encode_nfgenmsg(libc::AF_UNSPEC, SUBSYSTEM)),
         ];
         batch.extend(changes);
         batch.push(
-            NetlinkMessage::new(BATCH_END, 0).fixed(&encode_nfgenmsg(libc::AF_UNSPEC, SUBSYSTEM)),
+            NetlinkMessage::new(BATCH_END, 0)
+                .append_struct(&encode_nfgenmsg(libc::AF_UNSPEC, SUBSYSTEM)),
         );
-        self.netlink.batch_acknowledged_at(action, batch, last_change).map(drop)
+        self.netlink.send_batch_and_await_ack(action, batch, last_change).map(drop)
     }
 }
 
 impl LinkBackEnd for NftablesBackEnd {
-    fn apply(&mut self, cuts: &AddressCuts) -> Result<()> {
+    fn replace_cuts(&mut self, cuts: &BlockedAddressPairs) -> Result<()> {
         let mut changes = vec![
             nft_message(NEW_TABLE, CREATE).text(TABLE_NAME, TABLE),
             nft_message(NEW_CHAIN, CREATE)
@@ -112,10 +115,10 @@ impl LinkBackEnd for NftablesBackEnd {
         self.commit("change the nftables table `squall`", changes)
     }
 
-    fn installed_cuts(&mut self) -> Result<InstalledCuts> {
+    fn installed_cuts(&mut self) -> Result<DropCountsByAddressPair> {
         let request = nft_message(GET_RULE, DUMP).text(RULE_TABLE, TABLE).text(RULE_CHAIN, CHAIN);
         let rules = self.netlink.request("list the nftables table `squall`", request)?;
-        Ok(rules.iter().filter_map(parse_rule).gather())
+        Ok(rules.iter().filter_map(parse_drop_rule).collect_btree())
     }
 
     fn remove(&mut self) {
@@ -133,7 +136,8 @@ fn encode_nfgenmsg(family: libc::c_int, resource: u16) -> [u8; HEADER_BYTES] {
 }
 
 fn nft_message(kind: u16, flags: u16) -> NetlinkMessage {
-    NetlinkMessage::new(SUBSYSTEM << 8 | kind, flags).fixed(&encode_nfgenmsg(libc::AF_INET, 0))
+    NetlinkMessage::new(SUBSYSTEM << 8 | kind, flags)
+        .append_struct(&encode_nfgenmsg(libc::AF_INET, 0))
 }
 
 fn drop_rule_message(from: Ipv4Addr, to: Ipv4Addr) -> NetlinkMessage {
@@ -179,7 +183,7 @@ fn add_expression(
 }
 
 /// Parses a rule built by [`drop_rule_message`] into its source, destination and packet count.
-fn parse_rule(reply: &NetlinkReply) -> Option<((Ipv4Addr, Ipv4Addr), Option<u64>)> {
+fn parse_drop_rule(reply: &NetlinkReply) -> Option<((Ipv4Addr, Ipv4Addr), Option<u64>)> {
     let mut addresses = Vec::new();
     let mut packets = None;
     for (_, element) in wire::attributes(reply.attributes(HEADER_BYTES).find(RULE_EXPRESSIONS)?) {
@@ -211,14 +215,14 @@ mod tests {
     #[test]
     fn reads_back_the_rule_it_writes() {
         let pair = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 0, 0, 2));
-        let sent = wire::messages(&drop_rule_message(pair.0, pair.1).finish(0, 1));
-        assert_eq!(parse_rule(&sent[0]), Some((pair, None)));
+        let sent = wire::parse_messages(&drop_rule_message(pair.0, pair.1).finish(0, 1));
+        assert_eq!(parse_drop_rule(&sent[0]), Some((pair, None)));
     }
 
     #[test]
     fn ignores_a_rule_of_another_form() {
         let other = nft_message(NEW_RULE, 0)
             .nest(RULE_EXPRESSIONS, |rule| match_address(rule, SOURCE_OFFSET, Ipv4Addr::LOCALHOST));
-        assert_eq!(parse_rule(&wire::messages(&other.finish(0, 1))[0]), None);
+        assert_eq!(parse_drop_rule(&wire::parse_messages(&other.finish(0, 1))[0]), None);
     }
 }

@@ -24,11 +24,11 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use super::{AddressCuts, InstalledCuts, LinkBackEnd};
+use super::{BlockedAddressPairs, DropCountsByAddressPair, LinkBackEnd};
 use crate::netlink::NetlinkSocket;
 use crate::netlink::socket::{CREATE, DUMP};
 use crate::netlink::wire::{NetlinkMessage, NetlinkReply};
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::{Error, Result};
 
 const SWITCH: u32 = 1000;
@@ -53,8 +53,9 @@ const ATTRIBUTE_GOTO: u16 = 4;
 const ATTRIBUTE_PRIORITY: u16 = 6;
 const ATTRIBUTE_PROTOCOL: u16 = 21;
 
-/// Rules per netlink batch. A rule takes 64 bytes and a socket buffer holds at least 200 KiB.
-/// Larger batches are unnecessary, as only the switch rule must change atomically.
+/// Number of routing rules sent per netlink datagram. At 64 bytes each, they fit easily in a socket
+/// buffer (at least 200 KiB). An update may span several datagrams, because a single rule activates
+/// it afterwards.
 const RULES_PER_DATAGRAM: usize = 512;
 
 /// Directory of the per-interface IPv4 sysctls of the reading thread's namespace.
@@ -79,7 +80,8 @@ enum RoutingAction {
 }
 
 impl PolicyRulesBackEnd {
-    /// Removes leftover rules and installs the two empty banks.
+    /// Removes leftover routing rules and sets up two empty rule sets. An update fills the inactive
+    /// set and then switches to it atomically.
     pub(super) fn open() -> Result<PolicyRulesBackEnd> {
         disable_reverse_path_filter(Path::new(INTERFACE_SYSCTL_DIR))?;
         let mut opened = PolicyRulesBackEnd { netlink: NetlinkSocket::open()? };
@@ -102,7 +104,7 @@ impl PolicyRulesBackEnd {
 
     fn list_rules(&mut self) -> Result<Vec<RoutingRule>> {
         let request =
-            NetlinkMessage::new(libc::RTM_GETRULE, DUMP).fixed(&encode_rule_header(NOP, 0));
+            NetlinkMessage::new(libc::RTM_GETRULE, DUMP).append_struct(&encode_rule_header(NOP, 0));
         let replies = self.netlink.request("list policy routing rules", request)?;
         Ok(replies.iter().filter_map(parse_rule).collect())
     }
@@ -119,7 +121,7 @@ impl PolicyRulesBackEnd {
 }
 
 impl LinkBackEnd for PolicyRulesBackEnd {
-    fn apply(&mut self, cuts: &AddressCuts) -> Result<()> {
+    fn replace_cuts(&mut self, cuts: &BlockedAddressPairs) -> Result<()> {
         let rules = self.list_rules()?;
         let switch = RoutingRule { priority: SWITCH, action: RoutingAction::Goto(ENTRY_B) };
         let b_in_force = rules.contains(&switch);
@@ -138,7 +140,7 @@ impl LinkBackEnd for PolicyRulesBackEnd {
         self.change_rules(if b_in_force { libc::RTM_DELRULE } else { libc::RTM_NEWRULE }, &[switch])
     }
 
-    fn installed_cuts(&mut self) -> Result<InstalledCuts> {
+    fn installed_cuts(&mut self) -> Result<DropCountsByAddressPair> {
         let rules = self.list_rules()?;
         let in_force =
             if rules.iter().any(|rule| rule.priority == SWITCH) { BANK_B } else { BANK_A };
@@ -148,7 +150,7 @@ impl LinkBackEnd for PolicyRulesBackEnd {
                 RoutingAction::Goto(_) | RoutingAction::Nop => None,
             }
         });
-        Ok(cuts.gather())
+        Ok(cuts.collect_btree())
     }
 
     fn remove(&mut self) {
@@ -160,8 +162,8 @@ impl LinkBackEnd for PolicyRulesBackEnd {
 /// cut into a two-way cut. The kernel uses the maximum of the interface's value and that of `all`.
 fn disable_reverse_path_filter(interfaces: &Path) -> Result<()> {
     let what = || format!("read {}", interfaces.display());
-    for interface in interfaces.read_dir().map_err(Error::system(what()))? {
-        let setting = interface.map_err(Error::system(what()))?.path().join("rp_filter");
+    for interface in interfaces.read_dir().map_err(Error::wrap_os_error(what()))? {
+        let setting = interface.map_err(Error::wrap_os_error(what()))?.path().join("rp_filter");
         let is_off = || std::fs::read_to_string(&setting).is_ok_and(|value| value.trim() == "0");
         if !is_off() {
             let _ = std::fs::write(&setting, "0");
@@ -190,7 +192,7 @@ fn rule_message(kind: u16, flags: u16, rule: &RoutingRule) -> NetlinkMessage {
         RoutingAction::Blackhole(..) => (BLACKHOLE, 32),
     };
     let message = NetlinkMessage::new(kind, flags)
-        .fixed(&encode_rule_header(action, address_bits))
+        .append_struct(&encode_rule_header(action, address_bits))
         .u32(ATTRIBUTE_PRIORITY, rule.priority)
         .attribute(ATTRIBUTE_PROTOCOL, &[SQUALL_PROTOCOL]);
     match rule.action {
@@ -233,7 +235,8 @@ mod tests {
             RoutingAction::Blackhole([10, 0, 0, 1].into(), [10, 0, 0, 2].into()),
         ] {
             let rule = RoutingRule { priority: 7, action };
-            let sent = wire::messages(&rule_message(libc::RTM_NEWRULE, CREATE, &rule).finish(0, 1));
+            let sent =
+                wire::parse_messages(&rule_message(libc::RTM_NEWRULE, CREATE, &rule).finish(0, 1));
             assert_eq!(parse_rule(&sent[0]), Some(rule));
         }
     }
@@ -241,10 +244,10 @@ mod tests {
     #[test]
     fn leaves_the_rules_of_others_alone() {
         let other = NetlinkMessage::new(libc::RTM_NEWRULE, 0)
-            .fixed(&encode_rule_header(NOP, 0))
+            .append_struct(&encode_rule_header(NOP, 0))
             .u32(ATTRIBUTE_PRIORITY, END)
             .attribute(ATTRIBUTE_PROTOCOL, &[2]);
-        assert_eq!(parse_rule(&wire::messages(&other.finish(0, 1))[0]), None);
+        assert_eq!(parse_rule(&wire::parse_messages(&other.finish(0, 1))[0]), None);
     }
 
     #[test]

@@ -11,12 +11,13 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::choose::{SELF_TEST_NODES, open_in_current_namespace};
-use super::shaping::{LinkShaper, Shaping, ShapingCapabilities};
+use super::shaping::{LinkShaper, ShapingCapabilities, ShapingMechanism};
 use super::{
-    AddressCuts, AddressPair, AppliedLinks, BackEnd, InstalledCuts, LinkBackEnd, RouterPort,
+    AddressPair, BackEnd, BlockedAddressPairs, DropCountsByAddressPair, LinkBackEnd,
+    LinkChangeSummary, RouterPort,
 };
 use crate::link_quality::LinkQuality;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::{Error, Result, netns};
 
 /// Timeout for the thread's reply. It exceeds the timeouts of the programs and sockets that the
@@ -38,15 +39,20 @@ pub struct LinkController {
 type AddressLinks = BTreeMap<AddressPair, LinkQuality>;
 
 enum RouterCommand {
-    EnableShaping(Vec<RouterPort>, Option<Shaping>, u64, SyncSender<Result<ShapingCapabilities>>),
-    Apply(AddressLinks, SyncSender<Result<AppliedLinks>>),
-    ListCuts(SyncSender<Result<InstalledCuts>>),
+    EnableShaping(
+        Vec<RouterPort>,
+        Option<ShapingMechanism>,
+        u64,
+        SyncSender<Result<ShapingCapabilities>>,
+    ),
+    Apply(AddressLinks, SyncSender<Result<LinkChangeSummary>>),
+    ListCuts(SyncSender<Result<DropCountsByAddressPair>>),
 }
 
 impl LinkController {
     /// Opens the back end `choice`, or else the best one that works in the router's namespace. A
     /// failed back end is removed before the next is tried. For clusters of more than a few nodes,
-    /// use [`LinkController::open_for`].
+    /// use [`LinkController::open_for_cluster_size`].
     ///
     /// # Errors
     /// If no back end works; the message gives the reason for each.
@@ -55,16 +61,16 @@ impl LinkController {
         choice: Option<BackEnd>,
         program_dirs: &[PathBuf],
     ) -> Result<LinkController> {
-        LinkController::open_for(SELF_TEST_NODES, router, choice, program_dirs)
+        LinkController::open_for_cluster_size(SELF_TEST_NODES, router, choice, program_dirs)
     }
 
-    /// Like [`LinkController::open`], but requires a back end that can cut all links between
-    /// `n_nodes` nodes at once. The socket buffer limits the size of an atomic nf_tables change:
+    /// Opens the back end `choice`, or else the best one that can cut all links between `n_nodes`
+    /// nodes at once. The socket buffer limits the size of an atomic nf_tables change:
     /// `iptables-nft-restore` 1.8.9 fails at 800 links, whereas direct netlink handles 9900.
     ///
     /// # Errors
     /// If no back end works; the message gives the reason for each.
-    pub fn open_for(
+    pub fn open_for_cluster_size(
         n_nodes: u8,
         router: impl AsFd,
         choice: Option<BackEnd>,
@@ -98,7 +104,7 @@ impl LinkController {
     ) -> Result<LinkController> {
         let router = router
             .try_clone_to_owned()
-            .map_err(Error::system("keep the router's network namespace open"))?;
+            .map_err(Error::wrap_os_error("keep the router's network namespace open"))?;
         let program_dirs = program_dirs.to_vec();
         let (commands, inbox) = sync_channel(1);
         let (opened, outcome) = sync_channel(1);
@@ -107,7 +113,7 @@ impl LinkController {
         {
             Ok(links) => {
                 if opened.send(Ok(())).is_ok() {
-                    serve_commands(back_end, links, &inbox);
+                    run_command_loop(back_end, links, &inbox);
                 }
             }
             // Ignore send errors: the caller may have timed out.
@@ -116,7 +122,7 @@ impl LinkController {
         let thread = thread::Builder::new()
             .name("router".into())
             .spawn(work)
-            .map_err(Error::system("start the router's thread"))?;
+            .map_err(Error::wrap_os_error("start the router's thread"))?;
         let links = LinkController {
             commands: Some(commands),
             thread: Some(thread),
@@ -133,9 +139,10 @@ impl LinkController {
         self.back_end
     }
 
-    /// Returns the preferred back ends that do not work on this host, each with the reason.
+    /// Returns the back ends that were tried first but do not work on this host, each with its
+    /// error.
     #[must_use]
-    pub fn refused(&self) -> &[(BackEnd, String)] {
+    pub fn unavailable_back_ends(&self) -> &[(BackEnd, String)] {
         &self.refused
     }
 
@@ -144,10 +151,10 @@ impl LinkController {
     ///
     /// # Errors
     /// If the chosen mechanism does not work on this host, or an interface is missing.
-    pub fn enable_shaping(
+    pub fn enable_traffic_shaping(
         &mut self,
         ports: &[RouterPort],
-        choice: Option<Shaping>,
+        choice: Option<ShapingMechanism>,
         seed: u64,
     ) -> Result<&ShapingCapabilities> {
         let (reply, outcome) = sync_channel(1);
@@ -157,9 +164,9 @@ impl LinkController {
     }
 
     /// Returns the supported link faults other than cuts, or `None` before
-    /// [`LinkController::enable_shaping`].
+    /// [`LinkController::enable_traffic_shaping`].
     #[must_use]
-    pub fn abilities(&self) -> Option<&ShapingCapabilities> {
+    pub fn shaping_capabilities(&self) -> Option<&ShapingCapabilities> {
         self.capabilities.as_ref()
     }
 
@@ -167,8 +174,8 @@ impl LinkController {
     ///
     /// # Errors
     /// If the back end fails, which leaves the cuts unchanged, or times out.
-    pub fn apply(&self, cuts: &AddressCuts) -> Result<AppliedLinks> {
-        self.apply_links(cuts.iter().map(|pair| (*pair, LinkQuality::cut())).gather())
+    pub fn apply(&self, cuts: &BlockedAddressPairs) -> Result<LinkChangeSummary> {
+        self.apply_links(cuts.iter().map(|pair| (*pair, LinkQuality::cut())).collect_btree())
     }
 
     /// Replaces the qualities of all links; unlisted links become healthy. Cuts and filter rules
@@ -176,7 +183,10 @@ impl LinkController {
     ///
     /// # Errors
     /// If a quality is unsupported, or the back end fails or times out.
-    pub fn apply_links(&self, links: BTreeMap<AddressPair, LinkQuality>) -> Result<AppliedLinks> {
+    pub fn apply_links(
+        &self,
+        links: BTreeMap<AddressPair, LinkQuality>,
+    ) -> Result<LinkChangeSummary> {
         let (reply, outcome) = sync_channel(1);
         self.send(RouterCommand::Apply(links, reply))?;
         await_reply(&outcome, "reconfiguring the router's links")
@@ -186,14 +196,14 @@ impl LinkController {
     ///
     /// # Errors
     /// If the back end fails or times out.
-    pub fn installed_cuts(&self) -> Result<InstalledCuts> {
+    pub fn list_cut_links(&self) -> Result<DropCountsByAddressPair> {
         let (reply, outcome) = sync_channel(1);
         self.send(RouterCommand::ListCuts(reply))?;
         await_reply(&outcome, "listing the links that the router has cut")
     }
 
     fn send(&self, command: RouterCommand) -> Result<()> {
-        let commands = self.commands.as_ref().expect("the channel is closed by drop alone");
+        let commands = self.commands.as_ref().expect("the channel stays open until drop");
         // Callers wait for their reply, so the channel is full only while a command that exceeded
         // `REPLY_TIMEOUT` is still running.
         commands
@@ -213,8 +223,8 @@ impl Drop for LinkController {
     }
 }
 
-fn serve_commands(
-    name: BackEnd,
+fn run_command_loop(
+    back_end_kind: BackEnd,
     mut filter: Box<dyn LinkBackEnd>,
     inbox: &Receiver<RouterCommand>,
 ) {
@@ -229,7 +239,7 @@ fn serve_commands(
             }
             RouterCommand::Apply(links, reply) => {
                 let start = Instant::now();
-                let outcome = apply_qualities(
+                let outcome = cut_or_degrade_links(
                     shaped.as_mut().map(|(shaped, _)| shaped),
                     &links,
                     filter.as_mut(),
@@ -237,14 +247,14 @@ fn serve_commands(
                 let shaping = shaped.as_ref().map(|(shaped, _)| shaped.capabilities.shaping);
                 let seed = shaped.as_ref().map(|(_, seed)| *seed);
                 let n_cuts = links.values().filter(|quality| quality.cut).count();
-                let applied = |()| AppliedLinks {
-                    back_end: name,
+                let applied = |()| LinkChangeSummary {
+                    back_end: back_end_kind,
                     shaping,
                     n_cuts,
                     n_bad: links.len() - n_cuts,
                     n_reset: 0,
                     // Netem uses the kernel's RNG, so the seed does not apply.
-                    seed: seed.filter(|_| shaping == Some(Shaping::Emulated)),
+                    seed: seed.filter(|_| shaping == Some(ShapingMechanism::Emulated)),
                     duration_us: u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),
                 };
                 drop(reply.send(outcome.map(applied)));
@@ -254,20 +264,20 @@ fn serve_commands(
     }
 }
 
-fn apply_qualities(
-    shaped: Option<&mut LinkShaper>,
+fn cut_or_degrade_links(
+    shaper: Option<&mut LinkShaper>,
     links: &AddressLinks,
-    filter: &mut dyn LinkBackEnd,
+    back_end: &mut dyn LinkBackEnd,
 ) -> Result<()> {
-    if let Some(shaped) = shaped {
-        return shaped.apply(links, filter);
+    if let Some(shaper) = shaper {
+        return shaper.apply(links, back_end);
     }
     if let Some(((from, to), _)) = links.iter().find(|(_, quality)| !quality.is_plain_cut()) {
         return Err(Error::Unusable(format!(
             "this machine can cut the link from {from} to {to} but cannot degrade it"
         )));
     }
-    filter.apply(&links.keys().copied().gather())
+    back_end.replace_cuts(&links.keys().copied().collect_btree())
 }
 
 fn await_reply<T>(receiver: &Receiver<Result<T>>, action: &str) -> Result<T> {

@@ -17,8 +17,9 @@ pub(super) enum FilterRule {
     Ports(AddressPair, BTreeSet<u16>),
     /// Rejects all TCP segments with an RST.
     Refuse(AddressPair),
-    /// Rejects with an RST, in both directions, the segments of connections opened before this
-    /// epoch (numbered from 1). An idle connection is reset when it next sends.
+    /// Resets the link's existing TCP connections in both directions. The `u32` is 1 for the link's
+    /// first reset, 2 for its second, and so on. A connection opened before the latest reset gets
+    /// an RST when it next sends.
     Reset(AddressPair, u32),
     /// Drops packets larger than this many bytes.
     TooLarge(AddressPair, u16),
@@ -34,7 +35,7 @@ impl FilterRule {
         let mut add = |pair: &AddressPair, rest: &str| {
             let (from, to) = pair;
             writeln!(lines, "-A {chain} -s {from} -d {to} {rest}")
-                .expect("a String takes everything");
+                .expect("writing to a String cannot fail");
         };
         match self {
             FilterRule::Ports(pair, ports) => {
@@ -83,23 +84,24 @@ impl FilterRule {
     }
 }
 
-/// Converts link qualities into filter rules. It tracks reset epochs, so that a connection opened
-/// after a reset survives when another fault is healed.
+/// Translates link faults into packet filter rules. It numbers each link's TCP resets, so that
+/// rebuilding the rules for an unrelated fault does not reset newer connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FilterRuleBuilder {
-    resets: BTreeMap<AddressPair, ResetState>,
+    resets: BTreeMap<AddressPair, TcpResetCounter>,
 }
 
-/// The reset state of a pair of addresses, for both directions.
+/// Tracks the TCP connection resets between two addresses, in both directions.
 #[derive(Clone, Copy, Debug, Default)]
-struct ResetState {
+struct TcpResetCounter {
     n_requested: u32,
     epoch: u32,
 }
 
-/// The optional tasks that are assigned to the packet filter.
+/// Says which link faults the packet filter must handle itself. It can drop packets at random, and
+/// pass them to user space through NFQUEUE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FilterTasks {
+pub(super) struct PacketFilterOptions {
     /// Whether the filter implements independent random loss.
     pub(super) losses: bool,
     /// The NFQUEUE for faults emulated in user space, if any.
@@ -112,7 +114,7 @@ impl FilterRuleBuilder {
     pub(super) fn build_rules(
         &mut self,
         links: &BTreeMap<AddressPair, LinkQuality>,
-        tasks: FilterTasks,
+        options: PacketFilterOptions,
         needs_queue: impl Fn(&LinkQuality) -> bool,
     ) -> Vec<FilterRule> {
         let mut rules = Vec::new();
@@ -124,15 +126,15 @@ impl FilterRuleBuilder {
                 rules.push(FilterRule::Refuse(*pair));
             }
         }
-        rules.extend(self.reset_rules(links));
+        rules.extend(self.build_tcp_reset_rules(links));
         for (pair, quality) in links.iter().filter(|(_, quality)| !quality.cut) {
             rules.extend(quality.mtu.map(|mtu| FilterRule::TooLarge(*pair, mtu)));
             rules.extend(
-                (tasks.losses && quality.loss_ppm > 0)
+                (options.losses && quality.loss_ppm > 0)
                     .then_some(FilterRule::Lose(*pair, quality.loss_ppm)),
             );
             rules.extend(
-                tasks
+                options
                     .queue
                     .filter(|_| needs_queue(quality))
                     .map(|number| FilterRule::Queue(*pair, number)),
@@ -141,7 +143,10 @@ impl FilterRuleBuilder {
         rules
     }
 
-    fn reset_rules(&mut self, links: &BTreeMap<AddressPair, LinkQuality>) -> Vec<FilterRule> {
+    fn build_tcp_reset_rules(
+        &mut self,
+        links: &BTreeMap<AddressPair, LinkQuality>,
+    ) -> Vec<FilterRule> {
         let mut requested: BTreeMap<AddressPair, u32> = BTreeMap::new();
         for ((from, to), quality) in links {
             *requested.entry((*from.min(to), *from.max(to))).or_default() += quality.resets;
@@ -168,7 +173,7 @@ mod tests {
 
     const ONE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
     const OTHER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
-    const ALL: FilterTasks = FilterTasks { losses: true, queue: Some(0) };
+    const ALL: PacketFilterOptions = PacketFilterOptions { losses: true, queue: Some(0) };
 
     fn links(quality: LinkQuality) -> BTreeMap<AddressPair, LinkQuality> {
         BTreeMap::from([((ONE, OTHER), quality)])

@@ -67,7 +67,7 @@ pub(super) struct QdiscShaper {
     classes: BTreeMap<AddressPair, HtbClass>,
 }
 
-/// The shaping state of one router interface.
+/// Traffic shaping state of the router interface that leads to one node.
 struct ShapedPort {
     router_index: u32,
     n_classes: u16,
@@ -86,12 +86,12 @@ struct HtbClass {
 impl QdiscShaper {
     /// Installs an HTB root qdisc on each port. The calling thread must be in the router's
     /// namespace.
-    pub(super) fn open(ports: &[RouterPort], netem: bool) -> Result<QdiscShaper> {
-        netns::in_namespace(netns::new_namespace()?, || self_test(netem))??;
+    pub(super) fn open(ports: &[RouterPort], use_netem: bool) -> Result<QdiscShaper> {
+        netns::in_namespace(netns::new_namespace()?, || check_kernel_support(use_netem))??;
         let mut netlink = NetlinkSocket::open()?;
         let mut opened = BTreeMap::new();
         for port in ports {
-            let link = netlink.index(&port.interface)?;
+            let link = netlink.interface_index(&port.interface)?;
             // Delete any leftover qdisc; usually there is none, so ignore errors.
             let _ = netlink.delete_qdisc(link, TcHandle::ROOT);
             netlink.set_qdisc(link, TcHandle::ROOT, ROOT_HTB, &Qdisc::Htb)?;
@@ -99,7 +99,7 @@ impl QdiscShaper {
                 netns::open(&port.namespace)?,
                 || -> Result<(NetlinkSocket, u32)> {
                     let mut sender = NetlinkSocket::open()?;
-                    let node_index = sender.index(NODE_INTERFACE)?;
+                    let node_index = sender.interface_index(NODE_INTERFACE)?;
                     Ok((sender, node_index))
                 },
             )??;
@@ -112,13 +112,13 @@ impl QdiscShaper {
             };
             opened.insert(port.address, shaped);
         }
-        Ok(QdiscShaper { netlink, netem, ports: opened, classes: BTreeMap::new() })
+        Ok(QdiscShaper { netlink, netem: use_netem, ports: opened, classes: BTreeMap::new() })
     }
 
-    /// Applies the parts of the link qualities that qdiscs implement. A failure may leave the
-    /// change partly applied.
+    /// Configures the qdiscs for `links`, ignoring faults that are implemented elsewhere, such as
+    /// cuts. After an error, some links may have been changed and others not.
     pub(super) fn apply(&mut self, links: &BTreeMap<AddressPair, LinkQuality>) -> Result<()> {
-        self.update_offload(links)?;
+        self.update_segmentation_offload(links)?;
         for (pair, class) in &mut self.classes {
             let is_bad = links
                 .get(pair)
@@ -157,7 +157,7 @@ impl QdiscShaper {
                 class.stages.clear();
             }
             for (index, qdisc) in (0..).zip(&stages) {
-                let (parent, handle) = stage_handles(class.number, index);
+                let (parent, handle) = qdisc_parent_and_handle(class.number, index);
                 self.netlink.set_qdisc(link, parent, handle, qdisc)?;
             }
             class.stages = stages;
@@ -178,7 +178,10 @@ impl QdiscShaper {
 
     /// Disables segmentation offload on senders whose links have per-packet faults, and enables it
     /// on the others.
-    fn update_offload(&mut self, links: &BTreeMap<AddressPair, LinkQuality>) -> Result<()> {
+    fn update_segmentation_offload(
+        &mut self,
+        links: &BTreeMap<AddressPair, LinkQuality>,
+    ) -> Result<()> {
         for (address, port) in &mut self.ports {
             let from_it = links.iter().filter(|((from, _), _)| from == address);
             let offload_enabled =
@@ -201,22 +204,22 @@ fn port_mut(
         .ok_or_else(|| Error::Unusable(format!("the router has no link to {address}")))
 }
 
-/// Returns the parent and handle of a stage. The first stage attaches to its HTB class, and each
-/// later one to class 1 of the previous stage.
-fn stage_handles(class: u16, stage: u16) -> (TcHandle, TcHandle) {
-    let major = |stage: u16| 2 + (class - 1) * STAGES_MAX + stage;
-    let parent = match stage.checked_sub(1) {
-        None => TcHandle::new(1, class),
+/// Returns the `tc` parent and handle of a qdisc in the chain below an HTB class. The first qdisc
+/// attaches to the HTB class, and each later one to class 1 of the qdisc before it.
+fn qdisc_parent_and_handle(htb_class: u16, chain_index: u16) -> (TcHandle, TcHandle) {
+    let major = |chain_index: u16| 2 + (htb_class - 1) * STAGES_MAX + chain_index;
+    let parent = match chain_index.checked_sub(1) {
+        None => TcHandle::new(1, htb_class),
         Some(before) => TcHandle::new(major(before), 1),
     };
-    (parent, TcHandle::new(major(stage), 0))
+    (parent, TcHandle::new(major(chain_index), 0))
 }
 
 /// Returns the qdiscs that implement `quality`, in the order in which packets traverse them.
-fn qdisc_stages(quality: &LinkQuality, netem: bool) -> Vec<Qdisc> {
+fn qdisc_stages(quality: &LinkQuality, use_netem: bool) -> Vec<Qdisc> {
     let first = Netem {
         delay_ns: us_to_ns(quality.delay_us),
-        spread_ns: jitter_spread_ns(quality.jitter_us),
+        spread_ns: uniform_jitter_half_width_ns(quality.jitter_us),
         table: Vec::new(),
         in_order: quality.jitter_us > 0,
         loss: loss_model(quality),
@@ -227,25 +230,27 @@ fn qdisc_stages(quality: &LinkQuality, netem: bool) -> Vec<Qdisc> {
         queue_bytes: u32::try_from(u128::from(rate.kbit_per_s) * u128::from(rate.queue_us) / 8000)
             .unwrap_or(u32::MAX),
     });
-    let first = (netem && first != Netem::default()).then_some(Qdisc::Netem(first));
-    let second =
-        quality.reorder.filter(|_| netem).map(|reorder| Qdisc::Netem(reordering_netem(reorder)));
+    let first = (use_netem && first != Netem::default()).then_some(Qdisc::Netem(first));
+    let second = quality
+        .reorder
+        .filter(|_| use_netem)
+        .map(|reorder| Qdisc::Netem(reordering_netem(reorder)));
     first.into_iter().chain(second).chain(bucket.map(Qdisc::Tbf)).collect()
 }
 
 /// Returns the half-width of the uniform distribution whose standard deviation is `jitter_us`.
-fn jitter_spread_ns(jitter_us: u64) -> i64 {
+fn uniform_jitter_half_width_ns(jitter_us: u64) -> i64 {
     (jitter_us as f64 * 1000.0 * SQUARE_ROOT_OF_3) as i64
 }
 
 /// Returns whether the jitter or reordering delay exceeds the maximum that netem supports.
 pub(super) fn exceeds_netem_range(quality: &LinkQuality) -> bool {
     let held_ns = quality.reorder.map_or(0, |reorder| us_to_ns(reorder.by_us));
-    jitter_spread_ns(quality.jitter_us).max(held_ns) > SPREAD_NS_MAX
+    uniform_jitter_half_width_ns(quality.jitter_us).max(held_ns) > SPREAD_NS_MAX
 }
 
-/// Returns a netem that reorders by delaying a fraction of the packets by a fixed time and the
-/// others not at all.
+/// Returns a netem qdisc that reorders packets: it delays a fraction of them by a fixed time, so
+/// that the rest overtake them.
 fn reordering_netem(reorder: ReorderSettings) -> Netem {
     let n_late =
         u64::from(reorder.share_ppm) * u64::from(DELAY_TABLE_LENGTH) / u64::from(CERTAIN_PPM);
@@ -257,8 +262,9 @@ fn reordering_netem(reorder: ReorderSettings) -> Netem {
     }
 }
 
-/// Combines independent and burst loss into one netem model: independent loss applies in the good
-/// state, and both apply in the bad state.
+/// Returns the netem loss model for a link. Burst loss uses the two-state Gilbert-Elliott model.
+/// The link's independent random loss applies in both states, and the burst loss is added in the
+/// bad state.
 fn loss_model(quality: &LinkQuality) -> NetemLoss {
     let Some(burst) = quality.burst else {
         return NetemLoss::Random(netem_probability(quality.loss_ppm));
@@ -284,9 +290,9 @@ fn us_to_ns(us: u64) -> i64 {
 
 /// Checks kernel support by installing each kind of qdisc, class and filter on the loopback of a
 /// scratch namespace.
-fn self_test(netem: bool) -> Result<()> {
+fn check_kernel_support(use_netem: bool) -> Result<()> {
     let mut netlink = NetlinkSocket::open()?;
-    let link = netlink.index("lo")?;
+    let link = netlink.interface_index("lo")?;
     let everything = LinkQuality {
         delay_us: 1000,
         reorder: Some(ReorderSettings { share_ppm: 100_000, by_us: 1000 }),
@@ -295,8 +301,8 @@ fn self_test(netem: bool) -> Result<()> {
     };
     netlink.set_qdisc(link, TcHandle::ROOT, ROOT_HTB, &Qdisc::Htb)?;
     netlink.add_class(link, ROOT_HTB, TcHandle::new(1, 1))?;
-    for (stage, qdisc) in (0..).zip(qdisc_stages(&everything, netem)) {
-        let (parent, handle) = stage_handles(1, stage);
+    for (stage, qdisc) in (0..).zip(qdisc_stages(&everything, use_netem)) {
+        let (parent, handle) = qdisc_parent_and_handle(1, stage);
         netlink.set_qdisc(link, parent, handle, &qdisc)?;
     }
     netlink.add_source_filter(link, ROOT_HTB, 1, Ipv4Addr::LOCALHOST, TcHandle::new(1, 1))?;
@@ -308,8 +314,8 @@ mod tests {
     use super::*;
     use crate::link_quality::{BurstLoss, RateLimit};
 
-    fn kinds(quality: &LinkQuality, netem: bool) -> Vec<&'static str> {
-        qdisc_stages(quality, netem).iter().map(Qdisc::kind).collect()
+    fn kinds(quality: &LinkQuality, use_netem: bool) -> Vec<&'static str> {
+        qdisc_stages(quality, use_netem).iter().map(Qdisc::kind).collect()
     }
 
     #[test]
@@ -330,10 +336,10 @@ mod tests {
 
     #[test]
     fn reordering_table_delays_the_requested_fraction() {
-        let netem = reordering_netem(ReorderSettings { share_ppm: 123_400, by_us: 7 });
-        let late = netem.table.iter().filter(|entry| **entry == ONE_SPREAD).count();
-        assert_eq!((late, netem.table.len(), netem.spread_ns), (1234, 10_000, 7000));
-        assert!(netem.table.iter().all(|entry| [0, ONE_SPREAD].contains(entry)));
+        let use_netem = reordering_netem(ReorderSettings { share_ppm: 123_400, by_us: 7 });
+        let late = use_netem.table.iter().filter(|entry| **entry == ONE_SPREAD).count();
+        assert_eq!((late, use_netem.table.len(), use_netem.spread_ns), (1234, 10_000, 7000));
+        assert!(use_netem.table.iter().all(|entry| [0, ONE_SPREAD].contains(entry)));
     }
 
     #[test]
@@ -367,8 +373,8 @@ mod tests {
 
     #[test]
     fn each_stage_hangs_below_the_one_before() {
-        assert_eq!(stage_handles(1, 0), (TcHandle::new(1, 1), TcHandle::new(2, 0)));
-        assert_eq!(stage_handles(1, 1), (TcHandle::new(2, 1), TcHandle::new(3, 0)));
-        assert_eq!(stage_handles(2, 0), (TcHandle::new(1, 2), TcHandle::new(5, 0)));
+        assert_eq!(qdisc_parent_and_handle(1, 0), (TcHandle::new(1, 1), TcHandle::new(2, 0)));
+        assert_eq!(qdisc_parent_and_handle(1, 1), (TcHandle::new(2, 1), TcHandle::new(3, 0)));
+        assert_eq!(qdisc_parent_and_handle(2, 0), (TcHandle::new(1, 2), TcHandle::new(5, 0)));
     }
 }

@@ -17,52 +17,56 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::queue::{self, NfqueueHandle};
-use super::rules::{FilterRule, FilterRuleBuilder, FilterTasks};
+use super::rules::{FilterRule, FilterRuleBuilder, PacketFilterOptions};
 use super::shape::{QdiscShaper, RouterPort, exceeds_netem_range};
-use super::{AddressCuts, AddressPair, LinkBackEnd};
+use super::{AddressPair, BlockedAddressPairs, LinkBackEnd};
 use crate::Result;
 use crate::link_quality::LinkQuality;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
-/// Describes netem's limits. The one for jitter is lower by √3, because jitter is the standard
-/// deviation of a uniform distribution.
+/// Error message for a delay or jitter that is too large for netem.
+///
+/// The jitter limit is the delay limit divided by √3. Jitter is a standard deviation, and a uniform
+/// distribution extends √3 standard deviations from its mean.
 const NETEM_LIMITS_MESSAGE: &str =
     "netem supports at most 1239 ms of jitter, and at most 2147 ms of delay for reordered packets";
 
-/// The mechanism that degrades links on the kernel network.
+/// The mechanism that applies delay, loss and rate limits to links of the real (kernel) network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Shaping {
+pub enum ShapingMechanism {
     /// The kernel's network emulator.
     Netem,
-    /// Token buckets, the packet filter and a user-space thread behind NFQUEUE.
+    /// A substitute for netem that combines token bucket qdiscs, packet filter rules and a
+    /// user-space thread that delays packets through NFQUEUE.
     Emulated,
 }
 
-impl Shaping {
+impl ShapingMechanism {
     /// All mechanisms, in order of preference.
-    pub const ALL: [Shaping; 2] = [Shaping::Netem, Shaping::Emulated];
+    pub const ALL: [ShapingMechanism; 2] = [ShapingMechanism::Netem, ShapingMechanism::Emulated];
 
-    /// Returns the name used in receipts.
+    /// Returns `netem` or `emulated`, the name under which fault receipts record the mechanism.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Shaping::Netem => "netem",
-            Shaping::Emulated => "emulated",
+            ShapingMechanism::Netem => "netem",
+            ShapingMechanism::Emulated => "emulated",
         }
     }
 
-    /// Returns a human-readable description that lists the components.
+    /// Returns the mechanism's name for display. For the emulation, it includes the kernel features
+    /// used: `emulated: htb+statistic+nfqueue`.
     #[must_use]
     pub fn describe(self) -> &'static str {
         match self {
-            Shaping::Netem => "netem",
-            Shaping::Emulated => "emulated: htb+statistic+nfqueue",
+            ShapingMechanism::Netem => "netem",
+            ShapingMechanism::Emulated => "emulated: htb+statistic+nfqueue",
         }
     }
 }
 
-impl fmt::Display for Shaping {
+impl fmt::Display for ShapingMechanism {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.name())
     }
@@ -73,14 +77,15 @@ impl fmt::Display for Shaping {
 #[serde(deny_unknown_fields)]
 pub struct ShapingCapabilities {
     /// The shaping mechanism in use.
-    pub shaping: Shaping,
+    pub shaping: ShapingMechanism,
     /// Why netem is unavailable, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_netem: Option<String>,
     /// Why token bucket qdiscs are unavailable, if they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_buckets: Option<String>,
-    /// Why the packet filter supports only cuts, if so.
+    /// Why the packet filter cannot do more than cut a link completely; `None` if it supports all
+    /// rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_filters: Option<String>,
     /// Why NFQUEUE is unavailable, if it is.
@@ -91,7 +96,7 @@ pub struct ShapingCapabilities {
 impl ShapingCapabilities {
     /// Returns the capabilities of `shaping` on a host that lacks nothing.
     #[must_use]
-    pub fn full(shaping: Shaping) -> ShapingCapabilities {
+    pub fn all_supported(shaping: ShapingMechanism) -> ShapingCapabilities {
         ShapingCapabilities {
             shaping,
             no_netem: None,
@@ -101,7 +106,8 @@ impl ShapingCapabilities {
         }
     }
 
-    /// Returns these capabilities without NFQUEUE, which leaves what the kernel does on its own.
+    /// Returns these capabilities with NFQUEUE disabled, so that only the faults that the kernel
+    /// implements itself remain.
     #[must_use]
     pub fn without_nfqueue(&self) -> ShapingCapabilities {
         ShapingCapabilities { no_queue: Some("NFQUEUE is disabled".to_owned()), ..self.clone() }
@@ -109,16 +115,20 @@ impl ShapingCapabilities {
 
     /// Returns why `quality` cannot be applied to a link, or `None` if it can.
     #[must_use]
-    pub fn unsupported_reason(&self, quality: &LinkQuality) -> Option<String> {
+    pub fn why_unsupported(&self, quality: &LinkQuality) -> Option<String> {
         let lacking = |(is_needed, reason, feature): (bool, Option<String>, &str)| {
             reason.filter(|_| is_needed).map(|why| format!("{feature}: {why}"))
         };
-        self.requirements(quality).into_iter().find_map(lacking)
+        self.feature_support_table(quality).into_iter().find_map(lacking)
     }
 
-    /// Returns for each feature whether `quality` needs it, why it is unavailable (if it is) and
-    /// its name.
-    fn requirements(&self, quality: &LinkQuality) -> [(bool, Option<String>, &'static str); 7] {
+    /// Returns one row for each shaping feature, as `(is_needed, reason, name)`. `is_needed` says
+    /// whether `quality` uses the feature. `reason` says why this host lacks it, and is `None` if
+    /// it is available.
+    fn feature_support_table(
+        &self,
+        quality: &LinkQuality,
+    ) -> [(bool, Option<String>, &'static str); 7] {
         let LinkQuality {
             cut,
             cut_ports,
@@ -137,10 +147,10 @@ impl ShapingCapabilities {
             corrupt_ppm,
             corrupt_past_checksum_ppm,
         } = quality;
-        let netem = self.shaping == Shaping::Netem;
+        let netem = self.shaping == ShapingMechanism::Netem;
         let queue = || match self.shaping {
-            Shaping::Netem => Some("not supported by netem".to_owned()),
-            Shaping::Emulated => self.no_queue.clone(),
+            ShapingMechanism::Netem => Some("not supported by netem".to_owned()),
+            ShapingMechanism::Emulated => self.no_queue.clone(),
         };
         let emulator = if netem { None } else { self.no_queue.clone() };
         let filters = *cut || !cut_ports.is_empty() || *refuse || *resets > 0 || mtu.is_some();
@@ -171,7 +181,8 @@ impl ShapingCapabilities {
     }
 }
 
-/// An active shaping mechanism, owned by the thread that owns the packet filter.
+/// Applies delay, loss and other link faults, through netem or its emulation. It belongs to the
+/// same thread as the packet filter.
 pub(super) struct LinkShaper {
     pub(super) capabilities: ShapingCapabilities,
     shaper: Option<QdiscShaper>,
@@ -181,17 +192,19 @@ pub(super) struct LinkShaper {
 }
 
 impl LinkShaper {
-    /// Opens the mechanism `choice`, or else the best one that works. `filter` is tested with every
-    /// kind of rule.
+    /// Sets up traffic shaping with the mechanism `choice`, or with the best available one if that
+    /// is `None`. It also tries each kind of rule on the packet `filter`, to learn whether they are
+    /// supported.
     pub(super) fn open(
         ports: &[RouterPort],
-        choice: Option<Shaping>,
+        choice: Option<ShapingMechanism>,
         seed: u64,
         filter: &mut dyn LinkBackEnd,
     ) -> Result<LinkShaper> {
-        let mut capabilities = ShapingCapabilities::full(Shaping::Netem);
-        capabilities.no_filters = error_message(try_rules(filter, sample_rules()));
-        if choice != Some(Shaping::Emulated) {
+        let mut capabilities = ShapingCapabilities::all_supported(ShapingMechanism::Netem);
+        capabilities.no_filters =
+            error_message(check_rules_are_supported(filter, rules_for_capability_test()));
+        if choice != Some(ShapingMechanism::Emulated) {
             match QdiscShaper::open(ports, true) {
                 Ok(shaper) => {
                     return Ok(LinkShaper {
@@ -202,16 +215,18 @@ impl LinkShaper {
                         applied: BTreeMap::new(),
                     });
                 }
-                Err(error) if choice == Some(Shaping::Netem) => return Err(error),
+                Err(error) if choice == Some(ShapingMechanism::Netem) => return Err(error),
                 Err(error) => capabilities.no_netem = Some(error.to_string()),
             }
         }
-        capabilities.shaping = Shaping::Emulated;
+        capabilities.shaping = ShapingMechanism::Emulated;
         let shaper =
             ok_or_record_error(QdiscShaper::open(ports, false), &mut capabilities.no_buckets);
-        let queued =
-            try_rules(filter, vec![FilterRule::Queue(unused_address_pair(), queue::QUEUE_NUMBER)])
-                .and_then(|()| NfqueueHandle::open(seed));
+        let queued = check_rules_are_supported(
+            filter,
+            vec![FilterRule::Queue(unused_address_pair(), queue::QUEUE_NUMBER)],
+        )
+        .and_then(|()| NfqueueHandle::open(seed));
         let queue = ok_or_record_error(queued, &mut capabilities.no_queue);
         Ok(LinkShaper {
             capabilities,
@@ -250,27 +265,30 @@ impl LinkShaper {
             shaper.apply(links)?;
         }
         if let Some(queue) = &self.queue {
-            let queued = links.iter().map(|(pair, quality)| (*pair, nfqueue_part(quality)));
-            queue.apply(&queued.filter(|(_, quality)| !quality.is_healthy()).gather())?;
+            let queued =
+                links.iter().map(|(pair, quality)| (*pair, faults_emulated_by_nfqueue(quality)));
+            queue.apply(&queued.filter(|(_, quality)| !quality.is_healthy()).collect_btree())?;
         }
-        let tasks = FilterTasks {
-            losses: self.capabilities.shaping == Shaping::Emulated,
+        let tasks = PacketFilterOptions {
+            losses: self.capabilities.shaping == ShapingMechanism::Emulated,
             queue: self.queue.as_ref().map(|_| queue::QUEUE_NUMBER),
         };
         let mut builder = self.rule_builder.clone();
-        let rules =
-            builder.build_rules(links, tasks, |quality| !nfqueue_part(quality).is_healthy());
-        let cuts: AddressCuts =
-            links.iter().filter(|(_, quality)| quality.cut).map(|(pair, _)| *pair).gather();
-        filter.apply_with_rules(&cuts, &rules)?;
+        let rules = builder
+            .build_rules(links, tasks, |quality| !faults_emulated_by_nfqueue(quality).is_healthy());
+        let cuts: BlockedAddressPairs =
+            links.iter().filter(|(_, quality)| quality.cut).map(|(pair, _)| *pair).collect_btree();
+        filter.replace_cuts_and_rules(&cuts, &rules)?;
         self.rule_builder = builder;
         Ok(())
     }
 }
 
-/// Returns the part of `quality` that the NFQUEUE thread emulates, or a healthy quality if there is
-/// none. A cut is included, so that delayed packets are dropped.
-fn nfqueue_part(quality: &LinkQuality) -> LinkQuality {
+/// Returns the faults in `quality` that the NFQUEUE thread emulates, such as delay and reordering.
+///
+/// If the link has such a fault and is also cut, the result includes the cut. The thread then drops
+/// the packets that it is still delaying.
+fn faults_emulated_by_nfqueue(quality: &LinkQuality) -> LinkQuality {
     let part = LinkQuality {
         flap: quality.flap,
         burst: quality.burst,
@@ -293,7 +311,7 @@ fn unused_address_pair() -> AddressPair {
     (address(1), address(2))
 }
 
-fn sample_rules() -> Vec<FilterRule> {
+fn rules_for_capability_test() -> Vec<FilterRule> {
     let pair = unused_address_pair();
     vec![
         FilterRule::Ports(pair, [80].into()),
@@ -304,9 +322,9 @@ fn sample_rules() -> Vec<FilterRule> {
     ]
 }
 
-fn try_rules(filter: &mut dyn LinkBackEnd, rules: Vec<FilterRule>) -> Result<()> {
-    let outcome = filter.apply_with_rules(&AddressCuts::new(), &rules);
-    filter.apply(&AddressCuts::new())?;
+fn check_rules_are_supported(filter: &mut dyn LinkBackEnd, rules: Vec<FilterRule>) -> Result<()> {
+    let outcome = filter.replace_cuts_and_rules(&BlockedAddressPairs::new(), &rules);
+    filter.replace_cuts(&BlockedAddressPairs::new())?;
     outcome
 }
 
@@ -314,12 +332,12 @@ fn error_message(outcome: Result<()>) -> Option<String> {
     outcome.err().map(|error| error.to_string())
 }
 
-/// Returns the `Ok` value, or stores the error message in `reason` and returns `None`.
-fn ok_or_record_error<T>(outcome: Result<T>, reason: &mut Option<String>) -> Option<T> {
-    match outcome {
+/// Converts `result` to an `Option`. If it is an error, stores its text in `error_message`.
+fn ok_or_record_error<T>(result: Result<T>, error_message: &mut Option<String>) -> Option<T> {
+    match result {
         Ok(opened) => Some(opened),
         Err(error) => {
-            *reason = Some(error.to_string());
+            *error_message = Some(error.to_string());
             None
         }
     }
@@ -338,19 +356,25 @@ mod tests {
     fn netem_reports_unsupported_faults() {
         let netem = ShapingCapabilities {
             no_queue: Some("nobody asked".into()),
-            ..ShapingCapabilities::full(Shaping::Netem)
+            ..ShapingCapabilities::all_supported(ShapingMechanism::Netem)
         };
-        assert_eq!(netem.unsupported_reason(&delayed_quality()), None);
+        assert_eq!(netem.why_unsupported(&delayed_quality()), None);
         let twice = LinkQuality { duplicate_ppm: 5, ..delayed_quality() };
         assert_eq!(
-            netem.unsupported_reason(&twice).as_deref(),
+            netem.why_unsupported(&twice).as_deref(),
             Some("flapping, stalled or duplicating links: not supported by netem")
         );
-        assert_eq!(ShapingCapabilities::full(Shaping::Emulated).unsupported_reason(&twice), None);
+        assert_eq!(
+            ShapingCapabilities::all_supported(ShapingMechanism::Emulated).why_unsupported(&twice),
+            None
+        );
         let wide =
             LinkQuality { delay_us: 5_000_000, jitter_us: 5_000_000, ..LinkQuality::default() };
-        assert!(netem.unsupported_reason(&wide).is_some_and(|why| why.contains("1239 ms")));
-        assert_eq!(ShapingCapabilities::full(Shaping::Emulated).unsupported_reason(&wide), None);
+        assert!(netem.why_unsupported(&wide).is_some_and(|why| why.contains("1239 ms")));
+        assert_eq!(
+            ShapingCapabilities::all_supported(ShapingMechanism::Emulated).why_unsupported(&wide),
+            None
+        );
     }
 
     #[test]
@@ -358,35 +382,35 @@ mod tests {
         let poor = ShapingCapabilities {
             no_filters: Some("no iptables".into()),
             no_queue: Some("no queue".into()),
-            ..ShapingCapabilities::full(Shaping::Emulated)
+            ..ShapingCapabilities::all_supported(ShapingMechanism::Emulated)
         };
         let narrow = LinkQuality {
             rate: Some(RateLimit { kbit_per_s: 100, queue_us: 5 }),
             ..LinkQuality::default()
         };
         assert_eq!(
-            (poor.unsupported_reason(&narrow), poor.unsupported_reason(&LinkQuality::cut())),
+            (poor.why_unsupported(&narrow), poor.why_unsupported(&LinkQuality::cut())),
             (None, None)
         );
         assert_eq!(
-            poor.unsupported_reason(&delayed_quality()).as_deref(),
+            poor.why_unsupported(&delayed_quality()).as_deref(),
             Some("emulating netem with NFQUEUE: no queue")
         );
         let lossy = LinkQuality { loss_ppm: 5, ..LinkQuality::default() };
         assert_eq!(
-            poor.unsupported_reason(&lossy).as_deref(),
+            poor.why_unsupported(&lossy).as_deref(),
             Some("simulating packet loss with packet filter rules: no iptables")
         );
-        assert!(poor.unsupported_reason(&lossy.with(&LinkQuality::cut())).is_some());
+        assert!(poor.why_unsupported(&lossy.combined_with(&LinkQuality::cut())).is_some());
     }
 
     #[test]
     fn nfqueue_handles_only_what_the_kernel_cannot() {
         let filtered = LinkQuality { loss_ppm: 5, mtu: Some(1000), ..LinkQuality::cut() };
-        assert!(nfqueue_part(&filtered).is_healthy());
+        assert!(faults_emulated_by_nfqueue(&filtered).is_healthy());
         let gate = GateSchedule { first_us: 0, closed_us: 1, open_us: 1 };
         let both = LinkQuality { flap: Some(gate), ..filtered };
         let queued = LinkQuality { flap: Some(gate), ..LinkQuality::cut() };
-        assert_eq!(nfqueue_part(&both), queued);
+        assert_eq!(faults_emulated_by_nfqueue(&both), queued);
     }
 }

@@ -17,9 +17,9 @@ pub const CLIENTS: &str = "clients";
 #[schemars(with = "String")]
 #[schemars(rename = "Pair")]
 pub struct DirectedLink {
-    /// Who sends.
+    /// The sending endpoint.
     pub from: String,
-    /// Who receives.
+    /// The receiving endpoint.
     pub to: String,
 }
 

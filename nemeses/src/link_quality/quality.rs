@@ -148,8 +148,9 @@ impl LinkQuality {
         *self == LinkQuality::cut()
     }
 
-    /// Returns whether a fault applies to individual packets, so that segmentation offload frames
-    /// must be split.
+    /// Returns whether the link has a fault that acts on each packet separately, such as loss or
+    /// corruption. Segmentation offload must then be off, because it merges many packets into one
+    /// frame.
     #[must_use]
     pub fn acts_on_single_packets(&self) -> bool {
         let LinkQuality {
@@ -175,7 +176,7 @@ impl LinkQuality {
     #[must_use]
     pub fn mean_loss_ppm(&self) -> u32 {
         let bursts = self.burst.map_or(0, |burst| burst.mean_loss_ppm());
-        [bursts, self.corrupt_ppm].into_iter().fold(self.loss_ppm, either_ppm)
+        [bursts, self.corrupt_ppm].into_iter().fold(self.loss_ppm, union_probability_ppm)
     }
 }
 
@@ -191,8 +192,9 @@ impl BurstLoss {
 }
 
 impl GateSchedule {
-    /// Returns when the gate next opens if it is closed at `since_us`, or `None` if it is open.
-    /// Both times count from the injection.
+    /// Returns when the link next passes packets, if this schedule blocks it at the time
+    /// `since_us`. Returns `None` if the link is open at that time. Both times are measured from
+    /// the injection of the fault.
     #[must_use]
     pub fn opens_at_us(self, since_us: u64) -> Option<u64> {
         let into = since_us.checked_sub(self.first_us)?;
@@ -204,9 +206,9 @@ impl GateSchedule {
         (into < self.closed_us).then(|| since_us - into + self.closed_us)
     }
 
-    /// Returns the long-run fraction of time for which the gate is closed, in parts per million. A
-    /// gate that closes only once counts as always closed.
-    pub(crate) fn closed_ppm(self) -> u64 {
+    /// Returns the long-run fraction of time for which this schedule blocks the link, in parts per
+    /// million. A schedule that blocks it only once counts as 100 %.
+    pub(crate) fn blocked_fraction_ppm(self) -> u64 {
         let cycle = u128::from(self.closed_us) + u128::from(self.open_us);
         let closed = u128::from(self.closed_us) * u128::from(CERTAIN_PPM);
         u64::try_from(closed.checked_div(cycle).unwrap_or(0)).unwrap_or(u64::from(CERTAIN_PPM))
@@ -215,7 +217,7 @@ impl GateSchedule {
 
 /// Returns the probability that at least one of two independent events occurs, in parts per
 /// million.
-pub(super) fn either_ppm(one: u32, other: u32) -> u32 {
+pub(super) fn union_probability_ppm(one: u32, other: u32) -> u32 {
     let (one, other, certain) = (u64::from(one), u64::from(other), u64::from(CERTAIN_PPM));
     // Both probabilities are at most 1, so the subtraction cannot underflow.
     u32::try_from(one + other - one * other / certain).unwrap_or(CERTAIN_PPM)

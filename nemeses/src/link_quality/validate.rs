@@ -2,11 +2,13 @@
 
 use super::quality::{CERTAIN_PPM, GateSchedule, LinkQuality};
 
-/// Maximum duration; a longer delay exceeds every store and client timeout and amounts to a cut.
+/// Maximum for any duration in a link fault, such as a delay. A longer delay would exceed every
+/// store and client timeout, and so be the same as cutting the link.
 const TIME_US_MAX: u64 = 60_000_000;
 /// Minimum MTU of an IPv4 link (RFC 791, section 3.2).
 const MTU_MIN: u16 = 68;
-/// Minimum rate, one full packet per 1.5 s; a lower one amounts to a cut.
+/// Lowest allowed bandwidth limit, which passes one full-size packet every 1.5 s. Anything slower
+/// is in effect a cut link.
 const KBIT_PER_S_MIN: u64 = 8;
 /// Maximum rate; above it, the switch itself is the bottleneck.
 const KBIT_PER_S_MAX: u64 = 100_000_000;
@@ -64,17 +66,21 @@ impl LinkQuality {
         if let Some(rate) = self.rate {
             check_range("rate.queue_us", rate.queue_us, 1, TIME_US_MAX)?;
         }
-        check_gate("flap", self.flap, 0)?;
+        validate_on_off_schedule("flap", self.flap, 0)?;
         // A stall must reopen; otherwise it would be a cut that buffers packets forever.
-        check_gate("stall", self.stall, 1)
+        validate_on_off_schedule("stall", self.stall, 1)
     }
 }
 
-fn check_gate(name: &str, gate: Option<GateSchedule>, open_us_min: u64) -> Result<(), String> {
-    let Some(gate) = gate else { return Ok(()) };
-    check_range(&format!("{name}.first_us"), gate.first_us, 0, TIME_US_MAX)?;
-    check_range(&format!("{name}.closed_us"), gate.closed_us, 1, TIME_US_MAX)?;
-    check_range(&format!("{name}.open_us"), gate.open_us, open_us_min, TIME_US_MAX)
+fn validate_on_off_schedule(
+    field_name: &str,
+    schedule: Option<GateSchedule>,
+    open_us_min: u64,
+) -> Result<(), String> {
+    let Some(schedule) = schedule else { return Ok(()) };
+    check_range(&format!("{field_name}.first_us"), schedule.first_us, 0, TIME_US_MAX)?;
+    check_range(&format!("{field_name}.closed_us"), schedule.closed_us, 1, TIME_US_MAX)?;
+    check_range(&format!("{field_name}.open_us"), schedule.open_us, open_us_min, TIME_US_MAX)
 }
 
 fn check_range(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {

@@ -29,10 +29,10 @@ impl NetlinkSocket {
     ///
     /// # Errors
     /// If this namespace has no such interface.
-    pub fn index(&mut self, name: &str) -> Result<u32> {
+    pub fn interface_index(&mut self, name: &str) -> Result<u32> {
         check_interface_name(name)?;
         let request = NetlinkMessage::new(libc::RTM_GETLINK, 0)
-            .fixed(&encode_ifinfomsg(ANY_INDEX, 0, 0))
+            .append_struct(&encode_ifinfomsg(ANY_INDEX, 0, 0))
             .text(libc::IFLA_IFNAME, name);
         let replies = self.request(&format!("find the network interface `{name}`"), request)?;
         let index = replies
@@ -57,12 +57,12 @@ impl NetlinkSocket {
         check_interface_name(peer)?;
         let namespace = namespace.as_fd().as_raw_fd().cast_unsigned();
         let request = NetlinkMessage::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE)
-            .fixed(&encode_ifinfomsg(ANY_INDEX, UP, UP))
+            .append_struct(&encode_ifinfomsg(ANY_INDEX, UP, UP))
             .text(libc::IFLA_IFNAME, name)
             .nest(libc::IFLA_LINKINFO, |info| {
                 info.text(INFO_KIND, "veth").nest(INFO_DATA, |data| {
                     data.nest(VETH_PEER, |end| {
-                        end.fixed(&encode_ifinfomsg(ANY_INDEX, 0, 0))
+                        end.append_struct(&encode_ifinfomsg(ANY_INDEX, 0, 0))
                             .text(libc::IFLA_IFNAME, peer)
                             .u32(libc::IFLA_NET_NS_FD, namespace)
                     })
@@ -77,7 +77,7 @@ impl NetlinkSocket {
     /// # Errors
     /// If the kernel refuses.
     pub fn set_link(&mut self, index: u32, up: bool) -> Result<()> {
-        let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0).fixed(&encode_ifinfomsg(
+        let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0).append_struct(&encode_ifinfomsg(
             index,
             if up { UP } else { 0 },
             UP,
@@ -95,7 +95,7 @@ impl NetlinkSocket {
     /// If the kernel refuses.
     pub fn set_queue_length(&mut self, index: u32, n_packets: u32) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0)
-            .fixed(&encode_ifinfomsg(index, 0, 0))
+            .append_struct(&encode_ifinfomsg(index, 0, 0))
             .u32(libc::IFLA_TXQLEN, n_packets);
         self.request(
             &format!("set the queue length of network interface {index} to {n_packets} packets"),
@@ -112,7 +112,7 @@ impl NetlinkSocket {
     pub fn set_segmentation_offload(&mut self, index: u32, enabled: bool) -> Result<()> {
         let packets = if enabled { GSO_MAX_SEGS } else { 1 };
         let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0)
-            .fixed(&encode_ifinfomsg(index, 0, 0))
+            .append_struct(&encode_ifinfomsg(index, 0, 0))
             .u32(IFLA_GSO_MAX_SEGS, packets);
         self.request(&format!("set the segmentation offload limit of network interface {index} to {packets} packets"), request)?;
         Ok(())
@@ -125,7 +125,16 @@ impl NetlinkSocket {
     pub fn add_address(&mut self, index: u32, address: Ipv4Addr, prefix_bits: u8) -> Result<()> {
         let [i0, i1, i2, i3] = index.to_ne_bytes();
         let request = NetlinkMessage::new(libc::RTM_NEWADDR, CREATE | EXCLUSIVE)
-            .fixed(&[libc::AF_INET as u8, prefix_bits, 0, libc::RT_SCOPE_UNIVERSE, i0, i1, i2, i3])
+            .append_struct(&[
+                libc::AF_INET as u8,
+                prefix_bits,
+                0,
+                libc::RT_SCOPE_UNIVERSE,
+                i0,
+                i1,
+                i2,
+                i3,
+            ])
             .address(libc::IFA_LOCAL, address)
             .address(libc::IFA_ADDRESS, address);
         self.request(
@@ -141,7 +150,7 @@ impl NetlinkSocket {
     /// If the route already exists, or the interface is down.
     pub fn add_host_route(&mut self, host: Ipv4Addr, index: u32) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
-            .fixed(&encode_rtmsg(32, libc::RT_SCOPE_LINK, 0))
+            .append_struct(&encode_rtmsg(32, libc::RT_SCOPE_LINK, 0))
             .address(libc::RTA_DST, host)
             .u32(libc::RTA_OIF, index);
         self.request(&format!("add a route to {host} on network interface {index}"), request)?;
@@ -159,7 +168,7 @@ impl NetlinkSocket {
         index: u32,
     ) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
-            .fixed(&encode_rtmsg(bits, libc::RT_SCOPE_UNIVERSE, ON_LINK))
+            .append_struct(&encode_rtmsg(bits, libc::RT_SCOPE_UNIVERSE, ON_LINK))
             .address(libc::RTA_DST, network)
             .address(libc::RTA_GATEWAY, gateway)
             .u32(libc::RTA_OIF, index);
@@ -184,12 +193,12 @@ impl NetlinkSocket {
         gateway: Ipv4Addr,
     ) -> Result<()> {
         self.add_veth(interface, "eth0", &namespace)?;
-        let index = self.index(interface)?;
+        let index = self.interface_index(interface)?;
         self.add_address(index, gateway, 32)?;
         self.add_host_route(address, index)?;
         netns::in_namespace(namespace, || -> Result<()> {
             let mut inside = NetlinkSocket::open()?;
-            let (loopback, eth0) = (inside.index("lo")?, inside.index("eth0")?);
+            let (loopback, eth0) = (inside.interface_index("lo")?, inside.interface_index("eth0")?);
             inside.set_link(loopback, true)?;
             inside.set_link(eth0, true)?;
             inside.add_address(eth0, address, 32)?;
@@ -203,7 +212,7 @@ impl NetlinkSocket {
     /// If a default route already exists, or the interface is down.
     pub fn add_default_route(&mut self, gateway: Ipv4Addr, index: u32) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
-            .fixed(&encode_rtmsg(0, libc::RT_SCOPE_UNIVERSE, ON_LINK))
+            .append_struct(&encode_rtmsg(0, libc::RT_SCOPE_UNIVERSE, ON_LINK))
             .address(libc::RTA_GATEWAY, gateway)
             .u32(libc::RTA_OIF, index);
         self.request(

@@ -62,7 +62,7 @@ impl NetlinkSocket {
     ) -> Result<()> {
         check_interface_name(name)?;
         let request = NetlinkMessage::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE)
-            .fixed(&encode_ifinfomsg(0, 0, 0))
+            .append_struct(&encode_ifinfomsg(0, 0, 0))
             .text(libc::IFLA_IFNAME, name)
             .attribute(libc::IFLA_ADDRESS, &local.mac())
             .u32(libc::IFLA_MTU, VXLAN_MTU)
@@ -76,7 +76,7 @@ impl NetlinkSocket {
                 })
             });
         self.request(&format!("create the VXLAN device `{name}`"), request)?;
-        let index = self.index(name)?;
+        let index = self.interface_index(name)?;
         self.set_link(index, true)?;
         self.add_address(index, local.address, bits)?;
         peers.iter().try_for_each(|peer| self.add_peer(index, *peer))
@@ -91,12 +91,12 @@ impl NetlinkSocket {
             [family as u8, 0, 0, 0, i0, i1, i2, i3, s0, s1, flags, 0]
         };
         let address = NetlinkMessage::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
-            .fixed(&neighbour(libc::AF_INET, 0))
+            .append_struct(&neighbour(libc::AF_INET, 0))
             .address(NEIGHBOUR_DESTINATION, peer.address)
             .attribute(NEIGHBOUR_MAC, &peer.mac());
         self.request(&format!("add a neighbour entry for {}", peer.address), address)?;
         let forwarding = NetlinkMessage::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
-            .fixed(&neighbour(libc::AF_BRIDGE, FLAG_SELF))
+            .append_struct(&neighbour(libc::AF_BRIDGE, FLAG_SELF))
             .address(NEIGHBOUR_DESTINATION, peer.underlay)
             .attribute(NEIGHBOUR_MAC, &peer.mac());
         self.request(

@@ -87,13 +87,13 @@ impl PacketQueue {
             .collect())
     }
 
-    /// Accepts packet `id`, replacing its content with `changed` if given.
+    /// Accepts packet `id`. If `replacement` is given, it replaces the packet's content.
     ///
     /// # Errors
     /// If the socket fails.
-    pub fn pass(&mut self, id: u32, changed: Option<&[u8]>) -> Result<()> {
+    pub fn accept(&mut self, id: u32, replacement: Option<&[u8]>) -> Result<()> {
         let verdict = verdict_message(self.number, id, ACCEPT);
-        let verdict = match changed {
+        let verdict = match replacement {
             Some(packet) => verdict.attribute(PAYLOAD, packet),
             None => verdict,
         };
@@ -119,7 +119,12 @@ impl AsFd for PacketQueue {
 /// Starts a queue message with its `struct nfgenmsg`: family, version and big-endian queue number.
 fn queue_message(kind: u16, number: u16) -> NetlinkMessage {
     let [high, low] = number.to_be_bytes();
-    NetlinkMessage::new(SUBSYSTEM << 8 | kind, 0).fixed(&[libc::AF_UNSPEC as u8, 0, high, low])
+    NetlinkMessage::new(SUBSYSTEM << 8 | kind, 0).append_struct(&[
+        libc::AF_UNSPEC as u8,
+        0,
+        high,
+        low,
+    ])
 }
 
 fn verdict_message(number: u16, id: u32, verdict: u32) -> NetlinkMessage {

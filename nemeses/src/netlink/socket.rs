@@ -41,8 +41,11 @@ const BUFFER_BYTES: usize = 4 << 20;
 /// and the kernel's limit for dumps).
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// Requests large socket buffers. Only real root may exceed the system limit; other users get at
-/// most that limit. A batch that does not fit is rejected as a whole, with an explicit error.
+/// Enlarges the socket's send and receive buffers, so that large batches fit.
+///
+/// Only root outside a user namespace may exceed the system's limit; others get at most that limit.
+/// Failure is ignored, because the kernel rejects a batch that does not fit as a whole, with an
+/// explicit error.
 fn grow_buffers(socket: &OwnedFd) {
     if socket::setsockopt(socket, sockopt::SndBufForce, &BUFFER_BYTES).is_err() {
         let _ = socket::setsockopt(socket, sockopt::SndBuf, &BUFFER_BYTES);
@@ -114,7 +117,7 @@ impl NetlinkSocket {
             Ok(socket)
         };
         Ok(NetlinkSocket {
-            socket: open().map_err(Error::system(format!("open a {name} socket")))?,
+            socket: open().map_err(Error::wrap_os_error(format!("open a {name} socket")))?,
             sequence: 0,
         })
     }
@@ -143,12 +146,13 @@ impl NetlinkSocket {
         messages: Vec<NetlinkMessage>,
     ) -> Result<Vec<NetlinkReply>> {
         let last = messages.len().saturating_sub(1);
-        self.batch_acknowledged_at(action, messages, last)
+        self.send_batch_and_await_ack(action, messages, last)
     }
 
-    /// Like [`NetlinkSocket::batch`], but requests the acknowledgement of message `ack_index`,
-    /// because the end of an nftables batch is not acknowledged.
-    pub(crate) fn batch_acknowledged_at(
+    /// Sends `messages` in one datagram, waits for the acknowledgement of the one at `ack_index`,
+    /// and returns all replies. nftables needs this, because it does not acknowledge the last
+    /// message of a batch.
+    pub(crate) fn send_batch_and_await_ack(
         &mut self,
         action: &str,
         messages: Vec<NetlinkMessage>,
@@ -167,23 +171,24 @@ impl NetlinkSocket {
             datagram.extend_from_slice(&message.finish(REQUEST | acknowledge, self.sequence));
         }
         socket::send(self.socket.as_raw_fd(), &datagram, MsgFlags::empty())
-            .map_err(Error::system(format!("send the request to {action}")))?;
+            .map_err(Error::wrap_os_error(format!("send the request to {action}")))?;
         self.read_replies(action, first, awaited)
     }
 
-    /// Prepares the socket for unsolicited messages, so that a buffer overrun is not an error.
+    /// Stops the kernel from reporting `ENOBUFS` when the receive buffer overflows. This is for
+    /// sockets that receive messages which they did not request.
     pub(crate) fn ignore_overruns(&self) -> Result<()> {
         enable_option(&self.socket, libc::NETLINK_NO_ENOBUFS)
-            .map_err(Error::system("disable overflow errors on a netlink socket"))
+            .map_err(Error::wrap_os_error("disable overflow errors on a netlink socket"))
     }
 
     /// Returns the unsolicited messages that are ready, without blocking.
     pub(crate) fn receive(&mut self, action: &str) -> Result<Vec<NetlinkReply>> {
         let mut buffer = vec![0; READ_BUFFER_BYTES + READ_BUFFER_BYTES];
         match socket::recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
-            Ok(length) => Ok(wire::messages(&buffer[..length])),
+            Ok(length) => Ok(wire::parse_messages(&buffer[..length])),
             Err(nix::Error::EAGAIN | nix::Error::EINTR) => Ok(Vec::new()),
-            Err(error) => Err(Error::system(action)(error)),
+            Err(error) => Err(Error::wrap_os_error(action)(error)),
         }
     }
 
@@ -196,17 +201,18 @@ impl NetlinkSocket {
         self.sequence = self.sequence.wrapping_add(1);
         let datagram = message.finish(REQUEST, self.sequence);
         socket::send(self.socket.as_raw_fd(), &datagram, MsgFlags::empty())
-            .map_err(Error::system(action))?;
+            .map_err(Error::wrap_os_error(action))?;
         Ok(())
     }
 
-    /// Reads replies until the acknowledgement or end of dump with the sequence number `awaited`.
-    /// Replies before `first` are left over from a failed request and are skipped.
+    /// Reads replies until the request numbered `awaited_sequence` is acknowledged or its dump
+    /// ends. Replies numbered below `first_sequence` belong to an earlier, failed request and are
+    /// skipped.
     fn read_replies(
         &mut self,
         action: &str,
-        first: u32,
-        awaited: u32,
+        first_sequence: u32,
+        awaited_sequence: u32,
     ) -> Result<Vec<NetlinkReply>> {
         let mut replies = Vec::new();
         let mut buffer = vec![0; READ_BUFFER_BYTES];
@@ -220,18 +226,20 @@ impl NetlinkSocket {
                         limit_ms: REPLY_TIMEOUT.as_millis() as u64,
                     });
                 }
-                other => other.map_err(Error::system(format!(
+                other => other.map_err(Error::wrap_os_error(format!(
                     "receive the kernel's response to the request to {action}"
                 )))?,
             };
-            for reply in wire::messages(&buffer[..length]) {
-                if reply.sequence.wrapping_sub(first) > awaited.wrapping_sub(first) {
+            for reply in wire::parse_messages(&buffer[..length]) {
+                if reply.sequence.wrapping_sub(first_sequence)
+                    > awaited_sequence.wrapping_sub(first_sequence)
+                {
                     continue;
                 }
                 match reply.kind {
                     KIND_ERROR | KIND_DONE => {
                         check_error_code(action, &reply)?;
-                        if reply.sequence == awaited {
+                        if reply.sequence == awaited_sequence {
                             return Ok(replies);
                         }
                     }
@@ -279,7 +287,10 @@ mod tests {
     fn lists_the_links_of_this_machine() {
         let mut netlink = NetlinkSocket::open().unwrap();
         let links = netlink
-            .request("list links", NetlinkMessage::new(libc::RTM_GETLINK, DUMP).fixed(&[0; 16]))
+            .request(
+                "list links",
+                NetlinkMessage::new(libc::RTM_GETLINK, DUMP).append_struct(&[0; 16]),
+            )
             .unwrap();
         assert!(
             links.iter().any(|link| link.attributes(16).find(libc::IFLA_IFNAME) == Some(b"lo\0"))
@@ -289,7 +300,7 @@ mod tests {
     #[test]
     fn stays_usable_after_a_refused_request() {
         let mut netlink = NetlinkSocket::open().unwrap();
-        let error = netlink.index("no-such-link").unwrap_err();
+        let error = netlink.interface_index("no-such-link").unwrap_err();
         assert!(
             error.to_string().starts_with(
                 "the kernel refused to find the network interface `no-such-link`: No such \
@@ -297,7 +308,7 @@ mod tests {
             ),
             "{error}"
         );
-        netlink.index("lo").unwrap();
+        netlink.interface_index("lo").unwrap();
     }
 
     #[test]

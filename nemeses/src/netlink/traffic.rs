@@ -30,8 +30,8 @@ impl TcHandle {
 /// A queueing discipline with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Qdisc {
-    /// Hierarchical token bucket. Unclassified packets pass immediately, and packet sizes exclude
-    /// the Ethernet header.
+    /// Hierarchical token bucket. It is configured to pass unclassified packets at once, and to
+    /// count packet sizes without the Ethernet header.
     Htb,
     /// Token bucket filter, which limits the rate.
     Tbf(TokenBucket),
@@ -53,7 +53,8 @@ pub struct TokenBucket {
 pub struct Netem {
     /// Base delay of each packet, in nanoseconds.
     pub delay_ns: i64,
-    /// Maximum deviation from the base delay if it is uniform; otherwise the scale of `table`.
+    /// Jitter in nanoseconds. By default, each packet's delay differs from `delay_ns` by at most
+    /// this much. With a custom `table`, it is the factor that scales the table's entries.
     pub spread_ns: i64,
     /// Delay distribution, in units of 1/8192 of the spread; each packet samples one entry.
     pub table: Vec<i16>,
@@ -76,7 +77,8 @@ pub enum NetemLoss {
         enter: u32,
         /// Probability per packet of moving from the bad to the good state.
         leave: u32,
-        /// Probability that a packet passes in the bad state.
+        /// Probability that a packet is delivered while the Gilbert–Elliott model is in its bad
+        /// (lossy) state.
         bad_passes: u32,
         /// Probability that a packet is lost in the good state.
         good_loses: u32,
@@ -89,9 +91,10 @@ impl Default for NetemLoss {
     }
 }
 
-/// The delay table entry that adds one full spread (`NETEM_DIST_SCALE`).
+/// The scale of netem's delay table (`NETEM_DIST_SCALE`). An entry with this value adds exactly the
+/// configured jitter, `spread_ns`, to the delay.
 pub const ONE_SPREAD: i16 = 8192;
-/// Maximum spread in nanoseconds; netem clamps larger values (`netem_change`).
+/// Maximum jitter in nanoseconds. The kernel's `netem_change` clamps larger values.
 pub const SPREAD_NS_MAX: i64 = i32::MAX as i64;
 
 // Constants from linux/rtnetlink.h.
@@ -130,11 +133,13 @@ const ETHERNET_HEADER: i32 = 14;
 const PACKET_BYTES: u32 = 1500;
 /// A rate of 80 Gbit/s, faster than any veth pair, so that an HTB class never throttles.
 const UNLIMITED_BYTES_PER_S: u64 = 10_000_000_000;
-/// Burst size of an unthrottled class: 10 ms, in ticks.
+/// Burst size for an HTB class without a rate limit: 10 ms, in the kernel's 64 ns scheduler ticks.
 const UNLIMITED_BURST_TICKS: u32 = 10_000_000 / 64;
-/// Step between the entries of the uniform delay table, which gives about a thousand delays.
+/// Difference between consecutive entries of netem's uniform delay distribution table. It gives the
+/// table about a thousand entries.
 const UNIFORM_TABLE_STEP: usize = 16;
-/// Netem's queue limit, one second at 100,000 packets per second; it drops any more.
+/// Maximum number of packets that netem queues before it drops new ones. This allows a delay of one
+/// second at 100,000 packets per second.
 const NETEM_QUEUE_LIMIT: u32 = 100_000;
 
 impl NetlinkSocket {
@@ -150,7 +155,7 @@ impl NetlinkSocket {
         qdisc: &Qdisc,
     ) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWQDISC, CREATE | REPLACE)
-            .fixed(&encode_tcmsg(link, handle, parent, 0));
+            .append_struct(&encode_tcmsg(link, handle, parent, 0));
         let request = qdisc.encode(request);
         self.request(&format!("set qdisc {} on network interface {link}", qdisc.kind()), request)?;
         Ok(())
@@ -161,7 +166,7 @@ impl NetlinkSocket {
     /// # Errors
     /// If there is no such qdisc.
     pub fn delete_qdisc(&mut self, link: u32, parent: TcHandle) -> Result<()> {
-        let request = NetlinkMessage::new(libc::RTM_DELQDISC, 0).fixed(&encode_tcmsg(
+        let request = NetlinkMessage::new(libc::RTM_DELQDISC, 0).append_struct(&encode_tcmsg(
             link,
             TcHandle::ANY,
             parent,
@@ -177,7 +182,7 @@ impl NetlinkSocket {
     /// If `parent` is not an HTB qdisc, or the class already exists.
     pub fn add_class(&mut self, link: u32, parent: TcHandle, class: TcHandle) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWTCLASS, CREATE | EXCLUSIVE)
-            .fixed(&encode_tcmsg(link, class, parent, 0))
+            .append_struct(&encode_tcmsg(link, class, parent, 0))
             .text(ATTRIBUTE_KIND, "htb")
             .nest(ATTRIBUTE_OPTIONS, |options| {
                 options
@@ -203,7 +208,12 @@ impl NetlinkSocket {
         class: TcHandle,
     ) -> Result<()> {
         let request = NetlinkMessage::new(libc::RTM_NEWTFILTER, CREATE | EXCLUSIVE)
-            .fixed(&encode_tcmsg(link, TcHandle::ANY, parent, filter_info(preference)))
+            .append_struct(&encode_tcmsg(
+                link,
+                TcHandle::ANY,
+                parent,
+                encode_filter_tcm_info(preference),
+            ))
             .text(ATTRIBUTE_KIND, "u32")
             .nest(ATTRIBUTE_OPTIONS, |options| {
                 options
@@ -222,11 +232,11 @@ impl NetlinkSocket {
     /// # Errors
     /// If there is no such filter.
     pub fn delete_filter(&mut self, link: u32, parent: TcHandle, preference: u16) -> Result<()> {
-        let request = NetlinkMessage::new(libc::RTM_DELTFILTER, 0).fixed(&encode_tcmsg(
+        let request = NetlinkMessage::new(libc::RTM_DELTFILTER, 0).append_struct(&encode_tcmsg(
             link,
             TcHandle::ANY,
             parent,
-            filter_info(preference),
+            encode_filter_tcm_info(preference),
         ));
         self.request(&format!("delete a traffic filter from network interface {link}"), request)?;
         Ok(())
@@ -254,7 +264,7 @@ impl Qdisc {
                         options.attribute(HTB_INIT, &encode_u32s(&global))
                     })
                     .nest(ATTRIBUTE_SIZE_TABLE, |table| {
-                        table.attribute(SIZE_TABLE_BASE, &encode_size_spec())
+                        table.attribute(SIZE_TABLE_BASE, &encode_tc_sizespec())
                     })
             }
             Qdisc::Tbf(bucket) => request.nest(ATTRIBUTE_OPTIONS, |options| bucket.encode(options)),
@@ -264,8 +274,8 @@ impl Qdisc {
 }
 
 impl TokenBucket {
-    /// Appends a `struct tc_tbf_qopt` (rate, peak rate, limit); attributes supersede its other two
-    /// fields.
+    /// Appends the token bucket's settings to a netlink message. Of `struct tc_tbf_qopt`, only the
+    /// rate and the queue limit are set; the burst size is sent as an attribute.
     fn encode(&self, options: NetlinkMessage) -> NetlinkMessage {
         let parameters =
             [&encode_rate(self.bytes_per_s)[..], &[0; 12], &encode_u32s(&[self.queue_bytes, 0, 0])]
@@ -289,7 +299,7 @@ impl Netem {
         // previous one.
         let rate = if self.in_order { u32::MAX } else { 0 };
         let options = options
-            .fixed(&encode_u32s(&[0, NETEM_QUEUE_LIMIT, random, 0, 0, 0]))
+            .append_struct(&encode_u32s(&[0, NETEM_QUEUE_LIMIT, random, 0, 0, 0]))
             .attribute(NETEM_DELAY64, &self.delay_ns.to_ne_bytes())
             .attribute(NETEM_SPREAD64, &self.spread_ns.to_ne_bytes())
             .attribute(NETEM_CORRUPT, &encode_u32s(&[self.corrupt, 0]))
@@ -326,7 +336,7 @@ fn encode_tcmsg(link: u32, handle: TcHandle, parent: TcHandle, info: u32) -> [u8
     part
 }
 
-fn filter_info(preference: u16) -> u32 {
+fn encode_filter_tcm_info(preference: u16) -> u32 {
     u32::from(preference) << 16 | u32::from(ETHERTYPE_IPV4.to_be())
 }
 
@@ -348,7 +358,7 @@ fn encode_rate(bytes_per_s: u64) -> [u8; 12] {
 
 /// Encodes a `struct tc_sizespec` whose negative overhead makes all child qdiscs count packet sizes
 /// without the Ethernet header.
-fn encode_size_spec() -> [u8; 24] {
+fn encode_tc_sizespec() -> [u8; 24] {
     let mut part = [0; 24];
     part[4..8].copy_from_slice(&(-ETHERNET_HEADER).to_ne_bytes());
     part[8..12].copy_from_slice(&u32::from(LINK_LAYER_ETHERNET).to_ne_bytes());

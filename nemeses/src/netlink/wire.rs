@@ -9,7 +9,7 @@ pub(crate) const HEADER_BYTES: usize = 16;
 const ATTRIBUTE_HEADER: usize = 4;
 /// `NLA_F_NESTED`: the attribute contains other attributes.
 const NESTED: u16 = 0x8000;
-/// The two top bits of an attribute's type are flags.
+/// Mask that extracts an attribute's type by clearing the two top bits, which are flags.
 const TYPE_MASK: u16 = 0x3fff;
 
 /// A builder for an outgoing netlink message.
@@ -31,7 +31,7 @@ impl NetlinkMessage {
 
     /// Appends the bytes of a C structure, padded to four bytes.
     #[must_use]
-    pub fn fixed(mut self, part: &[u8]) -> NetlinkMessage {
+    pub fn append_struct(mut self, part: &[u8]) -> NetlinkMessage {
         self.bytes.extend_from_slice(part);
         self.pad();
         self
@@ -132,18 +132,18 @@ pub struct NetlinkReply {
 }
 
 impl NetlinkReply {
-    /// Returns the attributes that follow a fixed part of `fixed` bytes; empty if the body is
-    /// shorter.
+    /// Returns the attributes that follow the body's fixed header of `header_len` bytes; empty if
+    /// the body is shorter.
     #[must_use]
-    pub fn attributes(&self, fixed: usize) -> Attributes<'_> {
-        attributes(self.body.get(fixed.next_multiple_of(4)..).unwrap_or_default())
+    pub fn attributes(&self, header_len: usize) -> NetlinkAttributeIter<'_> {
+        attributes(self.body.get(header_len.next_multiple_of(4)..).unwrap_or_default())
     }
 }
 
 /// Splits a datagram into messages. Parsing stops at a truncated or invalid length, which the
 /// kernel never sends.
 #[must_use]
-pub fn messages(mut datagram: &[u8]) -> Vec<NetlinkReply> {
+pub fn parse_messages(mut datagram: &[u8]) -> Vec<NetlinkReply> {
     let mut found = Vec::new();
     while let Some(header) = datagram.first_chunk::<HEADER_BYTES>() {
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
@@ -161,18 +161,18 @@ pub fn messages(mut datagram: &[u8]) -> Vec<NetlinkReply> {
 
 /// Returns an iterator over the netlink attributes in `bytes`.
 #[must_use]
-pub fn attributes(bytes: &[u8]) -> Attributes<'_> {
-    Attributes { rest: bytes }
+pub fn attributes(bytes: &[u8]) -> NetlinkAttributeIter<'_> {
+    NetlinkAttributeIter { rest: bytes }
 }
 
 /// An iterator over netlink attributes as (type without flags, value); it stops at an invalid
 /// length.
 #[derive(Clone, Debug)]
-pub struct Attributes<'a> {
+pub struct NetlinkAttributeIter<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Attributes<'a> {
+impl<'a> NetlinkAttributeIter<'a> {
     /// Returns the value of the first attribute of type `kind`.
     #[must_use]
     pub fn find(mut self, kind: u16) -> Option<&'a [u8]> {
@@ -180,7 +180,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-impl<'a> Iterator for Attributes<'a> {
+impl<'a> Iterator for NetlinkAttributeIter<'a> {
     type Item = (u16, &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -195,7 +195,10 @@ impl<'a> Iterator for Attributes<'a> {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{NetlinkMessage as Message, NetlinkReply as Reply};
+pub use self::{
+    NetlinkAttributeIter as Attributes, NetlinkMessage as Message, NetlinkReply as Reply,
+    parse_messages as messages,
+};
 
 #[cfg(test)]
 mod tests {
@@ -204,12 +207,12 @@ mod tests {
     #[test]
     fn reads_back_what_it_wrote() {
         let message = NetlinkMessage::new(16, 1)
-            .fixed(&[1, 2, 3])
+            .append_struct(&[1, 2, 3])
             .text(3, "eth0")
             .nest(18, |inner| inner.u32(1, 7).address(2, Ipv4Addr::new(10, 0, 0, 1)))
             .finish(4, 99);
         assert_eq!(message.len() % 4, 0);
-        let read = messages(&message);
+        let read = parse_messages(&message);
         assert_eq!(read.len(), 1);
         assert_eq!((read[0].kind, read[0].flags, read[0].sequence), (16, 5, 99));
         let found: Vec<_> = read[0].attributes(3).collect();
@@ -221,9 +224,9 @@ mod tests {
 
     #[test]
     fn ends_at_impossible_lengths_without_a_panic() {
-        let whole = NetlinkMessage::new(16, 1).fixed(&[0; 8]).text(3, "eth0").finish(0, 1);
+        let whole = NetlinkMessage::new(16, 1).append_struct(&[0; 8]).text(3, "eth0").finish(0, 1);
         for cut in 0..whole.len() {
-            for reply in messages(&whole[..cut]) {
+            for reply in parse_messages(&whole[..cut]) {
                 let _ = reply.attributes(8).count();
             }
         }
@@ -231,7 +234,7 @@ mod tests {
             let mut broken = whole.clone();
             broken[0] = length;
             broken[24] = length;
-            for reply in messages(&broken) {
+            for reply in parse_messages(&broken) {
                 let _ = reply.attributes(8).count();
             }
         }

@@ -32,7 +32,7 @@ pub struct KillReport {
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
 pub fn kill(init_pid: u32, timeout: Duration) -> Result<KillReport> {
-    kill_and(init_pid, timeout, || ())
+    kill_with_callback(init_pid, timeout, || ())
 }
 
 /// Like [`kill`], but calls `after_signal` between sending the signals and waiting. This lets the
@@ -43,7 +43,7 @@ pub fn kill(init_pid: u32, timeout: Duration) -> Result<KillReport> {
 ///
 /// # Errors
 /// As [`kill`].
-pub fn kill_and(
+pub fn kill_with_callback(
     init_pid: u32,
     timeout: Duration,
     after_signal: impl FnOnce(),
@@ -75,4 +75,4 @@ pub fn kill_and(
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::KillReport as Killed;
+pub use self::{KillReport as Killed, kill_with_callback as kill_and};

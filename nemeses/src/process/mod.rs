@@ -10,8 +10,8 @@
 pub mod kill;
 pub mod pause;
 
-pub use kill::{KillReport, kill, kill_and};
-pub use pause::{PauseReport, is_paused, pause, pause_and, resume};
+pub use kill::{KillReport, kill, kill_with_callback};
+pub use pause::{PauseReport, is_paused, pause, pause_with_callback, resume};
 
 use crate::Result;
 use crate::pidfd::Pidfd;
@@ -40,4 +40,7 @@ pub fn signal(pid: u32, signal: Signal) -> Result<bool> {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{KillReport as Killed, PauseReport as Paused, namespace_pids as processes_of};
+pub use self::{
+    KillReport as Killed, PauseReport as Paused, kill_with_callback as kill_and,
+    namespace_pids as processes_of, pause_with_callback as pause_and,
+};

@@ -34,7 +34,8 @@ pub struct PauseReport {
     pub ok: bool,
     /// PIDs of the node's processes, in the caller's namespace.
     pub processes: Vec<u32>,
-    /// PIDs of the processes that are not in the requested state.
+    /// PIDs of the processes that were still running after a pause, or still stopped after a
+    /// resume.
     pub unlike: Vec<u32>,
     /// Number of scans of the process table.
     pub rounds: u32,
@@ -48,20 +49,22 @@ pub struct PauseReport {
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
 pub fn pause(init_pid: u32, timeout: Duration) -> Result<PauseReport> {
-    pause_and(init_pid, timeout, || ())
+    pause_with_callback(init_pid, timeout, || ())
 }
 
-/// Like [`pause`], but calls `on_quiescent` once no process is running. This lets the caller
-/// complete pending disk requests: a process blocked on one then stops without seeing the result.
+/// Like [`pause`], but calls `on_quiescent` once no process is running.
+///
+/// A process that waits for a disk request cannot stop until the request completes. The callback
+/// can complete such requests, and the process then stops before it sees the result.
 ///
 /// # Errors
 /// As [`pause`].
-pub fn pause_and(
+pub fn pause_with_callback(
     init_pid: u32,
     timeout: Duration,
     on_quiescent: impl FnOnce(),
 ) -> Result<PauseReport> {
-    signal_until_settled(init_pid, Signal::STOP, runnable_pids, timeout, on_quiescent)
+    signal_until_stopped_or_resumed(init_pid, Signal::STOP, runnable_pids, timeout, on_quiescent)
 }
 
 /// Resumes every process in the PID namespace of `init_pid`, and waits up to `timeout` until none
@@ -72,7 +75,7 @@ pub fn pause_and(
 pub fn resume(init_pid: u32, timeout: Duration) -> Result<PauseReport> {
     // Signal all processes regardless of state, because SIGCONT also cancels a pending SIGSTOP.
     signal_processes(&pids(&namespace_processes(init_pid)?), init_pid, Signal::CONT)?;
-    signal_until_settled(init_pid, Signal::CONT, stopped_pids, timeout, || ())
+    signal_until_stopped_or_resumed(init_pid, Signal::CONT, stopped_pids, timeout, || ())
 }
 
 /// Returns whether the node has processes and all of them are stopped.
@@ -85,13 +88,16 @@ pub fn is_paused(init_pid: u32) -> Result<bool> {
     Ok(stopped && pids(&namespace_processes(init_pid)?) == pids(&processes))
 }
 
-/// Signals the processes that `find_pending` returns until there are none; for SIGSTOP, until a
-/// second scan also finds the same processes. Calls `on_quiescent` once all are stopped or in
-/// uninterruptible sleep, or else before returning.
-fn signal_until_settled(
+/// Scans the node's processes repeatedly, and sends `signal` to those that `pids_to_signal`
+/// returns, until it returns none. For SIGSTOP, two scans in a row must also find the same
+/// processes, in case one has forked.
+///
+/// Calls `on_quiescent` once: when all processes are stopped or in uninterruptible sleep, or else
+/// just before returning.
+fn signal_until_stopped_or_resumed(
     init_pid: u32,
     signal: Signal,
-    unlike: impl Fn(&[ProcessEntry]) -> Vec<u32>,
+    pids_to_signal: impl Fn(&[ProcessEntry]) -> Vec<u32>,
     timeout: Duration,
     on_quiescent: impl FnOnce(),
 ) -> Result<PauseReport> {
@@ -101,29 +107,29 @@ fn signal_until_settled(
     let mut on_quiescent = Some(on_quiescent);
     for rounds in 1.. {
         let family = namespace_processes(init_pid)?;
-        let (processes, unlike) = (pids(&family), unlike(&family));
+        let (processes, pids_to_signal) = (pids(&family), pids_to_signal(&family));
         if rounds > 1 && family.iter().all(is_quiescent) {
             on_quiescent.take().into_iter().for_each(|act| act());
         }
-        let found = unlike.is_empty() && !processes.is_empty();
+        let found = pids_to_signal.is_empty() && !processes.is_empty();
         let ok = found && (signal != Signal::STOP || found_before.as_ref() == Some(&processes));
         if ok || deadline.is_over() {
             on_quiescent.take().into_iter().for_each(|act| act());
             let duration_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-            return Ok(PauseReport { ok, processes, unlike, rounds, duration_us });
+            return Ok(PauseReport { ok, processes, unlike: pids_to_signal, rounds, duration_us });
         }
-        signal_processes(&unlike, init_pid, signal)?;
+        signal_processes(&pids_to_signal, init_pid, signal)?;
         if !found {
             sleep(interval);
             interval = (interval * 2).min(POLL_INTERVAL_MAX);
         }
         found_before = found.then_some(processes);
     }
-    unreachable!("a look takes microseconds, so the bound comes before four billion of them")
+    unreachable!("the deadline expires before the poll counter overflows")
 }
 
-/// Signals those PIDs that still belong to the node after their pidfds are opened, because a PID
-/// may have been reused since the scan.
+/// Sends `signal` to the node's processes in `targets`. A PID may have been reused since it was
+/// listed, so this opens pidfds first and then checks that each PID still belongs to the node.
 fn signal_processes(targets: &[u32], init_pid: u32, signal: Signal) -> Result<()> {
     let mut pidfds = Vec::new();
     for pid in targets {
@@ -157,22 +163,24 @@ fn runnable_pids(processes: &[ProcessEntry]) -> Vec<u32> {
         .collect();
     // Repeat, because a `vfork` parent may itself be a `vfork` child.
     while let Some(parent) = processes.iter().find(|process| {
-        !stopped.contains(&process.pid) && waits_for_stopped_child(process, processes, &stopped)
+        !stopped.contains(&process.pid) && is_blocked_in_vfork(process, processes, &stopped)
     }) {
         stopped.push(parent.pid);
     }
     processes.iter().map(|process| process.pid).filter(|pid| !stopped.contains(pid)).collect()
 }
 
-/// Returns whether a process is blocked in `vfork` on a stopped child: it has received SIGSTOP, and
-/// its other threads sleep uninterruptibly.
-fn waits_for_stopped_child(
+/// Returns whether `process` is stuck in `vfork`, waiting for a child that is stopped. It cannot
+/// stop, but cannot run either: it has received SIGSTOP, and each thread is stopped or in
+/// uninterruptible sleep.
+fn is_blocked_in_vfork(
     process: &ProcessEntry,
     processes: &[ProcessEntry],
-    stopped: &[u32],
+    stopped_pids: &[u32],
 ) -> bool {
-    let has_stopped_child =
-        processes.iter().any(|child| child.parent == process.pid && stopped.contains(&child.pid));
+    let has_stopped_child = processes
+        .iter()
+        .any(|child| child.parent == process.pid && stopped_pids.contains(&child.pid));
     let nothing_runs = process.states.iter().all(|state| is_stopped_state(*state) || *state == 'D');
     let was_reached = || {
         process.states.iter().any(|state| is_stopped_state(*state)) || has_stop_pending(process.pid)
@@ -195,7 +203,7 @@ fn is_stopped_state(state: char) -> bool {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::PauseReport as Paused;
+pub use self::{PauseReport as Paused, pause_with_callback as pause_and};
 
 #[cfg(test)]
 mod tests {

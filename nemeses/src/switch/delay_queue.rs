@@ -58,11 +58,15 @@ impl PacketDelayQueue {
         Some(held)
     }
 
-    /// Caps each packet's due time at `latest(from, to)` of its link, preserving order.
-    pub(super) fn cap_due_times(&mut self, latest: impl Fn(usize, usize) -> u64) {
+    /// Brings forward each queued packet that is due after `latest_delivery_ns(from, to)`, where
+    /// `from` and `to` are its endpoints. Packets keep their order.
+    pub(super) fn cap_delivery_times(&mut self, latest_delivery_ns: impl Fn(usize, usize) -> u64) {
         let held = std::mem::take(&mut self.heap).into_vec();
         let forward = held.into_iter().map(|Reverse(held)| {
-            Reverse(DelayedPacket { due_ns: held.due_ns.min(latest(held.from, held.to)), ..held })
+            Reverse(DelayedPacket {
+                due_ns: held.due_ns.min(latest_delivery_ns(held.from, held.to)),
+                ..held
+            })
         });
         self.heap = forward.collect();
     }
@@ -93,7 +97,7 @@ mod tests {
         for (due_ns, to, mark) in [(30, 1, 1), (40, 1, 2), (35, 2, 9), (20, 1, 0)] {
             queue.push(due_ns, 0, to, &[mark]);
         }
-        queue.cap_due_times(|_, to| if to == 1 { 25 } else { u64::MAX });
+        queue.cap_delivery_times(|_, to| if to == 1 { 25 } else { u64::MAX });
         assert_eq!(drain(&mut queue, 25), [0, 1, 2]);
         assert_eq!(drain(&mut queue, 35), [9]);
     }

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use super::delay_queue::PacketDelayQueue;
 use super::flows::{ConnectionTracker, ResetPacket};
-use super::gate::{PacketHoldPredicate, ReleaseReport, StreamId, TriggerGate};
+use super::gate::{PacketHoldPredicate, PacketInterceptor, ReleaseReport, StreamId};
 use super::link_model::{DeliveryPlan, DropCause, LinkModel, PacketFate};
 use super::log::{PacketLog, PacketRecord};
 use super::packet::{self, PacketLayout, VNET_BYTES};
 use super::pcap::PacketCapture;
-use super::segments::{for_each_packet, wire_size};
+use super::segments::{count_packets_and_bytes, for_each_packet};
 use super::table::{LinkCounts, LinkTable};
 use crate::link_quality::LinkQuality;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 /// The destination of the frames that the switch delivers.
 pub(super) trait FrameSink {
@@ -23,7 +23,7 @@ pub(super) trait FrameSink {
     fn deliver(&mut self, to: usize, frame: &[u8]) -> bool;
 }
 
-/// The complete forwarding state of the switch.
+/// The switch's packet-forwarding logic and its state. It does no I/O itself.
 #[derive(Debug)]
 pub(super) struct SwitchEngine {
     seed: u64,
@@ -33,15 +33,16 @@ pub(super) struct SwitchEngine {
     link_models: Vec<Option<Box<LinkModel>>>,
     counts: Vec<LinkCounts>,
     delay_queue: PacketDelayQueue,
-    gate: TriggerGate,
+    gate: PacketInterceptor,
     flows: ConnectionTracker,
     log: PacketLog,
     capture: Option<PacketCapture>,
 }
 
-/// The source and destination endpoint indices of a frame, and the current time.
+/// The sender and receiver (as endpoint indices) of the frame being forwarded, and the current
+/// time.
 #[derive(Clone, Copy)]
-struct Transit {
+struct FrameContext {
     from: usize,
     to: usize,
     now_ns: u64,
@@ -56,13 +57,13 @@ impl SwitchEngine {
                 .iter()
                 .enumerate()
                 .map(|(index, address)| (*address, index))
-                .gather(),
+                .collect_btree(),
             addresses,
             table: Arc::new(LinkTable::new(n)),
             link_models: (0..n * n).map(|_| None).collect(),
             counts: vec![LinkCounts::default(); n * n],
             delay_queue: PacketDelayQueue::default(),
-            gate: TriggerGate::default(),
+            gate: PacketInterceptor::default(),
             flows: ConnectionTracker::default(),
             log: PacketLog::default(),
             capture: None,
@@ -89,42 +90,48 @@ impl SwitchEngine {
         self.delay_queue.next_due_ns().into_iter().chain(self.gate.next_expiry_ns()).min()
     }
 
-    /// Installs a trigger that may hold any packet with a payload, for at most `max_hold_ns`.
-    pub(super) fn set_trigger(&mut self, trigger: PacketHoldPredicate, max_hold_ns: u64) {
-        self.gate.set_trigger(trigger, max_hold_ns);
+    /// Sets the predicate that decides which data packets to pause until a fault is injected. A
+    /// packet stays paused for at most `max_hold_ns`.
+    pub(super) fn set_packet_hold_predicate(
+        &mut self,
+        should_hold: PacketHoldPredicate,
+        max_hold_ns: u64,
+    ) {
+        self.gate.set_hold_predicate(should_hold, max_hold_ns);
     }
 
-    /// Releases a held packet and those behind it, in order; returns `None` if it is no longer
-    /// held.
-    pub(super) fn release(
+    /// Sends on a paused packet, and then the packets queued behind it on its TCP stream. Returns
+    /// `None` if the packet was already released.
+    pub(super) fn release_held_packet(
         &mut self,
-        number: u64,
+        packet_number: u64,
         now_ns: u64,
         out: &mut impl FrameSink,
     ) -> Option<ReleaseReport> {
-        let hold = self.gate.remove_hold(number)?;
-        let transit = Transit { from: hold.stream.from, to: hold.stream.to, now_ns };
+        let hold = self.gate.take_held_stream(packet_number)?;
+        let context = FrameContext { from: hold.stream.from, to: hold.stream.to, now_ns };
         let n_behind = hold.frames.len() as u64 - 1;
-        let lost_before = self.counts_mut(transit).lost.clone();
+        let lost_before = self.counts_mut(context).lost.clone();
         let mut lost = None;
         for (index, mut frame) in (0..).zip(hold.frames) {
             let Some(layout) = packet::parse_layout(&frame) else { continue };
             if index == 0 {
-                self.enter_link(transit, &mut frame, &layout, None, out);
+                self.send_over_link(context, &mut frame, &layout, None, out);
                 let is_new = |(cause, n): &(&DropCause, &u64)| lost_before.get(cause) != Some(n);
-                lost = self.counts_mut(transit).lost.iter().find(is_new).map(|(cause, _)| *cause);
+                lost = self.counts_mut(context).lost.iter().find(is_new).map(|(cause, _)| *cause);
             } else {
                 // Treat the following packets as new arrivals, so that the trigger may hold them
                 // too.
-                self.pass_gate(transit, &mut frame, &layout, out);
+                self.forward_in_stream_order(context, &mut frame, &layout, out);
             }
         }
         Some(ReleaseReport { held_us: now_ns.saturating_sub(hold.since_ns) / 1000, n_behind, lost })
     }
 
-    /// Replaces the qualities of all links and returns the number of connections reset. If a link's
-    /// delay shrinks, its pending packets are rescheduled earlier, in order.
-    pub(super) fn apply_table(
+    /// Replaces the fault settings (delay, loss, cuts and so on) of all links, and returns how many
+    /// TCP connections this reset. If a link's delay shrinks, its queued packets are delivered
+    /// sooner, in the same order.
+    pub(super) fn replace_link_table(
         &mut self,
         table: Arc<LinkTable>,
         now_ns: u64,
@@ -144,16 +151,16 @@ impl SwitchEngine {
             self.link_model(from, to).change_quality(old, new, now_ns);
             if new.resets > old.resets || (new.refuse && !old.refuse) {
                 let (n_connections, resets) =
-                    self.flows.reset_between(self.addresses[from], self.addresses[to]);
+                    self.flows.reset_connections_between(self.addresses[from], self.addresses[to]);
                 n_reset += n_connections;
                 self.send_resets(&resets, now_ns, out);
             }
         }
         let (table, models) = (&self.table, &self.link_models);
-        self.delay_queue.cap_due_times(|from, to| {
+        self.delay_queue.cap_delivery_times(|from, to| {
             let line = models[from * n + to].as_ref();
             let quality = table.get(from, to).unwrap_or(&healthy);
-            line.map_or(now_ns, |line| line.latest_due_ns(quality, now_ns))
+            line.map_or(now_ns, |line| line.max_delivery_time_ns(quality, now_ns))
         });
         n_reset
     }
@@ -173,201 +180,219 @@ impl SwitchEngine {
             capture.record(from, now_ns, frame);
         }
         let Some(&to) = self.index_by_address.get(&layout.destination) else {
-            let (_, bytes) = wire_size(frame, &layout);
-            return self.log.add(now_ns, &layout, bytes, Err(DropCause::NoRoute));
+            let (_, bytes) = count_packets_and_bytes(frame, &layout);
+            return self.log.record_packet(now_ns, &layout, bytes, Err(DropCause::NoRoute));
         };
-        self.pass_gate(Transit { from, to, now_ns }, frame, &layout, out);
+        self.forward_in_stream_order(FrameContext { from, to, now_ns }, frame, &layout, out);
     }
 
-    /// Queues a packet behind the held packets of its stream, or else lets it enter its link.
-    fn pass_gate(
+    /// Forwards a packet. If an earlier packet of the same TCP stream is paused until a fault is
+    /// injected, queues this one behind it instead.
+    fn forward_in_stream_order(
         &mut self,
-        transit: Transit,
+        context: FrameContext,
         frame: &mut [u8],
         layout: &PacketLayout,
         out: &mut impl FrameSink,
     ) {
-        let stream = match self.gate.is_idle() {
+        let stream = match self.gate.is_inactive() {
             true => None,
-            false => StreamId::from_packet(transit.from, transit.to, layout),
+            false => StreamId::from_packet(context.from, context.to, layout),
         };
-        match stream.and_then(|stream| self.gate.queue_if_held(stream, frame)) {
-            None => self.enter_link(transit, frame, layout, stream, out),
+        match stream.and_then(|stream| self.gate.enqueue_if_stream_is_held(stream, frame)) {
+            None => self.send_over_link(context, frame, layout, stream, out),
             Some(true) => {}
-            Some(false) => {
-                self.record_drop(transit, layout, wire_size(frame, layout), DropCause::Overflow)
-            }
+            Some(false) => self.record_drop(
+                context,
+                layout,
+                count_packets_and_bytes(frame, layout),
+                DropCause::Overflow,
+            ),
         }
     }
 
-    /// Sends a packet over its link, unless the trigger holds it; `None` for `trigger_stream` skips
-    /// the trigger. Packets that are cut or reset never reach the trigger.
-    fn enter_link(
+    /// Sends a packet over its link, or drops it if the link is cut or its connection is being
+    /// reset.
+    ///
+    /// If `pausable_stream` is given, a fault that waits for a packet may pause this one first.
+    fn send_over_link(
         &mut self,
-        transit: Transit,
+        context: FrameContext,
         frame: &mut [u8],
         layout: &PacketLayout,
-        trigger_stream: Option<StreamId>,
+        pausable_stream: Option<StreamId>,
         out: &mut impl FrameSink,
     ) {
-        let size = wire_size(frame, layout);
+        let size = count_packets_and_bytes(frame, layout);
         let table = Arc::clone(&self.table);
-        let quality = table.get(transit.from, transit.to);
-        if quality.is_some_and(|quality| self.is_cut(quality, transit, layout.ports)) {
-            return self.record_drop(transit, layout, size, DropCause::Cut);
+        let quality = table.get(context.from, context.to);
+        if quality.is_some_and(|quality| self.is_blocked_by_link(quality, context, layout.ports)) {
+            return self.record_drop(context, layout, size, DropCause::Cut);
         }
         if let Some(resets) =
-            self.flows.track_packet(frame, layout, quality.is_some_and(|quality| quality.refuse))
+            self.flows.track_or_reset(frame, layout, quality.is_some_and(|quality| quality.refuse))
         {
-            self.record_drop(transit, layout, size, DropCause::Reset);
-            return self.send_resets(&resets, transit.now_ns, out);
+            self.record_drop(context, layout, size, DropCause::Reset);
+            return self.send_resets(&resets, context.now_ns, out);
         }
         let bytes = layout.payload.map_or(0, |payload| frame.len() - payload) as u64;
         if bytes > 0
-            && trigger_stream.is_some_and(|stream| {
-                self.gate.hold_if_triggered(stream, bytes, frame, transit.now_ns)
+            && pausable_stream.is_some_and(|stream| {
+                self.gate.hold_if_predicate_matches(stream, bytes, frame, context.now_ns)
             })
         {
             return;
         }
         match quality {
             None => {
-                self.log.add(transit.now_ns, layout, size.1, Ok(transit.now_ns));
-                self.deliver_now(transit, frame, size, out);
+                self.log.record_packet(context.now_ns, layout, size.1, Ok(context.now_ns));
+                self.deliver_now(context, frame, size, out);
             }
             Some(quality) if quality.acts_on_single_packets() => {
                 for_each_packet(frame, layout, |packet, layout| {
                     let bytes = (packet.len() - VNET_BYTES) as u64;
-                    self.apply_link_model(transit, quality, packet, layout, (1, bytes), out);
+                    self.apply_link_faults(context, quality, packet, layout, (1, bytes), out);
                 })
             }
-            Some(quality) => self.apply_link_model(transit, quality, frame, layout, size, out),
+            Some(quality) => self.apply_link_faults(context, quality, frame, layout, size, out),
         }
     }
 
-    /// Releases expired holds and delivers the delayed packets that are due.
+    /// Delivers the packets whose time has come: paused packets that have reached their time limit,
+    /// and delayed packets that are due.
     pub(super) fn deliver_due(&mut self, now_ns: u64, out: &mut impl FrameSink) {
-        while let Some(number) = self.gate.find_expired(now_ns) {
-            self.release(number, now_ns, out);
+        while let Some(number) = self.gate.find_timed_out_packet(now_ns) {
+            self.release_held_packet(number, now_ns, out);
         }
         while let Some(held) = self.delay_queue.pop_due(now_ns) {
-            let transit = Transit { from: held.from, to: held.to, now_ns };
+            let context = FrameContext { from: held.from, to: held.to, now_ns };
             // A corrupted frame may no longer parse.
             let layout = packet::parse_layout(&held.frame);
             let size = layout.map_or((1, (held.frame.len() - VNET_BYTES) as u64), |layout| {
-                wire_size(&held.frame, &layout)
+                count_packets_and_bytes(&held.frame, &layout)
             });
             let ports = layout.and_then(|layout| layout.ports);
             let table = Arc::clone(&self.table);
             // A cut also drops the packets that are in flight.
             let cut = table
                 .get(held.from, held.to)
-                .is_some_and(|quality| self.is_cut(quality, transit, ports));
+                .is_some_and(|quality| self.is_blocked_by_link(quality, context, ports));
             if cut {
-                self.counts_mut(transit).record_loss(DropCause::Cut, size.0);
+                self.counts_mut(context).record_dropped_packets(DropCause::Cut, size.0);
             } else {
-                self.deliver_now(transit, &held.frame, size, out);
+                self.deliver_now(context, &held.frame, size, out);
             }
         }
     }
 
-    fn is_cut(
+    fn is_blocked_by_link(
         &mut self,
         quality: &LinkQuality,
-        transit: Transit,
+        context: FrameContext,
         ports: Option<(u16, u16)>,
     ) -> bool {
         let cut_port = |port: u16| quality.cut_ports.contains(&port);
         let by_port = ports.is_some_and(|(from, to)| cut_port(from) || cut_port(to));
-        by_port || self.link_model(transit.from, transit.to).is_down(quality, transit.now_ns)
+        by_port || self.link_model(context.from, context.to).is_down(quality, context.now_ns)
     }
 
-    fn apply_link_model(
+    fn apply_link_faults(
         &mut self,
-        transit: Transit,
+        context: FrameContext,
         quality: &LinkQuality,
         frame: &mut [u8],
         layout: &PacketLayout,
-        size: (u64, u64),
+        packets_and_bytes: (u64, u64),
         out: &mut impl FrameSink,
     ) {
-        match self.link_model(transit.from, transit.to).decide_fate(quality, size.1, transit.now_ns)
-        {
-            PacketFate::Dropped(cause) => self.record_drop(transit, layout, size, cause),
+        match self.link_model(context.from, context.to).decide_fate(
+            quality,
+            packets_and_bytes.1,
+            context.now_ns,
+        ) {
+            PacketFate::Dropped(cause) => {
+                self.record_drop(context, layout, packets_and_bytes, cause)
+            }
             PacketFate::Delivered(passage) => {
-                self.log.add(transit.now_ns, layout, size.1, Ok(passage.due_ns));
-                self.corrupt_frame(transit, passage, frame, layout);
-                self.counts_mut(transit).kept_back += u64::from(passage.reordered);
+                self.log.record_packet(
+                    context.now_ns,
+                    layout,
+                    packets_and_bytes.1,
+                    Ok(passage.due_ns),
+                );
+                self.corrupt_frame(context, passage, frame, layout);
+                self.counts_mut(context).kept_back += u64::from(passage.reordered);
                 for _ in 0..=usize::from(passage.duplicate) {
-                    self.deliver_or_delay(transit, passage.due_ns, frame, size, out);
+                    self.deliver_or_delay(context, passage.due_ns, frame, packets_and_bytes, out);
                 }
-                self.counts_mut(transit).duplicated += u64::from(passage.duplicate);
+                self.counts_mut(context).duplicated += u64::from(passage.duplicate);
             }
         }
     }
 
     fn deliver_or_delay(
         &mut self,
-        transit: Transit,
+        context: FrameContext,
         due_ns: u64,
         frame: &[u8],
-        size: (u64, u64),
+        packets_and_bytes: (u64, u64),
         out: &mut impl FrameSink,
     ) {
-        if due_ns <= transit.now_ns {
-            self.deliver_now(transit, frame, size, out);
-        } else if !self.delay_queue.push(due_ns, transit.from, transit.to, frame) {
-            self.counts_mut(transit).record_loss(DropCause::Overflow, size.0);
+        if due_ns <= context.now_ns {
+            self.deliver_now(context, frame, packets_and_bytes, out);
+        } else if !self.delay_queue.push(due_ns, context.from, context.to, frame) {
+            self.counts_mut(context)
+                .record_dropped_packets(DropCause::Overflow, packets_and_bytes.0);
         }
     }
 
     fn corrupt_frame(
         &mut self,
-        transit: Transit,
-        passage: DeliveryPlan,
+        context: FrameContext,
+        delivery_plan: DeliveryPlan,
         frame: &mut [u8],
         layout: &PacketLayout,
     ) {
         if let (Some(bit), Some(payload)) =
-            (passage.payload_bit, layout.payload.filter(|payload| *payload < frame.len()))
+            (delivery_plan.payload_bit, layout.payload.filter(|payload| *payload < frame.len()))
         {
             flip_bit(&mut frame[payload..], bit);
             packet::recompute_checksum(frame, layout);
-            self.counts_mut(transit).damaged += 1;
+            self.counts_mut(context).damaged += 1;
         }
-        if let Some(bit) = passage.corrupt_bit {
+        if let Some(bit) = delivery_plan.corrupt_bit {
             flip_bit(&mut frame[VNET_BYTES..], bit);
-            self.counts_mut(transit).damaged += 1;
+            self.counts_mut(context).damaged += 1;
         }
     }
 
     fn deliver_now(
         &mut self,
-        transit: Transit,
+        context: FrameContext,
         frame: &[u8],
         (n_packets, bytes): (u64, u64),
         out: &mut impl FrameSink,
     ) {
-        if !out.deliver(transit.to, frame) {
-            return self.counts_mut(transit).record_loss(DropCause::Device, n_packets);
+        if !out.deliver(context.to, frame) {
+            return self.counts_mut(context).record_dropped_packets(DropCause::Device, n_packets);
         }
         if let Some(capture) = &mut self.capture {
-            capture.record(transit.to, transit.now_ns, frame);
+            capture.record(context.to, context.now_ns, frame);
         }
-        let counts = self.counts_mut(transit);
+        let counts = self.counts_mut(context);
         counts.delivered += n_packets;
         counts.bytes += bytes;
     }
 
     fn record_drop(
         &mut self,
-        transit: Transit,
+        context: FrameContext,
         layout: &PacketLayout,
         (n_packets, bytes): (u64, u64),
         cause: DropCause,
     ) {
-        self.log.add(transit.now_ns, layout, bytes, Err(cause));
-        self.counts_mut(transit).record_loss(cause, n_packets);
+        self.log.record_packet(context.now_ns, layout, bytes, Err(cause));
+        self.counts_mut(context).record_dropped_packets(cause, n_packets);
     }
 
     fn send_resets(&mut self, resets: &[ResetPacket], now_ns: u64, out: &mut impl FrameSink) {
@@ -382,8 +407,8 @@ impl SwitchEngine {
         }
     }
 
-    fn counts_mut(&mut self, transit: Transit) -> &mut LinkCounts {
-        &mut self.counts[transit.from * self.addresses.len() + transit.to]
+    fn counts_mut(&mut self, context: FrameContext) -> &mut LinkCounts {
+        &mut self.counts[context.from * self.addresses.len() + context.to]
     }
 
     fn link_model(&mut self, from: usize, to: usize) -> &mut LinkModel {

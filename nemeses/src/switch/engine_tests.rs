@@ -43,7 +43,7 @@ impl EngineFixture {
     fn set_quality(&mut self, quality: &LinkQuality) -> u32 {
         let mut table = LinkTable::new(3);
         table.set(0, 1, quality);
-        self.engine.apply_table(Arc::new(table), self.now_ns, &mut self.out)
+        self.engine.replace_link_table(Arc::new(table), self.now_ns, &mut self.out)
     }
 
     fn send(&mut self, frame: &[u8]) {
@@ -129,7 +129,7 @@ fn a_delayed_packet_is_lost_in_a_cut_and_delivered_early_after_a_heal() {
 
     fixture.send(&datagram(2));
     fixture.advance(MS);
-    fixture.set_quality(&slow.with(&LinkQuality::cut()));
+    fixture.set_quality(&slow.combined_with(&LinkQuality::cut()));
     assert!(fixture.advance(100 * MS).is_empty());
     fixture.set_quality(&slow);
 

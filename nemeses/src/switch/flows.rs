@@ -14,8 +14,8 @@ use super::packet::{
     recompute_checksum, recompute_ip_checksum,
 };
 
-/// Maximum number of tracked connections. Any more are untracked, so only a link that refuses
-/// connections resets them.
+/// Maximum number of TCP connections to track. A one-off reset misses connections beyond this
+/// limit, but a fault that refuses all connections on a link still resets them.
 const FLOWS_MAX: usize = 1 << 16;
 const IPV4_HEADER_BYTES: usize = 20;
 const TCP_HEADER_BYTES: usize = 20;
@@ -25,14 +25,14 @@ type ConnectionKey = (SocketAddrV4, SocketAddrV4);
 
 #[derive(Debug, Default)]
 struct TrackedConnection {
-    /// State of the two peers, in the order of the key.
-    sides: [PeerSequence; 2],
+    /// Sequence numbers of the two peers. The peer with the smaller socket address comes first.
+    sides: [TcpSequenceState; 2],
     marked_for_reset: bool,
 }
 
 /// The sequence numbers that one peer of a connection has sent.
 #[derive(Clone, Copy, Debug, Default)]
-struct PeerSequence {
+struct TcpSequenceState {
     /// The sequence number after the last byte sent.
     next: Option<u32>,
     /// The last acknowledgement number sent, which is the next byte that this peer expects.
@@ -53,13 +53,14 @@ pub(super) struct ConnectionTracker {
 }
 
 impl ConnectionTracker {
-    /// Tracks a packet and returns the RSTs to send in its place, or `None` if it passes. With
-    /// `refuse`, every segment other than an RST is replaced.
-    pub(super) fn track_packet(
+    /// Updates the state of the packet's TCP connection. Returns `None` if the packet may be
+    /// forwarded, or else the RSTs to send instead of it. If `refuse_all` is set, only RSTs are
+    /// forwarded.
+    pub(super) fn track_or_reset(
         &mut self,
         frame: &[u8],
         layout: &PacketLayout,
-        refuse: bool,
+        refuse_all: bool,
     ) -> Option<Vec<ResetPacket>> {
         let segment = parse_tcp_segment(frame, layout)?;
         let (from, to) = socket_addresses(layout)?;
@@ -78,12 +79,12 @@ impl ConnectionTracker {
             flow.sides[side].record_segment(segment);
         }
         let is_marked = self.flows.get(&key).is_some_and(|flow| flow.marked_for_reset);
-        (is_marked || refuse).then(|| resets_for_segment(from, to, segment))
+        (is_marked || refuse_all).then(|| resets_for_segment(from, to, segment))
     }
 
-    /// Marks all connections between two addresses for reset; returns their number and the first
-    /// RSTs.
-    pub(super) fn reset_between(
+    /// Starts resetting all connections between two addresses. Returns the number of connections
+    /// and the RSTs to send now. Later packets on those connections are answered with further RSTs.
+    pub(super) fn reset_connections_between(
         &mut self,
         one: Ipv4Addr,
         other: Ipv4Addr,
@@ -107,7 +108,7 @@ impl ConnectionTracker {
     }
 }
 
-impl PeerSequence {
+impl TcpSequenceState {
     fn record_segment(&mut self, segment: TcpSegment) {
         // A retransmission must not move the sequence number back.
         let newer = self.next.is_none_or(|next| segment.end.wrapping_sub(next) < 1 << 31);
@@ -161,7 +162,8 @@ fn build_reset(
     frame[transport + 12] = (TCP_HEADER_BYTES as u8 / 4) << 4;
     frame[transport + 13] = flag::RST | if acknowledged.is_some() { flag::ACK } else { 0 };
     recompute_ip_checksum(&mut frame, transport);
-    let layout = super::packet::parse_layout(&frame).expect("the packet above is whole");
+    let layout =
+        super::packet::parse_layout(&frame).expect("the packet built above is well formed");
     recompute_checksum(&mut frame, &layout);
     ResetPacket { to: *to.ip(), frame }
 }
@@ -190,7 +192,7 @@ mod tests {
         frame: &[u8],
         refuse: bool,
     ) -> Option<Vec<(Ipv4Addr, TcpSegment)>> {
-        let resets = flows.track_packet(frame, &parse_layout(frame).unwrap(), refuse)?;
+        let resets = flows.track_or_reset(frame, &parse_layout(frame).unwrap(), refuse)?;
         Some(resets.iter().map(parse_reset).collect())
     }
 
@@ -205,7 +207,7 @@ mod tests {
         let mut flows = ConnectionTracker::default();
         assert_eq!(track(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false), None);
         assert_eq!(track(&mut flows, &udp((4000, 80), b"abc"), false), None);
-        let (n_doomed, resets) = flows.reset_between(OTHER, ONE);
+        let (n_doomed, resets) = flows.reset_connections_between(OTHER, ONE);
         let seen: Vec<_> = resets
             .iter()
             .map(parse_reset)
@@ -218,7 +220,7 @@ mod tests {
     fn marked_connection_gets_matching_resets_until_reopened() {
         let mut flows = ConnectionTracker::default();
         track(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false);
-        flows.reset_between(ONE, OTHER);
+        flows.reset_connections_between(ONE, OTHER);
         let answered =
             track(&mut flows, &tcp((4000, 80), 103, 777, flag::ACK, b""), false).unwrap();
         let seen: Vec<_> = answered.iter().map(|(to, segment)| (*to, segment.sequence)).collect();
@@ -231,10 +233,14 @@ mod tests {
     fn other_connections_are_let_alone() {
         let mut flows = ConnectionTracker::default();
         track(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false);
-        assert_eq!(flows.reset_between(ONE, Ipv4Addr::new(10, 77, 0, 4)), (0, vec![]));
+        assert_eq!(flows.reset_connections_between(ONE, Ipv4Addr::new(10, 77, 0, 4)), (0, vec![]));
         assert_eq!(track(&mut flows, &tcp((4000, 80), 103, 500, flag::ACK, b"d"), false), None);
         assert_eq!(track(&mut flows, &tcp((4000, 80), 103, 500, flag::RST, b""), false), None);
-        assert_eq!(flows.reset_between(ONE, OTHER).0, 0, "a reset of their own ended it");
+        assert_eq!(
+            flows.reset_connections_between(ONE, OTHER).0,
+            0,
+            "a reset of their own ended it"
+        );
     }
 
     #[test]

@@ -27,7 +27,8 @@ const FRAMES_PER_BATCH: usize = 32;
 
 /// A command to the forwarding thread, with a channel for the reply.
 pub(super) enum SwitchCommand {
-    /// Applies a table of link qualities; replies with the number of connections reset.
+    /// Replaces the fault settings (delay, loss, cuts and so on) of all links. Replies with the
+    /// number of TCP connections that this reset.
     ApplyTable(Arc<LinkTable>, SyncSender<u32>),
     /// Requests the counters of all links.
     Count(SyncSender<Vec<LinkCounts>>),
@@ -35,7 +36,8 @@ pub(super) enum SwitchCommand {
     Log(SyncSender<Vec<PacketRecord>>),
     /// Starts or stops the packet capture; replies with the previous capture.
     Capture(Option<PacketCapture>, SyncSender<Option<PacketCapture>>),
-    /// Installs a packet trigger, with the maximum hold time in nanoseconds.
+    /// Sets the predicate that selects packets to hold back. The number is the longest time to hold
+    /// a packet, in nanoseconds.
     SetTrigger(PacketHoldPredicate, u64, SyncSender<()>),
     /// Releases the held packet with this number; replies with its outcome if it was still held.
     Release(u64, SyncSender<Option<ReleaseReport>>),
@@ -52,7 +54,8 @@ pub(super) struct Forwarder {
     pub(super) wake_fd: OwnedFd,
     /// The zero point of the switch's clock.
     pub(super) origin: Instant,
-    /// A guard that keeps the CPUs out of idle states, if available.
+    /// While this descriptor is open, idle CPUs do not go to sleep, which lowers forwarding
+    /// latency. `None` if that is not permitted.
     pub(super) _awake: Option<OwnedFd>,
 }
 
@@ -71,7 +74,9 @@ impl Forwarder {
     pub(super) fn run(mut self) {
         // The default timer slack delays wake-ups by up to 50 us to save power.
         if let Err(error) = nix::sys::prctl::set_timerslack(1) {
-            tracing::warn!(%error, "cannot reduce the timer slack; packet delays may be up to 50 us too long");
+            tracing::warn!(
+                %error, "cannot reduce the timer slack; packet delays may be up to 50 us too long"
+            );
         }
         let mut frame = vec![0; FRAME_BYTES];
         loop {
@@ -79,7 +84,9 @@ impl Forwarder {
                 Ok(ready) => ready,
                 Err(Errno::INTR) => continue,
                 Err(error) => {
-                    tracing::error!(%error, "the switch stopped because it cannot poll for packets");
+                    tracing::error!(
+                        %error, "the switch stopped because it cannot poll for packets"
+                    );
                     return;
                 }
             };
@@ -88,7 +95,7 @@ impl Forwarder {
             }
             self.deliver_due();
             for endpoint in ready {
-                if !self.forward_batch(endpoint, &mut frame) {
+                if !self.forward_frames_from(endpoint, &mut frame) {
                     return;
                 }
             }
@@ -125,15 +132,18 @@ impl Forwarder {
     }
 
     /// Forwards a batch of frames from one endpoint; returns `false` if the thread should stop.
-    fn forward_batch(&mut self, place: usize, frame: &mut [u8]) -> bool {
+    fn forward_frames_from(&mut self, endpoint: usize, buffer: &mut [u8]) -> bool {
         for _ in 0..FRAMES_PER_BATCH {
-            let Some(device) = &self.devices.0[place] else { return true };
-            let bytes = match rustix::io::read(device, &mut *frame) {
+            let Some(device) = &self.devices.0[endpoint] else { return true };
+            let bytes = match rustix::io::read(device, &mut *buffer) {
                 Ok(bytes) => bytes,
                 Err(Errno::AGAIN | Errno::INTR) => return true,
                 Err(error) => {
-                    tracing::warn!(place, %error, "the TUN device of a network endpoint has disappeared");
-                    self.devices.0[place] = None;
+                    tracing::warn!(
+                        place = endpoint, %error,
+                        "the TUN device of a network endpoint has disappeared"
+                    );
+                    self.devices.0[endpoint] = None;
                     return true;
                 }
             };
@@ -142,7 +152,7 @@ impl Forwarder {
             }
             let now_ns = self.now_ns();
             self.engine.deliver_due(now_ns, &mut self.devices);
-            self.engine.handle_frame(place, &mut frame[..bytes], now_ns, &mut self.devices);
+            self.engine.handle_frame(endpoint, &mut buffer[..bytes], now_ns, &mut self.devices);
         }
         true
     }
@@ -159,7 +169,7 @@ impl Forwarder {
             match self.inbox.try_recv() {
                 Ok(SwitchCommand::ApplyTable(table, reply)) => {
                     let now_ns = self.now_ns();
-                    let n_reset = self.engine.apply_table(table, now_ns, &mut self.devices);
+                    let n_reset = self.engine.replace_link_table(table, now_ns, &mut self.devices);
                     // Ignore errors: the caller may have timed out.
                     let _ = reply.send(n_reset);
                 }
@@ -174,12 +184,16 @@ impl Forwarder {
                     let _ = reply.send(self.engine.replace_capture(capture));
                 }
                 Ok(SwitchCommand::SetTrigger(trigger, max_hold_ns, reply)) => {
-                    self.engine.set_trigger(trigger, max_hold_ns);
+                    self.engine.set_packet_hold_predicate(trigger, max_hold_ns);
                     let _ = reply.send(());
                 }
                 Ok(SwitchCommand::Release(number, reply)) => {
                     let now_ns = self.now_ns();
-                    let _ = reply.send(self.engine.release(number, now_ns, &mut self.devices));
+                    let _ = reply.send(self.engine.release_held_packet(
+                        number,
+                        now_ns,
+                        &mut self.devices,
+                    ));
                 }
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,
@@ -188,6 +202,6 @@ impl Forwarder {
     }
 
     fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).expect("a run ends before 584 years")
+        u64::try_from(self.origin.elapsed().as_nanos()).expect("a run lasts less than 584 years")
     }
 }

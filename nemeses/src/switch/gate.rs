@@ -41,9 +41,10 @@ impl StreamId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IncomingPacket {
     pub(super) stream: StreamId,
-    /// Payload size in bytes; for a segmentation offload frame, that of all its segments.
+    /// The payload size in bytes. For a TCP segmentation offload frame, this is the total of all
+    /// its segments.
     pub(super) bytes: u64,
-    /// The number that identifies the packet if it is held.
+    /// The ID by which the packet can be released if it is held.
     pub(super) number: u64,
 }
 
@@ -56,7 +57,7 @@ pub(super) type PacketHoldPredicate = Arc<dyn Fn(&IncomingPacket) -> bool + Send
 pub struct ReleaseReport {
     /// How long the packet was held, in microseconds.
     pub held_us: u64,
-    /// Number of later packets of its connection that were queued behind it.
+    /// Number of later packets of the same connection that were queued behind the held packet.
     pub n_behind: u64,
     /// Why the packet, or one of its segments, was dropped; `None` if it passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,31 +74,44 @@ pub(super) struct HeldStream {
     pub(super) frames: VecDeque<Vec<u8>>,
 }
 
-/// The installed packet trigger and the streams that it holds.
+/// Holds back TCP packets that match a predicate, until they are released or time out. Later
+/// packets in the same direction of that connection wait behind them.
 #[derive(Default)]
-pub(super) struct TriggerGate {
+pub(super) struct PacketInterceptor {
     trigger: Option<(PacketHoldPredicate, u64)>,
     last_number: u64,
-    /// The held streams, by the number of their first packet.
-    holds: BTreeMap<u64, HeldStream>,
+    /// The TCP streams that are being held back, keyed by the ID of the packet that matched the
+    /// predicate.
+    held_streams: BTreeMap<u64, HeldStream>,
     bytes: usize,
 }
 
-impl TriggerGate {
-    /// Installs a trigger that may hold any packet with a payload, for at most `max_hold_ns`.
-    pub(super) fn set_trigger(&mut self, trigger: PacketHoldPredicate, max_hold_ns: u64) {
-        self.trigger = Some((trigger, max_hold_ns));
+impl PacketInterceptor {
+    /// Sets the predicate that selects packets to hold back. It sees only packets with a payload. A
+    /// selected packet is held for at most `max_hold_ns`.
+    pub(super) fn set_hold_predicate(
+        &mut self,
+        should_hold: PacketHoldPredicate,
+        max_hold_ns: u64,
+    ) {
+        self.trigger = Some((should_hold, max_hold_ns));
     }
 
-    /// Returns whether no trigger is installed and nothing is held.
-    pub(super) fn is_idle(&self) -> bool {
-        self.trigger.is_none() && self.holds.is_empty()
+    /// Returns whether all packets can pass unexamined: no predicate is set, and no packet is being
+    /// held back.
+    pub(super) fn is_inactive(&self) -> bool {
+        self.trigger.is_none() && self.held_streams.is_empty()
     }
 
-    /// Queues a packet behind the held packets of its stream. Returns `None` if the stream is not
-    /// held, and `Some(false)` if there is no room.
-    pub(super) fn queue_if_held(&mut self, stream: StreamId, frame: &[u8]) -> Option<bool> {
-        let hold = self.holds.values_mut().find(|hold| hold.stream == stream)?;
+    /// If `stream` is being held back, queues `frame` behind its earlier packets to keep their
+    /// order. Returns `Some(true)` if it was queued, `Some(false)` if the buffer is full, and
+    /// `None` if the stream is not being held.
+    pub(super) fn enqueue_if_stream_is_held(
+        &mut self,
+        stream: StreamId,
+        frame: &[u8],
+    ) -> Option<bool> {
+        let hold = self.held_streams.values_mut().find(|hold| hold.stream == stream)?;
         let has_room = self.bytes + frame.len() <= BYTES_MAX;
         if has_room {
             self.bytes += frame.len();
@@ -106,19 +120,19 @@ impl TriggerGate {
         Some(has_room)
     }
 
-    /// Holds the packet if the trigger matches, and returns whether it did. The stream must not be
-    /// held already.
-    pub(super) fn hold_if_triggered(
+    /// Holds back `frame` if it matches the predicate and the buffer has room. Returns true if it
+    /// is now held. `stream` must not have a held packet already.
+    pub(super) fn hold_if_predicate_matches(
         &mut self,
         stream: StreamId,
-        bytes: u64,
+        payload_bytes: u64,
         frame: &[u8],
         now_ns: u64,
     ) -> bool {
         let Some((trigger, max_hold_ns)) = &self.trigger else { return false };
         let number = self.last_number + 1;
         if self.bytes + frame.len() > BYTES_MAX
-            || !trigger(&IncomingPacket { stream, bytes, number })
+            || !trigger(&IncomingPacket { stream, bytes: payload_bytes, number })
         {
             return false;
         }
@@ -130,31 +144,32 @@ impl TriggerGate {
             until_ns: now_ns.saturating_add(*max_hold_ns),
             frames: VecDeque::from([frame.to_vec()]),
         };
-        self.holds.insert(number, hold);
+        self.held_streams.insert(number, hold);
         true
     }
 
-    /// Returns the time at which the earliest hold expires.
+    /// Returns the next time at which a held packet times out and must be released.
     pub(super) fn next_expiry_ns(&self) -> Option<u64> {
-        self.holds.values().map(|hold| hold.until_ns).min()
+        self.held_streams.values().map(|hold| hold.until_ns).min()
     }
 
-    /// Returns the number of a hold that has expired, if any.
-    pub(super) fn find_expired(&self, now_ns: u64) -> Option<u64> {
+    /// Returns the ID of a packet that has been held for the maximum time, if there is one.
+    pub(super) fn find_timed_out_packet(&self, now_ns: u64) -> Option<u64> {
         let is_over = |(_, hold): &(&u64, &HeldStream)| hold.until_ns <= now_ns;
-        self.holds.iter().find(is_over).map(|(number, _)| *number)
+        self.held_streams.iter().find(is_over).map(|(number, _)| *number)
     }
 
-    /// Removes a hold and returns it; the caller must forward its packets.
-    pub(super) fn remove_hold(&mut self, number: u64) -> Option<HeldStream> {
-        let hold = self.holds.remove(&number)?;
+    /// Stops holding back the packet `packet_id`, and returns it with the packets queued behind it.
+    /// The caller must forward them.
+    pub(super) fn take_held_stream(&mut self, packet_id: u64) -> Option<HeldStream> {
+        let hold = self.held_streams.remove(&packet_id)?;
         self.bytes -= hold.frames.iter().map(Vec::len).sum::<usize>();
         Some(hold)
     }
 }
 
-impl fmt::Debug for TriggerGate {
+impl fmt::Debug for PacketInterceptor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Gate").field("holds", &self.holds).finish_non_exhaustive()
+        formatter.debug_struct("Gate").field("holds", &self.held_streams).finish_non_exhaustive()
     }
 }

@@ -50,14 +50,14 @@ impl GateFixture {
             seen.lock().unwrap().push(*packet);
             nth.contains(&(n_seen.fetch_add(1, Ordering::Relaxed) + 1))
         };
-        engine.set_trigger(Arc::new(should_hold), HOLD_TIMEOUT_NS);
+        engine.set_packet_hold_predicate(Arc::new(should_hold), HOLD_TIMEOUT_NS);
         GateFixture { engine, out: DeliveredFrames::default(), now_ns: MS, offered }
     }
 
     fn set_quality(&mut self, quality: &LinkQuality) {
         let mut table = LinkTable::new(3);
         table.set(0, 1, quality);
-        self.engine.apply_table(Arc::new(table), self.now_ns, &mut self.out);
+        self.engine.replace_link_table(Arc::new(table), self.now_ns, &mut self.out);
     }
 
     /// Sends `frames` in order from endpoint 0 and returns the frames delivered so far.
@@ -76,7 +76,7 @@ impl GateFixture {
 
     /// Releases packet `number` and also returns the delivered frames. `None` if it is not held.
     fn release(&mut self, number: u64) -> Option<(ReleaseSummary, Vec<Vec<u8>>)> {
-        let released = self.engine.release(number, self.now_ns, &mut self.out)?;
+        let released = self.engine.release_held_packet(number, self.now_ns, &mut self.out)?;
         Some(((released.held_us, released.n_behind, released.lost), self.advance(0)))
     }
 

@@ -10,34 +10,36 @@
 
 use rand::{Rng, RngExt};
 
-/// Interval between grid points.
+/// Time between two random jitter samples of a link.
 const STEP_NS: u64 = 10_000_000;
-/// Correlation of consecutive grid points (the AR(1) coefficient).
+/// Correlation between one jitter sample and the next (the coefficient of the AR(1) process).
 const CORRELATION: f64 = 0.9;
-/// Maximum number of steps to simulate; after these the old value is negligible (0.9^100 < 0.0001).
+/// Maximum number of jitter samples to generate when catching up after a link was idle. More would
+/// change nothing, because the influence of the old sample has faded by then (0.9^100 < 0.0001).
 const STEPS_MAX: u64 = 100;
 const DEVIATIONS_MAX: f64 = 3.0;
 
 /// The AR(1) jitter process of one link.
 #[derive(Debug)]
-pub(super) struct JitterProcess {
-    /// Index of the latest grid point; `now` and `next` are the values there and at the following
-    /// point.
-    grid_index: Option<u64>,
+pub(super) struct LinkJitter {
+    /// Number of the `STEP_NS` interval in which the jitter was last requested; `None` before the
+    /// first request. The fields `now` and `next` hold the jitter at the start and end of that
+    /// interval.
+    current_step: Option<u64>,
     now: f64,
     next: f64,
 }
 
-impl JitterProcess {
-    pub(super) fn new() -> JitterProcess {
-        JitterProcess { grid_index: None, now: 0.0, next: 0.0 }
+impl LinkJitter {
+    pub(super) fn new() -> LinkJitter {
+        LinkJitter { current_step: None, now: 0.0, next: 0.0 }
     }
 
     /// Returns the jitter at `now_ns`, in standard deviations. `now_ns` must not decrease between
     /// calls.
     pub(super) fn sample(&mut self, now_ns: u64, rng: &mut impl Rng) -> f64 {
         let (point, part) = (now_ns / STEP_NS, (now_ns % STEP_NS) as f64 / STEP_NS as f64);
-        let steps = match self.grid_index {
+        let steps = match self.current_step {
             Some(at) => point.saturating_sub(at).min(STEPS_MAX),
             None => {
                 self.next = sample_normal(rng);
@@ -49,7 +51,7 @@ impl JitterProcess {
             self.next = CORRELATION * self.now
                 + (1.0 - CORRELATION * CORRELATION).sqrt() * sample_normal(rng);
         }
-        self.grid_index = Some(point.max(self.grid_index.unwrap_or(0)));
+        self.current_step = Some(point.max(self.current_step.unwrap_or(0)));
         (self.now + part * (self.next - self.now)).clamp(-DEVIATIONS_MAX, DEVIATIONS_MAX)
     }
 }
@@ -71,7 +73,7 @@ mod tests {
     #[test]
     fn is_stationary_and_slow() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut jitter = JitterProcess::new();
+        let mut jitter = LinkJitter::new();
         let values: Vec<f64> =
             (0..200_000).map(|n| jitter.sample(n * 1_000_000, &mut rng)).collect();
         let mean = values.iter().sum::<f64>() / values.len() as f64;
@@ -92,7 +94,7 @@ mod tests {
     #[test]
     fn long_idle_period_takes_bounded_work() {
         let mut rng = ChaCha8Rng::seed_from_u64(2);
-        let mut jitter = JitterProcess::new();
+        let mut jitter = LinkJitter::new();
         let first = jitter.sample(0, &mut rng);
         assert_eq!(first, jitter.sample(0, &mut rng));
         let later = jitter.sample(u64::MAX, &mut rng);

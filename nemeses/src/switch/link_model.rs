@@ -10,10 +10,10 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 
-use super::jitter::JitterProcess;
+use super::jitter::LinkJitter;
 use crate::link_quality::{BurstLoss, CERTAIN_PPM, GateSchedule, LinkQuality};
 
-/// The token bucket holds one full packet.
+/// Size of the rate limiter's token bucket, in bits: one 1500-byte packet.
 const BUCKET_BITS: u64 = 1500 * 8;
 
 /// The reason why a packet was dropped.
@@ -21,7 +21,7 @@ const BUCKET_BITS: u64 = 1500 * 8;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum DropCause {
-    /// The link or port was cut, or the link was down during a flap.
+    /// A fault blocked the link or the destination port, or a flapping link was in its down period.
     Cut,
     /// Random or burst loss.
     Loss,
@@ -29,7 +29,7 @@ pub enum DropCause {
     Queue,
     /// The packet exceeded the link's MTU.
     TooLarge,
-    /// The packet was replaced by an RST.
+    /// The packet was dropped and a TCP reset (RST) was sent instead.
     Reset,
     /// The buffer for delayed or held packets was full.
     Overflow,
@@ -65,12 +65,13 @@ pub(crate) struct DeliveryPlan {
 #[derive(Debug)]
 pub(crate) struct LinkModel {
     rng: ChaCha8Rng,
-    jitter: JitterProcess,
-    /// Whether the burst loss model is in its bad state.
-    in_bad_state: bool,
-    /// Time at which the rate limiter will have sent all accepted packets.
-    free_ns: u64,
-    /// Due time of the last packet that was not reordered.
+    jitter: LinkJitter,
+    /// Whether the link is in a burst of packet loss (the "bad" state of the two-state loss model).
+    is_in_loss_burst: bool,
+    /// Time at which the rate limiter will have sent every packet that is now in its queue.
+    backlog_cleared_ns: u64,
+    /// Delivery time of the latest in-order packet. Later packets are not delivered before this
+    /// time.
     last_due_ns: u64,
     flap_since_ns: u64,
     stall_since_ns: u64,
@@ -83,18 +84,21 @@ impl LinkModel {
         rng.set_stream(u64::from(u32::from(from)) << 32 | u64::from(u32::from(to)));
         LinkModel {
             rng,
-            jitter: JitterProcess::new(),
-            in_bad_state: false,
-            free_ns: 0,
+            jitter: LinkJitter::new(),
+            is_in_loss_burst: false,
+            backlog_cleared_ns: 0,
             last_due_ns: 0,
             flap_since_ns: 0,
             stall_since_ns: 0,
         }
     }
 
-    /// Handles a change of quality: new gate schedules start at `now_ns`, and the backlog of a
-    /// removed rate limit or delay is discarded. The caller must cap the due times of pending
-    /// packets at [`LinkModel::latest_due_ns`].
+    /// Updates the model when the link's fault settings change from `before` to `after`. A changed
+    /// schedule of periodic outages or stalls starts at `now_ns`. New packets no longer wait behind
+    /// a rate limit or delay that was removed.
+    ///
+    /// The caller must also reschedule packets in flight, so that none arrives after
+    /// [`LinkModel::max_delivery_time_ns`].
     pub(crate) fn change_quality(
         &mut self,
         before: &LinkQuality,
@@ -108,27 +112,28 @@ impl LinkModel {
             self.stall_since_ns = now_ns;
         }
         if before.rate != after.rate {
-            self.free_ns = now_ns;
+            self.backlog_cleared_ns = now_ns;
         }
         if before.burst != after.burst {
-            self.in_bad_state = false;
+            self.is_in_loss_burst = false;
         }
-        self.last_due_ns = self.last_due_ns.min(self.latest_due_ns(after, now_ns));
+        self.last_due_ns = self.last_due_ns.min(self.max_delivery_time_ns(after, now_ns));
     }
 
-    /// Returns the latest due time that a packet in flight may keep under `quality`.
-    pub(crate) fn latest_due_ns(&self, quality: &LinkQuality, now_ns: u64) -> u64 {
+    /// Returns an upper bound on the delivery time of packets already in flight, given the delays
+    /// that `quality` can add.
+    pub(crate) fn max_delivery_time_ns(&self, quality: &LinkQuality, now_ns: u64) -> u64 {
         let queue_us = quality.rate.map_or(0, |rate| rate.queue_us);
         let reorder_us = quality.reorder.map_or(0, |reorder| reorder.by_us);
         let delays_us =
             [quality.delay_us, quality.jitter_us.saturating_mul(3), queue_us, reorder_us];
         let total_ns = delays_us.into_iter().fold(0u64, u64::saturating_add).saturating_mul(1000);
-        next_open_ns(quality.stall, self.stall_since_ns, now_ns.saturating_add(total_ns))
+        next_unblocked_time_ns(quality.stall, self.stall_since_ns, now_ns.saturating_add(total_ns))
     }
 
     /// Returns whether the link drops all packets at `now_ns`, because of a cut or a flap.
     pub(crate) fn is_down(&self, quality: &LinkQuality, now_ns: u64) -> bool {
-        quality.cut || next_open_ns(quality.flap, self.flap_since_ns, now_ns) != now_ns
+        quality.cut || next_unblocked_time_ns(quality.flap, self.flap_since_ns, now_ns) != now_ns
     }
 
     /// Decides the fate of an IP packet of `bytes` bytes.
@@ -150,11 +155,11 @@ impl LinkModel {
         let Some(sent_ns) = self.departure_time_ns(quality, bytes, now_ns) else {
             return PacketFate::Dropped(DropCause::Queue);
         };
-        let (due_ns, reordered) = self.schedule_delivery(quality, sent_ns);
+        let (due_ns, reordered) = self.choose_delivery_time_and_reordering(quality, sent_ns);
         PacketFate::Delivered(DeliveryPlan {
             due_ns,
             reordered,
-            duplicate: self.sample_event(quality.duplicate_ppm),
+            duplicate: self.sample_bernoulli(quality.duplicate_ppm),
             corrupt_bit: self.sample_bit_to_flip(quality.corrupt_ppm),
             payload_bit: self.sample_bit_to_flip(quality.corrupt_past_checksum_ppm),
         })
@@ -164,43 +169,51 @@ impl LinkModel {
     /// applies to the packet.
     fn sample_loss(&mut self, loss_ppm: u32, burst: Option<BurstLoss>) -> bool {
         let in_burst = burst.is_some_and(|burst| {
-            let changes_state = self.sample_event(if self.in_bad_state {
+            let changes_state = self.sample_bernoulli(if self.is_in_loss_burst {
                 burst.leave_ppm
             } else {
                 burst.enter_ppm
             });
-            self.in_bad_state ^= changes_state;
-            self.in_bad_state && self.sample_event(burst.loss_ppm)
+            self.is_in_loss_burst ^= changes_state;
+            self.is_in_loss_burst && self.sample_bernoulli(burst.loss_ppm)
         });
-        in_burst || self.sample_event(loss_ppm)
+        in_burst || self.sample_bernoulli(loss_ppm)
     }
 
-    /// Returns when the rate limiter sends the packet, or `None` if its queue is full. It is a
-    /// one-packet token bucket in the form of the virtual scheduling algorithm (ITU-T I.371, annex
-    /// A).
+    /// Returns the time at which a packet of `bytes` bytes leaves the rate limiter, or `None` if
+    /// the limiter's queue is full.
+    ///
+    /// The limiter is a token bucket that holds one packet. It is implemented with the virtual
+    /// scheduling algorithm (ITU-T I.371, annex A).
     fn departure_time_ns(&mut self, quality: &LinkQuality, bytes: u64, now_ns: u64) -> Option<u64> {
         let Some(rate) = quality.rate else { return Some(now_ns) };
         let ns = |bits: u64| bits.saturating_mul(1_000_000) / rate.kbit_per_s.max(1);
-        let full_ns = self.free_ns.max(now_ns.saturating_sub(ns(BUCKET_BITS)));
+        let full_ns = self.backlog_cleared_ns.max(now_ns.saturating_sub(ns(BUCKET_BITS)));
         let free_ns = full_ns.saturating_add(ns(bytes.saturating_mul(8)));
         if free_ns.saturating_sub(now_ns) > rate.queue_us.saturating_mul(1000).max(ns(bytes * 8)) {
             return None;
         }
-        self.free_ns = free_ns;
+        self.backlog_cleared_ns = free_ns;
         Some(free_ns.max(now_ns))
     }
 
-    /// Returns the packet's due time and whether it is reordered; all other packets stay in order.
-    fn schedule_delivery(&mut self, quality: &LinkQuality, sent_ns: u64) -> (u64, bool) {
+    /// Returns `(delivery time, is_reordered)` for a packet. Later packets may overtake a reordered
+    /// packet; otherwise packets arrive in order.
+    fn choose_delivery_time_and_reordering(
+        &mut self,
+        quality: &LinkQuality,
+        sent_ns: u64,
+    ) -> (u64, bool) {
         let mut due_ns = sent_ns.saturating_add(quality.delay_us.saturating_mul(1000));
         if quality.jitter_us > 0 {
             let deviation_ns =
                 self.jitter.sample(sent_ns, &mut self.rng) * quality.jitter_us as f64 * 1000.0;
             due_ns = due_ns.saturating_add_signed(deviation_ns as i64).max(sent_ns);
         }
-        due_ns = next_open_ns(quality.stall, self.stall_since_ns, due_ns).max(self.last_due_ns);
+        due_ns = next_unblocked_time_ns(quality.stall, self.stall_since_ns, due_ns)
+            .max(self.last_due_ns);
         match quality.reorder {
-            Some(reorder) if self.sample_event(reorder.share_ppm) => {
+            Some(reorder) if self.sample_bernoulli(reorder.share_ppm) => {
                 (due_ns.saturating_add(reorder.by_us.saturating_mul(1000)), true)
             }
             _ => {
@@ -210,23 +223,28 @@ impl LinkModel {
         }
     }
 
-    /// Returns `true` with probability `ppm`. A probability of 0 does not advance the RNG, so that
-    /// unused faults do not affect the others.
-    fn sample_event(&mut self, ppm: u32) -> bool {
+    /// Returns `true` with a probability of `ppm` parts per million. A probability of 0 does not
+    /// advance the RNG, so that disabled faults do not change the random choices of the others.
+    fn sample_bernoulli(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.rng.random_range(0..CERTAIN_PPM) < ppm
     }
 
     fn sample_bit_to_flip(&mut self, ppm: u32) -> Option<u32> {
-        self.sample_event(ppm).then(|| self.rng.next_u32())
+        self.sample_bernoulli(ppm).then(|| self.rng.next_u32())
     }
 }
 
-/// Returns `now_ns` if the gate is open then, otherwise the time at which it next opens.
-fn next_open_ns(gate: Option<GateSchedule>, since_ns: u64, now_ns: u64) -> u64 {
-    let Some(gate) = gate else { return now_ns };
-    let since_us = now_ns.saturating_sub(since_ns) / 1000;
-    gate.opens_at_us(since_us).map_or(now_ns, |opens_us| {
-        since_ns.saturating_add(opens_us.saturating_mul(1000)).max(now_ns + 1)
+/// Returns the first time from `now_ns` on at which the link lets packets pass. `schedule` blocks
+/// the link periodically, starting at `schedule_start_ns`.
+fn next_unblocked_time_ns(
+    schedule: Option<GateSchedule>,
+    schedule_start_ns: u64,
+    now_ns: u64,
+) -> u64 {
+    let Some(schedule) = schedule else { return now_ns };
+    let since_us = now_ns.saturating_sub(schedule_start_ns) / 1000;
+    schedule.opens_at_us(since_us).map_or(now_ns, |opens_us| {
+        schedule_start_ns.saturating_add(opens_us.saturating_mul(1000)).max(now_ns + 1)
     })
 }
 
@@ -430,7 +448,7 @@ mod tests {
             line.decide_fate(&slow, 1000, 0);
         }
         line.change_quality(&slow, &LinkQuality::default(), MS);
-        assert_eq!(line.latest_due_ns(&LinkQuality::default(), MS), MS);
+        assert_eq!(line.max_delivery_time_ns(&LinkQuality::default(), MS), MS);
         assert_eq!(due_times(&[line.decide_fate(&LinkQuality::default(), 1000, 2 * MS)]), [2 * MS]);
     }
 }

@@ -40,12 +40,12 @@ pub(super) struct PacketLog {
 }
 
 impl PacketLog {
-    pub(super) fn add(
+    pub(super) fn record_packet(
         &mut self,
         time_ns: u64,
         layout: &PacketLayout,
         bytes: u64,
-        fate: Result<u64, DropCause>,
+        delivery_time_or_drop: Result<u64, DropCause>,
     ) {
         if self.packets.len() == PACKETS_MAX {
             self.packets.pop_front();
@@ -57,8 +57,8 @@ impl PacketLog {
             protocol: layout.protocol,
             ports: layout.ports,
             bytes,
-            due_ns: fate.ok(),
-            lost: fate.err(),
+            due_ns: delivery_time_or_drop.ok(),
+            lost: delivery_time_or_drop.err(),
         });
     }
 
@@ -80,7 +80,7 @@ mod tests {
         let layout = parse_layout(&udp((1, 2), b"abc")).unwrap();
         for time_ns in 0..PACKETS_MAX as u64 + 3 {
             let fate = if time_ns == 5 { Err(DropCause::Loss) } else { Ok(time_ns) };
-            log.add(time_ns, &layout, 31, fate);
+            log.record_packet(time_ns, &layout, 31, fate);
         }
         let packets = log.packets();
         assert_eq!((packets.len(), packets[0].time_ns), (PACKETS_MAX, 3));

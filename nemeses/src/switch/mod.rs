@@ -63,7 +63,7 @@ use self::table::LinkTable;
 pub use self::tun::{DEVICE, check_access, check_support};
 use crate::awake::keep_cpus_awake;
 use crate::link_quality::{DirectedLink, LinkQuality};
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 use crate::{Error, Result};
 
 /// Timeout for the switch thread's reply. It replies between two packets, so a timeout means that
@@ -92,9 +92,9 @@ pub struct Switch {
     origin: Instant,
 }
 
-/// The result of applying new link qualities to the switch.
+/// The result of changing the faults (delay, loss, cuts and so on) on the switch's links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SwitchUpdate {
+pub struct LinkUpdateResult {
     /// Number of connections that were reset.
     pub n_reset: u32,
     /// Time from sending the command to its reply.
@@ -104,14 +104,14 @@ pub struct SwitchUpdate {
 /// A TCP packet with a payload that is about to enter its link. A segmentation offload frame counts
 /// as one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PassingPacket<'a> {
+pub struct TcpDataPacket<'a> {
     /// Name of the sending endpoint.
     pub from: &'a str,
     /// Name of the receiving endpoint.
     pub to: &'a str,
     /// Payload size in bytes.
     pub bytes: u64,
-    /// The number to pass to [`Switch::release`] if the packet is held.
+    /// The number to pass to [`Switch::release_held_packet`] if the packet is held.
     pub number: u64,
 }
 
@@ -121,13 +121,15 @@ impl Switch {
     /// all links.
     ///
     /// # Errors
-    /// If TUN devices are unavailable (see [`check_support`]), or a namespace already has an `eth0`.
+    /// If TUN devices are unavailable (see [`check_support`]), or a namespace already has an
+    /// `eth0`.
     pub fn open(endpoints: &[SwitchEndpoint], gateway: Ipv4Addr, seed: u64) -> Result<Switch> {
         let open = |end: &SwitchEndpoint| tun::open(&end.namespace, end.address, gateway).map(Some);
         let devices = endpoints.iter().map(open).collect::<Result<Vec<_>>>()?;
         let wake_fd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-            .map_err(Error::system("create an eventfd"))?;
-        let thread_wake_fd = wake_fd.try_clone().map_err(Error::system("duplicate an eventfd"))?;
+            .map_err(Error::wrap_os_error("create an eventfd"))?;
+        let thread_wake_fd =
+            wake_fd.try_clone().map_err(Error::wrap_os_error("duplicate an eventfd"))?;
         let (commands, inbox) = sync_channel(4);
         let (has_commands, origin) = (Arc::new(AtomicBool::new(false)), Instant::now());
         let forwarder = Forwarder {
@@ -142,7 +144,7 @@ impl Switch {
         let thread = thread::Builder::new()
             .name("switch".into())
             .spawn(move || forwarder.run())
-            .map_err(Error::system("start the switch's thread"))?;
+            .map_err(Error::wrap_os_error("start the switch's thread"))?;
         Ok(Switch {
             ids: endpoints.iter().map(|end| end.id.clone()).collect(),
             seed,
@@ -158,7 +160,7 @@ impl Switch {
     ///
     /// # Errors
     /// If an endpoint of a link is unknown, or the thread is dead; nothing changes then.
-    pub fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<SwitchUpdate> {
+    pub fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<LinkUpdateResult> {
         let start = Instant::now();
         let mut table = LinkTable::new(self.ids.len());
         for (pair, quality) in links {
@@ -167,7 +169,7 @@ impl Switch {
         let n_reset = self.send_command("reconfiguring the links", |reply| {
             SwitchCommand::ApplyTable(Arc::new(table), reply)
         })?;
-        Ok(SwitchUpdate { n_reset, took: start.elapsed() })
+        Ok(LinkUpdateResult { n_reset, took: start.elapsed() })
     }
 
     /// Returns the packet counters of each link that has seen traffic.
@@ -180,7 +182,7 @@ impl Switch {
             .ids
             .iter()
             .flat_map(|from| self.ids.iter().map(move |to| DirectedLink::new(from, to)));
-        Ok(pairs.zip(counts).filter(|(_, counts)| *counts != LinkCounts::default()).gather())
+        Ok(pairs.zip(counts).filter(|(_, counts)| *counts != LinkCounts::default()).collect_btree())
     }
 
     /// Returns the most recent packets, oldest first, with times relative to the switch's start.
@@ -196,7 +198,7 @@ impl Switch {
     ///
     /// # Errors
     /// If a file cannot be created, or the thread is dead.
-    pub fn capture(&self, dir: &Path, now_ns: u64) -> Result<Vec<PathBuf>> {
+    pub fn start_capture(&self, dir: &Path, now_ns: u64) -> Result<Vec<PathBuf>> {
         let own_ns = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let capture =
             PacketCapture::create(dir, &self.ids, now_ns.cast_signed() - own_ns.cast_signed())?;
@@ -218,21 +220,24 @@ impl Switch {
         Ok(capture.map_or(0, |capture| capture.n_missed()))
     }
 
-    /// Installs a trigger that is called for every [`PassingPacket`]. If it returns `true`, the
-    /// packet and those after it on its connection are held until [`Switch::release`] or for
-    /// `max_hold`; other traffic continues. The trigger runs on the switch's thread, so it must not
-    /// block or call the switch.
+    /// Installs a callback that can pause traffic, so that a fault can be injected at a particular
+    /// packet.
+    ///
+    /// `should_hold` is called for every [`TcpDataPacket`]. If it returns `true`, that packet and
+    /// later ones on its connection wait until [`Switch::release_held_packet`] is called or
+    /// `max_hold` has passed. Other traffic continues. The callback runs on the switch's thread, so
+    /// it must not block or call the switch.
     ///
     /// # Errors
     /// If the thread is dead.
     pub fn set_packet_trigger(
         &self,
         max_hold: Duration,
-        should_hold: impl Fn(&PassingPacket<'_>) -> bool + Send + Sync + 'static,
+        should_hold: impl Fn(&TcpDataPacket<'_>) -> bool + Send + Sync + 'static,
     ) -> Result<()> {
         let ids = self.ids.clone();
         let by_name = move |packet: &IncomingPacket| {
-            should_hold(&PassingPacket {
+            should_hold(&TcpDataPacket {
                 from: &ids[packet.stream.from],
                 to: &ids[packet.stream.to],
                 bytes: packet.bytes,
@@ -245,13 +250,16 @@ impl Switch {
         })
     }
 
-    /// Releases a held packet and those behind it onto their link in its current state. Returns
-    /// `None` if the packet is no longer held.
+    /// Sends on a packet that the packet trigger paused, and then the packets queued behind it. Any
+    /// link faults injected meanwhile apply to them. Returns `None` if the packet was already
+    /// released.
     ///
     /// # Errors
     /// If the thread is dead.
-    pub fn release(&self, number: u64) -> Result<Option<ReleaseReport>> {
-        self.send_command("releasing a held packet", |reply| SwitchCommand::Release(number, reply))
+    pub fn release_held_packet(&self, packet_number: u64) -> Result<Option<ReleaseReport>> {
+        self.send_command("releasing a held packet", |reply| {
+            SwitchCommand::Release(packet_number, reply)
+        })
     }
 
     /// Returns the seed of the links' random decisions.
@@ -276,7 +284,7 @@ impl Switch {
         command: impl FnOnce(SyncSender<T>) -> SwitchCommand,
     ) -> Result<T> {
         let (reply, receiver) = sync_channel(1);
-        let commands = self.commands.as_ref().expect("the channel is closed by drop alone");
+        let commands = self.commands.as_ref().expect("the channel stays open until drop");
         let dead = || Error::Unusable(format!("the switch's thread died while {action}"));
         commands.send(command(reply)).map_err(|_| dead())?;
         self.wake_thread();
@@ -326,7 +334,7 @@ fn await_reply<T>(answer: &Receiver<T>, action: &str) -> Result<T> {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    DropCause as Cause, PacketRecord as Logged, PassingPacket as Passing,
-    ReleaseReport as Released, SwitchEndpoint as End, SwitchUpdate as Turned,
+    DropCause as Cause, LinkUpdateResult as Turned, PacketRecord as Logged,
+    ReleaseReport as Released, SwitchEndpoint as End, TcpDataPacket as Passing,
     check_access as may_open, check_support as can_open,
 };

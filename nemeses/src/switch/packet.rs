@@ -120,8 +120,9 @@ pub(super) fn gso_segment_size(frame: &[u8]) -> Option<usize> {
     (vnet[1] & !GSO_ECN == GSO_TCP4 && size > 0).then_some(size)
 }
 
-/// Completes an offloaded transport checksum and clears the flag in the virtio-net header. An
-/// offload frame is not split.
+/// Computes the TCP or UDP checksum that the sender left to the device (checksum offload), and
+/// clears the `NEEDS_CHECKSUM` flag. A frame that still needs segmentation gets one checksum for
+/// all of it.
 pub(super) fn complete_checksum(frame: &mut [u8]) {
     let Some(vnet) = frame.get(..VNET_BYTES) else { return };
     if vnet[0] & NEEDS_CHECKSUM == 0 {

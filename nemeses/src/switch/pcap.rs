@@ -56,8 +56,9 @@ impl PacketCapture {
         let create = |name: &String| -> Result<BufWriter<File>> {
             let path = pcap_path(dir, name);
             let fail = || format!("create {}", path.display());
-            let mut file = BufWriter::new(File::create(&path).map_err(Error::system(fail()))?);
-            write_header(&mut file).map_err(Error::system(fail()))?;
+            let mut file =
+                BufWriter::new(File::create(&path).map_err(Error::wrap_os_error(fail()))?);
+            write_header(&mut file).map_err(Error::wrap_os_error(fail()))?;
             Ok(file)
         };
         let files = names.iter().map(create).collect::<Result<Vec<_>>>()?;
@@ -65,7 +66,7 @@ impl PacketCapture {
         let writer = thread::Builder::new()
             .name("pcap".into())
             .spawn(move || run_writer(files, &packets))
-            .map_err(Error::system("start the packet capture thread"))?;
+            .map_err(Error::wrap_os_error("start the packet capture thread"))?;
         Ok(PacketCapture { queue: Some(queue), writer: Some(writer), n_missed: 0, time_offset_ns })
     }
 

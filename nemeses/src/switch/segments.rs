@@ -9,8 +9,8 @@ use super::packet::{
     recompute_checksum, recompute_ip_checksum,
 };
 
-/// Splits `frame` into packets and calls `visit` with each, in order. A frame that is not a large
-/// send yields one packet, with its checksum completed.
+/// Splits a TCP segmentation offload frame into packets and calls `visit` with each, in order. Any
+/// other frame is passed on as one packet, with its checksum completed.
 pub(super) fn for_each_packet(
     frame: &mut [u8],
     layout: &PacketLayout,
@@ -43,8 +43,8 @@ pub(super) fn for_each_packet(
     }
 }
 
-/// Updates the lengths, IP ID, sequence number, flags and checksums in the headers that were copied
-/// from the large send.
+/// Adjusts the headers of one segment, which start as a copy of those of the unsplit TCP frame.
+/// Updates the lengths, IP ID, sequence number, flags and checksums.
 fn fix_segment_headers(
     packet: &mut [u8],
     layout: &PacketLayout,
@@ -74,7 +74,7 @@ fn fix_segment_headers(
 }
 
 /// Returns the number of IP packets that `frame` splits into, and their total size in bytes.
-pub(super) fn wire_size(frame: &[u8], layout: &PacketLayout) -> (u64, u64) {
+pub(super) fn count_packets_and_bytes(frame: &[u8], layout: &PacketLayout) -> (u64, u64) {
     let bytes = (frame.len() - VNET_BYTES) as u64;
     let Some((size, payload)) = gso_segment_size(frame).zip(layout.payload) else {
         return (1, bytes);
@@ -107,7 +107,10 @@ mod tests {
     fn the_packets_carry_what_the_large_send_did() {
         let payload: Vec<u8> = (0..5000u32).map(|n| (n % 251) as u8).collect();
         let frame = large_send_frame(&payload, 1460, flag::ACK | flag::PSH | flag::FIN | flag::CWR);
-        assert_eq!(wire_size(&frame, &parse_layout(&frame).unwrap()), (4, 5000 + 4 * 40));
+        assert_eq!(
+            count_packets_and_bytes(&frame, &parse_layout(&frame).unwrap()),
+            (4, 5000 + 4 * 40)
+        );
         let packets = split_frame(frame);
         assert_eq!(packets.len(), 4);
         let mut next = 4_294_967_000u32;
@@ -136,7 +139,7 @@ mod tests {
             let packets = split_frame(frame.clone());
             assert_eq!((packets.len(), checksum_remainder(&packets[0])), (1, 0));
             assert_eq!(packets[0][..VNET_BYTES], [0; VNET_BYTES]);
-            assert_eq!(wire_size(&frame, &parse_layout(&frame).unwrap()).0, 1);
+            assert_eq!(count_packets_and_bytes(&frame, &parse_layout(&frame).unwrap()).0, 1);
         }
     }
 }

@@ -8,11 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::link_model::DropCause;
 use crate::link_quality::LinkQuality;
 
-/// The quality of every directed link. The switch replaces the whole table on a change.
+/// The fault settings (delay, loss, cuts and so on) of every directed link. To change any link, the
+/// switch replaces the whole table.
 #[derive(Debug, Default)]
 pub(super) struct LinkTable {
     n_endpoints: usize,
-    /// Indexed by `from * n_endpoints + to`; `None` for a healthy link.
+    /// The fault settings of each link, at index `from * n_endpoints + to`; `None` for a healthy
+    /// link.
     links: Vec<Option<Box<LinkQuality>>>,
 }
 
@@ -36,7 +38,8 @@ impl LinkTable {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LinkCounts {
-    /// Packets delivered; a large send counts as the number of packets it splits into.
+    /// Number of packets delivered. A TCP segmentation offload frame counts once for each of its
+    /// segments.
     pub delivered: u64,
     /// Bytes delivered, including IP headers.
     pub bytes: u64,
@@ -45,14 +48,15 @@ pub struct LinkCounts {
     pub lost: BTreeMap<DropCause, u64>,
     /// Packets delivered twice.
     pub duplicated: u64,
-    /// Packets delayed so that later packets could overtake them.
+    /// Number of packets that were reordered: they were delayed so that later packets could
+    /// overtake them.
     pub kept_back: u64,
     /// Packets corrupted, whether or not their checksum reveals it.
     pub damaged: u64,
 }
 
 impl LinkCounts {
-    pub(super) fn record_loss(&mut self, cause: DropCause, n_packets: u64) {
+    pub(super) fn record_dropped_packets(&mut self, cause: DropCause, n_packets: u64) {
         *self.lost.entry(cause).or_default() += n_packets;
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn open(namespace: impl AsFd, address: Ipv4Addr, gateway: Ipv4Addr) -
     netns::in_namespace(namespace, || {
         let device = open_device("eth0")?;
         let mut netlink = NetlinkSocket::open()?;
-        let link = netlink.index("eth0")?;
+        let link = netlink.interface_index("eth0")?;
         netlink.set_queue_length(link, QUEUE_PACKETS)?;
         netlink.set_link(link, true)?;
         netlink.add_address(link, address, 32)?;
@@ -67,13 +67,15 @@ pub fn check_support() -> Result<()> {
 /// As [`open`].
 fn open_device(name: &str) -> Result<OwnedFd> {
     let device = open_file()?;
-    configure(&device, name).map_err(Error::system(format!("create the TUN device `{name}`")))?;
+    configure(&device, name)
+        .map_err(Error::wrap_os_error(format!("create the TUN device `{name}`")))?;
     Ok(device)
 }
 
 fn open_file() -> Result<OwnedFd> {
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    rustix::fs::open(DEVICE, flags, Mode::empty()).map_err(Error::system(format!("open {DEVICE}")))
+    rustix::fs::open(DEVICE, flags, Mode::empty())
+        .map_err(Error::wrap_os_error(format!("open {DEVICE}")))
 }
 
 #[allow(unsafe_code, reason = "TUNSETIFF and TUNSETOFFLOAD have no safe wrapper")]

@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::seccomp::{PendingSyscall, SeccompListener, SeccompRule};
 
 /// The descriptors that the disk server needs to handle a node's intercepted system calls; see
-/// [`SimulatedDisk::handle_syscalls`](crate::disk::DurabilityTracker::handle_syscalls).
+/// [`SimulatedDisk::spawn_syscall_handler`](crate::disk::SimulatedDisk::spawn_syscall_handler).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskSyscallFds {
@@ -32,17 +32,21 @@ pub struct DiskSyscallFds {
     pub forward: OwnedFd,
 }
 
-/// Intercepts the system calls of the processes that this thread starts from now on, and handles
-/// them on background threads. Must be called in the node's init process.
+/// Installs a seccomp filter for all processes that this thread starts from now on. Background
+/// threads handle the intercepted system calls. Must be called in the node's init process.
 ///
-/// `clock_page` is the node's clock page, if clock faults are enabled. With `has_disk`, the result
-/// must be passed to the disk server.
+/// `clock_page` is the shared-memory file that controls the node's clock, if clock faults are
+/// enabled. If `has_simulated_disk` is set, the returned descriptors must be passed to the process
+/// that serves that disk.
 ///
 /// # Errors
-/// If the kernel is older than 5.0, or a container engine has already installed a listener.
-pub fn intercept(clock_page: Option<&Path>, has_disk: bool) -> Result<Option<DiskSyscallFds>> {
+/// If the kernel is older than 5.0, or a container engine has already installed a seccomp listener.
+pub fn start_intercepting_syscalls(
+    clock_page: Option<&Path>,
+    has_simulated_disk: bool,
+) -> Result<Option<DiskSyscallFds>> {
     let mut rules: Vec<SeccompRule> = Vec::new();
-    if has_disk {
+    if has_simulated_disk {
         rules.extend(crate::disk::syncfs::sync_rules());
     }
     if clock_page.is_some() {
@@ -56,30 +60,31 @@ pub fn intercept(clock_page: Option<&Path>, has_disk: bool) -> Result<Option<Dis
         // A thread that is blocked in a timed wait must still react to signals and pauses.
         let listener = SeccompListener::install(&rules, page.is_some())?;
         let waits = page.map(|page| TimedWaitHandler::start(listener.clone(), page)).transpose()?;
-        let sockets = has_disk.then(UnixStream::pair).transpose()?;
+        let sockets = has_simulated_disk.then(UnixStream::pair).transpose()?;
         let (forwarded, forward) = sockets.unzip();
         let for_server = listener.try_clone_fd()?;
-        let serve = move || serve_syscalls(&listener, forwarded, waits.as_ref());
+        let serve = move || handle_intercepted_syscalls(&listener, forwarded, waits.as_ref());
         std::thread::Builder::new().name("syscalls".into()).spawn(serve)?;
         Ok(forward.map(|forward| DiskSyscallFds { listener: for_server, forward: forward.into() }))
     };
     start().map_err(|error| {
         if clock_page.is_some() {
-            timed_waits::report_unskewed_wait("timed waits");
+            timed_waits::warn_wait_ignores_clock_faults("timed waits");
         }
-        Error::system("intercept system calls")(error)
+        Error::wrap_os_error("intercept system calls")(error)
     })
 }
 
-/// Handles system calls until the init process exits. Reads them from `forwarded` if it is given,
-/// otherwise from the listener.
-fn serve_syscalls(
+/// Handles a node's intercepted system calls until its init process exits. If the node has a
+/// simulated disk, the disk server receives the calls first and forwards them over
+/// `from_disk_server`. Otherwise they come directly from `listener`.
+fn handle_intercepted_syscalls(
     listener: &SeccompListener,
-    mut forwarded: Option<UnixStream>,
-    waits: Option<&TimedWaitHandler>,
+    mut from_disk_server: Option<UnixStream>,
+    timed_wait_handler: Option<&TimedWaitHandler>,
 ) {
     loop {
-        let call = match &mut forwarded {
+        let call = match &mut from_disk_server {
             Some(socket) => {
                 let mut bytes = [0; PendingSyscall::ENCODED_BYTES];
                 let Ok(()) = socket.read_exact(&mut bytes) else { return };
@@ -91,8 +96,8 @@ fn serve_syscalls(
                 Err(_) => continue,
             },
         };
-        match waits {
-            Some(waits) => waits.handle_syscall(&call),
+        match timed_wait_handler {
+            Some(timed_wait_handler) => timed_wait_handler.handle_syscall(&call),
             None => listener.pass_to_kernel(&call),
         }
     }

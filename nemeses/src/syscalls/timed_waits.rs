@@ -17,20 +17,26 @@ use std::time::{Duration, Instant};
 use crate::clock::{read_active_params, true_time_ns};
 use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompListener, SeccompRule};
 
-/// Prefix of the node log line that names a system call whose deadline ignores clock faults.
+/// Start of the warning that is logged when a node waits for a deadline that clock faults cannot
+/// shift. The name of the system call follows.
 pub const UNMOVED_WAIT: &str = "squall: a clock fault does not move the deadline of ";
 
 /// Interval at which held system calls are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Maximum time for which a futex wait is held. This bounds the delay of a wake-up that left the
-/// futex word unchanged. While the clock is not skewed, the kernel handles shorter waits.
+/// Maximum time for which Squall emulates a futex wait before it returns a spurious wake-up.
+///
+/// Squall detects wake-ups by polling the futex word, so it misses those that leave the word
+/// unchanged. This limit bounds the resulting delay. While the clock is not skewed, shorter waits
+/// are left to the kernel.
 const FUTEX_HOLD_MAX: Duration = Duration::from_millis(100);
 
-/// Deadlines from the year 2001 on are wall-clock times; monotonic clocks never get that high.
+/// Smallest deadline that is taken for a wall-clock time (the year 2001). Monotonic clocks never
+/// get that high.
 const WALL_CLOCK_NS_MIN: i64 = 1_000_000_000 * 1_000_000_000;
 
-/// Mask for the bits of a futex operation that select the command and the clock.
+/// Mask that clears `FUTEX_PRIVATE_FLAG` from a futex operation, leaving the command and the clock
+/// flag.
 const FUTEX_OPERATION_MASK: libc::c_int = !libc::FUTEX_PRIVATE_FLAG;
 
 const FUTEX_WAIT_REALTIME: libc::c_int = libc::FUTEX_WAIT_BITSET | libc::FUTEX_CLOCK_REALTIME;
@@ -65,7 +71,7 @@ pub(super) fn seccomp_rules() -> Vec<SeccompRule> {
 }
 
 /// Writes to the node's log that clock faults do not affect the deadline of `syscall_name`.
-pub(super) fn report_unskewed_wait(syscall_name: &str) {
+pub(super) fn warn_wait_ignores_clock_faults(syscall_name: &str) {
     // Use a single write, so that the node's own output cannot split the line.
     let _ = io::stderr().write_all(format!("{UNMOVED_WAIT}{syscall_name}\n").as_bytes());
 }
@@ -74,33 +80,36 @@ pub(super) fn report_unskewed_wait(syscall_name: &str) {
 pub(super) struct TimedWaitHandler {
     listener: SeccompListener,
     clock_page: File,
-    held: Sender<HeldWait>,
+    held: Sender<EmulatedWait>,
     has_reported: AtomicBool,
 }
 
-/// A timed wait that stays blocked until the node's clock reaches its deadline.
-struct HeldWait {
+/// An intercepted system call, such as `clock_nanosleep`, that Squall keeps blocked until the
+/// node's skewed clock reaches the call's deadline.
+struct EmulatedWait {
     call: PendingSyscall,
     memory: File,
-    /// Deadline on the node's clock, in nanoseconds since the Unix epoch.
+    /// The deadline, to be compared with the node's skewed wall clock; in nanoseconds since the
+    /// Unix epoch.
     deadline_ns: i64,
     since: Instant,
 }
 
 impl TimedWaitHandler {
-    /// Starts the thread that completes held waits.
+    /// Creates the handler and starts a thread that wakes each blocked system call at its deadline.
     pub(super) fn start(
         listener: SeccompListener,
         clock_page: File,
     ) -> io::Result<TimedWaitHandler> {
         let (held, arrivals) = mpsc::channel();
         let (own_listener, own_page) = (listener.clone(), clock_page.try_clone()?);
-        let poll = move || poll_held_waits(&own_listener, &own_page, &arrivals);
+        let poll = move || poll_emulated_waits(&own_listener, &own_page, &arrivals);
         std::thread::Builder::new().name("timed-waits".into()).spawn(poll)?;
         Ok(TimedWaitHandler { listener, clock_page, held, has_reported: AtomicBool::new(false) })
     }
 
-    /// Holds `call` until its deadline on the node's clock, or passes it to the kernel.
+    /// Handles an intercepted timed wait. Where needed and possible, keeps `call` blocked until the
+    /// node's skewed clock reaches its deadline. Otherwise lets the kernel execute it.
     pub(super) fn handle_syscall(&self, call: &PendingSyscall) {
         let clock = read_active_params(&self.clock_page).unwrap_or_default();
         let is_accurate = clock.is_unskewed();
@@ -126,7 +135,7 @@ impl TimedWaitHandler {
             Some((deadline_ns, memory)) if can_hold => {
                 let left_ns =
                     u64::try_from(deadline_ns.saturating_sub(true_time_ns())).unwrap_or(0);
-                let held = HeldWait { call: *call, memory, deadline_ns, since: Instant::now() };
+                let held = EmulatedWait { call: *call, memory, deadline_ns, since: Instant::now() };
                 if (!is_accurate || Duration::from_nanos(left_ns) > FUTEX_HOLD_MAX)
                     && self.held.send(held).is_ok()
                 {
@@ -134,7 +143,7 @@ impl TimedWaitHandler {
                 }
             }
             Some((WALL_CLOCK_NS_MIN.., _)) if !self.has_reported.swap(true, Ordering::Relaxed) => {
-                report_unskewed_wait(name);
+                warn_wait_ignores_clock_faults(name);
             }
             _ => {}
         }
@@ -151,15 +160,19 @@ fn read_time_ns(memory: &File, address: u64) -> Option<i64> {
     is_valid.then(|| seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds))
 }
 
-/// Completes each held wait when it is due. Runs until the handler is dropped.
-fn poll_held_waits(listener: &SeccompListener, clock_page: &File, arrivals: &Receiver<HeldWait>) {
-    let mut held: Vec<HeldWait> = Vec::new();
+/// Wakes each blocked system call when its wait is over. Runs until the handler is dropped.
+fn poll_emulated_waits(
+    listener: &SeccompListener,
+    clock_page: &File,
+    new_waits: &Receiver<EmulatedWait>,
+) {
+    let mut held: Vec<EmulatedWait> = Vec::new();
     loop {
         if held.is_empty() {
-            let Ok(first) = arrivals.recv() else { return };
+            let Ok(first) = new_waits.recv() else { return };
             held.push(first);
         } else {
-            held.extend(arrivals.recv_timeout(POLL_INTERVAL));
+            held.extend(new_waits.recv_timeout(POLL_INTERVAL));
         }
         let now_ns =
             read_active_params(clock_page).unwrap_or_default().skewed_time_ns(true_time_ns());
@@ -173,9 +186,9 @@ fn poll_held_waits(listener: &SeccompListener, clock_page: &File, arrivals: &Rec
     }
 }
 
-impl HeldWait {
-    /// Returns the system call's result if the wait is over at node time `now_ns`, or `None` to
-    /// keep waiting.
+impl EmulatedWait {
+    /// Returns the result of the blocked system call (a return value or an errno), or `None` if it
+    /// must keep waiting. `now_ns` is the time on the node's skewed clock.
     fn poll_result(&self, now_ns: i64) -> Option<Result<i32, i32>> {
         let is_due = now_ns >= self.deadline_ns;
         if self.call.number != libc::SYS_futex {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::subnets::AddressPlan;
 use super::{DomainTier, Topology};
 use crate::link_quality::CLIENTS;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 /// Maximum number of nodes; the same limit applies to every cluster.
 pub(super) const NODES_MAX: usize = 100;
@@ -52,7 +52,8 @@ impl Topology {
     /// # Errors
     /// Names the node that is missing, or that does not exist.
     pub fn check_cluster(&self, nodes: &[String]) -> Result<(), String> {
-        let placed: BTreeSet<&String> = self.racks.iter().flat_map(|rack| &rack.nodes).gather();
+        let placed: BTreeSet<&String> =
+            self.racks.iter().flat_map(|rack| &rack.nodes).collect_btree();
         if let Some(unknown) = placed.iter().find(|node| !nodes.contains(node)) {
             return Err(format!(
                 "the topology lists the node `{unknown}`, but the cluster has only {} nodes: n1 \
@@ -67,9 +68,9 @@ impl Topology {
         }
     }
 
-    /// Returns a message for each latency setting that has no effect, because no two domains are
-    /// separated at that tier. Such settings are allowed, so that one table fits clusters of any
-    /// size.
+    /// Returns a warning for each latency setting that has no effect, such as a latency between
+    /// zones when there is only one zone. This is not an error, so that the same settings can be
+    /// used for clusters of any size.
     #[must_use]
     pub fn unused_latency_warnings(&self) -> Vec<String> {
         let divides = |tier: DomainTier| {
@@ -97,8 +98,8 @@ impl Topology {
         Ok(())
     }
 
-    /// Returns, for each tier, its latency, its plural name, and a description of the domains that
-    /// the latency requires.
+    /// Returns a tuple for each tier: the tier, its configured latency, its plural name (`zones`),
+    /// and what the topology needs for that latency to apply (`two zones in the same region`).
     fn latencies_by_tier(&self) -> [(DomainTier, u64, &'static str, &'static str); 3] {
         [
             (DomainTier::Rack, self.latency.racks, "racks", "two racks in the same zone"),
@@ -119,7 +120,8 @@ impl Topology {
                 }
             }
         }
-        let names: BTreeSet<&str> = self.racks.iter().map(|rack| rack.name.as_str()).gather();
+        let names: BTreeSet<&str> =
+            self.racks.iter().map(|rack| rack.name.as_str()).collect_btree();
         if names.len() < self.racks.len() {
             let twice = self.racks.iter().enumerate().find(|(place, rack)| {
                 self.racks[..*place].iter().any(|earlier| earlier.name == rack.name)

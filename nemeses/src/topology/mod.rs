@@ -41,11 +41,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::shape::TopologyShape;
 use self::subnets::Cidr;
-use self::syntax::TopologyTable;
+use self::syntax::RawTopologyTable;
 
 /// How the nodes of a cluster are spread over failure domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "syntax::RawTopology", into = "TopologyTable")]
+#[serde(try_from = "syntax::RawTopology", into = "RawTopologyTable")]
 pub struct Topology {
     /// The network from which the rack subnets are allocated.
     pub cidr: Cidr,
@@ -87,14 +87,14 @@ pub struct DomainLatency {
     pub regions: u64,
 }
 
-/// A size of failure domains.
+/// A level in the hierarchy of failure domains.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Tier")]
 pub enum DomainTier {
-    /// Nodes behind one leaf.
+    /// Nodes behind one leaf switch.
     Rack,
     /// Racks that share power and building.
     Zone,
@@ -126,7 +126,7 @@ impl fmt::Display for DomainTier {
 impl DomainLatency {
     /// Returns whether all latencies are zero.
     #[must_use]
-    pub fn is_none(&self) -> bool {
+    pub fn is_zero(&self) -> bool {
         *self == DomainLatency::default()
     }
 }
@@ -179,7 +179,7 @@ impl Topology {
 
     /// Returns the largest tier with more than one domain; `None` if there is only one rack.
     #[must_use]
-    pub fn largest_split_tier(&self) -> Option<DomainTier> {
+    pub fn widest_tier_with_several_domains(&self) -> Option<DomainTier> {
         DomainTier::ALL.into_iter().rev().find(|tier| self.domains(*tier).len() > 1)
     }
 

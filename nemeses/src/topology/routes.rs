@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::{DomainTier, Topology};
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 impl Topology {
-    /// Returns the zero-based index of the spine that carries `pair`'s packets; `None` if both
-    /// endpoints are behind the same leaf or one is unknown.
+    /// Returns the zero-based index of the spine switch that carries the packets of the link
+    /// `pair`. Returns `None` if both ends are on the same leaf switch, or if one is unknown.
     ///
-    /// The index is the sum of the source leaf index, the destination leaf index and the
-    /// destination's index in its rack, modulo the number of spines.
+    /// The index is (source leaf + destination leaf + destination's position in its rack) modulo
+    /// the number of spines.
     #[must_use]
     pub fn spine_of(&self, pair: &DirectedLink) -> Option<u32> {
         let ((from, _), (to, host_index)) =
@@ -55,8 +55,8 @@ impl Topology {
         self.links().filter(|pair| self.spine_of(pair) == Some(spine)).collect()
     }
 
-    /// Returns the links that fail with a domain's leaves: every link to or from its nodes,
-    /// including the links among them.
+    /// Returns the links that fail when the rack, zone or region `name` loses its leaf switches:
+    /// every link to or from its nodes, including those among them.
     #[must_use]
     pub fn links_of_domain(&self, name: &str) -> Vec<DirectedLink> {
         let inside = self.domain(name).map_or_else(Vec::new, |(_, nodes)| nodes);
@@ -67,7 +67,7 @@ impl Topology {
 
     /// Returns the links between nodes inside and outside the domain, excluding client links.
     #[must_use]
-    pub fn links_across(&self, name: &str) -> Vec<DirectedLink> {
+    pub fn links_crossing_domain(&self, name: &str) -> Vec<DirectedLink> {
         let inside = self.domain(name).map_or_else(Vec::new, |(_, nodes)| nodes);
         let crosses =
             |pair: &DirectedLink| inside.contains(&pair.from) != inside.contains(&pair.to);
@@ -83,7 +83,7 @@ impl Topology {
             let quality = LinkQuality { delay_us, ..LinkQuality::default() };
             (delay_us > 0).then_some((pair, quality))
         };
-        self.links().filter_map(with_latency).gather()
+        self.links().filter_map(with_latency).collect_btree()
     }
 
     /// Returns the highest one-way latency between two nodes when no fault is active, in µs.
@@ -92,8 +92,8 @@ impl Topology {
         self.baseline_link_qualities().values().map(|quality| quality.delay_us).max().unwrap_or(0)
     }
 
-    /// Returns the latency of the largest tier that separates two nodes; `None` within a rack or
-    /// for clients.
+    /// Returns the configured latency between two nodes, depending on whether they are in different
+    /// regions, zones or only racks. Returns `None` if they share a rack or one end is a client.
     fn latency_us(&self, pair: &DirectedLink) -> Option<u64> {
         let (from, to) = (self.rack_of(&pair.from)?, self.rack_of(&pair.to)?);
         Some(match self.racks[from].separating_tier(&self.racks[to])? {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Topology;
 use crate::link_quality::CLIENTS;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 /// A network in CIDR notation, such as `10.77.0.0/16`.
 #[derive(
@@ -32,9 +32,10 @@ pub struct Cidr {
 pub struct AddressPlan {
     /// The subnet of each rack, in order.
     pub racks: Vec<Cidr>,
-    /// The subnet of clients and spines.
+    /// The subnet that holds the addresses of the clients and of the spine switches.
     pub border: Cidr,
-    /// The address of each node and of the clients, by name.
+    /// The IP address of each endpoint, by name. The endpoints are the nodes, and one that all
+    /// clients share.
     pub ends: BTreeMap<String, Ipv4Addr>,
     /// The address of each spine, in order.
     pub spines: Vec<Ipv4Addr>,
@@ -189,7 +190,7 @@ impl AddressPlan {
             nodes.map(|(node, offset)| (node.clone(), subnet.address_at(offset)))
         });
         Ok(AddressPlan {
-            ends: in_racks.chain([(CLIENTS.to_owned(), border.address_at(2))]).gather(),
+            ends: in_racks.chain([(CLIENTS.to_owned(), border.address_at(2))]).collect_btree(),
             spines: (0..topology.spines).map(|spine| border.address_at(3 + spine)).collect(),
             balancer: border.address_at(3 + topology.spines),
             border,

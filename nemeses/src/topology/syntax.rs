@@ -15,14 +15,14 @@ use super::{DomainLatency, Rack, Topology, TopologyShape};
 /// A topology as written in a plan, before validation.
 pub(super) enum RawTopology {
     Shape(String),
-    Table(TopologyTable),
+    Table(RawTopologyTable),
 }
 
 /// A topology given as a list of racks, or as a shape with further settings.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "TopologyTable")]
-pub(super) struct TopologyTable {
+pub(super) struct RawTopologyTable {
     /// A shape such as `3x2`, as an alternative to `racks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shape: Option<String>,
@@ -33,7 +33,7 @@ pub(super) struct TopologyTable {
     #[serde(default = "default_spines")]
     spines: u32,
     /// One-way latency between failure domains, in microseconds.
-    #[serde(default, skip_serializing_if = "DomainLatency::is_none")]
+    #[serde(default, skip_serializing_if = "DomainLatency::is_zero")]
     latency_us: DomainLatency,
     /// The racks, with all nodes.
     #[serde(default)]
@@ -53,7 +53,8 @@ pub(super) fn default_region() -> String {
 }
 
 impl<'de> Deserialize<'de> for RawTopology {
-    /// Uses a visitor, because an untagged enum could report only that no variant matched.
+    /// Deserialises a shape string or a table. Uses a visitor for better errors: an untagged enum
+    /// could report only that no variant matched.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RawTopology, D::Error> {
         struct RawTopologyVisitor;
 
@@ -69,7 +70,8 @@ impl<'de> Deserialize<'de> for RawTopology {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<RawTopology, A::Error> {
-                TopologyTable::deserialize(MapAccessDeserializer::new(map)).map(RawTopology::Table)
+                RawTopologyTable::deserialize(MapAccessDeserializer::new(map))
+                    .map(RawTopology::Table)
             }
         }
 
@@ -106,9 +108,9 @@ impl TryFrom<RawTopology> for Topology {
     }
 }
 
-impl From<Topology> for TopologyTable {
-    fn from(topology: Topology) -> TopologyTable {
-        TopologyTable {
+impl From<Topology> for RawTopologyTable {
+    fn from(topology: Topology) -> RawTopologyTable {
+        RawTopologyTable {
             shape: None,
             cidr: topology.cidr,
             spines: topology.spines,
@@ -124,7 +126,7 @@ impl JsonSchema for Topology {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let table = generator.subschema_for::<TopologyTable>();
+        let table = generator.subschema_for::<RawTopologyTable>();
         json_schema!({
             "description": "Racks, zones and regions of the nodes.",
             "anyOf": [{ "type": "string", "pattern": "^[0-9]+(x[0-9]+){1,3}$" }, table],

@@ -22,7 +22,7 @@ fn a_shape_names_its_largest_domains_first_and_numbers_nodes_rack_by_rack() {
         (two.domains(DomainTier::Rack), two.domains(DomainTier::Zone)),
         (vec!["rack1", "rack2", "rack3"], vec!["zone1"])
     );
-    assert_eq!(two.largest_split_tier(), Some(DomainTier::Rack));
+    assert_eq!(two.widest_tier_with_several_domains(), Some(DomainTier::Rack));
     let four = from_shape("2x2x3x1");
     assert_eq!(
         (
@@ -37,7 +37,10 @@ fn a_shape_names_its_largest_domains_first_and_numbers_nodes_rack_by_rack() {
         Some((DomainTier::Zone, ["n4", "n5", "n6"].map(String::from).to_vec()))
     );
     assert_eq!(four.domain_of("n7", DomainTier::Region), Some("region2"));
-    assert_eq!((four.domain("rack13"), from_shape("1x3").largest_split_tier()), (None, None));
+    assert_eq!(
+        (four.domain("rack13"), from_shape("1x3").widest_tier_with_several_domains()),
+        (None, None)
+    );
     for shape in ["3x2", "1x1", "2x3x2", "2x1x3x2"] {
         assert_eq!(shape.parse::<TopologyShape>().unwrap().to_string(), shape);
     }
@@ -334,7 +337,7 @@ fn a_lost_rack_cuts_every_link_of_its_nodes_and_no_other() {
         let expected: Vec<DirectedLink> =
             all_links(&topology).iter().filter(touches).cloned().collect();
         assert_eq!(topology.links_of_domain(domain), expected, "{domain}");
-        let across = topology.links_across(domain);
+        let across = topology.links_crossing_domain(domain);
         let crosses = |pair: &&DirectedLink| {
             let (from, to) =
                 (inside.contains(&pair.from.as_str()), inside.contains(&pair.to.as_str()));

@@ -135,19 +135,19 @@ fn holds_the_nth_fsync_until_it_is_released_and_nothing_else() {
     with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let file = File::create(machine.path("a")).unwrap();
         File::open(&machine.mount).unwrap().sync_all().unwrap();
-        machine.disk.hold_fsync(2);
+        machine.disk.block_from_nth_fsync(2);
         file.write_all_at(b"one", 0).unwrap();
         file.sync_all().unwrap();
-        assert!(!machine.disk.wait_held(Duration::ZERO));
+        assert!(!machine.disk.wait_for_blocked_operation(Duration::ZERO));
         file.write_all_at(b"two", 0).unwrap();
         std::thread::scope(|scope| {
             let synced = scope.spawn(|| file.sync_all());
-            assert!(machine.disk.wait_held(TIMEOUT));
+            assert!(machine.disk.wait_for_blocked_operation(TIMEOUT));
             // The data is written but not yet durable, and other requests are still served.
             fs::write(machine.path("b"), b"other").unwrap();
             assert_eq!(machine.disk.durable_bytes("a".as_ref()).unwrap().unwrap(), b"one");
             assert!(!synced.is_finished());
-            assert_eq!(machine.disk.release(), 1);
+            assert_eq!(machine.disk.unblock(), 1);
             synced.join().unwrap().unwrap();
         });
         assert_eq!(machine.disk.durable_bytes("a".as_ref()).unwrap().unwrap(), b"two");
@@ -161,10 +161,10 @@ fn a_power_cut_fails_a_held_fsync_without_persisting_its_data() {
         let file = File::create(machine.path("a")).unwrap();
         File::open(&machine.mount).unwrap().sync_all().unwrap();
         file.write_all_at(b"one", 0).unwrap();
-        machine.disk.hold_fsync(1);
+        machine.disk.block_from_nth_fsync(1);
         std::thread::scope(|scope| {
             let synced = scope.spawn(|| file.sync_all());
-            assert!(machine.disk.wait_held(TIMEOUT));
+            assert!(machine.disk.wait_for_blocked_operation(TIMEOUT));
             machine.disk.cut_power(PowerCut::Clean).unwrap();
             assert_eq!(errno(synced.join().unwrap()), Some(libc::EIO));
         });

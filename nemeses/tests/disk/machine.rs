@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use squall_nemeses::disk::{
-    self, DurabilityRules, PowerCut, PowerCutLoss, ServedMount, SimulatedDisk, WriteCaching,
+    self, DurabilityRules, FuseServerHandle, PowerCut, PowerCutLoss, SimulatedDisk, WriteCaching,
 };
 
 use crate::requirements::skip;
@@ -20,7 +20,7 @@ pub(crate) struct DiskFixture {
     pub(crate) disk: SimulatedDisk,
     pub(crate) mount: PathBuf,
     pub(crate) mirror: PathBuf,
-    server: Option<ServedMount>,
+    server: Option<FuseServerHandle>,
     caching: WriteCaching,
     _dir: tempfile::TempDir,
 }

@@ -7,8 +7,8 @@ use std::num::{NonZeroU32, NonZeroU64};
 
 use squall_nemeses::disk::probe::DiskProbe;
 use squall_nemeses::disk::{
-    BitRot, DiskFaultState, DiskOperation, DurabilityRules, PowerCut, SyncFault, WriteCaching,
-    WriteMisdirection,
+    BitRot, DiskFaultState, DiskOperation, DurabilityRules, MisdirectedWritesFault, PowerCut,
+    SyncFault, WriteCaching,
 };
 
 use crate::machine::{DiskFixture, with_disk};
@@ -51,7 +51,7 @@ fn fault_states() -> Vec<DiskFaultState> {
         },
         DiskFaultState { bytes_per_s: NonZeroU64::new(64 << 10), ..DiskFaultState::default() },
         DiskFaultState {
-            misdirects: Some(WriteMisdirection { seed: 3, every: NonZeroU32::MIN }),
+            misdirects: Some(MisdirectedWritesFault { seed: 3, every: NonZeroU32::MIN }),
             ..DiskFaultState::default()
         },
     ]
@@ -71,19 +71,22 @@ fn detects_each_disk_fault_and_its_heal_without_false_positives() {
             let stamp = 10 * number as u64;
             let before = open_probe(machine, stamp);
             before.prepare().unwrap();
-            assert!(before.verify(&healthy, &healthy).unwrap().ok);
-            assert!(!before.verify(&faults, &healthy).unwrap().ok, "{faults:?} is not there");
+            assert!(before.verify_faults(&healthy, &healthy).unwrap().ok);
+            assert!(
+                !before.verify_faults(&faults, &healthy).unwrap().ok,
+                "{faults:?} is not there"
+            );
             machine.disk.set_faults(faults.clone());
-            let during = open_probe(machine, stamp + 1).verify(&faults, &healthy).unwrap();
+            let during = open_probe(machine, stamp + 1).verify_faults(&faults, &healthy).unwrap();
             assert!(during.ok, "{faults:?}: {}", during.said);
             assert!(
                 open_probe(machine, stamp + 2)
-                    .verify(&healthy, &faults)
+                    .verify_faults(&healthy, &faults)
                     .map_or(true, |report| !report.ok),
                 "{faults:?} is not gone"
             );
             machine.disk.set_faults(healthy.clone());
-            let after = open_probe(machine, stamp + 3).verify(&healthy, &faults).unwrap();
+            let after = open_probe(machine, stamp + 3).verify_faults(&healthy, &faults).unwrap();
             assert!(after.ok, "{faults:?}: {}", after.said);
         }
     });
@@ -114,15 +117,15 @@ fn detects_slowness_and_its_heal_on_a_disk_that_rejects_writes() {
             machine.disk.set_faults(healthy.clone());
             open_probe(machine, stamp).prepare().unwrap();
             machine.disk.set_faults(refuses.clone());
-            let none = open_probe(machine, stamp + 1).verify(&both, &refuses).unwrap();
+            let none = open_probe(machine, stamp + 1).verify_faults(&both, &refuses).unwrap();
             assert!(!none.ok, "{both:?} is not slow: {}", none.said);
             machine.disk.set_faults(both.clone());
-            let during = open_probe(machine, stamp + 2).verify(&both, &refuses).unwrap();
+            let during = open_probe(machine, stamp + 2).verify_faults(&both, &refuses).unwrap();
             assert!(during.ok && during.said.contains("a read"), "{both:?}: {}", during.said);
-            let still = open_probe(machine, stamp + 3).verify(&refuses, &both).unwrap();
+            let still = open_probe(machine, stamp + 3).verify_faults(&refuses, &both).unwrap();
             assert!(!still.ok, "{both:?} is slow still: {}", still.said);
             machine.disk.set_faults(refuses.clone());
-            let after = open_probe(machine, stamp + 4).verify(&refuses, &both).unwrap();
+            let after = open_probe(machine, stamp + 4).verify_faults(&refuses, &both).unwrap();
             assert!(after.ok, "{both:?}: {}", after.said);
         }
     });
@@ -176,15 +179,15 @@ fn detects_whether_one_of_two_slow_disk_faults_is_healed() {
             machine.disk.set_faults(DiskFaultState::default());
             open_probe(machine, stamp).prepare().unwrap();
             machine.disk.set_faults(both.clone());
-            let during = open_probe(machine, stamp + 1).verify(&both, &one).unwrap();
+            let during = open_probe(machine, stamp + 1).verify_faults(&both, &one).unwrap();
             assert!(during.ok, "{both:?}: {}", during.said);
-            let still = open_probe(machine, stamp + 2).verify(&one, &both).unwrap();
+            let still = open_probe(machine, stamp + 2).verify_faults(&one, &both).unwrap();
             assert!(!still.ok, "all of {both:?} is there still: {}", still.said);
             machine.disk.set_faults(one.clone());
-            let after = open_probe(machine, stamp + 3).verify(&one, &both).unwrap();
+            let after = open_probe(machine, stamp + 3).verify_faults(&one, &both).unwrap();
             assert!(after.ok, "{one:?} is left: {}", after.said);
             machine.disk.set_faults(DiskFaultState::default());
-            let gone = open_probe(machine, stamp + 4).verify(&one, &both).unwrap();
+            let gone = open_probe(machine, stamp + 4).verify_faults(&one, &both).unwrap();
             assert!(!gone.ok, "nothing is left: {}", gone.said);
         }
     });
@@ -207,7 +210,7 @@ fn a_power_cut_can_be_verified_unless_the_fault_state_hides_it() {
             // if a misdirected write lands correctly by chance. Nothing relies on that.
             let may_be_written = !faults.broken.is_empty() || faults.misdirects.is_some();
             assert!(
-                proved != faults.prevents_power_cut_probe() || (proved && may_be_written),
+                proved != faults.prevents_power_cut_verification() || (proved && may_be_written),
                 "{faults:?}: {proved}"
             );
             machine.disk.set_faults(DiskFaultState::default());
@@ -317,7 +320,10 @@ fn a_misdirected_write_damages_another_range_and_not_its_destination() {
             std::fs::File::open(synced).unwrap().sync_all().unwrap();
         }
         machine.disk.set_faults(DiskFaultState {
-            misdirects: Some(WriteMisdirection { seed: 8, every: NonZeroU32::new(2).unwrap() }),
+            misdirects: Some(MisdirectedWritesFault {
+                seed: 8,
+                every: NonZeroU32::new(2).unwrap(),
+            }),
             ..DiskFaultState::default()
         });
         let append = |byte: u8| {
@@ -329,7 +335,10 @@ fn a_misdirected_write_damages_another_range_and_not_its_destination() {
         append(9);
         append(7);
         machine.disk.set_faults(DiskFaultState::default());
-        assert_eq!((machine.disk.take_misplaced(), machine.disk.is_damaged()), (1, true));
+        assert_eq!(
+            (machine.disk.take_misdirected_write_count(), machine.disk.is_damaged()),
+            (1, true)
+        );
         let bytes = [
             machine.disk.durable_bytes("log".as_ref()),
             machine.disk.durable_bytes("other".as_ref()),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use squall_nemeses::effect::{
-    FlowMeasurement, LinkMeter, LinkProber, PreparedConnections, ProbeFlow, QualityChange,
+    ConnectionsAwaitingReset, FlowMeasurement, LinkMeter, LinkProber, LinkQualityChange,
+    ProbeFlowConfig,
 };
 use squall_nemeses::link_quality::{
     BurstLoss, DirectedLink, GateSchedule, LinkQuality, RateLimit, ReorderSettings,
@@ -18,7 +19,7 @@ use super::{FLOW, TIMEOUT, for_each_network, keeps_order};
 fn check_on_each_network(
     test: &str,
     quality: LinkQuality,
-    flow: ProbeFlow,
+    flow: ProbeFlowConfig,
     check: impl Fn(&FlowMeasurement),
 ) {
     for_each_network(test, 2, |cluster| {
@@ -58,7 +59,7 @@ fn delays_packets_by_the_configured_time() {
 #[test]
 fn jitters_without_reordering() {
     let quality = LinkQuality { delay_us: 30_000, jitter_us: 5_000, ..LinkQuality::default() };
-    let flow = ProbeFlow { n: 500, spacing: Duration::from_millis(2), ..FLOW };
+    let flow = ProbeFlowConfig { n: 500, spacing: Duration::from_millis(2), ..FLOW };
     check_on_each_network("bad_links::jitters_without_reordering", quality, flow, |measured| {
         let times = measured.one_way_ns();
         assert_eq!((measured.n_lost(), keeps_order(measured)), (0, true));
@@ -84,7 +85,7 @@ fn jitter_after_a_reorder_on_the_same_link_is_uniform() {
             cluster.apply(&[("n1", "n2", &reorder)]);
             cluster.apply(&[("n1", "n2", &jitter)]);
             // Space the packets so widely that none queues behind its predecessor.
-            let flow = ProbeFlow { n: 60, spacing: Duration::from_millis(20), ..FLOW };
+            let flow = ProbeFlowConfig { n: 60, spacing: Duration::from_millis(20), ..FLOW };
             let there = DirectedLink::new("n1", "n2");
             let measured =
                 LinkMeter::open(&cluster.star.targets).unwrap().measure([there.clone()], flow);
@@ -112,20 +113,22 @@ fn the_probes_do_not_confirm_jitter_that_was_not_applied() {
                 return;
             }
             cluster.apply(&[("n1", "n2", &late)]);
-            let change = QualityChange { before: LinkQuality::default(), now: claimed };
+            let change = LinkQualityChange { before: LinkQuality::default(), now: claimed };
             let changes = BTreeMap::from([(DirectedLink::new("n1", "n2"), change)]);
             let mut prober = LinkProber::open(&cluster.star.targets).unwrap();
             let bound = Duration::from_millis(500);
-            let report =
-                prober.prove(&changes, &mut PreparedConnections::default(), bound).unwrap();
+            let report = prober
+                .verify_changes(&changes, &mut ConnectionsAwaitingReset::default(), bound)
+                .unwrap();
             assert!(!report.ok, "{report:?}");
 
-            // Stopping this process delays each in-flight datagram by a different time, which resembles
-            // jitter.
+            // Stopping this process delays each in-flight datagram by a different time, which
+            // resembles jitter.
             let stall = "sleep 0.18; kill -STOP $PPID; sleep 0.45; kill -CONT $PPID";
             let mut stall = std::process::Command::new("sh").args(["-c", stall]).spawn().unwrap();
-            let report =
-                prober.prove(&changes, &mut PreparedConnections::default(), bound).unwrap();
+            let report = prober
+                .verify_changes(&changes, &mut ConnectionsAwaitingReset::default(), bound)
+                .unwrap();
             assert!(stall.wait().unwrap().success());
             assert!(!report.ok, "{report:?}");
         },
@@ -151,14 +154,18 @@ fn the_probes_see_a_jitter_on_all_links_of_nine_nodes() {
                 .map(|(from, to)| (&**from, &**to, &now))
                 .collect();
             cluster.apply(&links);
-            let change = QualityChange { before: LinkQuality::default(), now: now.clone() };
+            let change = LinkQualityChange { before: LinkQuality::default(), now: now.clone() };
             let changes = links
                 .iter()
                 .map(|(from, to, _)| (DirectedLink::new(*from, *to), change.clone()))
                 .collect();
             let mut prober = LinkProber::open(&cluster.star.targets).unwrap();
             let report = prober
-                .prove(&changes, &mut PreparedConnections::default(), Duration::from_secs(10))
+                .verify_changes(
+                    &changes,
+                    &mut ConnectionsAwaitingReset::default(),
+                    Duration::from_secs(10),
+                )
                 .unwrap();
             println!("measured jitter on 72 links: {} tries", report.tries);
             assert!(report.ok && report.links.len() == 72 && report.tries <= 6, "{report:?}");
@@ -169,7 +176,7 @@ fn the_probes_see_a_jitter_on_all_links_of_nine_nodes() {
 #[test]
 fn loses_the_configured_share_of_packets() {
     let quality = LinkQuality { loss_ppm: 100_000, ..LinkQuality::default() };
-    let flow = ProbeFlow {
+    let flow = ProbeFlowConfig {
         n: 10_000,
         spacing: Duration::from_micros(20),
         patience: Duration::from_millis(300),
@@ -192,7 +199,7 @@ fn loses_in_bursts() {
         burst: Some(BurstLoss { enter_ppm: 20_000, leave_ppm: 180_000, loss_ppm: 1_000_000 }),
         ..LinkQuality::default()
     };
-    let flow = ProbeFlow {
+    let flow = ProbeFlowConfig {
         n: 5000,
         spacing: Duration::from_micros(30),
         patience: Duration::from_millis(300),
@@ -283,7 +290,7 @@ fn a_rate_limit_paces_the_packets() {
         rate: Some(RateLimit { kbit_per_s: 10_000, queue_us: 500_000 }),
         ..LinkQuality::default()
     };
-    let flow = ProbeFlow { n: 200, bytes: 1500, spacing: Duration::ZERO, ..FLOW };
+    let flow = ProbeFlowConfig { n: 200, bytes: 1500, spacing: Duration::ZERO, ..FLOW };
     check_on_each_network("bad_links::a_rate_limit_paces_the_packets", quality, flow, |measured| {
         println!("measured 10 Mbit/s: {} kbit/s", measured.kbit_per_s(1500).unwrap());
         assert_eq!(measured.n_lost(), 0);
@@ -300,7 +307,7 @@ fn a_rate_limit_paces_the_packets() {
 fn a_black_hole_swallows_large_packets_only() {
     let quality = LinkQuality { mtu: Some(1200), ..LinkQuality::default() };
     for (bytes, passes) in [(1201, false), (1200, true)] {
-        let flow = ProbeFlow {
+        let flow = ProbeFlowConfig {
             n: 20,
             bytes,
             patience: Duration::from_millis(if passes { 10_000 } else { 50 }),
@@ -330,7 +337,7 @@ fn changing_one_link_keeps_the_in_flight_packets_of_the_others() {
             let (there, other) = (DirectedLink::new("n1", "n2"), DirectedLink::new("n3", "n2"));
             cluster.apply(&[("n1", "n2", &slow(300_000))]);
             let mut meter = LinkMeter::open(&cluster.star.targets).unwrap();
-            let flow = ProbeFlow { n: 20, spacing: Duration::from_millis(20), ..FLOW };
+            let flow = ProbeFlowConfig { n: 20, spacing: Duration::from_millis(20), ..FLOW };
             // The change is concurrent with the flow, while its delayed packets are in flight.
             let measured = std::thread::scope(|scope| {
                 scope.spawn(|| {
@@ -353,7 +360,7 @@ fn a_flapping_link_alternately_drops_and_delivers() {
         flap: Some(GateSchedule { first_us: 0, closed_us: 200_000, open_us: 200_000 }),
         ..LinkQuality::default()
     };
-    let flow = ProbeFlow { n: 800, spacing: Duration::from_millis(1), ..FLOW };
+    let flow = ProbeFlowConfig { n: 800, spacing: Duration::from_millis(1), ..FLOW };
     check_on_each_network(
         "bad_links::a_flapping_link_alternately_drops_and_delivers",
         quality,
@@ -376,7 +383,7 @@ fn loss_jitter_and_a_rate_limit_combine_and_keep_the_order() {
         ..LinkQuality::default()
     };
     let share = f64::from(quality.mean_loss_ppm()) / 1e6;
-    let flow = ProbeFlow { n: 2000, spacing: Duration::from_micros(500), ..FLOW };
+    let flow = ProbeFlowConfig { n: 2000, spacing: Duration::from_micros(500), ..FLOW };
     check_on_each_network(
         "bad_links::loss_jitter_and_a_rate_limit_combine_and_keep_the_order",
         quality,
@@ -433,12 +440,12 @@ fn the_probes_confirm_the_injection_and_heal_of_each_quality() {
                 for (links, before, now) in
                     [(degraded.clone(), &healthy, &quality), (BTreeMap::new(), &quality, &healthy)]
                 {
-                    let change = QualityChange { before: before.clone(), now: now.clone() };
+                    let change = LinkQualityChange { before: before.clone(), now: now.clone() };
                     let changes =
                         degraded.keys().map(|pair| (pair.clone(), change.clone())).collect();
                     let mut prepared = prober.prepare(&changes).unwrap();
                     cluster.network.apply(&links).unwrap();
-                    let report = prober.prove(&changes, &mut prepared, TIMEOUT).unwrap();
+                    let report = prober.verify_changes(&changes, &mut prepared, TIMEOUT).unwrap();
                     assert!(report.ok, "{}: {change:?}: {report:?}", cluster.network.kind());
                 }
             }

@@ -128,7 +128,7 @@ impl StarNetwork {
             let namespace = netns::new_namespace().unwrap();
             netns::in_namespace(&namespace, || {
                 let mut netlink = NetlinkSocket::open().unwrap();
-                let loopback = netlink.index("lo").unwrap();
+                let loopback = netlink.interface_index("lo").unwrap();
                 netlink.set_link(loopback, true).unwrap();
             })
             .unwrap();

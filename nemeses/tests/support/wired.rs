@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use squall_nemeses::effect::{LinkMeter, ProbeFlow};
-use squall_nemeses::link_control::{LinkController, Shaping};
+use squall_nemeses::effect::{LinkMeter, ProbeFlowConfig};
+use squall_nemeses::link_control::{LinkController, ShapingMechanism};
 use squall_nemeses::link_quality::{DirectedLink, LinkQuality};
 use squall_nemeses::{KernelNetwork, Network, NetworkKind, program_directories};
 
@@ -43,7 +43,7 @@ impl NetworkFixture {
                 let star = StarNetwork::with_clients(n);
                 let links =
                     LinkController::open(&star.router, None, &program_directories()).unwrap();
-                let choice = netem_only().then_some(Shaping::Netem);
+                let choice = netem_only().then_some(ShapingMechanism::Netem);
                 let start = Instant::now();
                 let network =
                     KernelNetwork::with_shaping(links, &star.targets, choice, SEED).unwrap();
@@ -83,7 +83,7 @@ impl NetworkFixture {
         let forged = LinkQuality { corrupt_past_checksum_ppm: 1_000_000, ..LinkQuality::default() };
         self.apply(&[("n1", "n2", &forged)]);
         let there = DirectedLink::new("n1", "n2");
-        let flow = ProbeFlow {
+        let flow = ProbeFlowConfig {
             n: 20,
             bytes: 200,
             spacing: Duration::from_millis(1),

@@ -25,14 +25,16 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Uses a separate RNG stream per peer, so that one peer's delays do not affect another's.
+    /// Creates the backoff for reconnecting to `peer`. Each peer gets its own random sequence, so
+    /// that one peer's delays do not affect another's.
     pub(super) fn for_peer(seed: u64, peer: NodeIndex) -> Backoff {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::from(peer.0));
         Backoff { rng, failures: 0 }
     }
 
-    /// Returns the next delay and doubles the ceiling for the following one.
+    /// Returns a random delay before the next connection attempt. Its upper bound doubles with each
+    /// call, up to `WAIT_MS_MAX`.
     pub(super) fn next_wait(&mut self) -> Duration {
         let ceiling_ms =
             FIRST_WAIT_MS_MAX.saturating_mul(1 << self.failures.min(16)).min(WAIT_MS_MAX);
@@ -46,7 +48,8 @@ impl Backoff {
     }
 }
 
-/// Returns a seed derived from the OS-seeded keys of std's hasher, which is good enough for jitter.
+/// Returns a random seed that is good enough for jitter. The randomness comes from the OS, through
+/// the keys of std's hasher.
 pub(super) fn seed_from_entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }

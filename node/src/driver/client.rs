@@ -12,11 +12,11 @@ use tokio::net::TcpStream;
 use super::link::{self, PeerLink, READ_BYTES};
 use super::outbox::Outbox;
 use super::shared::{DriverState, InboxItem, LinkSide};
-use crate::core::ClientRef;
+use crate::core::ClientRequestId;
 use crate::frame::{FrameDecoder, FrameError, PAYLOAD_BYTES_MAX, PEER_PAYLOAD_BYTES_MAX};
 use crate::message::{
     FORMAT_VERSION, FORMAT_VERSION_READ_MAX, PeerBody, PeerGreeting, PeerMessage, ReplyBody,
-    RequestBody, RequestFrame, is_readable,
+    RequestBody, RequestFrame, is_supported_version,
 };
 
 /// Maximum key length, in bytes.
@@ -28,13 +28,14 @@ const PUT_PAYLOAD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 4096;
 
 /// The reason why a connection stopped reading client requests.
 enum RequestLoopExit {
-    /// No more requests will be read; answer the pending ones, then close.
+    /// The client disconnected or sent invalid input. The connection closes once its pending
+    /// requests are answered.
     Closed,
     /// A peer sent a greeting; the decoder holds the bytes that followed it.
     Peer(PeerGreeting, FrameDecoder),
 }
 
-/// An error reply that the driver sends without involving the core.
+/// An error reply to an invalid request, which never reaches the store's protocol logic.
 struct RequestRejection {
     id: u64,
     outcome: ReplyBody,
@@ -80,8 +81,8 @@ fn enable_keepalive(socket: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepcnt(socket, 3)
 }
 
-/// Passes requests to the core until the client disconnects, sends invalid input or identifies
-/// itself as a peer.
+/// Reads a client's requests and forwards them to the store's protocol logic. Stops when the client
+/// disconnects, sends invalid input or turns out to be another node.
 async fn read_requests<M>(
     shared: &DriverState<M>,
     connection_id: u64,
@@ -101,15 +102,15 @@ async fn read_requests<M>(
                     Ok(_) => continue,
                 }
             }
-            Err(error) => Err(reject_frame(error)),
+            Err(error) => Err(rejection_for_frame_error(error)),
         };
-        outbox.count_request();
+        outbox.increment_pending_requests();
         match parsed {
             Ok(RequestFrame { body: RequestBody::Hello(greeting), .. }) if is_first => {
                 return RequestLoopExit::Peer(greeting, decoder);
             }
             Ok(RequestFrame { header, body, .. }) => {
-                let client = ClientRef { connection: connection_id, request: header.id };
+                let client = ClientRequestId { connection: connection_id, request: header.id };
                 if shared.inbox.send(InboxItem::Request { client, header, body }).await.is_err() {
                     return RequestLoopExit::Closed;
                 }
@@ -130,7 +131,7 @@ async fn read_requests<M>(
 /// Parses a request and checks its limits.
 fn parse_request(payload: &[u8]) -> Result<RequestFrame, RequestRejection> {
     let request: RequestFrame = serde_json::from_slice(payload).map_err(|error| {
-        let id = serde_json::from_slice(payload).map_or(0, |RequestIdOnly { header }| header.id);
+        let id = serde_json::from_slice(payload).map_or(0, |IdOnlyRequest { header }| header.id);
         RequestRejection {
             id,
             outcome: ReplyBody::failed(
@@ -141,7 +142,7 @@ fn parse_request(payload: &[u8]) -> Result<RequestFrame, RequestRejection> {
         }
     })?;
     let id = request.header.id;
-    if !is_readable(request.v) {
+    if !is_supported_version(request.v) {
         let message = format!(
             "unsupported format version {}; this node supports versions {FORMAT_VERSION} to \
              {FORMAT_VERSION_READ_MAX}",
@@ -194,7 +195,7 @@ fn parse_request(payload: &[u8]) -> Result<RequestFrame, RequestRejection> {
     }
 }
 
-fn reject_frame(error: FrameError) -> RequestRejection {
+fn rejection_for_frame_error(error: FrameError) -> RequestRejection {
     let kind = if matches!(error, FrameError::TooLarge { .. }) {
         "frame-too-large"
     } else {
@@ -209,12 +210,12 @@ fn reject_frame(error: FrameError) -> RequestRejection {
 
 /// The request ID alone, for replying to a request that otherwise fails to parse.
 #[derive(Deserialize)]
-struct RequestIdOnly {
-    header: HeaderIdOnly,
+struct IdOnlyRequest {
+    header: IdOnlyRequestHeader,
 }
 
 #[derive(Deserialize)]
-struct HeaderIdOnly {
+struct IdOnlyRequestHeader {
     id: u64,
 }
 
@@ -226,16 +227,16 @@ async fn serve_link<M: PeerMessage>(
     outbox: &Rc<Outbox>,
     socket: &mut (impl AsyncRead + Unpin),
 ) {
-    let peer = match link::check_greeting(shared, greeting, None) {
+    let peer = match link::validate_peer_greeting(shared, greeting, None) {
         Ok(peer) => peer,
         Err(reason) => {
             tracing::warn!(reason, "rejected a connection from a peer");
-            outbox.push_reply(&shared.stamped_frame(PeerBody::Refused(reason.into())));
+            outbox.push_reply(&shared.timestamped_peer_frame(PeerBody::Refused(reason.into())));
             outbox.close();
             return std::future::pending().await;
         }
     };
-    decoder.set_bound(PEER_PAYLOAD_BYTES_MAX);
+    decoder.set_max_payload_len(PEER_PAYLOAD_BYTES_MAX);
     let mut link = PeerLink {
         shared: Rc::clone(shared),
         peer,

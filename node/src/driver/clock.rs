@@ -3,11 +3,11 @@
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 
 /// Reads the monotonic clock and the wall clock.
-pub(super) fn now() -> StepTime {
-    StepTime { mono_ns: mono_ns(), wall_ns: timespec_to_ns(clock_gettime(ClockId::Realtime)) }
+pub(super) fn now() -> NodeClockTimes {
+    NodeClockTimes { mono_ns: mono_ns(), wall_ns: timespec_to_ns(clock_gettime(ClockId::Realtime)) }
 }
 
 /// Reads CLOCK_MONOTONIC, in nanoseconds.
@@ -15,9 +15,9 @@ pub(super) fn mono_ns() -> u64 {
     timespec_to_ns(clock_gettime(ClockId::Monotonic))
 }
 
-/// Returns the offset that a time namespace applies to this process's CLOCK_MONOTONIC, in ns; 0
-/// without a namespace (time_namespaces(7)).
-pub(super) fn mono_offset_ns() -> i64 {
+/// Returns how far this process's `CLOCK_MONOTONIC` is ahead of the host's, in nanoseconds. It is 0
+/// unless the process runs in a time namespace (time_namespaces(7)).
+pub(super) fn time_namespace_offset_ns() -> i64 {
     std::fs::read_to_string("/proc/self/timens_offsets")
         .ok()
         .and_then(|text| parse_offset(&text))

@@ -30,7 +30,7 @@ pub(super) async fn keep_connected<M: PeerMessage>(
     let mut last_reason = String::new();
     loop {
         let (reason, was_up) = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(socket)) => serve_dialled_link(&shared, peer, socket).await,
+            Ok(Ok(socket)) => greet_peer_and_serve_link(&shared, peer, socket).await,
             Ok(Err(error)) => (error.to_string(), false),
             Err(_) => ("the connection attempt timed out".to_owned(), false),
         };
@@ -38,16 +38,18 @@ pub(super) async fn keep_connected<M: PeerMessage>(
             backoff.reset();
         }
         if was_up || reason != last_reason {
-            tracing::info!(peer = %shared.members.name(peer), reason, was_up, "not connected to the peer");
+            tracing::info!(
+                peer = %shared.members.name(peer), reason, was_up, "not connected to the peer"
+            );
         }
         last_reason = reason;
         sleep(backoff.next_wait()).await;
     }
 }
 
-/// Sends the greeting and serves the link until it closes. Returns the reason for closing and
-/// whether the link was ever established.
-async fn serve_dialled_link<M: PeerMessage>(
+/// Sends the handshake on a new connection to `peer`, then exchanges messages until it closes.
+/// Returns the reason for closing, and whether the handshake succeeded.
+async fn greet_peer_and_serve_link<M: PeerMessage>(
     shared: &Rc<DriverState<M>>,
     peer: NodeIndex,
     mut socket: TcpStream,
@@ -73,8 +75,10 @@ async fn serve_dialled_link<M: PeerMessage>(
     };
     let (from_peer, to_peer) = socket.split();
     let reason = tokio::select! {
-        reason = link.read_until_closed(from_peer, FrameDecoder::new(PEER_PAYLOAD_BYTES_MAX)) => reason,
-        outcome = outbox.write_to(to_peer) => outcome.err().map_or_else(String::new, |error| error.to_string()),
+        reason = link.read_until_closed(from_peer, FrameDecoder::new(PEER_PAYLOAD_BYTES_MAX)) =>
+            reason,
+        outcome = outbox.write_to(to_peer) =>
+            outcome.err().map_or_else(String::new, |error| error.to_string()),
     };
     (reason, link.registration.is_some())
 }

@@ -13,20 +13,23 @@ use super::outbox::Outbox;
 use super::schema;
 use super::shared::{DriverState, InboxItem};
 use super::trace_file::TraceSink;
-use crate::core::{CoreEffect, CoreEvent, FrameStamp, StoreCore};
+use crate::core::{CoreEffect, CoreEvent, FrameTimestamp, StoreCore};
 use crate::error::NodeError;
 use crate::members::NodeIndex;
 use crate::message::{PeerBody, ReplyBody, RequestBody};
 use crate::status::NodeStatusReport;
 use crate::trace::TraceLineWriter;
 
-/// Maximum number of messages per turn. See `journal::PENDING_BYTES_MAX` before raising it.
+/// Maximum number of messages handled in one iteration of the event loop. See
+/// `journal::PENDING_BYTES_MAX` before raising it.
 const TURN_MESSAGES_MAX: usize = 64;
 
-/// Sleep time when the core has no deadline; incoming messages wake the node anyway.
+/// Time to sleep when the protocol logic has no timer pending. An incoming message still wakes the
+/// node at once.
 const IDLE_SLEEP_NS: u64 = 60_000_000_000;
 
-/// The event loop that connects a core to its connections, log and trace.
+/// A node's event loop. It feeds events to the protocol state machine `C`, which does no I/O
+/// itself, and performs the sends, log writes and trace writes that it requests.
 pub(super) struct NodeEventLoop<C: StoreCore> {
     core: C,
     shared: Rc<DriverState<C::Message>>,
@@ -38,23 +41,23 @@ pub(super) struct NodeEventLoop<C: StoreCore> {
     dirty_outboxes: Vec<Rc<Outbox>>,
     started_ns: u64,
     queue_depth_max: u64,
-    /// The reason why the core asked to stop, if it did.
+    /// The reason for stopping the node, if the protocol logic has asked for that.
     stop_reason: Option<String>,
 }
 
 impl<C: StoreCore> NodeEventLoop<C> {
     pub(super) fn new(
-        core: C,
+        state_machine: C,
         shared: Rc<DriverState<C::Message>>,
         tracer: TraceLineWriter<TraceSink>,
-        journal: WalWriter,
+        wal: WalWriter,
     ) -> NodeEventLoop<C> {
         let (effects, touched) = (Vec::new(), Vec::new());
         NodeEventLoop {
-            core,
+            core: state_machine,
             shared,
             tracer,
-            journal,
+            journal: wal,
             effects,
             dirty_outboxes: touched,
             started_ns: clock::mono_ns(),
@@ -63,13 +66,13 @@ impl<C: StoreCore> NodeEventLoop<C> {
         }
     }
 
-    /// Sends the start event to the core.
+    /// Tells the protocol logic that the node has started.
     ///
     /// # Errors
     /// [`NodeError::TraceFailed`].
     pub(super) fn start(&mut self) -> Result<(), NodeError> {
-        self.step(CoreEvent::Start { mono_offset_ns: clock::mono_offset_ns() });
-        self.end_turn()
+        self.step(CoreEvent::Start { mono_offset_ns: clock::time_namespace_offset_ns() });
+        self.finish_loop_turn()
     }
 
     /// Runs the event loop until the disk fails or the core stops the node.
@@ -84,20 +87,23 @@ impl<C: StoreCore> NodeEventLoop<C> {
         let timer = sleep_until(Instant::now());
         tokio::pin!(timer);
         loop {
-            timer.as_mut().reset(self.wake_at());
+            timer.as_mut().reset(self.next_wake_time());
             tokio::select! {
                 biased;
-                committed = self.journal.wait_for_commit() => self.step(CoreEvent::Durable { appended: committed? }),
-                _ = inbox.recv_many(&mut arrived, TURN_MESSAGES_MAX), if !self.journal.is_full() => {
+                committed = self.journal.wait_for_commit() => self.step(
+                    CoreEvent::Durable { appended: committed? }
+                ),
+                _ = inbox.recv_many(&mut arrived, TURN_MESSAGES_MAX),
+                    if !self.journal.is_full() => {
                     arrived.drain(..).for_each(|inbound| self.handle_inbound(inbound));
                 }
                 () = &mut timer => self.step(CoreEvent::Wake),
             }
-            self.end_turn()?;
+            self.finish_loop_turn()?;
         }
     }
 
-    fn wake_at(&self) -> Instant {
+    fn next_wake_time(&self) -> Instant {
         let wait_ns = self
             .core
             .wake_at_ns()
@@ -133,8 +139,8 @@ impl<C: StoreCore> NodeEventLoop<C> {
         }
     }
 
-    /// Steps the core and executes its effects. Outgoing bytes are only buffered until the turn
-    /// ends.
+    /// Passes one event to the protocol logic and carries out the actions that it requests.
+    /// Outgoing messages are buffered until the current iteration of the event loop ends.
     fn step(&mut self, event: CoreEvent<C::Message>) {
         let now = clock::now();
         let mut effects = std::mem::take(&mut self.effects);
@@ -142,7 +148,7 @@ impl<C: StoreCore> NodeEventLoop<C> {
         for effect in effects.drain(..) {
             match effect {
                 CoreEffect::Append { record } => self.journal.append(&record),
-                CoreEffect::Compact { records } => self.journal.replace(records),
+                CoreEffect::Compact { records } => self.journal.replace_whole_log(records),
                 CoreEffect::Stop { reason } => self.stop_reason = Some(reason),
                 CoreEffect::Trace(event) => {
                     self.tracer.record(now.mono_ns, self.shared.lamport.borrow_mut().tick(), &event)
@@ -162,17 +168,20 @@ impl<C: StoreCore> NodeEventLoop<C> {
     }
 
     fn send(&mut self, mono_ns: u64, to: NodeIndex, message: C::Message, outbox: Rc<Outbox>) {
-        let frame = self.shared.stamped_frame(PeerBody::Message(message));
-        let stamp = FrameStamp {
+        let frame = self.shared.timestamped_peer_frame(PeerBody::Message(message));
+        let stamp = FrameTimestamp {
             incarnation: self.shared.greeting.incarnation,
             lamport: frame.header.lamport,
         };
-        let pushed = match schema::to_next_schema(&frame) {
+        let pushed = match schema::rename_field_if_bug_enabled(&frame) {
             Some(later) => outbox.push(&later),
             None => outbox.push(&frame),
         };
         if !pushed {
-            tracing::debug!(peer = %self.shared.members.name(to), "the send queue for this peer is full; dropping a message");
+            tracing::debug!(
+                peer = %self.shared.members.name(to),
+                "the send queue for this peer is full; dropping a message"
+            );
         } else if let PeerBody::Message(message) = &frame.body
             && let Some(event) = self.core.sent(to, message, stamp)
         {
@@ -180,30 +189,31 @@ impl<C: StoreCore> NodeEventLoop<C> {
             // event's.
             self.tracer.record(mono_ns, stamp.lamport, &event);
         }
-        self.mark_dirty(outbox);
+        self.schedule_outbox_wakeup(outbox);
     }
 
     fn reply(&mut self, connection: u64, request: u64, outcome: ReplyBody) {
         if let Some(outbox) = self.shared.client_outbox(connection) {
             outbox.push_reply(&self.shared.stamped_reply(request, outcome));
-            self.mark_dirty(outbox);
+            self.schedule_outbox_wakeup(outbox);
         }
     }
 
-    fn mark_dirty(&mut self, outbox: Rc<Outbox>) {
+    fn schedule_outbox_wakeup(&mut self, outbox: Rc<Outbox>) {
         if !self.dirty_outboxes.iter().any(|touched| Rc::ptr_eq(touched, &outbox)) {
             self.dirty_outboxes.push(outbox);
         }
     }
 
-    /// Ends a turn: flushes the trace, submits the log batch and wakes the outboxes. The socket
-    /// writers share this thread, so they run only after this function returns.
-    fn end_turn(&mut self) -> Result<(), NodeError> {
+    /// Ends a turn (one iteration) of the event loop: flushes the trace, submits the log batch and
+    /// wakes the outboxes. The socket writers share this thread, so they run only after this
+    /// function returns.
+    fn finish_loop_turn(&mut self) -> Result<(), NodeError> {
         self.tracer.flush().map_err(NodeError::TraceFailed)?;
         if let Some(reason) = self.stop_reason.take() {
             return Err(NodeError::Stopped(reason));
         }
-        self.journal.submit()?;
+        self.journal.submit_batch()?;
         self.dirty_outboxes.drain(..).for_each(|outbox| outbox.wake());
         Ok(())
     }

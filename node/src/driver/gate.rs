@@ -13,7 +13,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// The node's connection to the trace gate.
+/// A node's connection to the trace gate: an external process that receives each trace line, and
+/// can block the node there to inject a fault.
 #[derive(Debug)]
 pub(super) struct TraceGateConnection {
     stream: UnixStream,
@@ -28,9 +29,9 @@ impl TraceGateConnection {
         Ok(TraceGateConnection { stream: UnixStream::connect(path)? })
     }
 
-    /// Sends trace lines and blocks until the gate responds. Returns false if the gate has
-    /// disconnected.
-    pub(super) fn send_and_wait(&mut self, lines: &[u8]) -> bool {
+    /// Sends trace lines to the external process that watches the trace, and blocks until it lets
+    /// the node continue. Returns false if that process has disconnected.
+    pub(super) fn send_and_wait_for_ack(&mut self, lines: &[u8]) -> bool {
         let Ok(length) = u32::try_from(lines.len()) else { return true };
         let written = self
             .stream
@@ -56,8 +57,8 @@ mod tests {
         let (mut server, _) = listener.accept().unwrap();
         let (passed, results) = channel();
         let node = std::thread::spawn(move || {
-            passed.send(gate.send_and_wait(b"one\ntwo\n")).unwrap();
-            passed.send(gate.send_and_wait(b"three\n")).unwrap();
+            passed.send(gate.send_and_wait_for_ack(b"one\ntwo\n")).unwrap();
+            passed.send(gate.send_and_wait_for_ack(b"three\n")).unwrap();
         });
         let mut batch = [0; 12];
         server.read_exact(&mut batch).unwrap();

@@ -12,18 +12,20 @@ use tokio::sync::mpsc;
 use crate::error::NodeError;
 use crate::wal::{FileStorage, Wal, WalBatch};
 
-/// Size of the pending batch above which the node accepts no work until the disk catches up. One
-/// turn can still add 64 frame-sized records, which stays far below the log reader's limit
-/// ([`crate::wal::PAYLOAD_BYTES_MAX`]).
+/// Size of the unwritten batch above which the node accepts no work until the disk catches up. The
+/// current iteration of the event loop can still add 64 records of up to one frame each. Even then,
+/// the batch stays far below the log reader's limit ([`crate::wal::PAYLOAD_BYTES_MAX`]).
 const PENDING_BYTES_MAX: usize = 8 << 20;
 
-/// One job for the log thread: an optional replacement of the whole log, followed by a batch.
+/// One unit of work for the thread that writes the log. It first replaces the log's entire content,
+/// if `replacement` is set, and then appends `batch`.
 #[derive(Debug, Default)]
 struct CommitJob {
     replacement: Option<Vec<Vec<u8>>>,
     batch: WalBatch,
-    /// Number of records outside `batch` that this job makes durable: those superseded by
-    /// `replacement`, plus one for each replacement itself.
+    /// Number of writes that this job completes without writing them as part of `batch`. Each
+    /// record that `replacement` made obsolete counts as one, and so does each request to replace
+    /// the log.
     n_superseded: u64,
 }
 
@@ -53,7 +55,8 @@ pub(super) struct FsyncTimes {
 #[derive(Debug)]
 pub(super) struct WalWriter {
     collecting: CommitJob,
-    /// The second job buffer; `None` while the log thread has it.
+    /// An empty job, kept so that its buffers can be reused. It is swapped with `collecting` when a
+    /// batch is submitted, and is `None` while the log thread is busy.
     idle: Option<CommitJob>,
     to_disk: SyncSender<CommitJob>,
     from_disk: mpsc::Receiver<CommitReport>,
@@ -91,14 +94,14 @@ impl WalWriter {
     }
 
     /// Replaces the whole log with `records`, which must cover all records appended so far.
-    pub(super) fn replace(&mut self, records: Vec<Vec<u8>>) {
-        self.collecting.n_superseded += u64::from(self.collecting.batch.records()) + 1;
+    pub(super) fn replace_whole_log(&mut self, records: Vec<Vec<u8>>) {
+        self.collecting.n_superseded += u64::from(self.collecting.batch.n_records()) + 1;
         self.collecting.batch.clear();
         self.collecting.replacement = Some(records);
     }
 
     /// Submits the pending batch to the log thread, unless the previous batch is still in progress.
-    pub(super) fn submit(&mut self) -> Result<(), NodeError> {
+    pub(super) fn submit_batch(&mut self) -> Result<(), NodeError> {
         if self.collecting.is_empty() {
             return Ok(());
         }
@@ -121,7 +124,7 @@ impl WalWriter {
         let CommitReport { mut job, outcome, duration_us: took_us } =
             self.from_disk.recv().await.ok_or_else(log_thread_exited_error)?;
         outcome.map_err(NodeError::LogFailed)?;
-        self.durable += u64::from(job.batch.records()) + job.n_superseded;
+        self.durable += u64::from(job.batch.n_records()) + job.n_superseded;
         self.times.count += 1;
         self.times.last_us = took_us;
         self.times.slowest_us = self.times.slowest_us.max(took_us);

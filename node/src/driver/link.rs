@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::outbox::Outbox;
 use super::schema;
 use super::shared::{DriverState, InboxItem, LinkGuard, LinkSide};
-use crate::core::FrameStamp;
+use crate::core::FrameTimestamp;
 use crate::frame::FrameDecoder;
 use crate::members::NodeIndex;
 use crate::message::{FORMAT_VERSION, PeerBody, PeerFrame, PeerGreeting, PeerMessage};
@@ -92,7 +92,7 @@ impl<M: PeerMessage> PeerLink<M> {
                     // Blocks while the core's inbox is full; TCP flow control then slows the peer.
                     let inbound = InboxItem::Message {
                         from: self.peer,
-                        stamp: FrameStamp { incarnation: self.incarnation, lamport },
+                        stamp: FrameTimestamp { incarnation: self.incarnation, lamport },
                         message,
                     };
                     self.shared
@@ -122,12 +122,13 @@ impl<M: PeerMessage> PeerLink<M> {
     }
 
     async fn on_welcome(&mut self, greeting: &PeerGreeting) -> Result<(), String> {
-        check_greeting(&self.shared, greeting, Some(self.peer))?;
+        validate_peer_greeting(&self.shared, greeting, Some(self.peer))?;
         self.incarnation = greeting.incarnation;
         self.establish().await
     }
 
-    /// Registers the link for sending messages and notifies the core.
+    /// Makes this connection available for sending messages, and tells the protocol logic that the
+    /// peer is reachable.
     pub(super) async fn establish(&mut self) -> Result<(), String> {
         self.registration = Some(self.shared.register_link(self.peer, self.side, &self.outbox));
         self.shared
@@ -137,18 +138,19 @@ impl<M: PeerMessage> PeerLink<M> {
             .map_err(|_| "the node is shutting down".to_owned())
     }
 
-    /// Sends a control frame immediately; it must not depend on any event of the core.
+    /// Sends a connection-level frame, such as a ping, immediately. It does not wait for the event
+    /// loop, which may have no event to handle.
     pub(super) fn send_control(&self, body: PeerBody<M>) {
-        self.outbox.push(&self.shared.stamped_frame(body));
+        self.outbox.push(&self.shared.timestamped_peer_frame(body));
         self.outbox.wake();
     }
 }
 
 /// Checks that a greeting comes from a compatible cluster member, and returns its index.
-pub(super) fn check_greeting<M>(
+pub(super) fn validate_peer_greeting<M>(
     shared: &DriverState<M>,
     greeting: &PeerGreeting,
-    expected: Option<NodeIndex>,
+    expected_peer: Option<NodeIndex>,
 ) -> Result<NodeIndex, String> {
     let not_a_peer =
         || format!("`{}` is not a peer in this cluster", escape_and_truncate(&greeting.node));
@@ -157,7 +159,7 @@ pub(super) fn check_greeting<M>(
         .index(&greeting.node)
         .filter(|_| greeting.node != shared.greeting.node)
         .ok_or_else(not_a_peer)?;
-    if expected.is_some_and(|expected| expected != peer) {
+    if expected_peer.is_some_and(|expected_peer| expected_peer != peer) {
         return Err(format!(
             "expected a different member at this address, but `{}` responded",
             greeting.node

@@ -28,7 +28,9 @@ pub(super) async fn accept_connections<M: PeerMessage>(
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((socket, _)) => { connections.spawn_local(client::serve_connection(Rc::clone(&shared), socket)); }
+                Ok((socket, _)) => {
+                    connections.spawn_local(client::serve_connection(Rc::clone(&shared), socket));
+                }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     sleep(ACCEPT_PAUSE).await;

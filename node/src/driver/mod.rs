@@ -59,16 +59,20 @@ pub struct DriverConfig {
     pub data: PathBuf,
     /// The file the trace is appended to.
     pub trace: PathBuf,
-    /// A Unix socket that receives every trace line. The node waits for its response before doing
-    /// anything that depends on the line.
+    /// Path of a Unix socket through which the harness can pause the node at a traced event. The
+    /// node sends each trace line there and waits for a response before it continues. That lets the
+    /// harness inject a fault at a precise point.
     pub gate: Option<PathBuf>,
-    /// Number of node starts in the whole cluster so far, including this one; see [`LamportClock`].
+    /// Sequence number of this start among all starts of any node in the cluster, from 1. The
+    /// [`LamportClock`] derives its initial value from it, so that timestamps keep increasing
+    /// across restarts.
     pub start: Option<u64>,
     /// Seed for the reconnect delays; random if `None`.
     pub seed: Option<u64>,
     /// Checksum of the settings on which all nodes must agree.
     pub layout: u32,
-    /// The enabled planted bug; the driver implements those that affect the log.
+    /// The deliberate bug that is switched on in this node, if any. The driver needs it because
+    /// some bugs are in the write-ahead log code.
     pub planted: PlantedBug,
 }
 
@@ -91,7 +95,7 @@ pub fn run<C: StoreCore>(
         FileStorage::open(&wal_path).map_err(|source| file_error("open", &wal_path, source))?;
     let storage = storage.with_planted_bugs(config.planted);
     let length = storage.length().map_err(|source| file_error("read", &wal_path, source))?;
-    let incarnation = incarnation::begin(&config.data, length > 0)?;
+    let incarnation = incarnation::increment(&config.data, length > 0)?;
     let mut core = make_core(incarnation);
     let (wal, recovered) = Wal::recover(storage, &wal_path, &mut |record| core.load(record))?;
     if recovered.bytes_cut > 0 {
@@ -111,17 +115,23 @@ pub fn run<C: StoreCore>(
         records = recovered.records,
         "recovered"
     );
-    runtime.block_on(LocalSet::new().run_until(serve(config, core, incarnation, tracer, journal)))
+    runtime.block_on(LocalSet::new().run_until(serve_until_shutdown(
+        config,
+        core,
+        incarnation,
+        tracer,
+        journal,
+    )))
 }
 
 /// Runs the listener, the dialers and the event loop. Their tasks are aborted when this function
 /// returns.
-async fn serve<C: StoreCore>(
+async fn serve_until_shutdown<C: StoreCore>(
     config: &DriverConfig,
     core: C,
     incarnation: u64,
-    tracer: TraceLineWriter<TraceSink>,
-    journal: journal::WalWriter,
+    trace_writer: TraceLineWriter<TraceSink>,
+    wal: journal::WalWriter,
 ) -> Result<(), NodeError> {
     let signal_error = |source| NodeError::System { action: "install signal handlers", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(signal_error)?;
@@ -139,7 +149,7 @@ async fn serve<C: StoreCore>(
     let lamport = LamportClock::from_start_count(config.start.unwrap_or(0).max(incarnation));
     let shared =
         Rc::new(shared::DriverState::new(config.members.clone(), greeting, lamport, inbox_sender));
-    let mut node = event_loop::NodeEventLoop::new(core, Rc::clone(&shared), tracer, journal);
+    let mut node = event_loop::NodeEventLoop::new(core, Rc::clone(&shared), trace_writer, wal);
     node.start()?;
     let seed = config.seed.unwrap_or_else(backoff::seed_from_entropy);
     let mut dialers = JoinSet::new();

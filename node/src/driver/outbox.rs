@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 
 use crate::frame;
 
-/// Maximum bytes queued for a peer. Further messages are dropped like lost packets, and the core
-/// retries. A turn must never block on a peer, or two nodes could deadlock.
+/// Maximum number of bytes queued for a peer. Further messages are dropped like lost packets, and
+/// the protocol retries them. Blocking the event loop instead could deadlock two nodes.
 const PEER_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum number of pending requests per client. The next request is read only after a reply has
@@ -47,8 +47,8 @@ impl Outbox {
         true
     }
 
-    /// Queues the reply to a request counted by [`Outbox::count_request`]. Call [`Outbox::wake`] to
-    /// send it.
+    /// Queues the reply to a request counted by [`Outbox::increment_pending_requests`]. Call
+    /// [`Outbox::wake`] to send it.
     pub(super) fn push_reply(&self, reply: &impl Serialize) {
         append_frame(&mut self.buffer.borrow_mut(), reply);
         self.replies.set(self.replies.get() + 1);
@@ -67,11 +67,12 @@ impl Outbox {
     }
 
     /// Counts a newly read request as pending.
-    pub(super) fn count_request(&self) {
+    pub(super) fn increment_pending_requests(&self) {
         self.n_pending.set(self.n_pending.get() + 1);
     }
 
-    /// Marks the end of input: the writer exits once all pending requests are answered.
+    /// Records that no more requests will arrive on this connection. The writer task exits once it
+    /// has sent the replies to all pending requests.
     pub(super) fn close(&self) {
         self.is_closing.set(true);
         self.filled.notify_one();
@@ -104,5 +105,5 @@ impl Outbox {
 
 fn append_frame(buffer: &mut Vec<u8>, message: &impl Serialize) {
     frame::encode(buffer, |buffer| serde_json::to_writer(buffer, message))
-        .expect("plain data and a Vec takes every write");
+        .expect("plain data always serialises to a Vec");
 }

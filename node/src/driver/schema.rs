@@ -13,22 +13,26 @@ use serde_json::Value;
 
 use crate::bugs::COMPILED;
 
-/// Whether this node imitates the later version's schema.
+/// Whether this node pretends to be a newer version that renamed a message field. This is a
+/// deliberate bug for testing upgrades.
 static USES_NEXT_SCHEMA: LazyLock<bool> =
     LazyLock::new(|| COMPILED && std::env::var_os("SQUALL_NEXT_SCHEMA").is_some());
 
-/// The current and the later name of a write's value field.
+/// The name of the field that holds a written value: first its real name, then the name used by a
+/// node that pretends to be a newer version.
 const VALUE_FIELD_NAMES: [&str; 2] = ["value", "text"];
 
-/// Converts a frame to the later schema; `None` if the frame should be sent unchanged.
-pub(super) fn to_next_schema(frame: &impl Serialize) -> Option<Value> {
+/// Returns `frame` with its value field renamed, if this node pretends to be a newer version.
+/// Returns `None` if the frame should be sent unchanged.
+pub(super) fn rename_field_if_bug_enabled(frame: &impl Serialize) -> Option<Value> {
     USES_NEXT_SCHEMA
         .then(|| serde_json::to_value(frame).ok())
         .flatten()
         .map(|frame| rename_write_field(frame, VALUE_FIELD_NAMES))
 }
 
-/// Decodes a frame, accepting the later schema too if this node uses it.
+/// Parses a JSON frame. A node that pretends to be a newer version also accepts the renamed value
+/// field.
 pub(super) fn decode_frame<F: DeserializeOwned>(payload: &[u8]) -> serde_json::Result<F> {
     if !*USES_NEXT_SCHEMA {
         return serde_json::from_slice(payload);

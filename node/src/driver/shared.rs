@@ -8,20 +8,20 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 
 use super::outbox::Outbox;
-use crate::core::{ClientRef, FrameStamp};
+use crate::core::{ClientRequestId, FrameTimestamp};
 use crate::lamport::LamportClock;
 use crate::members::{MemberTable, NodeIndex};
 use crate::message::{
     PeerBody, PeerFrame, PeerGreeting, ReplyBody, ReplyFrame, RequestBody, RequestFrameHeader,
 };
 
-/// An item in the core's inbox.
+/// An input that a connection task passes to the node's event loop.
 #[derive(Debug)]
 pub(super) enum InboxItem<M> {
     /// A client's request.
-    Request { client: ClientRef, header: RequestFrameHeader, body: RequestBody },
+    Request { client: ClientRequestId, header: RequestFrameHeader, body: RequestBody },
     /// A peer's message.
-    Message { from: NodeIndex, stamp: FrameStamp, message: M },
+    Message { from: NodeIndex, stamp: FrameTimestamp, message: M },
     /// A peer link was established.
     LinkUp { peer: NodeIndex },
 }
@@ -35,8 +35,8 @@ pub(super) enum LinkSide {
     Accepted,
 }
 
-/// The two links to a peer. Both nodes dial, and a message can use either link, so one working link
-/// is enough.
+/// The send buffers of the two connections to a peer. Each node connects to the other, and a
+/// message can use either connection, so one that works is enough.
 #[derive(Debug, Default)]
 struct PeerOutboxes {
     dialled: Option<Rc<Outbox>>,
@@ -44,7 +44,7 @@ struct PeerOutboxes {
 }
 
 impl PeerOutboxes {
-    fn slot(&mut self, side: LinkSide) -> &mut Option<Rc<Outbox>> {
+    fn outbox_mut(&mut self, side: LinkSide) -> &mut Option<Rc<Outbox>> {
         match side {
             LinkSide::Dialled => &mut self.dialled,
             LinkSide::Accepted => &mut self.accepted,
@@ -86,11 +86,14 @@ impl<M> DriverState<M> {
     }
 
     /// Registers a client under a new connection ID until the guard is dropped.
-    pub(super) fn register_client(self: &Rc<Self>, outbox: &Rc<Outbox>) -> ClientGuard<M> {
+    pub(super) fn register_client(
+        self: &Rc<Self>,
+        outbox: &Rc<Outbox>,
+    ) -> ClientConnectionGuard<M> {
         let connection_id = self.last_connection.get() + 1;
         self.last_connection.set(connection_id);
         self.clients.borrow_mut().insert(connection_id, Rc::clone(outbox));
-        ClientGuard { shared: Rc::clone(self), connection_id }
+        ClientConnectionGuard { shared: Rc::clone(self), connection_id }
     }
 
     /// Returns the outbox of a client, if it is still connected.
@@ -98,15 +101,16 @@ impl<M> DriverState<M> {
         self.clients.borrow().get(&connection_id).cloned()
     }
 
-    /// Registers a peer link until the guard is dropped. It replaces an older link of the same
-    /// side.
+    /// Makes a connection to `peer` available for sending, until the guard is dropped. It replaces
+    /// any older connection to that peer that was opened in the same direction.
     pub(super) fn register_link(
         self: &Rc<Self>,
         peer: NodeIndex,
         side: LinkSide,
         outbox: &Rc<Outbox>,
     ) -> LinkGuard<M> {
-        *self.links.borrow_mut().entry(peer).or_default().slot(side) = Some(Rc::clone(outbox));
+        *self.links.borrow_mut().entry(peer).or_default().outbox_mut(side) =
+            Some(Rc::clone(outbox));
         LinkGuard { shared: Rc::clone(self), peer, side, outbox: Rc::clone(outbox) }
     }
 
@@ -132,19 +136,19 @@ impl<M> DriverState<M> {
     }
 
     /// Builds a peer frame with the next Lamport timestamp.
-    pub(super) fn stamped_frame(&self, body: PeerBody<M>) -> PeerFrame<M> {
+    pub(super) fn timestamped_peer_frame(&self, body: PeerBody<M>) -> PeerFrame<M> {
         PeerFrame::new(self.lamport.borrow_mut().tick(), body)
     }
 }
 
 /// Unregisters a client connection when dropped.
 #[derive(Debug)]
-pub(super) struct ClientGuard<M> {
+pub(super) struct ClientConnectionGuard<M> {
     shared: Rc<DriverState<M>>,
     pub(super) connection_id: u64,
 }
 
-impl<M> Drop for ClientGuard<M> {
+impl<M> Drop for ClientConnectionGuard<M> {
     fn drop(&mut self) {
         self.shared.clients.borrow_mut().remove(&self.connection_id);
     }
@@ -162,7 +166,7 @@ pub(super) struct LinkGuard<M> {
 impl<M> Drop for LinkGuard<M> {
     fn drop(&mut self) {
         let mut links = self.shared.links.borrow_mut();
-        let slot = links.entry(self.peer).or_default().slot(self.side);
+        let slot = links.entry(self.peer).or_default().outbox_mut(self.side);
         if slot.as_ref().is_some_and(|outbox| Rc::ptr_eq(outbox, &self.outbox)) {
             *slot = None;
         }

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use super::gate::TraceGateConnection;
 
-/// Writes trace lines to the trace file and then to the gate, if there is one.
+/// Writes trace lines to the trace file, and then to the optional gate, an external process that
+/// can block the node at any line.
 #[derive(Debug)]
 pub(super) struct TraceSink {
     file: File,
@@ -16,23 +17,25 @@ pub(super) struct TraceSink {
 }
 
 impl TraceSink {
-    /// Opens the trace file at `path`, and connects to the gate if one is given.
+    /// Opens the trace file at `path`. If `gate_socket` is given, also connects to the external
+    /// process that listens there, which can block the node at any trace line.
     ///
     /// # Errors
-    /// If the file cannot be opened or the gate cannot be connected.
-    pub(super) fn open(path: &Path, gate: Option<&Path>) -> io::Result<TraceSink> {
+    /// If the file cannot be opened or the connection fails.
+    pub(super) fn open(path: &Path, gate_socket: Option<&Path>) -> io::Result<TraceSink> {
         Ok(TraceSink {
             file: open_trace_file(path)?,
-            gate: gate.map(TraceGateConnection::connect).transpose()?,
+            gate: gate_socket.map(TraceGateConnection::connect).transpose()?,
         })
     }
 }
 
 impl Write for TraceSink {
-    /// Writes the file first, so that every line that the gate receives is already in the file.
+    /// Writes to the file first, so that an external observer that blocks the node finds the lines
+    /// already there.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         self.file.write_all(lines)?;
-        if self.gate.as_mut().is_some_and(|gate| !gate.send_and_wait(lines)) {
+        if self.gate.as_mut().is_some_and(|gate| !gate.send_and_wait_for_ack(lines)) {
             self.gate = None;
         }
         Ok(lines.len())
@@ -74,7 +77,8 @@ fn end_of_last_line(file: &File, length: u64) -> io::Result<u64> {
     let mut end = length;
     while end > 0 {
         let start = end.saturating_sub(block.len() as u64);
-        let part = &mut block[..usize::try_from(end - start).expect("a block is small")];
+        let part =
+            &mut block[..usize::try_from(end - start).expect("the length is at most one block")];
         file.read_exact_at(part, start)?;
         if let Some(index) = part.iter().rposition(|byte| *byte == b'\n') {
             return Ok(start + index as u64 + 1);

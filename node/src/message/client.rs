@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{EmptyBody, FORMAT_VERSION, TransactionPart};
+use super::{EmptyBody, FORMAT_VERSION, TransactionMicroOp};
 use crate::members::SharedStr;
 use crate::status::NodeStatusReport;
 use crate::vector::VersionVector;
@@ -89,7 +89,7 @@ pub enum RequestBody {
     /// Read and write several keys atomically. Raft store only.
     Transaction {
         /// The micro-operations, in execution order.
-        parts: Vec<TransactionPart>,
+        parts: Vec<TransactionMicroOp>,
     },
     /// Open a session, in which retried commands take effect only once.
     Session {},
@@ -137,7 +137,7 @@ struct CasFields {
 
 #[derive(Deserialize)]
 struct TransactionFields {
-    parts: Vec<TransactionPart>,
+    parts: Vec<TransactionMicroOp>,
 }
 
 #[derive(Deserialize)]
@@ -247,7 +247,8 @@ pub enum ReplyBody {
         /// The values in version order; empty for a key that was never written.
         values: Vec<SiblingValue>,
     },
-    /// A put is durable on W replicas; in the Raft store a put, a delete or an append is committed.
+    /// A write succeeded. In the quorum store it is durable on W replicas, and in the Raft store it
+    /// is committed.
     Stored {
         /// The version assigned to the value or deletion.
         version: ValueVersion,
@@ -308,9 +309,9 @@ pub enum ReplyBody {
         /// Human-readable error message.
         message: SharedStr,
     },
-    /// The home replicas of a key, in ring order.
+    /// The nodes that are responsible for storing a key, in their order on the hash ring.
     Replicas {
-        /// Names of N nodes.
+        /// Names of the key's N replicas.
         nodes: Vec<SharedStr>,
     },
     /// The node's status report.

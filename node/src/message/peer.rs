@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{EmptyBody, FORMAT_VERSION};
 use crate::members::SharedStr;
 
-/// The bounds on a core's message type: chiefly, that it can be sent as JSON.
+/// A message of a replication protocol that nodes can send to each other as JSON.
 pub trait PeerMessage: Clone + std::fmt::Debug + Serialize + DeserializeOwned + 'static {}
 
 impl<M: Clone + std::fmt::Debug + Serialize + DeserializeOwned + 'static> PeerMessage for M {}
@@ -22,8 +22,8 @@ pub struct PeerGreeting {
     pub node: SharedStr,
     /// The sender's incarnation number.
     pub incarnation: u64,
-    /// Checksum of the settings that all nodes must share (mode, members, ring, N). Nodes that
-    /// place keys differently must not communicate.
+    /// Checksum of the settings that determine where keys are stored: the store's mode, members,
+    /// hash ring and replication factor. Nodes with different checksums must not communicate.
     pub layout: u32,
 }
 
@@ -34,7 +34,7 @@ pub struct PeerFrame<M> {
     pub v: u32,
     /// Metadata common to all peer frames.
     pub header: PeerHeader,
-    /// A control message or a message of the core.
+    /// The frame's content: a handshake, a heartbeat or a message of the replication protocol.
     pub body: PeerBody<M>,
 }
 
@@ -57,11 +57,11 @@ pub struct PeerHeader {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     rename_all = "snake_case",
-    from = "RawPeerBody<M>",
+    from = "UnvalidatedPeerBody<M>",
     bound(deserialize = "M: Deserialize<'de>")
 )]
 pub enum PeerBody<M> {
-    /// Accepts a `hello`: the link is established.
+    /// Accepts a peer's greeting (`hello`) and returns this node's own, which establishes the link.
     Welcome(PeerGreeting),
     /// Rejects a `hello`, with the reason.
     Refused(SharedStr),
@@ -69,7 +69,7 @@ pub enum PeerBody<M> {
     Ping {},
     /// A heartbeat response.
     Pong {},
-    /// A protocol message between the two cores.
+    /// A message of the replication protocol (quorum or Raft).
     Message(M),
     /// A message type unknown to this version. It is ignored, for compatibility with newer peers.
     Other {},
@@ -77,7 +77,7 @@ pub enum PeerBody<M> {
 
 #[derive(Deserialize)]
 #[serde(bound = "M: Deserialize<'de>")]
-struct RawPeerBody<M> {
+struct UnvalidatedPeerBody<M> {
     welcome: Option<PeerGreeting>,
     refused: Option<SharedStr>,
     ping: Option<EmptyBody>,
@@ -85,9 +85,9 @@ struct RawPeerBody<M> {
     message: Option<M>,
 }
 
-impl<M> From<RawPeerBody<M>> for PeerBody<M> {
-    fn from(raw: RawPeerBody<M>) -> PeerBody<M> {
-        let RawPeerBody { welcome, refused, ping, pong, message } = raw;
+impl<M> From<UnvalidatedPeerBody<M>> for PeerBody<M> {
+    fn from(raw: UnvalidatedPeerBody<M>) -> PeerBody<M> {
+        let UnvalidatedPeerBody { welcome, refused, ping, pong, message } = raw;
         (message.map(PeerBody::Message))
             .or(ping.map(|EmptyBody {}| PeerBody::Ping {}))
             .or(pong.map(|EmptyBody {}| PeerBody::Pong {}))

@@ -8,7 +8,7 @@ use crate::members::SharedStr;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-pub enum TransactionPart {
+pub enum TransactionMicroOp {
     /// Read a key.
     Get {
         /// The key to read.
@@ -28,32 +28,33 @@ pub enum TransactionPart {
         /// The text to append.
         value: SharedStr,
     },
-    /// Add to the key's integer value. The transaction aborts if the result would be negative or
-    /// the value is not an integer.
+    /// Add `amount` to the key's integer value. The transaction aborts if the value is not an
+    /// integer, or if the result would be negative.
     Add {
         /// The key to add to.
         key: SharedStr,
         /// The amount to add; can be negative.
         amount: i64,
-        /// The initial value to assume if the key does not exist.
+        /// The initial value assumed for a key that does not exist yet, like an account's opening
+        /// balance.
         #[serde(default)]
         opening: i64,
     },
 }
 
-impl TransactionPart {
+impl TransactionMicroOp {
     /// Returns the key that this micro-operation reads or writes.
     pub fn key(&self) -> &SharedStr {
         match self {
-            TransactionPart::Get { key }
-            | TransactionPart::Put { key, .. }
-            | TransactionPart::Append { key, .. }
-            | TransactionPart::Add { key, .. } => key,
+            TransactionMicroOp::Get { key }
+            | TransactionMicroOp::Put { key, .. }
+            | TransactionMicroOp::Append { key, .. }
+            | TransactionMicroOp::Add { key, .. } => key,
         }
     }
 
     /// Returns whether this micro-operation is a read.
     pub fn is_read(&self) -> bool {
-        matches!(self, TransactionPart::Get { .. })
+        matches!(self, TransactionMicroOp::Get { .. })
     }
 }

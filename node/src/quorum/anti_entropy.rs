@@ -21,8 +21,8 @@ use crate::version::ValueVersion;
 /// Maximum number of keys scanned for one comparison.
 const KEYS_MAX: usize = 1024;
 
-/// Approximate limit on the keys and versions in one message. It stays far below the frame limit,
-/// even with one more key of maximum length.
+/// Approximate size limit for the keys and versions in one message. A message may exceed it by one
+/// key, and even then stays far below the maximum frame size.
 const BYTES_MAX: usize = 128 << 10;
 
 /// Approximate encoded size of a version.
@@ -30,7 +30,7 @@ const VERSION_BYTES: usize = 100;
 
 /// A node's anti-entropy schedule, and its position in the key space for each peer.
 #[derive(Debug)]
-pub(super) struct AntiEntropy {
+pub(super) struct AntiEntropyScheduler {
     /// Interval between comparisons, in ns; 0 disables them.
     interval_ns: u64,
     /// Monotonic time at which the next comparison is due.
@@ -50,9 +50,15 @@ pub(super) struct ReplicaDiff {
     pub(super) want: Vec<SharedStr>,
 }
 
-impl AntiEntropy {
-    pub(super) fn new(interval_ns: u64, peers: Vec<NodeIndex>) -> AntiEntropy {
-        AntiEntropy { interval_ns, next_ns: 0, peers, n_rounds: 0, cursors: BTreeMap::new() }
+impl AntiEntropyScheduler {
+    pub(super) fn new(interval_ns: u64, peers: Vec<NodeIndex>) -> AntiEntropyScheduler {
+        AntiEntropyScheduler {
+            interval_ns,
+            next_ns: 0,
+            peers,
+            n_rounds: 0,
+            cursors: BTreeMap::new(),
+        }
     }
 
     /// Schedules the first comparison one interval after `mono_ns`.
@@ -64,13 +70,14 @@ impl AntiEntropy {
         (self.interval_ns > 0 && !self.peers.is_empty()).then_some(self.next_ns)
     }
 
-    /// Returns the peer and message of the next comparison, if one is due. `is_shared` returns
-    /// whether a peer also replicates a key.
-    pub(super) fn next_comparison(
+    /// Starts an anti-entropy round if one is due. Returns the next peer, and a message with this
+    /// replica's versions for the next range of keys. `is_replicated_by` returns whether a peer
+    /// also stores a key.
+    pub(super) fn start_round_if_due(
         &mut self,
         mono_ns: u64,
         replica: &LocalReplica,
-        is_shared: impl Fn(&SharedStr, NodeIndex) -> bool,
+        is_replicated_by: impl Fn(&SharedStr, NodeIndex) -> bool,
     ) -> Option<(NodeIndex, QuorumMessage)> {
         if self.wake_at_ns().is_none_or(|at_ns| at_ns > mono_ns) {
             return None;
@@ -85,7 +92,7 @@ impl AntiEntropy {
                 break;
             }
             last = Some(key.clone());
-            if is_shared(key, peer) {
+            if is_replicated_by(key, peer) {
                 let versions = cell.versions();
                 bytes += key.len() + versions.len() * VERSION_BYTES;
                 held.push((key.clone(), versions));
@@ -137,14 +144,14 @@ fn peer_needs_repair(cell: &SiblingSet, theirs: &[ValueVersion]) -> bool {
     }
 }
 
-/// Returns whether the peer has a version that the local `cell` lacks.
-fn local_needs_repair(cell: Option<&SiblingSet>, theirs: &[ValueVersion]) -> bool {
-    let Some(cell) = cell.filter(|cell| !cell.is_empty()) else {
-        return !theirs.is_empty();
+/// Returns whether the peer has a version of a key that the `local` siblings lack.
+fn local_needs_repair(local: Option<&SiblingSet>, peer_versions: &[ValueVersion]) -> bool {
+    let Some(local) = local.filter(|local| !local.is_empty()) else {
+        return !peer_versions.is_empty();
     };
-    let is_ordered = cell.iter().all(|stored| stored.vector.is_empty());
+    let is_ordered = local.iter().all(|stored| stored.vector.is_empty());
     if is_ordered {
-        return cell.newest().map(|newest| &newest.version) < theirs.iter().max();
+        return local.newest().map(|newest| &newest.version) < peer_versions.iter().max();
     }
-    theirs.iter().any(|version| !cell.iter().any(|stored| stored.version == *version))
+    peer_versions.iter().any(|version| !local.iter().any(|stored| stored.version == *version))
 }

@@ -66,25 +66,25 @@ impl SiblingSet {
     }
 
     /// Returns the sibling with the highest version. No other sibling can supersede it, because a
-    /// write's counter exceeds every counter that it has seen.
+    /// write always gets a higher version than the writes that it supersedes.
     pub fn newest(&self) -> Option<&VersionedValue> {
         self.0.last()
     }
 
-    /// Returns whether the set holds `stored` or a value that supersedes it.
-    pub(super) fn covers(&self, stored: &VersionedValue) -> bool {
-        self.0.iter().any(|held| held.covers(stored))
+    /// Returns whether the set holds `value` or a value that supersedes it.
+    pub(super) fn contains_or_supersedes(&self, value: &VersionedValue) -> bool {
+        self.0.iter().any(|held| held.covers(value))
     }
 
-    /// Returns whether the set covers every sibling of `other`.
-    pub(super) fn covers_all(&self, other: &SiblingSet) -> bool {
-        other.iter().all(|stored| self.covers(stored))
+    /// Returns whether every value in `other` is either in this set or superseded by a value in it.
+    pub(super) fn contains_or_supersedes_all(&self, other: &SiblingSet) -> bool {
+        other.iter().all(|stored| self.contains_or_supersedes(stored))
     }
 
-    /// Inserts `stored` and removes the siblings that it supersedes. Returns false, without a
-    /// change, if `stored` is already covered.
+    /// Inserts `stored` and removes the siblings that it supersedes. Returns false and changes
+    /// nothing if the set already contains `stored` or a value that supersedes it.
     pub(super) fn merge(&mut self, stored: VersionedValue) -> bool {
-        if self.covers(&stored) {
+        if self.contains_or_supersedes(&stored) {
             return false;
         }
         self.0.retain(|held| !stored.covers(held));
@@ -106,7 +106,7 @@ impl SiblingSet {
     }
 
     /// Returns the tombstone if it is the only sibling.
-    pub(super) fn tombstone(&self) -> Option<&VersionedValue> {
+    pub(super) fn tombstone_if_only_sibling(&self) -> Option<&VersionedValue> {
         match self.0.as_slice() {
             [only] if only.value.is_none() => Some(only),
             _ => None,
@@ -224,7 +224,10 @@ pub(super) mod tests {
         let sums = [ordered_value(7), other, deleted.clone()]
             .map(|stored| SiblingSet::from_value(stored).checksum());
         assert!(sums[0] != sums[1] && sums[1] != sums[2] && sums[0] != sums[2]);
-        assert_eq!(SiblingSet::from_value(deleted.clone()).tombstone(), Some(&deleted));
-        assert_eq!(SiblingSet::from_value(ordered_value(7)).tombstone(), None);
+        assert_eq!(
+            SiblingSet::from_value(deleted.clone()).tombstone_if_only_sibling(),
+            Some(&deleted)
+        );
+        assert_eq!(SiblingSet::from_value(ordered_value(7)).tombstone_if_only_sibling(), None);
     }
 }

@@ -34,7 +34,7 @@ impl VersioningScheme {
     }
 }
 
-/// When a tombstone may go.
+/// When a tombstone may be purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum TombstonePolicy {
     /// Purge a tombstone once no older write can reach any replica of its key. This is the correct
@@ -65,16 +65,20 @@ pub struct MaintenanceConfig {
     pub anti_entropy_ms: u64,
     /// Enables hinted handoff: a coordinator stores unacknowledged writes and resends them later.
     pub hints: bool,
-    /// The rule for purging tombstones.
+    /// Determines when tombstones may be purged.
     pub reaping: TombstonePolicy,
     /// Minimum age of a tombstone before it can be purged, in ms.
     pub reap_after_ms: u64,
 }
 
 impl Default for MaintenanceConfig {
-    /// Enables all maintenance. With comparisons every 500 ms, each of four peers is contacted
-    /// every two seconds, at a cost of one message of a few kB each. Tombstones wait two seconds,
-    /// which exceeds the duration of an operation, so the reaper rarely has to wait for one.
+    /// Enables anti-entropy, hinted handoff and tombstone purging.
+    ///
+    /// Anti-entropy contacts one peer every 500 ms. In a cluster of five, each peer therefore gets
+    /// a message of a few kB every two seconds.
+    ///
+    /// Tombstones are kept for two seconds. That is longer than an operation takes, so purging
+    /// rarely has to wait for a pending operation.
     fn default() -> MaintenanceConfig {
         MaintenanceConfig {
             anti_entropy_ms: 500,
@@ -85,7 +89,8 @@ impl Default for MaintenanceConfig {
     }
 }
 
-/// The parameters of a quorum core. Validate them with [`QuorumConfig::check`] before use.
+/// The configuration of one node of the quorum store. Validate it with [`QuorumConfig::check`]
+/// before use.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
     /// All cluster members, including this node.
@@ -102,14 +107,14 @@ pub struct QuorumConfig {
     pub write_back: bool,
     /// The scheme that assigns versions to writes.
     pub versions: VersioningScheme,
-    /// With hybrid logical clocks, whether a put first reads versions from a majority, as the
-    /// `quorum` scheme does.
+    /// Whether a put first reads the key's versions from a majority when versions come from hybrid
+    /// logical clocks. The `quorum` versioning scheme always does so.
     pub version_read: bool,
     /// Offset added to the wall clock for clock-based versions, in ms.
     pub clock_offset_ms: i64,
     /// Whether a get asks one replica for the value and the others for digests.
     pub digest_reads: bool,
-    /// The settings for background maintenance.
+    /// Settings for anti-entropy, hinted handoff and tombstone purging.
     pub upkeep: MaintenanceConfig,
     /// Virtual nodes per member on the hash ring.
     pub vnodes: u16,
@@ -120,7 +125,7 @@ pub struct QuorumConfig {
     pub call_timeout_ms: u64,
     /// Timeout for a client operation, in ms.
     pub op_timeout_ms: u64,
-    /// The enabled planted bug, if any.
+    /// The deliberate bug that this node runs with in order to test the checker, if any.
     pub planted: PlantedBug,
 }
 
@@ -179,14 +184,16 @@ impl QuorumConfig {
         self.n / 2 + 1
     }
 
-    /// Returns how many replies must carry the newest version for a get to skip its write-back.
+    /// Returns how many replicas must already have the newest version for a get to skip writing it
+    /// back.
     ///
-    /// Every later get (R replies) and every later put (whose version read needs a majority) must
-    /// reach one of these replicas, which gives `N - min(R, majority) + 1`. The well-known
-    /// `N - R + 1` considers only gets. With N=5 and R=4 it allows 2 holders. A later put could
-    /// then read versions from the other 3 replicas and pick a lower version than the one already
-    /// returned, so its value would be lost.
-    pub fn holders_to_skip_write_back(&self) -> usize {
+    /// Every later get and put must reach one of these replicas. A get reads from R replicas and a
+    /// put reads versions from a majority, so the result is `N - min(R, majority) + 1`.
+    ///
+    /// The well-known `N - R + 1` is not enough, because it considers only gets. With N=5 and R=4,
+    /// it accepts a version that only 2 replicas have. A later put could read from the other 3 and
+    /// pick a lower version, so its value would be lost.
+    pub fn min_replicas_to_skip_write_back(&self) -> usize {
         self.n - self.r.min(self.majority()) + 1
     }
 
@@ -267,7 +274,7 @@ mod tests {
         for n in 1..=7 {
             for r in 1..=n {
                 let config = config(7, n, r, 1);
-                let holders = config.holders_to_skip_write_back();
+                let holders = config.min_replicas_to_skip_write_back();
                 assert!(holders + r > n && holders + config.majority() > n);
                 assert!(
                     holders == 1 || holders - 1 + r <= n || holders - 1 + config.majority() <= n,
@@ -275,7 +282,7 @@ mod tests {
                 );
             }
         }
-        assert_eq!(config(5, 5, 4, 3).holders_to_skip_write_back(), 3, "N-R+1 would be 2");
+        assert_eq!(config(5, 5, 4, 3).min_replicas_to_skip_write_back(), 3, "N-R+1 would be 2");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The protocol of each operation is in `put` and `get`; this module adds replica responses,
 //! deadlines and tracing. A put that is answered before all home replicas have acknowledged it is
-//! kept as a [`LingeringPut`] for one call timeout. Most acknowledgements arrive shortly
+//! kept as a [`PartiallyAckedPut`] for one call timeout. Most acknowledgements arrive shortly
 //! afterwards, and those that are still missing become hints.
 
 mod completion;
@@ -15,15 +15,15 @@ use super::get::GetProgress;
 use super::message::{OpId, ReadResponse};
 use super::outgoing::StepOutput;
 use super::version_source::{NextVersion, VersionGenerator};
-use super::work::{LingeringPut, QuorumOpState};
+use super::work::{PartiallyAckedPut, QuorumOpState};
 use crate::bugs::Bug;
-use crate::core::{ClientRef, StepTime};
+use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{ReplyBody, RequestFrameHeader};
 use crate::trace::{NodeTraceEvent, TracedReply, value_id};
 
-/// Maximum number of pending operations. A synchronous client has one, so thousands mean that
-/// operations are not completing.
+/// Maximum number of pending operations. A client normally waits for each reply, so reaching this
+/// limit means that operations are not completing.
 const PENDING_OPS_MAX: usize = 8192;
 
 /// Maximum total size of the keys and values in pending operations.
@@ -31,7 +31,8 @@ const PENDING_BYTES_MAX: usize = 128 << 20;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Coordinates the client operations of one incarnation of a node.
+/// Runs client operations against a key's replicas and collects their replies. A restarted node
+/// gets a new coordinator.
 #[derive(Debug)]
 pub(super) struct Coordinator {
     config: QuorumConfig,
@@ -41,27 +42,30 @@ pub(super) struct Coordinator {
     /// operation.
     pending: BTreeMap<u64, Box<PendingQuorumOp>>,
     pending_bytes: usize,
-    lingering: BTreeMap<u64, LingeringPut>,
+    lingering: BTreeMap<u64, PartiallyAckedPut>,
     lingering_bytes: usize,
-    /// Timers as (time, operation number): operation deadlines, call timeouts and expiries of
-    /// lingering puts.
+    /// Pending timers as (time, operation number). A timer fails an operation at its deadline,
+    /// resends a request, or ends the wait for a completed put's remaining acknowledgements.
     timers: BTreeSet<(u64, u64)>,
-    /// Puts that are waiting for the hybrid clock to issue a version.
+    /// Operation numbers of the puts that must wait until the hybrid logical clock can issue their
+    /// version.
     parked: BTreeSet<u64>,
     last_op: u64,
-    /// Writes that home replicas did not acknowledge; the core turns them into hints.
+    /// Writes that a replica of the key did not acknowledge, as (replica, key, value). They become
+    /// hints for hinted handoff.
     unacknowledged: Vec<(NodeIndex, SharedStr, VersionedValue)>,
 }
 
 #[derive(Debug)]
 struct PendingQuorumOp {
-    client: ClientRef,
+    client: ClientRequestId,
     /// Monotonic time at which the request arrived.
     begun_ns: u64,
     /// Monotonic time at which the operation times out.
     deadline_ns: u64,
     timeout_ms: u64,
-    /// The time of the operation's entry in `timers`.
+    /// Monotonic time of this operation's next timeout, which is its key in the coordinator's
+    /// `timers`.
     wake_ns: u64,
     /// The operation's name in the trace.
     name: SharedStr,
@@ -91,35 +95,40 @@ impl Coordinator {
     }
 
     /// Returns the time at which [`Coordinator::handle_timers`] next has work to do.
-    pub(super) fn wake_at_ns(&self, now: StepTime) -> Option<u64> {
+    pub(super) fn wake_at_ns(&self, now: NodeClockTimes) -> Option<u64> {
         let clock_ready_ns =
             self.versions.clock.startup_wait_deadline_ns(self.versions.wall_ns(now), now.mono_ns);
         let clock_ready_ns = clock_ready_ns.filter(|_| !self.parked.is_empty());
         self.timers.first().map(|(at_ns, _)| *at_ns).into_iter().chain(clock_ready_ns).min()
     }
 
-    /// Allocates an operation ID for a background write or a reaping attempt.
+    /// Allocates a new operation ID. It is used for background work, such as repairing a replica or
+    /// purging a tombstone.
     pub(super) fn next_op_id(&mut self) -> OpId {
         self.last_op += 1;
-        self.op_id(self.last_op)
+        self.op_id_from_number(self.last_op)
     }
 
     /// Returns the most recently allocated operation ID.
     pub(super) fn last_op_id(&self) -> OpId {
-        self.op_id(self.last_op)
+        self.op_id_from_number(self.last_op)
     }
 
-    /// Returns the highest ID up to which all operations have finished. `first_push` is the number
-    /// of the oldest pending background write.
-    pub(super) fn finished_up_to(&self, first_push: Option<u64>) -> OpId {
+    /// Returns the highest ID such that no operation up to it is still in progress. Background
+    /// writes are tracked elsewhere, so the caller passes the number of the oldest pending one.
+    pub(super) fn all_finished_up_to(&self, oldest_background_write: Option<u64>) -> OpId {
         let first_pending = self.pending.first_key_value().map(|(number, _)| *number);
         let first_lingering = self.lingering.first_key_value().map(|(number, _)| *number);
-        let first = first_pending.into_iter().chain(first_lingering).chain(first_push).min();
-        self.op_id(first.map_or(self.last_op, |first| first - 1))
+        let first =
+            first_pending.into_iter().chain(first_lingering).chain(oldest_background_write).min();
+        self.op_id_from_number(first.map_or(self.last_op, |first| first - 1))
     }
 
-    /// Removes and returns the writes that home replicas did not acknowledge.
-    pub(super) fn take_unacknowledged(&mut self) -> Vec<(NodeIndex, SharedStr, VersionedValue)> {
+    /// Removes and returns the writes that some replica of their key did not acknowledge, as
+    /// (replica, key, value).
+    pub(super) fn take_unacknowledged_writes(
+        &mut self,
+    ) -> Vec<(NodeIndex, SharedStr, VersionedValue)> {
         std::mem::take(&mut self.unacknowledged)
     }
 
@@ -127,8 +136,8 @@ impl Coordinator {
     /// overloaded.
     pub(super) fn start_operation(
         &mut self,
-        now: StepTime,
-        client: ClientRef,
+        now: NodeClockTimes,
+        client: ClientRequestId,
         header: &RequestFrameHeader,
         work: QuorumOpState,
         out: &mut StepOutput<'_>,
@@ -144,7 +153,7 @@ impl Coordinator {
         let timeout_ms = header.deadline_ms.unwrap_or(u64::MAX).min(self.config.op_timeout_ms);
         let deadline_ns = now.mono_ns.saturating_add(timeout_ms.saturating_mul(NS_PER_MS));
         let begun_ns = now.mono_ns;
-        let name = self.op_name(self.last_op);
+        let name = self.op_name_for_trace(self.last_op);
         let pending = Box::new(PendingQuorumOp {
             client,
             begun_ns,
@@ -164,26 +173,31 @@ impl Coordinator {
     /// Sends an operation's outstanding requests to the replicas and restarts its timer.
     fn send_requests(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         number: u64,
         pending: Box<PendingQuorumOp>,
         out: &mut StepOutput<'_>,
     ) {
-        for (home, message) in pending.work.outstanding_requests(self.op_id(number)) {
+        for (home, message) in pending.work.outstanding_requests(self.op_id_from_number(number)) {
             out.send(home, message);
         }
-        self.store_with_timer(now, number, pending);
+        self.insert_pending_with_timer(now, number, pending);
     }
 
     /// Stores an operation as pending, with a timer for its call timeout or its deadline, whichever
     /// is earlier.
-    fn store_with_timer(&mut self, now: StepTime, number: u64, mut pending: Box<PendingQuorumOp>) {
-        self.timers.remove(&(pending.wake_ns, number));
+    fn insert_pending_with_timer(
+        &mut self,
+        now: NodeClockTimes,
+        op_number: u64,
+        mut pending: Box<PendingQuorumOp>,
+    ) {
+        self.timers.remove(&(pending.wake_ns, op_number));
         let call_ends_ns =
             now.mono_ns.saturating_add(self.config.call_timeout_ms.saturating_mul(NS_PER_MS));
         pending.wake_ns = call_ends_ns.min(pending.deadline_ns);
-        self.timers.insert((pending.wake_ns, number));
-        self.pending.insert(number, pending);
+        self.timers.insert((pending.wake_ns, op_number));
+        self.pending.insert(op_number, pending);
     }
 
     /// Resends the unanswered requests to a reconnected `peer`, because the earlier ones may have
@@ -193,7 +207,7 @@ impl Coordinator {
             if self.parked.contains(number) {
                 continue;
             }
-            let calls = pending.work.outstanding_requests(self.op_id(*number));
+            let calls = pending.work.outstanding_requests(self.op_id_from_number(*number));
             for (_, message) in calls.into_iter().filter(|(home, _)| *home == peer) {
                 out.send(peer, message);
             }
@@ -203,14 +217,14 @@ impl Coordinator {
     /// Handles a replica's response to a read or version read.
     pub(super) fn on_read_reply(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         from: NodeIndex,
         op: OpId,
         response: ReadResponse,
         out: &mut StepOutput<'_>,
     ) {
-        for stored in response.cell.iter() {
-            self.versions.clock.observe(stored.version.counter);
+        for stored in response.siblings.iter() {
+            self.versions.clock.observe_timestamp(stored.version.counter);
         }
         let Some(mut pending) = self.remove_pending(op) else { return };
         let number = op.number;
@@ -224,22 +238,23 @@ impl Coordinator {
             }
             QuorumOpState::Get(get) => match get.on_reply(from, response, self.config.r) {
                 GetProgress::Wait => self.reinsert_pending(number, pending),
-                GetProgress::Decide => self.decide_get(now, number, pending, out),
+                GetProgress::Decide => self.finish_get_or_write_back(now, number, pending, out),
                 GetProgress::DigestMismatch => self.send_requests(now, number, pending, out),
             },
         }
     }
 
-    /// Assigns a version to a put and sends the value, or parks the put until the clock is ready.
+    /// Assigns a version to a put and sends its value to the replicas. If the hybrid logical clock
+    /// cannot issue a version yet, the put is queued for a retry.
     fn assign_version(
         &mut self,
-        now: StepTime,
-        number: u64,
+        now: NodeClockTimes,
+        op_number: u64,
         mut pending: Box<PendingQuorumOp>,
         out: &mut StepOutput<'_>,
     ) {
         let QuorumOpState::Put(put) = &mut pending.work else { return };
-        let seen = put.observed_versions();
+        let seen = put.versions_reported_by_replicas();
         match self.versions.next_version(now, &seen) {
             NextVersion::Version(version, vector) => {
                 let (op, key) = (pending.name.clone(), put.key.clone());
@@ -252,12 +267,12 @@ impl Coordinator {
                     begun_ns: Some(pending.begun_ns),
                 });
                 put.assign_version(version, vector);
-                self.parked.remove(&number);
-                self.send_requests(now, number, pending, out);
+                self.parked.remove(&op_number);
+                self.send_requests(now, op_number, pending, out);
             }
             NextVersion::NotYet => {
-                self.parked.insert(number);
-                self.store_with_timer(now, number, pending);
+                self.parked.insert(op_number);
+                self.insert_pending_with_timer(now, op_number, pending);
             }
             NextVersion::Exhausted => {
                 let message = format!(
@@ -265,9 +280,9 @@ impl Coordinator {
                      version vector has reached its limit",
                     seen.counter
                 );
-                self.finish(
+                self.finish_operation(
                     now,
-                    number,
+                    op_number,
                     pending,
                     ReplyBody::failed("version-exhausted", message),
                     out,
@@ -276,8 +291,13 @@ impl Coordinator {
         }
     }
 
-    /// Retries version assignment for the puts that are waiting for the hybrid clock.
-    pub(super) fn retry_parked_puts(&mut self, now: StepTime, out: &mut StepOutput<'_>) {
+    /// Tries again to assign versions to the puts for which the hybrid logical clock could not
+    /// issue one.
+    pub(super) fn retry_puts_waiting_for_clock(
+        &mut self,
+        now: NodeClockTimes,
+        out: &mut StepOutput<'_>,
+    ) {
         for number in std::mem::take(&mut self.parked) {
             if let Some(pending) = self.pending.remove(&number) {
                 self.assign_version(now, number, pending, out);
@@ -286,10 +306,10 @@ impl Coordinator {
     }
 
     /// Handles a get that has R replies: returns its result, or first writes it back to W replicas.
-    fn decide_get(
+    fn finish_get_or_write_back(
         &mut self,
-        now: StepTime,
-        number: u64,
+        now: NodeClockTimes,
+        op_number: u64,
         mut pending: Box<PendingQuorumOp>,
         out: &mut StepOutput<'_>,
     ) {
@@ -301,14 +321,14 @@ impl Coordinator {
             replies: get
                 .replies()
                 .iter()
-                .map(|reply| self.reply_for_trace(reply.from, &reply.response.cell))
+                .map(|reply| self.to_traced_reply(reply.from, &reply.response.siblings))
                 .collect(),
         });
         let Some(newest) = get.merged_result().newest().filter(|_| self.config.write_back) else {
-            return self.finish_get(now, number, pending, out);
+            return self.finish_get(now, op_number, pending, out);
         };
-        let holders = get.holders().len();
-        let needed = holders < self.config.holders_to_skip_write_back();
+        let holders = get.up_to_date_replicas().len();
+        let needed = holders < self.config.min_replicas_to_skip_write_back();
         out.trace(NodeTraceEvent::WriteBack {
             op,
             key: get.key.clone(),
@@ -317,21 +337,21 @@ impl Coordinator {
             holders,
         });
         if !needed {
-            return self.finish_get(now, number, pending, out);
+            return self.finish_get(now, op_number, pending, out);
         }
         get.start_write_back();
         // Replicas that replied with the version hold it durably and count towards W. If they alone
         // reach W, the configuration is unsound anyway (W + majority <= N or R + W <= N), but the
         // other replicas still get the write-back.
         let is_done = holders >= self.config.w || self.config.planted.has(Bug::Q04);
-        self.send_requests(now, number, pending, out);
-        if is_done && let Some(pending) = self.pending.remove(&number) {
-            self.finish_get(now, number, pending, out);
+        self.send_requests(now, op_number, pending, out);
+        if is_done && let Some(pending) = self.pending.remove(&op_number) {
+            self.finish_get(now, op_number, pending, out);
         }
     }
 
-    fn reply_for_trace(&self, from: NodeIndex, cell: &SiblingSet) -> TracedReply {
-        let mut versions = cell.versions();
+    fn to_traced_reply(&self, from: NodeIndex, siblings: &SiblingSet) -> TracedReply {
+        let mut versions = siblings.versions();
         TracedReply {
             node: self.config.members.name(from).clone(),
             version: versions.pop(),
@@ -339,17 +359,19 @@ impl Coordinator {
         }
     }
 
-    /// Handles a replica's acknowledgement that it durably holds the write or a superseding one.
-    /// Returns false if `op` is not a pending or lingering client operation.
+    /// Handles a replica's acknowledgement that it has durably stored a write or a newer one.
+    /// Returns false if `op` is neither a pending client operation nor a completed put that still
+    /// awaits acknowledgements.
     pub(super) fn on_write_reply(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         from: NodeIndex,
         op: OpId,
         out: &mut StepOutput<'_>,
     ) -> bool {
         let Some(mut pending) = self.remove_pending(op) else {
-            return op.incarnation == self.incarnation && self.on_late_ack(from, op.number);
+            return op.incarnation == self.incarnation
+                && self.on_ack_after_put_completed(from, op.number);
         };
         let mut w = self.config.w;
         if self.config.planted.has(Bug::Q01)
@@ -359,15 +381,19 @@ impl Coordinator {
         }
         match &mut pending.work {
             QuorumOpState::Put(put) => {
-                match put.on_ack(from, w).then(|| put.version().cloned()).flatten() {
-                    Some(version) => {
-                        self.finish(now, op.number, pending, ReplyBody::Stored { version }, out)
-                    }
+                match put.on_write_ack(from, w).then(|| put.version().cloned()).flatten() {
+                    Some(version) => self.finish_operation(
+                        now,
+                        op.number,
+                        pending,
+                        ReplyBody::Stored { version },
+                        out,
+                    ),
                     None => self.reinsert_pending(op.number, pending),
                 }
             }
             QuorumOpState::Get(get) => {
-                if get.on_ack(from, w) {
+                if get.on_write_back_ack(from, w) {
                     self.finish_get(now, op.number, pending, out);
                 } else {
                     self.reinsert_pending(op.number, pending);
@@ -377,24 +403,24 @@ impl Coordinator {
         true
     }
 
-    /// Fails operations that are past their deadline, resends timed-out requests, and turns expired
-    /// lingering puts into hints.
-    pub(super) fn handle_timers(&mut self, now: StepTime, out: &mut StepOutput<'_>) {
+    /// Handles all expired timers: fails operations that are past their deadline, resends timed-out
+    /// requests, and queues hints for the replicas that never acknowledged a completed put.
+    pub(super) fn handle_timers(&mut self, now: NodeClockTimes, out: &mut StepOutput<'_>) {
         while let Some((at_ns, number)) =
             self.timers.first().copied().filter(|(at_ns, _)| *at_ns <= now.mono_ns)
         {
             self.timers.remove(&(at_ns, number));
-            if let Some(lingering) = self.remove_lingering(number) {
+            if let Some(lingering) = self.stop_waiting_for_put_acks(number) {
                 self.queue_hints(&lingering.key, &lingering.cell, &lingering.missing);
                 continue;
             }
             let mut pending = self
                 .pending
                 .remove(&number)
-                .expect("the agenda names open operations and trails only");
+                .expect("a timer belongs to a pending operation or to a put that awaits late acks");
             if now.mono_ns >= pending.deadline_ns {
                 let outcome = self.timeout_result(&pending);
-                self.finish(now, number, pending, outcome, out);
+                self.finish_operation(now, number, pending, outcome, out);
                 continue;
             }
             if let QuorumOpState::Get(get) = &mut pending.work {
@@ -403,28 +429,28 @@ impl Coordinator {
             if self.config.planted.has(Bug::Q08)
                 && let Some(outcome) = self.count_hints_as_acks(&mut pending)
             {
-                self.finish(now, number, pending, outcome, out);
+                self.finish_operation(now, number, pending, outcome, out);
                 continue;
             }
             if self.parked.contains(&number) {
-                self.store_with_timer(now, number, pending);
+                self.insert_pending_with_timer(now, number, pending);
             } else {
                 self.send_requests(now, number, pending, out);
             }
         }
         if !self.parked.is_empty() {
-            self.retry_parked_puts(now, out);
+            self.retry_puts_waiting_for_clock(now, out);
         }
     }
 
-    /// Planted bug Q08: stores hints for unresponsive home replicas and counts each hint as an
-    /// acknowledgement.
+    /// Deliberate bug Q08, for testing the checker: stores a hint for each replica that has not
+    /// responded, and counts the hint as if the replica had acknowledged the write.
     fn count_hints_as_acks(&mut self, pending: &mut PendingQuorumOp) -> Option<ReplyBody> {
         let QuorumOpState::Put(put) = &mut pending.work else { return None };
-        let (cell, missing) = put.unacknowledged()?;
+        let (cell, missing) = put.unacknowledged_write()?;
         self.queue_hints(&put.key, cell, &missing);
         let mut hinted = missing.into_iter().filter(|home| *home != self.config.me);
-        let is_done = hinted.any(|home| put.on_ack(home, self.config.w));
+        let is_done = hinted.any(|home| put.on_write_ack(home, self.config.w));
         put.version().filter(|_| is_done).cloned().map(|version| ReplyBody::Stored { version })
     }
 
@@ -441,11 +467,11 @@ impl Coordinator {
         self.pending.insert(number, pending);
     }
 
-    fn op_id(&self, number: u64) -> OpId {
+    fn op_id_from_number(&self, number: u64) -> OpId {
         OpId { incarnation: self.incarnation, number }
     }
 
-    fn op_name(&self, number: u64) -> SharedStr {
+    fn op_name_for_trace(&self, number: u64) -> SharedStr {
         format!("{}/{}/{number}", self.config.members.name(self.config.me), self.incarnation).into()
     }
 }

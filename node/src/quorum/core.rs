@@ -5,23 +5,25 @@ mod maintenance;
 
 use std::collections::VecDeque;
 
-use super::anti_entropy::AntiEntropy;
+use super::anti_entropy::AntiEntropyScheduler;
 use super::cell::{SiblingSet, VersionedValue};
 use super::config::QuorumConfig;
 use super::coordinator::Coordinator;
 use super::get::CoordinatedGet;
 use super::hints::HintStore;
 use super::log::{DurableRecord, PendingLog};
-use super::message::{OpId, QuorumMessage, ReadDetail, ReadResponse, sibling_set_from_wire};
+use super::message::{OpId, QuorumMessage, ReadReplyContent, ReadResponse, sibling_set_from_wire};
 use super::outgoing::StepOutput;
-use super::pushes::{BackgroundWrites, PushCause};
+use super::pushes::{BackgroundWriteCause, BackgroundWriteTracker};
 use super::put::CoordinatedPut;
 use super::reaper::TombstoneReaper;
 use super::record::{self, QuorumRecord};
-use super::replica::{AckWaiter, LocalReplica, ReplicaWriteResult};
+use super::replica::{AckRecipient, LocalReplica, ReplicaWriteResult};
 use super::work::QuorumOpState;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, CoreEffect, CoreEvent, CoreHealth, StepTime, StoreCore};
+use crate::core::{
+    ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore, StoreStatusCounters,
+};
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use crate::ring::HashRing;
@@ -38,13 +40,13 @@ pub struct QuorumCore {
     replica: LocalReplica,
     log: PendingLog,
     hints: HintStore,
-    pushes: BackgroundWrites,
-    anti_entropy: AntiEntropy,
+    pushes: BackgroundWriteTracker,
+    anti_entropy: AntiEntropyScheduler,
     reaper: TombstoneReaper,
     /// Monotonic time, in ns, at which hints are next resent to all peers.
     hints_due_ns: u64,
     /// The time of the last step.
-    now: StepTime,
+    now: NodeClockTimes,
     /// Messages that this node sent to itself; empty between steps.
     to_self: VecDeque<QuorumMessage>,
 }
@@ -57,22 +59,22 @@ impl StoreCore for QuorumCore {
             QuorumRecord::Put { stored, .. }
                 if stored.value.is_none() && self.config.planted.has(Bug::Q19) => {}
             QuorumRecord::Put { key, stored } => {
-                self.coordinator.versions.clock.observe(stored.version.counter);
+                self.coordinator.versions.clock.observe_timestamp(stored.version.counter);
                 self.replica.on_put_durable(0, &key, stored);
             }
             QuorumRecord::Hint { to, key, stored } => {
                 let to = self.member_index(&to)?;
-                self.hints.load(to, key, stored);
+                self.hints.restore_from_log(to, key, stored);
             }
             QuorumRecord::HintEnd { to, key } => {
                 let to = self.member_index(&to)?;
-                self.hints.load_removal(to, key);
+                self.hints.replay_removal_from_log(to, key);
             }
             QuorumRecord::Reap { key, version, fences } => {
-                self.replica.load_reap(key, version, &fences, &self.config.members);
+                self.replica.replay_purge_record(key, version, &fences, &self.config.members);
             }
             QuorumRecord::Clock { ceiling } => {
-                self.coordinator.versions.clock.load_ceiling(ceiling)
+                self.coordinator.versions.clock.restore_timestamp_bound(ceiling)
             }
         }
         Ok(())
@@ -80,7 +82,7 @@ impl StoreCore for QuorumCore {
 
     fn step(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         event: CoreEvent<QuorumMessage>,
         effects: &mut Vec<CoreEffect<QuorumMessage>>,
     ) {
@@ -97,7 +99,7 @@ impl StoreCore for QuorumCore {
                 self.on_request(now, client, &header, body, &mut out)
             }
             CoreEvent::Message { from, message } => self.on_message(now, from, message, &mut out),
-            CoreEvent::Durable { appended } => self.on_durable(now, appended, &mut out),
+            CoreEvent::Durable { appended } => self.on_log_durable(now, appended, &mut out),
             CoreEvent::LinkUp { peer } => {
                 self.coordinator.resend_to_peer(peer, &mut out);
                 self.send_hints(now, peer, &mut out);
@@ -108,8 +110,8 @@ impl StoreCore for QuorumCore {
         while let Some(message) = out.to_self.pop_front() {
             self.on_message(now, self.config.me, message, &mut out);
         }
-        if let Some(ceiling) = self.coordinator.versions.clock.take_unlogged_ceiling() {
-            self.log.append(QuorumRecord::Clock { ceiling }, &mut out);
+        if let Some(ceiling) = self.coordinator.versions.clock.take_unlogged_timestamp_bound() {
+            self.log.append_record(QuorumRecord::Clock { ceiling }, &mut out);
         }
         self.to_self = to_self;
     }
@@ -128,8 +130,8 @@ impl StoreCore for QuorumCore {
         .min()
     }
 
-    fn health(&self) -> CoreHealth {
-        CoreHealth {
+    fn health(&self) -> StoreStatusCounters {
+        StoreStatusCounters {
             keys: self.replica.key_count() as u64,
             open_operations: self.coordinator.n_pending() as u64,
         }
@@ -149,8 +151,9 @@ impl QuorumCore {
         QuorumCore::with_ring(config, ring, incarnation)
     }
 
-    /// Like [`QuorumCore::new`], but reuses a ring built for the same members, virtual nodes and
-    /// domains. Building the ring dominates the cost of creating a core.
+    /// Creates a core with an existing hash ring, which must have been built for the same members,
+    /// virtual nodes and failure domains. This is much faster than [`QuorumCore::new`], which
+    /// builds the ring.
     pub fn with_ring(config: QuorumConfig, ring: HashRing, incarnation: u64) -> QuorumCore {
         let ns = |ms: u64| ms.saturating_mul(NS_PER_MS);
         let peers = config.members.indices().filter(|peer| *peer != config.me).collect();
@@ -160,21 +163,21 @@ impl QuorumCore {
             replica: LocalReplica::default(),
             log: PendingLog::default(),
             hints: HintStore::default(),
-            pushes: BackgroundWrites::default(),
-            anti_entropy: AntiEntropy::new(ns(config.upkeep.anti_entropy_ms), peers),
+            pushes: BackgroundWriteTracker::default(),
+            anti_entropy: AntiEntropyScheduler::new(ns(config.upkeep.anti_entropy_ms), peers),
             reaper: TombstoneReaper::new(
                 ns(config.upkeep.reap_after_ms),
                 ns(config.call_timeout_ms),
             ),
             hints_due_ns: 0,
-            now: StepTime { mono_ns: 0, wall_ns: 0 },
+            now: NodeClockTimes { mono_ns: 0, wall_ns: 0 },
             to_self: VecDeque::new(),
             config,
         }
     }
 
     /// Returns the newest durable value of `key` on this node, as a read would see it.
-    pub fn durable(&self, key: &str) -> Option<&VersionedValue> {
+    pub fn durable_value(&self, key: &str) -> Option<&VersionedValue> {
         self.replica.read(key).and_then(SiblingSet::newest)
     }
 
@@ -190,10 +193,11 @@ impl QuorumCore {
         })
     }
 
-    /// Starts the timers, and traces the configuration and the recovered log contents. The previous
-    /// incarnation may have crashed between an fsync and its trace event, and new acknowledgements
-    /// can depend on that fsync.
-    fn start(&mut self, now: StepTime, mono_offset_ns: i64, out: &mut StepOutput<'_>) {
+    /// Starts the timers, and writes the configuration and the recovered log contents to the trace.
+    ///
+    /// The log is traced again because the node may have crashed after an fsync but before tracing
+    /// it. The checker would then see acknowledgements for writes that never appear to be durable.
+    fn start(&mut self, now: NodeClockTimes, mono_offset_ns: i64, out: &mut StepOutput<'_>) {
         let config = &self.config;
         out.trace(NodeTraceEvent::Start {
             n: config.n,
@@ -212,7 +216,7 @@ impl QuorumCore {
         });
         self.coordinator.versions.clock.start(now.mono_ns);
         self.anti_entropy.start(now.mono_ns);
-        for (key, version) in self.replica.take_reaped() {
+        for (key, version) in self.replica.take_replayed_purges() {
             let replayed = true;
             out.trace(NodeTraceEvent::Reap { key, version, replayed });
         }
@@ -221,15 +225,15 @@ impl QuorumCore {
             for stored in cell.iter() {
                 out.trace(put_trace_event(key, stored, true));
             }
-            tombstones.extend(cell.tombstone().map(|_| key.clone()));
+            tombstones.extend(cell.tombstone_if_only_sibling().map(|_| key.clone()));
         }
-        tombstones.iter().for_each(|key| self.watch_tombstone(now, key));
+        tombstones.iter().for_each(|key| self.schedule_tombstone_purge(now, key));
     }
 
     fn on_request(
         &mut self,
-        now: StepTime,
-        client: ClientRef,
+        now: NodeClockTimes,
+        client: ClientRequestId,
         header: &RequestFrameHeader,
         body: RequestBody,
         out: &mut StepOutput<'_>,
@@ -272,8 +276,8 @@ impl QuorumCore {
 
     fn begin_put(
         &mut self,
-        now: StepTime,
-        client: ClientRef,
+        now: NodeClockTimes,
+        client: ClientRequestId,
         header: &RequestFrameHeader,
         key: SharedStr,
         value: Option<SharedStr>,
@@ -290,7 +294,7 @@ impl QuorumCore {
 
     fn on_message(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         from: NodeIndex,
         message: QuorumMessage,
         out: &mut StepOutput<'_>,
@@ -298,15 +302,15 @@ impl QuorumCore {
         match message {
             QuorumMessage::Read { op, key, value_wanted, digest } => {
                 let part = match (value_wanted, digest) {
-                    (true, _) => ReadDetail::Values,
-                    (false, true) => ReadDetail::Digest,
-                    (false, false) => ReadDetail::Versions,
+                    (true, _) => ReadReplyContent::Values,
+                    (false, true) => ReadReplyContent::Digest,
+                    (false, false) => ReadReplyContent::Versions,
                 };
-                let reply = QuorumMessage::read_reply(
+                let reply = QuorumMessage::new_read_reply(
                     op,
                     self.replica.read(&key),
                     part,
-                    self.replica.floor(),
+                    self.replica.max_purged_counter(),
                 );
                 out.send(from, reply);
             }
@@ -324,17 +328,21 @@ impl QuorumCore {
                 let cell = version
                     .map(|version| sibling_set_from_wire(version, value, vector, siblings))
                     .unwrap_or_default();
-                let response = ReadResponse { cell, has_values, checksum, floor };
+                let response = ReadResponse { siblings: cell, has_values, checksum, floor };
                 self.coordinator.on_read_reply(now, from, op, response, out);
             }
             QuorumMessage::Write { op, key, version, value, vector, siblings } => {
                 let cell = sibling_set_from_wire(version, value, vector, siblings);
-                self.on_write(from, op, key, &cell, out);
+                self.on_replica_write(from, op, key, &cell, out);
             }
             QuorumMessage::WriteReply { op } => self.on_write_reply(now, from, op, out),
-            QuorumMessage::Compare { after, until, held } => {
-                self.on_compare(now, from, (after.as_ref(), until.as_ref()), &held, out)
-            }
+            QuorumMessage::Compare { after, until, held } => self.on_anti_entropy_compare(
+                now,
+                from,
+                (after.as_ref(), until.as_ref()),
+                &held,
+                out,
+            ),
             QuorumMessage::Want { keys } => {
                 keys.iter().for_each(|key| self.send_repair(now, from, key, out))
             }
@@ -342,14 +350,14 @@ impl QuorumCore {
                 let reply = QuorumMessage::FenceReply {
                     op,
                     last: self.coordinator.last_op_id(),
-                    closed: self.coordinator.finished_up_to(self.pushes.oldest_in_flight()),
+                    closed: self.coordinator.all_finished_up_to(self.pushes.oldest_in_flight()),
                     hinted: self.hints.contains_key(&key, &self.config.members),
                 };
                 out.send(from, reply);
             }
             QuorumMessage::FenceReply { op, last, closed, hinted } => {
                 if op.incarnation == self.coordinator.last_op_id().incarnation {
-                    self.reaper.on_fence_reply(
+                    self.reaper.record_member_progress(
                         from,
                         op,
                         (last, closed, hinted),
@@ -359,23 +367,23 @@ impl QuorumCore {
                 }
             }
             QuorumMessage::Reap { key, version, fences } => {
-                self.replica.reap(&key, &version, fences, &mut self.log, out)
+                self.replica.log_tombstone_purge(&key, &version, fences, &mut self.log, out)
             }
         }
     }
 
-    fn on_write(
+    fn on_replica_write(
         &mut self,
         from: NodeIndex,
         op: OpId,
         key: SharedStr,
-        cell: &SiblingSet,
+        siblings: &SiblingSet,
         out: &mut StepOutput<'_>,
     ) {
-        for stored in cell.iter() {
-            self.coordinator.versions.clock.observe(stored.version.counter);
+        for stored in siblings.iter() {
+            self.coordinator.versions.clock.observe_timestamp(stored.version.counter);
         }
-        match self.replica.write(key, cell, AckWaiter { to: from, op }, &mut self.log, out) {
+        match self.replica.write(key, siblings, AckRecipient { to: from, op }, &mut self.log, out) {
             ReplicaWriteResult::Pending if self.config.planted.has(Bug::Q15) => {
                 out.send(from, QuorumMessage::WriteReply { op })
             }
@@ -386,7 +394,7 @@ impl QuorumCore {
 
     fn on_write_reply(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         from: NodeIndex,
         op: OpId,
         out: &mut StepOutput<'_>,
@@ -400,12 +408,12 @@ impl QuorumCore {
             return self.reaper.on_tombstone_ack(from, op, &self.config.members, out);
         };
         match push.cause {
-            PushCause::Hint => {
+            BackgroundWriteCause::Hint => {
                 let disk = (&self.config.members, &mut self.log);
                 self.hints.on_delivered(from, &push.key, &push.cell, disk, out);
                 self.send_hints(now, from, out);
             }
-            PushCause::Repair => {
+            BackgroundWriteCause::Repair => {
                 if let Some(newest) = push.cell.newest() {
                     out.trace(NodeTraceEvent::Repair {
                         to: self.config.members.name(from).clone(),
@@ -417,13 +425,20 @@ impl QuorumCore {
         }
     }
 
-    fn on_durable(&mut self, now: StepTime, appended: u64, out: &mut StepOutput<'_>) {
-        while let Some(DurableRecord { number, entry, waiters }) = self.log.pop_durable(appended) {
+    fn on_log_durable(
+        &mut self,
+        now: NodeClockTimes,
+        n_durable_records: u64,
+        out: &mut StepOutput<'_>,
+    ) {
+        while let Some(DurableRecord { number, entry, waiters }) =
+            self.log.pop_durable(n_durable_records)
+        {
             match entry {
                 QuorumRecord::Put { key, stored } => {
                     out.trace(put_trace_event(&key, &stored, false));
                     self.replica.on_put_durable(number, &key, stored);
-                    self.watch_tombstone(now, &key);
+                    self.schedule_tombstone_purge(now, &key);
                 }
                 QuorumRecord::Hint { to, key, stored } => {
                     out.trace(NodeTraceEvent::HintStore { to, key, version: stored.version })
@@ -434,7 +449,7 @@ impl QuorumCore {
                     }
                 }
                 QuorumRecord::Reap { key, version, fences } => {
-                    if self.replica.on_reap_durable(
+                    if self.replica.on_purge_durable(
                         number,
                         &key,
                         &version,
@@ -446,8 +461,8 @@ impl QuorumCore {
                     }
                 }
                 QuorumRecord::Clock { ceiling } => {
-                    self.coordinator.versions.clock.on_ceiling_durable(ceiling);
-                    self.coordinator.retry_parked_puts(now, out);
+                    self.coordinator.versions.clock.on_timestamp_bound_durable(ceiling);
+                    self.coordinator.retry_puts_waiting_for_clock(now, out);
                 }
             }
             for waiter in waiters {

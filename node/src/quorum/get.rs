@@ -24,7 +24,7 @@ pub(super) struct ReplicaReply {
 pub(super) enum GetProgress {
     /// More replies are needed.
     Wait,
-    /// Enough replies have arrived to determine the result.
+    /// Enough replicas have replied, so the coordinator can compute the value to return.
     Decide,
     /// A digest does not match the value, so all replicas must be asked for values.
     DigestMismatch,
@@ -50,14 +50,14 @@ pub(super) struct CoordinatedGet {
 impl CoordinatedGet {
     pub(super) fn new(
         key: SharedStr,
-        homes: Vec<NodeIndex>,
-        value_replica: Option<NodeIndex>,
+        home_replicas: Vec<NodeIndex>,
+        full_read_replica: Option<NodeIndex>,
         planted: PlantedBug,
     ) -> CoordinatedGet {
         CoordinatedGet {
             key,
-            homes,
-            value_replica,
+            homes: home_replicas,
+            value_replica: full_read_replica,
             replies: Vec::new(),
             is_decided: false,
             merged: SiblingSet::default(),
@@ -72,7 +72,7 @@ impl CoordinatedGet {
         &mut self,
         from: NodeIndex,
         response: ReadResponse,
-        r: usize,
+        read_quorum: usize,
     ) -> GetProgress {
         let is_new =
             !self.replies.iter().any(|reply| reply.from == from) && self.homes.contains(&from);
@@ -80,13 +80,13 @@ impl CoordinatedGet {
         // request will be resent.
         let is_answer = response.has_values
             || self.value_replica.is_some_and(|full| {
-                full != from && (response.checksum.is_some() || response.cell.is_empty())
+                full != from && (response.checksum.is_some() || response.siblings.is_empty())
             });
         if self.is_decided || !is_new || !is_answer {
             return GetProgress::Wait;
         }
         self.replies.push(ReplicaReply { from, response });
-        if self.replies.len() < r {
+        if self.replies.len() < read_quorum {
             return GetProgress::Wait;
         }
         if self.value_replica.is_none() {
@@ -100,7 +100,7 @@ impl CoordinatedGet {
         else {
             return GetProgress::Wait;
         };
-        let cell = &full.response.cell;
+        let cell = &full.response.siblings;
         if self.planted.has(Bug::Q18)
             || self.replies.iter().all(|reply| matches_digest(cell, &reply.response))
         {
@@ -115,11 +115,11 @@ impl CoordinatedGet {
         self.is_decided = true;
         let counted = if self.planted.has(Bug::Q11) { 1 } else { self.replies.len() };
         for reply in self.replies.iter().filter(|reply| reply.response.has_values).take(counted) {
-            self.merged.merge_all(&reply.response.cell);
+            self.merged.merge_all(&reply.response.siblings);
         }
         let versions = self.merged.versions();
         let holds = |reply: &&ReplicaReply| {
-            !versions.is_empty() && reply.response.cell.versions() == versions
+            !versions.is_empty() && reply.response.siblings.versions() == versions
         };
         self.holders = self.replies.iter().filter(holds).map(|reply| reply.from).collect();
     }
@@ -139,14 +139,14 @@ impl CoordinatedGet {
     }
 
     /// Records an acknowledgement of the write-back. Returns true once W replicas hold the result.
-    pub(super) fn on_ack(&mut self, from: NodeIndex, w: usize) -> bool {
+    pub(super) fn on_write_back_ack(&mut self, from: NodeIndex, write_quorum: usize) -> bool {
         if !self.is_writing_back {
             return false;
         }
         if !self.holders.contains(&from) && self.homes.contains(&from) {
             self.holders.push(from);
         }
-        self.holders.len() >= w
+        self.holders.len() >= write_quorum
     }
 
     /// Returns the merged siblings of the replies.
@@ -165,14 +165,14 @@ impl CoordinatedGet {
     }
 
     /// Returns the replicas known to hold the result durably.
-    pub(super) fn holders(&self) -> &[NodeIndex] {
+    pub(super) fn up_to_date_replicas(&self) -> &[NodeIndex] {
         &self.holders
     }
 
     /// Returns the requests for the replicas that have not responded in the current phase.
-    pub(super) fn outstanding_requests(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
+    pub(super) fn unanswered_requests(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         if self.is_writing_back {
-            let Some(message) = QuorumMessage::write(op, self.key.clone(), &self.merged) else {
+            let Some(message) = QuorumMessage::new_write(op, self.key.clone(), &self.merged) else {
                 return Vec::new();
             };
             let unanswered = self.homes.iter().filter(|home| !self.holders.contains(home));
@@ -195,11 +195,13 @@ impl CoordinatedGet {
     }
 }
 
-/// Returns whether `cell` is consistent with a digest reply: it covers the reply's versions and, if
-/// the versions are identical, so is the checksum.
-fn matches_digest(cell: &SiblingSet, response: &ReadResponse) -> bool {
-    let is_same = cell.versions() == response.cell.versions();
-    let is_equal =
-        response.has_values || cell.is_empty() || response.checksum == Some(cell.checksum());
-    cell.covers_all(&response.cell) && (!is_same || is_equal)
+/// Returns whether a digest reply is consistent with `siblings`, the values from the full read. The
+/// reply must have no version that `siblings` neither holds nor supersedes. If both have the same
+/// versions, their checksums must match.
+fn matches_digest(siblings: &SiblingSet, response: &ReadResponse) -> bool {
+    let is_same = siblings.versions() == response.siblings.versions();
+    let is_equal = response.has_values
+        || siblings.is_empty()
+        || response.checksum == Some(siblings.checksum());
+    siblings.contains_or_supersedes_all(&response.siblings) && (!is_same || is_equal)
 }

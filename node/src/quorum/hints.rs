@@ -34,71 +34,81 @@ pub(super) struct HintStore {
 #[derive(Debug, Default)]
 struct Hint {
     cell: SiblingSet,
-    /// Number of the log record that removes the hint. The hint still counts as stored until that
-    /// record is durable, because a crash would restore it.
+    /// Sequence number of the log record that deletes this hint, once one is written. The hint is
+    /// kept until that record is durable, because a crash would bring it back.
     removal_record: Option<u64>,
 }
 
 impl HintStore {
     /// Restores a hint during log replay.
-    pub(super) fn load(&mut self, to: NodeIndex, key: SharedStr, stored: VersionedValue) {
-        self.merge(to, key, stored);
+    pub(super) fn restore_from_log(
+        &mut self,
+        to: NodeIndex,
+        key: SharedStr,
+        stored: VersionedValue,
+    ) {
+        self.merge_value_into_hint(to, key, stored);
     }
 
     /// Applies a hint's removal during log replay.
-    pub(super) fn load_removal(&mut self, to: NodeIndex, key: SharedStr) {
+    pub(super) fn replay_removal_from_log(&mut self, to: NodeIndex, key: SharedStr) {
         self.remove(to, key);
     }
 
-    /// Stores and logs a hint for replica `to`. Returns false if the store is full or already
-    /// covers the value.
-    pub(super) fn store(
+    /// Stores and logs a hint that `value` must be delivered to replica `target`. Returns false if
+    /// there is no room, or if an existing hint already holds or supersedes the value.
+    pub(super) fn add_hint(
         &mut self,
-        to: NodeIndex,
+        target: NodeIndex,
         key: &SharedStr,
-        stored: &VersionedValue,
+        value: &VersionedValue,
         (members, log): (&MemberTable, &mut PendingLog),
         out: &mut StepOutput<'_>,
     ) -> bool {
         let is_full = self.by_target.len() >= HINTS_MAX
-            || self.bytes + key.len() + stored.byte_count() > BYTES_MAX;
-        if is_full || !self.merge(to, key.clone(), stored.clone()) {
+            || self.bytes + key.len() + value.byte_count() > BYTES_MAX;
+        if is_full || !self.merge_value_into_hint(target, key.clone(), value.clone()) {
             return false;
         }
         let entry = QuorumRecord::Hint {
-            to: members.name(to).clone(),
+            to: members.name(target).clone(),
             key: key.clone(),
-            stored: stored.clone(),
+            stored: value.clone(),
         };
-        log.append(entry, out);
+        log.append_record(entry, out);
         true
     }
 
-    /// Handles `to`'s acknowledgement of `cell`: logs the hint's removal, unless it has newer
-    /// values by now.
+    /// Handles node `to` acknowledging the hinted values `delivered`. Logs the removal of the hint,
+    /// unless the hint has gained newer values in the meantime.
     pub(super) fn on_delivered(
         &mut self,
         to: NodeIndex,
         key: &SharedStr,
-        cell: &SiblingSet,
+        delivered: &SiblingSet,
         (members, log): (&MemberTable, &mut PendingLog),
         out: &mut StepOutput<'_>,
     ) {
         let Some(hint) = self.by_target.get_mut(&(to, key.clone())) else {
             return;
         };
-        if hint.removal_record.is_none() && cell.covers_all(&hint.cell) {
+        if hint.removal_record.is_none() && delivered.contains_or_supersedes_all(&hint.cell) {
             let to = members.name(to).clone();
             hint.removal_record =
-                Some(log.append(QuorumRecord::HintEnd { to, key: key.clone() }, out));
+                Some(log.append_record(QuorumRecord::HintEnd { to, key: key.clone() }, out));
         }
     }
 
-    /// Drops a hint once its removal record `number` is durable.
-    pub(super) fn on_removal_durable(&mut self, number: u64, to: NodeIndex, key: &SharedStr) {
-        let is_over = |hint: &Hint| hint.removal_record == Some(number);
-        if self.by_target.get(&(to, key.clone())).is_some_and(is_over) {
-            self.remove(to, key.clone());
+    /// Drops a hint once the log record that deletes it is durable.
+    pub(super) fn on_removal_durable(
+        &mut self,
+        record_number: u64,
+        target: NodeIndex,
+        key: &SharedStr,
+    ) {
+        let is_over = |hint: &Hint| hint.removal_record == Some(record_number);
+        if self.by_target.get(&(target, key.clone())).is_some_and(is_over) {
+            self.remove(target, key.clone());
         }
     }
 
@@ -121,11 +131,16 @@ impl HintStore {
         self.by_target.is_empty()
     }
 
-    fn merge(&mut self, to: NodeIndex, key: SharedStr, stored: VersionedValue) -> bool {
+    fn merge_value_into_hint(
+        &mut self,
+        target: NodeIndex,
+        key: SharedStr,
+        value: VersionedValue,
+    ) -> bool {
         let key_bytes = key.len();
-        let hint = self.by_target.entry((to, key)).or_default();
+        let hint = self.by_target.entry((target, key)).or_default();
         let before = if hint.cell.is_empty() { 0 } else { key_bytes + hint.cell.byte_count() };
-        if !hint.cell.merge(stored) {
+        if !hint.cell.merge(value) {
             return false;
         }
         hint.removal_record = None;
@@ -168,7 +183,7 @@ mod tests {
 
         fn store(&mut self, counter: u64) -> bool {
             self.run(|hints, disk, out| {
-                hints.store(NodeIndex(1), &"k".into(), &ordered_value(counter), disk, out)
+                hints.add_hint(NodeIndex(1), &"k".into(), &ordered_value(counter), disk, out)
             })
         }
 
@@ -227,7 +242,7 @@ mod tests {
         let mut fixture = HintFixture::default();
         for number in 0..HINTS_MAX {
             let key: SharedStr = format!("k{number}").into();
-            assert!(fixture.run(|hints, disk, out| hints.store(
+            assert!(fixture.run(|hints, disk, out| hints.add_hint(
                 NodeIndex(2),
                 &key,
                 &ordered_value(1),

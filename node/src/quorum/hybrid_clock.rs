@@ -14,8 +14,9 @@
 
 use crate::bugs::{Bug, PlantedBug};
 
-/// How far a new ceiling lies ahead of the current timestamp. 200 ms means one log record per 100
-/// ms under load, and a wait after a restart that is no longer than the restart itself.
+/// How far ahead of the current timestamp the clock reserves timestamps in its log. A busy node
+/// logs a new reservation every half lease (100 ms). A restarted node waits for at most one lease,
+/// which is no longer than the restart itself takes.
 const LEASE_NS: u64 = 200_000_000;
 
 /// The hybrid logical clock of one incarnation of a node.
@@ -25,12 +26,13 @@ pub(super) struct HybridClock {
     last: u64,
     /// The durable upper bound on the timestamps that can be issued.
     ceiling: u64,
-    /// The highest ceiling requested so far, durable or not.
+    /// The highest upper bound on timestamps that the clock has asked to have logged. It may not be
+    /// durable yet.
     requested_ceiling: u64,
-    /// A new ceiling that the core has yet to append to the log.
+    /// A new upper bound on timestamps that has yet to be appended to the log.
     unlogged_ceiling: Option<u64>,
-    /// The ceiling of earlier incarnations. No timestamp is issued until the wall clock reaches it
-    /// or the monotonic clock reaches `startup_wait_end_ns`.
+    /// Upper bound on the timestamps that the node issued before its restart. After a restart, the
+    /// clock waits for the wall clock to pass it, but only until `startup_wait_end_ns`.
     previous_ceiling: u64,
     startup_wait_end_ns: u64,
     planted: PlantedBug,
@@ -42,32 +44,40 @@ impl HybridClock {
     }
 
     /// Advances the clock to a received timestamp, so that all later timestamps exceed it.
-    pub(super) fn observe(&mut self, stamp: u64) {
+    pub(super) fn observe_timestamp(&mut self, timestamp: u64) {
         if !self.planted.has(Bug::Q17) {
-            self.last = self.last.max(stamp);
+            self.last = self.last.max(timestamp);
         }
     }
 
-    /// Restores an earlier incarnation's ceiling during log replay.
-    pub(super) fn load_ceiling(&mut self, ceiling: u64) {
-        self.previous_ceiling = self.previous_ceiling.max(ceiling);
+    /// During log replay, restores the upper bound on the timestamps that were issued before the
+    /// restart.
+    pub(super) fn restore_timestamp_bound(&mut self, bound: u64) {
+        self.previous_ceiling = self.previous_ceiling.max(bound);
         self.ceiling = self.previous_ceiling;
         self.requested_ceiling = self.previous_ceiling;
     }
 
-    /// Starts the wait after a restart, which lasts at most one lease.
+    /// Starts the period after a restart in which no timestamps are issued. It lasts at most
+    /// `LEASE_NS`.
     pub(super) fn start(&mut self, mono_ns: u64) {
         self.startup_wait_end_ns = mono_ns.saturating_add(LEASE_NS);
     }
 
-    /// Returns the next timestamp, which exceeds `seen`. Returns `None` while the clock waits after
-    /// a restart or for a higher ceiling to become durable.
-    pub(super) fn next_timestamp(&mut self, wall_ns: u64, mono_ns: u64, seen: u64) -> Option<u64> {
+    /// Returns the next timestamp, or `None` if the caller must wait: just after a restart, or
+    /// until a higher upper bound on timestamps is durable in the log.
+    pub(super) fn next_timestamp(
+        &mut self,
+        wall_ns: u64,
+        mono_ns: u64,
+        must_exceed: u64,
+    ) -> Option<u64> {
         if self.is_in_startup_wait(wall_ns, mono_ns) {
             return None;
         }
-        let seen = if self.planted.has(Bug::Q17) { 0 } else { seen };
-        let stamp = wall_ns.max(self.last.max(seen).max(self.previous_ceiling).saturating_add(1));
+        let must_exceed = if self.planted.has(Bug::Q17) { 0 } else { must_exceed };
+        let stamp =
+            wall_ns.max(self.last.max(must_exceed).max(self.previous_ceiling).saturating_add(1));
         if self.requested_ceiling.saturating_sub(stamp) < LEASE_NS / 2 {
             self.requested_ceiling = stamp.saturating_add(LEASE_NS);
             self.unlogged_ceiling = Some(self.requested_ceiling);
@@ -79,14 +89,16 @@ impl HybridClock {
         Some(stamp)
     }
 
-    /// Takes the new ceiling, if any, that the caller must append to the log.
-    pub(super) fn take_unlogged_ceiling(&mut self) -> Option<u64> {
+    /// Returns the new upper bound on timestamps, if there is one. The caller must append it to the
+    /// log.
+    pub(super) fn take_unlogged_timestamp_bound(&mut self) -> Option<u64> {
         self.unlogged_ceiling.take()
     }
 
-    /// Raises the ceiling once its log record is durable.
-    pub(super) fn on_ceiling_durable(&mut self, ceiling: u64) {
-        self.ceiling = self.ceiling.max(ceiling);
+    /// Allows timestamps up to `bound` to be issued, once the log record with that bound is
+    /// durable.
+    pub(super) fn on_timestamp_bound_durable(&mut self, bound: u64) {
+        self.ceiling = self.ceiling.max(bound);
     }
 
     /// Returns the monotonic time by which the wait after a restart ends; `None` if the clock is
@@ -113,8 +125,8 @@ mod tests {
         let mut clock = HybridClock::default();
         clock.start(0);
         assert_eq!(clock.next_timestamp(WALL, 0, 0), None, "nothing is durable yet");
-        let ceiling = clock.take_unlogged_ceiling().unwrap();
-        clock.on_ceiling_durable(ceiling);
+        let ceiling = clock.take_unlogged_timestamp_bound().unwrap();
+        clock.on_timestamp_bound_durable(ceiling);
         clock
     }
 
@@ -130,7 +142,7 @@ mod tests {
     #[test]
     fn moves_past_every_stamp_seen() {
         let mut clock = started_clock();
-        clock.observe(WALL + 100);
+        clock.observe_timestamp(WALL + 100);
         assert_eq!(clock.next_timestamp(WALL, 0, 0), Some(WALL + 101));
         assert_eq!(clock.next_timestamp(WALL, 0, WALL + 200), Some(WALL + 201));
     }
@@ -142,17 +154,17 @@ mod tests {
             clock.next_timestamp(WALL + LEASE_NS * 3 / 4, 0, 0),
             Some(WALL + LEASE_NS * 3 / 4)
         );
-        let next = clock.take_unlogged_ceiling().unwrap();
+        let next = clock.take_unlogged_timestamp_bound().unwrap();
         assert_eq!(next, WALL + LEASE_NS * 7 / 4);
         assert_eq!(clock.next_timestamp(WALL + LEASE_NS + 1, 0, 0), None);
-        clock.on_ceiling_durable(next);
+        clock.on_timestamp_bound_durable(next);
         assert!(clock.next_timestamp(WALL + LEASE_NS + 1, 0, 0).is_some());
     }
 
     #[test]
     fn a_restart_neither_goes_back_nor_runs_ahead() {
         let mut clock = HybridClock::default();
-        clock.load_ceiling(WALL + 50);
+        clock.restore_timestamp_bound(WALL + 50);
         clock.start(1000);
         assert_eq!(
             clock.next_timestamp(WALL, 1000, 0),
@@ -161,21 +173,21 @@ mod tests {
         );
         assert_eq!(clock.startup_wait_deadline_ns(WALL, 1000), Some(1050));
         assert_eq!(clock.next_timestamp(WALL + 60, 1060, 0), None, "the disk");
-        let ceiling = clock.take_unlogged_ceiling().unwrap();
-        clock.on_ceiling_durable(ceiling);
+        let ceiling = clock.take_unlogged_timestamp_bound().unwrap();
+        clock.on_timestamp_bound_durable(ceiling);
         assert_eq!(clock.next_timestamp(WALL + 60, 1060, 0), Some(WALL + 60));
     }
 
     #[test]
     fn a_wall_clock_that_was_set_back_does_not_take_stamps_back() {
         let mut clock = HybridClock::default();
-        clock.load_ceiling(WALL);
+        clock.restore_timestamp_bound(WALL);
         clock.start(0);
         let back = WALL - 3_600_000_000_000;
         assert_eq!(clock.startup_wait_deadline_ns(back, 5), Some(LEASE_NS));
         clock.next_timestamp(back, LEASE_NS, 0);
-        let ceiling = clock.take_unlogged_ceiling().unwrap();
-        clock.on_ceiling_durable(ceiling);
+        let ceiling = clock.take_unlogged_timestamp_bound().unwrap();
+        clock.on_timestamp_bound_durable(ceiling);
         assert_eq!(clock.next_timestamp(back, LEASE_NS, 0), Some(WALL + 1));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::outgoing::StepOutput;
 use super::record::{self, QuorumRecord};
-use super::replica::AckWaiter;
+use super::replica::AckRecipient;
 
 /// The records that this incarnation has appended but that are not yet durable.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct PendingLog {
 #[derive(Debug)]
 struct PendingRecord {
     entry: QuorumRecord,
-    waiters: Vec<AckWaiter>,
+    waiters: Vec<AckRecipient>,
 }
 
 /// A log record that has become durable, with the acknowledgements that waited for it.
@@ -26,28 +26,29 @@ struct PendingRecord {
 pub(super) struct DurableRecord {
     pub(super) number: u64,
     pub(super) entry: QuorumRecord,
-    pub(super) waiters: Vec<AckWaiter>,
+    pub(super) waiters: Vec<AckRecipient>,
 }
 
 impl PendingLog {
     /// Appends a record to the log and returns its number.
-    pub(super) fn append(&mut self, entry: QuorumRecord, out: &mut StepOutput<'_>) -> u64 {
+    pub(super) fn append_record(&mut self, entry: QuorumRecord, out: &mut StepOutput<'_>) -> u64 {
         out.append(record::encode(&entry));
         self.pending.push_back(PendingRecord { entry, waiters: Vec::new() });
         self.n_durable + self.pending.len() as u64
     }
 
-    /// Registers `waiter` for an acknowledgement once record `number`, which must still be pending,
-    /// is durable.
-    pub(super) fn add_waiter(&mut self, number: u64, waiter: AckWaiter) {
-        let index = usize::try_from(number - self.n_durable - 1).expect("the queue is in memory");
+    /// Registers `waiter` to be acknowledged once a record is durable. The record must still be
+    /// pending.
+    pub(super) fn add_waiter(&mut self, record_number: u64, waiter: AckRecipient) {
+        let index =
+            usize::try_from(record_number - self.n_durable - 1).expect("the queue is in memory");
         self.pending[index].waiters.push(waiter);
     }
 
-    /// Removes and returns the oldest pending record if it is among the first `appended`, which are
-    /// durable.
-    pub(super) fn pop_durable(&mut self, appended: u64) -> Option<DurableRecord> {
-        if self.n_durable >= appended {
+    /// Removes and returns the oldest pending record if it has become durable. `n_synced_records`
+    /// is the number of records that the disk has synced since the node started.
+    pub(super) fn pop_durable(&mut self, n_synced_records: u64) -> Option<DurableRecord> {
+        if self.n_durable >= n_synced_records {
             return None;
         }
         let PendingRecord { entry, waiters } = self.pending.pop_front()?;

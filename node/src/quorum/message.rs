@@ -21,9 +21,10 @@ pub struct OpId {
     pub number: u64,
 }
 
-/// A value of a key, other than the newest, in a message. Only version vectors produce siblings.
+/// A value that is concurrent with a key's newest value, as sent in a message. Keys have such
+/// values only if the store uses version vectors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MessageSibling {
+pub struct ConcurrentValue {
     /// The version of the value.
     pub version: ValueVersion,
     /// The value; `None` for a tombstone, or if values were not requested.
@@ -39,7 +40,7 @@ pub struct MessageSibling {
 pub enum QuorumMessage {
     /// Requests a replica's durable state of a key.
     Read {
-        /// The coordinator's operation.
+        /// ID of the coordinator's operation, which the reply echoes.
         op: OpId,
         /// The key to read.
         key: SharedStr,
@@ -51,7 +52,7 @@ pub enum QuorumMessage {
     },
     /// The response to `Read`.
     ReadReply {
-        /// The coordinator's operation.
+        /// Operation ID copied from the `Read` that this answers.
         op: OpId,
         /// The newest durable version; `None` if the replica does not have the key.
         version: Option<ValueVersion>,
@@ -65,18 +66,18 @@ pub enum QuorumMessage {
         vector: VersionVector,
         /// The values that are concurrent with the newest.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        siblings: Vec<MessageSibling>,
+        siblings: Vec<ConcurrentValue>,
         /// A checksum of all versions and values, if a digest was requested.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         checksum: Option<u32>,
-        /// The highest counter of any tombstone that the replica has purged. New versions must
-        /// exceed it.
+        /// The highest version counter among the tombstones that the replica has purged. A new
+        /// write must use a higher counter.
         #[serde(default, skip_serializing_if = "is_zero")]
         floor: u64,
     },
     /// Asks a replica to store values durably, unless it holds superseding ones.
     Write {
-        /// The sender's operation.
+        /// ID of the sender's operation, which the reply echoes.
         op: OpId,
         /// The key to write.
         key: SharedStr,
@@ -89,11 +90,11 @@ pub enum QuorumMessage {
         vector: VersionVector,
         /// The values that are concurrent with the newest.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        siblings: Vec<MessageSibling>,
+        siblings: Vec<ConcurrentValue>,
     },
     /// Acknowledges that all values of a `Write`, or superseding ones, are durable.
     WriteReply {
-        /// The sender's operation.
+        /// Operation ID copied from the `Write` that this acknowledges.
         op: OpId,
     },
     /// Anti-entropy: lists the sender's versions of the keys in a range that both nodes replicate.
@@ -107,36 +108,39 @@ pub enum QuorumMessage {
     },
     /// Anti-entropy: requests the receiver's values for some keys.
     Want {
-        /// The keys for which the sender lacks versions.
+        /// The keys for which the receiver has versions that the sender is missing.
         keys: Vec<SharedStr>,
     },
-    /// Before a tombstone is purged, asks a member which operations it has started and finished,
-    /// and whether it holds a hint for the key.
+    /// Prepares to purge a tombstone by finding out whether an older write could still arrive. Asks
+    /// a node which operations it has started and finished, and whether it holds a hint for the
+    /// key.
     Fence {
-        /// The reaper's operation.
+        /// ID of the tombstone purge that sends this request, which the reply echoes.
         op: OpId,
         /// The key whose tombstone is to be purged.
         key: SharedStr,
     },
     /// The response to `Fence`.
     FenceReply {
-        /// The reaper's operation.
+        /// Operation ID copied from the `Fence` that this answers.
         op: OpId,
         /// The last operation that the member started.
         last: OpId,
-        /// The highest ID up to which all of the member's operations have finished.
+        /// The replying node has finished all of its operations up to and including this ID.
         closed: OpId,
         /// Whether the member holds a hint for the key.
         hinted: bool,
     },
-    /// Tells a replica to purge a tombstone if it is the key's only sibling, and from then on to
-    /// reject writes from operations up to the fences.
+    /// Tells a replica to purge a tombstone, unless the key has concurrent values. The replica then
+    /// rejects writes from older operations (see `fences`), so that a delayed write cannot
+    /// resurrect the key.
     Reap {
         /// The deleted key.
         key: SharedStr,
         /// The tombstone's version.
         version: ValueVersion,
-        /// For each member, the last operation from which an older value could still arrive.
+        /// A cut-off operation ID for each node. Writes from that node's operations up to this ID
+        /// are rejected, because they could be older than the tombstone.
         fences: Vec<(SharedStr, OpId)>,
     },
 }
@@ -148,8 +152,9 @@ fn is_zero(number: &u64) -> bool {
 /// A replica's response to a read, decoded from a `ReadReply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ReadResponse {
-    /// The replica's siblings; their values are omitted unless `has_values`.
-    pub(super) cell: SiblingSet,
+    /// The concurrent versions of the key that the replica holds. They include their values only if
+    /// `has_values` is set.
+    pub(super) siblings: SiblingSet,
     pub(super) has_values: bool,
     pub(super) checksum: Option<u32>,
     pub(super) floor: u64,
@@ -157,48 +162,57 @@ pub(super) struct ReadResponse {
 
 /// How much a read asks a replica to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReadDetail {
+pub(super) enum ReadReplyContent {
     Versions,
     Digest,
     Values,
 }
 
 impl QuorumMessage {
-    /// Builds a `Write` message with all siblings of `cell`; `None` if it is empty.
-    pub(super) fn write(op: OpId, key: SharedStr, cell: &SiblingSet) -> Option<QuorumMessage> {
-        let VersionedValue { version, value, vector } = cell.newest()?.clone();
-        let siblings = older_siblings(cell, true);
+    /// Builds a `Write` message that carries all of `values`; `None` if there are none.
+    pub(super) fn new_write(
+        op: OpId,
+        key: SharedStr,
+        values: &SiblingSet,
+    ) -> Option<QuorumMessage> {
+        let VersionedValue { version, value, vector } = values.newest()?.clone();
+        let siblings = siblings_except_newest(values, true);
         Some(QuorumMessage::Write { op, key, version, value, vector, siblings })
     }
 
-    /// Builds the response to a `Read` from the replica's siblings of the key.
-    pub(super) fn read_reply(
+    /// Builds the reply to a `Read`. `stored` holds the replica's versions of the key, if it has
+    /// any.
+    pub(super) fn new_read_reply(
         op: OpId,
-        cell: Option<&SiblingSet>,
-        detail: ReadDetail,
-        floor: u64,
+        stored: Option<&SiblingSet>,
+        content: ReadReplyContent,
+        max_purged_counter: u64,
     ) -> QuorumMessage {
-        let has_values = detail == ReadDetail::Values;
-        let newest = cell.and_then(SiblingSet::newest);
+        let has_values = content == ReadReplyContent::Values;
+        let newest = stored.and_then(SiblingSet::newest);
         QuorumMessage::ReadReply {
             op,
             version: newest.map(|newest| newest.version.clone()),
             value: newest.filter(|_| has_values).and_then(|newest| newest.value.clone()),
             deleted: has_values && newest.is_some_and(|newest| newest.value.is_none()),
             vector: newest.map(|newest| newest.vector.clone()).unwrap_or_default(),
-            siblings: cell.map(|cell| older_siblings(cell, has_values)).unwrap_or_default(),
-            checksum: cell.filter(|_| detail == ReadDetail::Digest).map(SiblingSet::checksum),
-            floor,
+            siblings: stored
+                .map(|stored| siblings_except_newest(stored, has_values))
+                .unwrap_or_default(),
+            checksum: stored
+                .filter(|_| content == ReadReplyContent::Digest)
+                .map(SiblingSet::checksum),
+            floor: max_purged_counter,
         }
     }
 }
 
-fn older_siblings(cell: &SiblingSet, has_values: bool) -> Vec<MessageSibling> {
-    let others = cell.iter().rev().skip(1);
+fn siblings_except_newest(siblings: &SiblingSet, include_values: bool) -> Vec<ConcurrentValue> {
+    let others = siblings.iter().rev().skip(1);
     others
-        .map(|VersionedValue { version, value, vector }| MessageSibling {
+        .map(|VersionedValue { version, value, vector }| ConcurrentValue {
             version: version.clone(),
-            value: value.clone().filter(|_| has_values),
+            value: value.clone().filter(|_| include_values),
             vector: vector.clone(),
         })
         .collect()
@@ -209,10 +223,10 @@ pub(super) fn sibling_set_from_wire(
     version: ValueVersion,
     value: Option<SharedStr>,
     vector: VersionVector,
-    siblings: Vec<MessageSibling>,
+    siblings: Vec<ConcurrentValue>,
 ) -> SiblingSet {
     let mut cell = SiblingSet::from_value(VersionedValue { version, value, vector });
-    for MessageSibling { version, value, vector } in siblings {
+    for ConcurrentValue { version, value, vector } in siblings {
         cell.merge(VersionedValue { version, value, vector });
     }
     cell

@@ -7,8 +7,8 @@
 //! - **Delete**: puts a tombstone. The `reaper` module decides when a tombstone can be purged.
 //! - **Get**: queries all N replicas and takes the newest of the first R replies. It writes that
 //!   value back to W replicas before returning, unless so many replies had it that no later
-//!   operation can miss it ([`QuorumConfig::holders_to_skip_write_back`]). Digest reads fetch the
-//!   value from only one replica.
+//!   operation can miss it ([`QuorumConfig::min_replicas_to_skip_write_back`]). Digest reads fetch
+//!   the value from only one replica.
 //! - **Maintenance**: a coordinator later resends writes that a home replica did not acknowledge
 //!   (`hints`), and home replicas compare their data (`anti_entropy`). Neither counts towards W or
 //!   R.
@@ -43,11 +43,11 @@ mod work;
 pub use cell::{SiblingSet, VersionedValue};
 pub use config::{MaintenanceConfig, QuorumConfig, TombstonePolicy, VersioningScheme};
 pub use core::QuorumCore;
-pub use message::{MessageSibling, OpId, QuorumMessage};
+pub use message::{ConcurrentValue, OpId, QuorumMessage};
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    MaintenanceConfig as Upkeep, MessageSibling as Sibling, SiblingSet as Cell,
+    ConcurrentValue as Sibling, MaintenanceConfig as Upkeep, SiblingSet as Cell,
     TombstonePolicy as Reaping, VersionedValue as Stored, VersioningScheme as VersionScheme,
 };

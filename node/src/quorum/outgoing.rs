@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::message::QuorumMessage;
-use crate::core::{ClientRef, CoreEffect};
+use crate::core::{ClientRequestId, CoreEffect};
 use crate::members::NodeIndex;
 use crate::message::ReplyBody;
 use crate::trace::NodeTraceEvent;
@@ -30,7 +30,7 @@ impl StepOutput<'_> {
         self.effects.push(CoreEffect::Append { record });
     }
 
-    pub(super) fn reply(&mut self, client: ClientRef, outcome: ReplyBody) {
+    pub(super) fn reply(&mut self, client: ClientRequestId, outcome: ReplyBody) {
         self.effects.push(CoreEffect::Reply { client, outcome });
     }
 

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::cell::SiblingSet;
 use crate::members::{NodeIndex, SharedStr};
 
-/// Maximum number of in-flight pushes per node: enough for 10,000 keys per second at a round trip
-/// of a few ms, yet few enough for a link that has just come up.
+/// Maximum number of unacknowledged background writes to one node. It allows 10,000 keys per second
+/// at a round trip of a few ms, but does not flood a link that has just recovered.
 const IN_FLIGHT_PER_NODE_MAX: usize = 256;
 
 /// The mechanism that started a background write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum PushCause {
+pub(super) enum BackgroundWriteCause {
     Hint,
     Repair,
 }
@@ -26,7 +26,7 @@ pub(super) struct BackgroundWrite {
     pub(super) to: NodeIndex,
     pub(super) key: SharedStr,
     pub(super) cell: SiblingSet,
-    pub(super) cause: PushCause,
+    pub(super) cause: BackgroundWriteCause,
     /// Monotonic time, in ns, at which the write is dropped if unacknowledged.
     pub(super) expires_ns: u64,
 }
@@ -34,31 +34,37 @@ pub(super) struct BackgroundWrite {
 /// The in-flight background writes, by operation number. All have the same timeout, so they expire
 /// in that order.
 #[derive(Debug, Default)]
-pub(super) struct BackgroundWrites {
+pub(super) struct BackgroundWriteTracker {
     in_flight: BTreeMap<u64, BackgroundWrite>,
     /// The target, key and cause of each in-flight write, to avoid sending duplicates.
-    targets: BTreeSet<(NodeIndex, SharedStr, PushCause)>,
+    targets: BTreeSet<(NodeIndex, SharedStr, BackgroundWriteCause)>,
     per_node: BTreeMap<NodeIndex, usize>,
 }
 
-impl BackgroundWrites {
-    /// Returns whether `to` is below its in-flight limit and the same write is not already in
-    /// flight.
-    pub(super) fn can_send(&self, to: NodeIndex, key: &SharedStr, cause: PushCause) -> bool {
-        let n_in_flight = self.per_node.get(&to).copied().unwrap_or(0);
-        n_in_flight < IN_FLIGHT_PER_NODE_MAX && !self.targets.contains(&(to, key.clone(), cause))
+impl BackgroundWriteTracker {
+    /// Returns whether a background write of `key` may be sent to `target`. False if too many
+    /// writes to that node are unacknowledged, or if this one is already among them.
+    pub(super) fn can_send(
+        &self,
+        target: NodeIndex,
+        key: &SharedStr,
+        cause: BackgroundWriteCause,
+    ) -> bool {
+        let n_in_flight = self.per_node.get(&target).copied().unwrap_or(0);
+        n_in_flight < IN_FLIGHT_PER_NODE_MAX
+            && !self.targets.contains(&(target, key.clone(), cause))
     }
 
-    pub(super) fn insert(&mut self, number: u64, push: BackgroundWrite) {
-        self.targets.insert((push.to, push.key.clone(), push.cause));
-        *self.per_node.entry(push.to).or_default() += 1;
-        self.in_flight.insert(number, push);
+    pub(super) fn insert(&mut self, op_number: u64, write: BackgroundWrite) {
+        self.targets.insert((write.to, write.key.clone(), write.cause));
+        *self.per_node.entry(write.to).or_default() += 1;
+        self.in_flight.insert(op_number, write);
     }
 
-    /// Removes and returns write `number` if `from` is the node that it was sent to.
-    pub(super) fn on_ack(&mut self, from: NodeIndex, number: u64) -> Option<BackgroundWrite> {
-        self.in_flight.get(&number).filter(|push| push.to == from)?;
-        self.remove(number)
+    /// Removes and returns the acknowledged write, provided that it was sent to `from`.
+    pub(super) fn on_ack(&mut self, from: NodeIndex, op_number: u64) -> Option<BackgroundWrite> {
+        self.in_flight.get(&op_number).filter(|push| push.to == from)?;
+        self.remove(op_number)
     }
 
     /// Drops the writes that were not acknowledged in time.
@@ -98,16 +104,17 @@ mod tests {
             to: NodeIndex(to),
             key: "k".into(),
             cell: SiblingSet::default(),
-            cause: PushCause::Hint,
+            cause: BackgroundWriteCause::Hint,
             expires_ns: ends_ns,
         }
     }
 
     #[test]
     fn a_push_is_not_duplicated_and_completes_only_on_its_own_ack() {
-        let mut pushes = BackgroundWrites::default();
-        let has_room =
-            |pushes: &BackgroundWrites| pushes.can_send(NodeIndex(1), &"k".into(), PushCause::Hint);
+        let mut pushes = BackgroundWriteTracker::default();
+        let has_room = |pushes: &BackgroundWriteTracker| {
+            pushes.can_send(NodeIndex(1), &"k".into(), BackgroundWriteCause::Hint)
+        };
         pushes.insert(7, push(1, 50));
         assert!(!has_room(&pushes));
         assert!(
@@ -119,12 +126,12 @@ mod tests {
 
     #[test]
     fn an_unacknowledged_push_expires() {
-        let mut pushes = BackgroundWrites::default();
+        let mut pushes = BackgroundWriteTracker::default();
         pushes.insert(7, push(1, 50));
         pushes.insert(9, push(2, 60));
         assert_eq!((pushes.wake_at_ns(), pushes.oldest_in_flight()), (Some(50), Some(7)));
         pushes.expire(50);
         assert_eq!((pushes.wake_at_ns(), pushes.oldest_in_flight()), (Some(60), Some(9)));
-        assert!(pushes.can_send(NodeIndex(1), &"k".into(), PushCause::Hint));
+        assert!(pushes.can_send(NodeIndex(1), &"k".into(), BackgroundWriteCause::Hint));
     }
 }

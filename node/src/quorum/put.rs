@@ -57,22 +57,24 @@ impl CoordinatedPut {
         }
         answered.push(from);
         seen.counter = seen.counter.max(response.floor);
-        for VersionedValue { version, vector, .. } in response.cell.iter() {
+        for VersionedValue { version, vector, .. } in response.siblings.iter() {
             seen.counter = seen.counter.max(version.counter);
             seen.vector.join(vector);
         }
         answered.len() >= majority
     }
 
-    /// Returns the highest counter and the joined version vector from the version read.
-    pub(super) fn observed_versions(&self) -> ObservedVersions {
+    /// Returns the highest version counter and the merged version vector that the replicas reported
+    /// in the put's first phase.
+    pub(super) fn versions_reported_by_replicas(&self) -> ObservedVersions {
         match &self.stage {
             PutPhase::Versions { seen, .. } => seen.clone(),
             PutPhase::Acknowledgements { .. } => ObservedVersions::default(),
         }
     }
 
-    /// Assigns the put's version, which never changes, and enters the write phase.
+    /// Gives the put its version and moves on to writing the value to the replicas. Call it only
+    /// once, so that retries use the same version.
     pub(super) fn assign_version(&mut self, version: ValueVersion, vector: VersionVector) {
         assert!(
             matches!(self.stage, PutPhase::Versions { .. }),
@@ -87,17 +89,18 @@ impl CoordinatedPut {
     }
 
     /// Records an acknowledgement. Returns true once W replicas have acknowledged.
-    pub(super) fn on_ack(&mut self, from: NodeIndex, w: usize) -> bool {
+    pub(super) fn on_write_ack(&mut self, from: NodeIndex, write_quorum: usize) -> bool {
         let PutPhase::Acknowledgements { acks, .. } = &mut self.stage else {
             return false;
         };
         if !acks.contains(&from) && self.homes.contains(&from) {
             acks.push(from);
         }
-        acks.len() >= w
+        acks.len() >= write_quorum
     }
 
-    /// Returns the assigned version; `None` while the value cannot have left this node.
+    /// Returns the put's version, or `None` if it is still in its first phase and has not chosen
+    /// one.
     pub(super) fn version(&self) -> Option<&ValueVersion> {
         match &self.stage {
             PutPhase::Versions { .. } => None,
@@ -115,7 +118,7 @@ impl CoordinatedPut {
 
     /// Returns the written value and the home replicas that have not acknowledged it; `None` before
     /// the write phase.
-    pub(super) fn unacknowledged(&self) -> Option<(&SiblingSet, Vec<NodeIndex>)> {
+    pub(super) fn unacknowledged_write(&self) -> Option<(&SiblingSet, Vec<NodeIndex>)> {
         match &self.stage {
             PutPhase::Versions { .. } => None,
             PutPhase::Acknowledgements { cell, acks, .. } => Some((
@@ -139,7 +142,7 @@ impl CoordinatedPut {
                 (answered, Some(read))
             }
             PutPhase::Acknowledgements { cell, acks, .. } => {
-                (acks, QuorumMessage::write(op, self.key.clone(), cell))
+                (acks, QuorumMessage::new_write(op, self.key.clone(), cell))
             }
         };
         let unanswered = self.homes.iter().copied().filter(|home| !answered.contains(home));

@@ -74,10 +74,15 @@ struct TombstonePurge {
 
 #[derive(Debug)]
 enum PurgePhase {
-    /// Step 1: the home replicas that have acknowledged the tombstone.
-    Holders(Vec<NodeIndex>),
-    /// Step 2: each responding member's fence, and whether that member is ready for the purge.
-    Fences(BTreeMap<NodeIndex, (OpId, bool)>),
+    /// Step 1: the tombstone is being written to all replicas of its key. Lists those that have
+    /// acknowledged it.
+    Replicating(Vec<NodeIndex>),
+    /// Step 2: waiting for operations that could still write an older value.
+    ///
+    /// Each member that has responded maps to its fence (the last operation that it had started)
+    /// and to whether it is ready. It is ready once all operations up to the fence have finished
+    /// and it holds no hint for the key.
+    Fencing(BTreeMap<NodeIndex, (OpId, bool)>),
 }
 
 impl TombstoneReaper {
@@ -119,29 +124,31 @@ impl TombstoneReaper {
         &mut self,
         mono_ns: u64,
         key: &SharedStr,
-        cell: &SiblingSet,
-        homes: Vec<NodeIndex>,
+        siblings: &SiblingSet,
+        home_replicas: Vec<NodeIndex>,
         op: OpId,
         out: &mut StepOutput<'_>,
     ) {
-        let Some(tombstone) = cell.tombstone().filter(|_| !self.active.contains_key(key)) else {
+        let Some(tombstone) =
+            siblings.tombstone_if_only_sibling().filter(|_| !self.active.contains_key(key))
+        else {
             return;
         };
         let purge = TombstonePurge {
-            cell: cell.clone(),
+            cell: siblings.clone(),
             version: tombstone.version.clone(),
-            homes,
+            homes: home_replicas,
             number: op.number,
             retry_at_ns: mono_ns.saturating_add(self.call_timeout_ns),
-            stage: PurgePhase::Holders(Vec::new()),
+            stage: PurgePhase::Replicating(Vec::new()),
         };
         purge.send_tombstone(key, op, out);
         self.by_number.insert(op.number, key.clone());
         self.active.insert(key.clone(), purge);
     }
 
-    /// Records that a replica holds the tombstone or a superseding value. Starts fencing once all
-    /// do.
+    /// Records that a replica holds the tombstone or a newer value. Once all replicas do, starts
+    /// step 2: asks every member which operations it has in flight.
     pub(super) fn on_tombstone_ack(
         &mut self,
         from: NodeIndex,
@@ -149,31 +156,31 @@ impl TombstoneReaper {
         members: &MemberTable,
         out: &mut StepOutput<'_>,
     ) {
-        let Some((key, purge)) = self.purge_by_number(op.number) else { return };
-        let PurgePhase::Holders(holders) = &mut purge.stage else { return };
+        let Some((key, purge)) = self.find_active_purge(op.number) else { return };
+        let PurgePhase::Replicating(holders) = &mut purge.stage else { return };
         if purge.homes.contains(&from) && !holders.contains(&from) {
             holders.push(from);
         }
         if holders.len() == purge.homes.len() {
-            purge.stage = PurgePhase::Fences(BTreeMap::new());
-            purge.send_fence_requests(key, op, members, out);
+            purge.stage = PurgePhase::Fencing(BTreeMap::new());
+            purge.ask_members_for_progress(key, op, members, out);
         }
     }
 
-    /// Records a member's response to a fence request. Once all members are ready, tells the home
-    /// replicas to purge.
-    pub(super) fn on_fence_reply(
+    /// Records a member's report of its operations in flight (step 2). Once no member can still
+    /// send an older value, tells the key's replicas to purge the tombstone.
+    pub(super) fn record_member_progress(
         &mut self,
         from: NodeIndex,
         op: OpId,
-        (last, closed, hinted): (OpId, OpId, bool),
+        (last_started, finished_up_to, has_hint): (OpId, OpId, bool),
         members: &MemberTable,
         out: &mut StepOutput<'_>,
     ) {
-        let Some((key, purge)) = self.purge_by_number(op.number) else { return };
-        let PurgePhase::Fences(fences) = &mut purge.stage else { return };
-        let (fence, is_ready) = fences.entry(from).or_insert((last, false));
-        *is_ready |= closed >= *fence && !hinted;
+        let Some((key, purge)) = self.find_active_purge(op.number) else { return };
+        let PurgePhase::Fencing(fences) = &mut purge.stage else { return };
+        let (fence, is_ready) = fences.entry(from).or_insert((last_started, false));
+        *is_ready |= finished_up_to >= *fence && !has_hint;
         if fences.len() < members.count() || !fences.values().all(|(_, is_ready)| *is_ready) {
             return;
         }
@@ -191,8 +198,11 @@ impl TombstoneReaper {
         self.finish_purge(op.number);
     }
 
-    /// Resends timed-out requests under a new operation ID, so that another key's fence cannot
-    /// reject them. Abandons a purge if `read_local` shows that the tombstone was replaced.
+    /// Resends the requests of each purge that has timed out. Abandons the purge instead if
+    /// `read_local` shows that the tombstone was replaced.
+    ///
+    /// The requests get a new operation ID, because the purge of another key may have made replicas
+    /// reject the old one.
     pub(super) fn retry_timed_out(
         &mut self,
         mono_ns: u64,
@@ -213,16 +223,16 @@ impl TombstoneReaper {
             purge.number = op.number;
             purge.retry_at_ns = mono_ns.saturating_add(self.call_timeout_ns);
             match &purge.stage {
-                PurgePhase::Holders(_) => purge.send_tombstone(&key, op, out),
-                PurgePhase::Fences(_) => purge.send_fence_requests(&key, op, members, out),
+                PurgePhase::Replicating(_) => purge.send_tombstone(&key, op, out),
+                PurgePhase::Fencing(_) => purge.ask_members_for_progress(&key, op, members, out),
             }
             self.by_number.insert(op.number, key.clone());
             self.active.insert(key, purge);
         }
     }
 
-    fn purge_by_number(&mut self, number: u64) -> Option<(&SharedStr, &mut TombstonePurge)> {
-        let key = self.by_number.get(&number)?;
+    fn find_active_purge(&mut self, op_number: u64) -> Option<(&SharedStr, &mut TombstonePurge)> {
+        let key = self.by_number.get(&op_number)?;
         Some((key, self.active.get_mut(key)?))
     }
 
@@ -236,23 +246,24 @@ impl TombstoneReaper {
 impl TombstonePurge {
     /// Step 1: sends the tombstone to the home replicas that have not acknowledged it.
     fn send_tombstone(&self, key: &SharedStr, op: OpId, out: &mut StepOutput<'_>) {
-        let PurgePhase::Holders(holders) = &self.stage else { return };
+        let PurgePhase::Replicating(holders) = &self.stage else { return };
         for home in self.homes.iter().filter(|home| !holders.contains(home)) {
-            if let Some(message) = QuorumMessage::write(op, key.clone(), &self.cell) {
+            if let Some(message) = QuorumMessage::new_write(op, key.clone(), &self.cell) {
                 out.send(*home, message);
             }
         }
     }
 
-    /// Step 2: sends a fence request to the members that are not ready.
-    fn send_fence_requests(
+    /// Step 2 of a purge: asks members which operations they have in flight. Skips those that are
+    /// already known to be unable to send an older value.
+    fn ask_members_for_progress(
         &self,
         key: &SharedStr,
         op: OpId,
         members: &MemberTable,
         out: &mut StepOutput<'_>,
     ) {
-        let PurgePhase::Fences(fences) = &self.stage else { return };
+        let PurgePhase::Fencing(fences) = &self.stage else { return };
         for member in members.indices() {
             if fences.get(&member).is_none_or(|(_, is_ready)| !is_ready) {
                 let key = key.clone();

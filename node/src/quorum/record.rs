@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::cell::VersionedValue;
 use super::message::OpId;
 use crate::members::SharedStr;
-use crate::message::{FORMAT_VERSION, is_readable};
+use crate::message::{FORMAT_VERSION, is_supported_version};
 use crate::vector::VersionVector;
 use crate::version::ValueVersion;
 
@@ -22,29 +22,32 @@ pub(super) enum QuorumRecord {
     Hint { to: SharedStr, key: SharedStr, stored: VersionedValue },
     /// All hints for this node and key have been delivered.
     HintEnd { to: SharedStr, key: SharedStr },
-    /// A tombstone is purged, and writes from operations up to the fences are rejected.
+    /// A tombstone is purged. `fences` maps each member to an operation ID. From now on, the
+    /// replica rejects writes from that member's operations up to this ID, which could resurrect
+    /// the key.
     Reap { key: SharedStr, version: ValueVersion, fences: Vec<(SharedStr, OpId)> },
     /// The upper bound on the hybrid clock's timestamps, in ns.
     Clock { ceiling: u64 },
 }
 
 #[derive(Serialize)]
-struct RecordEnvelope {
+struct QuorumRecordEnvelope {
     v: u32,
     #[serde(flatten)]
     body: QuorumRecordBody,
 }
 
-/// The encoded content of a record: one of these fields, next to the format version.
+/// The serialised form of a log record, without its format version. Each variant becomes one JSON
+/// field, such as `put`.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum QuorumRecordBody {
     Put(PutRecord),
     Delete(DeleteRecord),
     Hint(HintRecord),
-    HintEnd(HintEndRecord),
-    Reap(ReapRecord),
-    Clock(ClockRecord),
+    HintEnd(HintsDeliveredRecord),
+    Reap(TombstonePurgeRecord),
+    Clock(ClockCeilingRecord),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -75,28 +78,28 @@ struct HintRecord {
 }
 
 #[derive(Serialize, Deserialize)]
-struct HintEndRecord {
+struct HintsDeliveredRecord {
     to: SharedStr,
     key: SharedStr,
 }
 
 #[derive(Serialize, Deserialize)]
-struct ReapRecord {
+struct TombstonePurgeRecord {
     key: SharedStr,
     version: ValueVersion,
     fences: Vec<(SharedStr, OpId)>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct ClockRecord {
+struct ClockCeilingRecord {
     ceiling: u64,
 }
 
 /// Encodes a record as JSON, in the current format version.
 pub(super) fn encode(entry: &QuorumRecord) -> Vec<u8> {
     let body = record_to_body(entry.clone());
-    serde_json::to_vec(&RecordEnvelope { v: FORMAT_VERSION, body })
-        .expect("plain data and a Vec takes every write")
+    serde_json::to_vec(&QuorumRecordEnvelope { v: FORMAT_VERSION, body })
+        .expect("plain data always serialises to a Vec")
 }
 
 fn record_to_body(entry: QuorumRecord) -> QuorumRecordBody {
@@ -112,11 +115,13 @@ fn record_to_body(entry: QuorumRecord) -> QuorumRecordBody {
             let VersionedValue { version, value, vector } = stored;
             QuorumRecordBody::Hint(HintRecord { to, key, version, value, vector })
         }
-        QuorumRecord::HintEnd { to, key } => QuorumRecordBody::HintEnd(HintEndRecord { to, key }),
-        QuorumRecord::Reap { key, version, fences } => {
-            QuorumRecordBody::Reap(ReapRecord { key, version, fences })
+        QuorumRecord::HintEnd { to, key } => {
+            QuorumRecordBody::HintEnd(HintsDeliveredRecord { to, key })
         }
-        QuorumRecord::Clock { ceiling } => QuorumRecordBody::Clock(ClockRecord { ceiling }),
+        QuorumRecord::Reap { key, version, fences } => {
+            QuorumRecordBody::Reap(TombstonePurgeRecord { key, version, fences })
+        }
+        QuorumRecord::Clock { ceiling } => QuorumRecordBody::Clock(ClockCeilingRecord { ceiling }),
     }
 }
 
@@ -131,13 +136,13 @@ pub(super) fn decode(bytes: &[u8]) -> Result<QuorumRecord, String> {
         put: Option<PutRecord>,
         delete: Option<DeleteRecord>,
         hint: Option<HintRecord>,
-        hint_end: Option<HintEndRecord>,
-        reap: Option<ReapRecord>,
-        clock: Option<ClockRecord>,
+        hint_end: Option<HintsDeliveredRecord>,
+        reap: Option<TombstonePurgeRecord>,
+        clock: Option<ClockCeilingRecord>,
     }
     let raw: RawQuorumRecord = serde_json::from_slice(bytes)
         .map_err(|error| format!("cannot decode a log record: {error}"))?;
-    if !is_readable(raw.v) {
+    if !is_supported_version(raw.v) {
         return Err(format!(
             "a log record has format version {}, which this build does not support",
             raw.v

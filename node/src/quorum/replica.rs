@@ -20,7 +20,7 @@ use crate::version::ValueVersion;
 
 /// The node and operation to acknowledge once a write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AckWaiter {
+pub(super) struct AckRecipient {
     pub(super) to: NodeIndex,
     pub(super) op: OpId,
 }
@@ -32,7 +32,9 @@ pub(super) enum ReplicaWriteResult {
     Durable,
     /// The write or a superseding one is being logged; it is acknowledged once durable.
     Pending,
-    /// The write is fenced off or exceeds the sibling limit; it is dropped like a lost message.
+    /// The write is dropped without a reply, as if its message were lost. Either it could resurrect
+    /// a key whose tombstone was purged, or the key would have too many concurrent values
+    /// (siblings).
     Refused,
 }
 
@@ -41,17 +43,18 @@ pub(super) enum ReplicaWriteResult {
 #[derive(Debug, Default)]
 pub(super) struct LocalReplica {
     durable: BTreeMap<SharedStr, SiblingSet>,
-    /// For each key with records that are not yet durable: its future siblings, and the number of
-    /// its last record.
+    /// The keys that have log records waiting for an fsync. Each maps to the values that it will
+    /// hold afterwards, and to the number of its last log record.
     pending: BTreeMap<SharedStr, (SiblingSet, u64)>,
-    /// The highest counter of any purged tombstone. A put must exceed it, or a replica that still
-    /// holds the tombstone would hide the new value.
-    floor: u64,
-    /// For each member, the last operation whose writes are rejected, because a tombstone that
-    /// would have superseded them is purged.
+    /// The highest version counter of any purged tombstone. A new write needs a higher counter, or
+    /// a replica that still holds the tombstone would hide the new value.
+    max_purged_counter: u64,
+    /// For each member, an operation ID up to which its writes are rejected. Such a write could be
+    /// older than a purged tombstone, and would resurrect the deleted key.
     fences: BTreeMap<NodeIndex, OpId>,
-    /// The last purged version of each key found during log replay; kept until it is traced.
-    reaped: BTreeMap<SharedStr, ValueVersion>,
+    /// The purges found while replaying the log at startup: for each key, the version of the last
+    /// purged tombstone. They are kept only until they have been written to the trace.
+    replayed_purges: BTreeMap<SharedStr, ValueVersion>,
 }
 
 impl LocalReplica {
@@ -66,20 +69,20 @@ impl LocalReplica {
     }
 
     /// Applies a purge record during log replay.
-    pub(super) fn load_reap(
+    pub(super) fn replay_purge_record(
         &mut self,
         key: SharedStr,
         version: ValueVersion,
         fences: &[(SharedStr, OpId)],
         members: &MemberTable,
     ) {
-        self.on_reap_durable(0, &key, &version, fences, members);
-        self.reaped.insert(key, version);
+        self.on_purge_durable(0, &key, &version, fences, members);
+        self.replayed_purges.insert(key, version);
     }
 
     /// Takes the purges found during log replay: the last one of each key.
-    pub(super) fn take_reaped(&mut self) -> BTreeMap<SharedStr, ValueVersion> {
-        std::mem::take(&mut self.reaped)
+    pub(super) fn take_replayed_purges(&mut self) -> BTreeMap<SharedStr, ValueVersion> {
+        std::mem::take(&mut self.replayed_purges)
     }
 
     /// Iterates over the durable keys greater than `after`, in order.
@@ -97,17 +100,17 @@ impl LocalReplica {
     }
 
     /// Returns the highest counter of any purged tombstone.
-    pub(super) fn floor(&self) -> u64 {
-        self.floor
+    pub(super) fn max_purged_counter(&self) -> u64 {
+        self.max_purged_counter
     }
 
-    /// Logs the values of `incoming` that are new, and registers `waiter` if the acknowledgement
-    /// must wait for the disk.
+    /// Appends to the log those values of `incoming` that the replica does not have yet. If the
+    /// write is not durable yet, remembers to send `waiter` an acknowledgement once it is.
     pub(super) fn write(
         &mut self,
         key: SharedStr,
         incoming: &SiblingSet,
-        waiter: AckWaiter,
+        waiter: AckRecipient,
         log: &mut PendingLog,
         out: &mut StepOutput<'_>,
     ) -> ReplicaWriteResult {
@@ -115,12 +118,12 @@ impl LocalReplica {
             return ReplicaWriteResult::Refused;
         }
         let durable = self.durable.get(&key);
-        if durable.is_some_and(|durable| durable.covers_all(incoming)) {
+        if durable.is_some_and(|durable| durable.contains_or_supersedes_all(incoming)) {
             return ReplicaWriteResult::Durable;
         }
         let pending = self.pending.get(&key);
         if let Some((cell, number)) = pending
-            && cell.covers_all(incoming)
+            && cell.contains_or_supersedes_all(incoming)
         {
             log.add_waiter(*number, waiter);
             return ReplicaWriteResult::Pending;
@@ -132,7 +135,7 @@ impl LocalReplica {
             return ReplicaWriteResult::Refused;
         }
         for stored in new {
-            let number = log.append(QuorumRecord::Put { key: key.clone(), stored }, out);
+            let number = log.append_record(QuorumRecord::Put { key: key.clone(), stored }, out);
             self.pending.insert(key.clone(), (cell.clone(), number));
         }
         if let Some((_, number)) = self.pending.get(&key) {
@@ -143,7 +146,7 @@ impl LocalReplica {
 
     /// Logs the purge of a tombstone, if it is the key's only sibling and no write is pending. The
     /// purge takes effect once it is durable.
-    pub(super) fn reap(
+    pub(super) fn log_tombstone_purge(
         &mut self,
         key: &SharedStr,
         version: &ValueVersion,
@@ -151,34 +154,39 @@ impl LocalReplica {
         log: &mut PendingLog,
         out: &mut StepOutput<'_>,
     ) {
-        let held = self.durable.get(key).and_then(SiblingSet::tombstone);
+        let held = self.durable.get(key).and_then(SiblingSet::tombstone_if_only_sibling);
         if self.pending.contains_key(key) || held.is_none_or(|held| held.version != *version) {
             return;
         }
         let (key, version) = (key.clone(), version.clone());
         let entry = QuorumRecord::Reap { key: key.clone(), version, fences };
-        let number = log.append(entry, out);
+        let number = log.append_record(entry, out);
         self.pending.insert(key, (SiblingSet::default(), number));
     }
 
-    /// Makes a value visible once its record `number` is durable.
-    pub(super) fn on_put_durable(&mut self, number: u64, key: &SharedStr, stored: VersionedValue) {
-        self.clear_pending(number, key);
+    /// Makes a value visible once its record `record_number` is durable.
+    pub(super) fn on_put_durable(
+        &mut self,
+        record_number: u64,
+        key: &SharedStr,
+        stored: VersionedValue,
+    ) {
+        self.clear_pending_if_last_record(record_number, key);
         self.durable.entry(key.clone()).or_default().merge(stored);
     }
 
-    /// Applies a purge once its record `number` is durable. Returns whether the tombstone was still
-    /// there to remove.
-    pub(super) fn on_reap_durable(
+    /// Removes a tombstone now that the log record of its purge is durable. Returns `false` if the
+    /// tombstone was no longer the key's only value, in which case nothing is removed.
+    pub(super) fn on_purge_durable(
         &mut self,
-        number: u64,
+        record_number: u64,
         key: &SharedStr,
         version: &ValueVersion,
         fences: &[(SharedStr, OpId)],
         members: &MemberTable,
     ) -> bool {
-        self.clear_pending(number, key);
-        self.floor = self.floor.max(version.counter);
+        self.clear_pending_if_last_record(record_number, key);
+        self.max_purged_counter = self.max_purged_counter.max(version.counter);
         for (node, op) in fences {
             if let Some(node) = members.index(node) {
                 let fence = self.fences.entry(node).or_insert(*op);
@@ -188,13 +196,13 @@ impl LocalReplica {
         let is_only_sibling = self
             .durable
             .get(key)
-            .and_then(SiblingSet::tombstone)
+            .and_then(SiblingSet::tombstone_if_only_sibling)
             .is_some_and(|held| held.version == *version);
         is_only_sibling && self.durable.remove(key).is_some()
     }
 
-    fn clear_pending(&mut self, number: u64, key: &SharedStr) {
-        if self.pending.get(key).is_some_and(|(_, last)| *last == number) {
+    fn clear_pending_if_last_record(&mut self, record_number: u64, key: &SharedStr) {
+        if self.pending.get(key).is_some_and(|(_, last)| *last == record_number) {
             self.pending.remove(key);
         }
     }
@@ -240,7 +248,13 @@ mod tests {
         fn reap(&mut self, counter: u64, fence: u64) {
             let fences = vec![(SharedStr::from("n2"), op(fence))];
             self.run(|replica, log, out| {
-                replica.reap(&"k".into(), &ordered_value(counter).version, fences, log, out)
+                replica.log_tombstone_purge(
+                    &"k".into(),
+                    &ordered_value(counter).version,
+                    fences,
+                    log,
+                    out,
+                )
             });
         }
 
@@ -259,7 +273,8 @@ mod tests {
                     QuorumRecord::Reap { key, version, fences } => {
                         let members = MemberTable::new(["n1", "n2"]).unwrap();
                         assert!(
-                            self.replica.on_reap_durable(number, &key, &version, &fences, &members)
+                            self.replica
+                                .on_purge_durable(number, &key, &version, &fences, &members)
                         );
                     }
                     other => panic!("{other:?}"),
@@ -277,8 +292,8 @@ mod tests {
         OpId { incarnation: 1, number }
     }
 
-    fn waiter(number: u64) -> AckWaiter {
-        AckWaiter { to: NodeIndex(1), op: op(number) }
+    fn waiter(number: u64) -> AckRecipient {
+        AckRecipient { to: NodeIndex(1), op: op(number) }
     }
 
     fn tombstone(counter: u64) -> VersionedValue {
@@ -330,7 +345,7 @@ mod tests {
         fixture.reap(7, 9);
         assert_eq!(fixture.visible_value(), Some(&tombstone(7)), "until that is durable");
         fixture.make_durable(2);
-        assert_eq!((fixture.visible_value(), fixture.replica.floor()), (None, 7));
+        assert_eq!((fixture.visible_value(), fixture.replica.max_purged_counter()), (None, 7));
         assert_eq!(
             fixture.write(ordered_value(6), 9),
             ReplicaWriteResult::Refused,

@@ -4,7 +4,7 @@
 use super::config::{QuorumConfig, VersioningScheme};
 use super::hybrid_clock::HybridClock;
 use crate::bugs::{Bug, PlantedBug};
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
 use crate::vector::VersionVector;
 use crate::version::ValueVersion;
@@ -18,7 +18,8 @@ const ACTORS_MAX: usize = 1024;
 /// Number of actors, besides the writer, that planted bug Q16 leaves in a version vector.
 const PRUNED_ACTORS: usize = 2;
 
-/// The result of a put's version read from a majority; the default if there was no such read.
+/// The versions that a coordinator read from a majority of replicas before a write. Has the default
+/// value if the write made no such read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ObservedVersions {
     /// The highest version counter observed.
@@ -32,7 +33,8 @@ pub(super) struct ObservedVersions {
 pub(super) enum NextVersion {
     /// A unique version with its version vector, which is empty if versions are totally ordered.
     Version(ValueVersion, VersionVector),
-    /// The hybrid clock cannot issue a timestamp yet.
+    /// The write must wait for the hybrid logical clock. Either the node has just restarted, or a
+    /// higher upper bound on its timestamps must first become durable.
     NotYet,
     /// The counter or the version vector has reached its limit.
     Exhausted,
@@ -74,7 +76,7 @@ impl VersionGenerator {
     }
 
     /// Returns the wall-clock time plus the configured clock offset.
-    pub(super) fn wall_ns(&self, now: StepTime) -> u64 {
+    pub(super) fn wall_ns(&self, now: NodeClockTimes) -> u64 {
         now.wall_ns.saturating_add_signed(self.clock_offset_ns)
     }
 
@@ -82,7 +84,7 @@ impl VersionGenerator {
     /// incarnation and no incarnation is reused.
     pub(super) fn next_version(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         observed: &ObservedVersions,
     ) -> NextVersion {
         let counter = match self.scheme {
@@ -121,7 +123,8 @@ impl VersionGenerator {
     }
 }
 
-/// Planted bug Q16: keeps only the actors with the highest counts.
+/// Truncates a version vector to the entries with the highest counters. This loses causal history
+/// on purpose: it is the planted bug Q16.
 fn prune_vector(vector: VersionVector) -> VersionVector {
     let mut counts: Vec<(SharedStr, u64, u64)> = vector.into();
     counts.sort_by_key(|(.., count)| std::cmp::Reverse(*count));
@@ -133,7 +136,7 @@ fn prune_vector(vector: VersionVector) -> VersionVector {
 mod tests {
     use super::*;
 
-    const NOW: StepTime = StepTime { mono_ns: 5, wall_ns: 2_000_000 };
+    const NOW: NodeClockTimes = NodeClockTimes { mono_ns: 5, wall_ns: 2_000_000 };
 
     fn new_generator(versions: VersioningScheme, clock_offset_ms: i64) -> VersionGenerator {
         let config = QuorumConfig { versions, clock_offset_ms, ..QuorumConfig::single_node() };
@@ -198,8 +201,8 @@ mod tests {
     fn a_hybrid_version_waits_for_its_ceiling_and_passes_what_was_seen() {
         let mut source = new_generator(VersioningScheme::Hlc, 3);
         assert_eq!(source.next_version(NOW, &observed(0)), NextVersion::NotYet);
-        let ceiling = source.clock.take_unlogged_ceiling().unwrap();
-        source.clock.on_ceiling_durable(ceiling);
+        let ceiling = source.clock.take_unlogged_timestamp_bound().unwrap();
+        source.clock.on_timestamp_bound_durable(ceiling);
         assert_eq!(
             [
                 next_counter_and_sequence(&mut source, 0),

@@ -7,9 +7,10 @@ use super::message::{OpId, QuorumMessage};
 use super::put::CoordinatedPut;
 use crate::members::{NodeIndex, SharedStr};
 
-/// A put that was answered but still awaits acknowledgements from some home replicas.
+/// A put whose client already has its reply, although some of the key's replicas have yet to
+/// acknowledge it.
 #[derive(Debug)]
-pub(super) struct LingeringPut {
+pub(super) struct PartiallyAckedPut {
     pub(super) key: SharedStr,
     pub(super) cell: SiblingSet,
     pub(super) missing: Vec<NodeIndex>,
@@ -17,7 +18,7 @@ pub(super) struct LingeringPut {
     pub(super) expires_ns: u64,
 }
 
-impl LingeringPut {
+impl PartiallyAckedPut {
     pub(super) fn byte_count(&self) -> usize {
         self.key.len() + self.cell.byte_count()
     }
@@ -34,7 +35,7 @@ impl QuorumOpState {
     pub(super) fn outstanding_requests(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         match self {
             QuorumOpState::Put(put) => put.outstanding_requests(op),
-            QuorumOpState::Get(get) => get.outstanding_requests(op),
+            QuorumOpState::Get(get) => get.unanswered_requests(op),
         }
     }
 
@@ -42,7 +43,7 @@ impl QuorumOpState {
     pub(super) fn acks(&self) -> &[NodeIndex] {
         match self {
             QuorumOpState::Put(put) => put.acks(),
-            QuorumOpState::Get(get) => get.holders(),
+            QuorumOpState::Get(get) => get.up_to_date_replicas(),
         }
     }
 

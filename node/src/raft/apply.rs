@@ -2,29 +2,30 @@
 //! snapshots.
 
 use super::core::{RaftCore, RaftStepContext};
-use super::describe::origin_if_in_session;
+use super::describe::client_request_for_trace;
 use super::entry::RaftCommand;
 use crate::bugs::Bug;
 use crate::trace::RaftNodeEvent;
 
 impl RaftCore {
-    /// Advances the commit index to `to`, applies the newly committed entries, and takes a snapshot
-    /// if one is due.
+    /// Advances the commit index, applies the newly committed entries, and takes a snapshot if one
+    /// is due. `reason` goes into the trace: `count` if this leader counted a majority, or `leader`
+    /// if a follower learnt the index from its leader.
     pub(super) fn advance_commit(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        to: u64,
-        by: &'static str,
+        new_commit_index: u64,
+        reason: &'static str,
     ) {
-        self.commit = to;
+        self.commit = new_commit_index;
         step.trace(RaftNodeEvent::Commit {
-            to,
-            term_at: self.log.term_at(to).unwrap_or(0),
-            by,
+            to: new_commit_index,
+            term_at: self.log.term_at(new_commit_index).unwrap_or(0),
+            by: reason,
             term: self.hard_state.term,
         });
         self.apply_committed_entries(step);
-        self.serve_applied_reads(step);
+        self.serve_ready_follower_reads(step);
         if self.applied.saturating_sub(self.snapshot.last.0) >= self.config.snapshot_every {
             self.take_snapshot(step);
         }
@@ -47,11 +48,11 @@ impl RaftCore {
                 term_at: entry.term(),
                 digest: entry.digest(),
                 state_hash: self.machine.hash(),
-                origin: origin_if_in_session(origin),
+                origin: client_request_for_trace(origin),
                 effect: applied.effect,
             });
             match entry.command() {
-                RaftCommand::Noop { births } => self.record_birth_ids(step, births),
+                RaftCommand::Noop { births } => self.learn_data_directory_ids(step, births),
                 RaftCommand::Config(membership) => {
                     self.trace_config_committed(step, entry.index(), membership)
                 }

@@ -12,7 +12,7 @@ use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
 use super::entry::RaftCommand;
 use super::membership::RaftMembership;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, StepTime};
+use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::members::SharedStr;
 use crate::message::{ReplyBody, RequestFrameHeader};
 use crate::trace::RaftNodeEvent;
@@ -27,7 +27,7 @@ const CHANGE_TIMEOUT_MS: u64 = 10_000;
 /// A membership change that a client has requested from this leader.
 #[derive(Debug)]
 pub(super) struct PendingMembershipChange {
-    pub(super) client: ClientRef,
+    pub(super) client: ClientRequestId,
     add: BTreeSet<SharedStr>,
     remove: BTreeSet<SharedStr>,
     stage: ChangePhase,
@@ -47,7 +47,7 @@ impl RaftCore {
     pub(super) fn start_membership_change(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         header: &RequestFrameHeader,
         add: Vec<SharedStr>,
         remove: Vec<SharedStr>,
@@ -127,8 +127,8 @@ impl RaftCore {
         None
     }
 
-    /// Takes the next step of a membership change once the previous one is committed. Any leader
-    /// completes a joint configuration, even one that it did not start.
+    /// Moves a membership change to its next phase, once the latest configuration is committed. A
+    /// leader always completes a joint configuration, even if an earlier leader started the change.
     pub(super) fn advance_membership_change(&mut self, step: &mut RaftStepContext<'_>) {
         let (index, membership) = self.configs.latest();
         if index > self.commit || !self.has_committed_in_current_term() {
@@ -146,7 +146,7 @@ impl RaftCore {
             Some(ChangePhase::Committing) => self.finish_membership_change(step, &membership),
             None => {}
         }
-        if !membership.voters.contains(self.member()) && self.configs.latest().0 <= self.commit {
+        if !membership.voters.contains(self.member_id()) && self.configs.latest().0 <= self.commit {
             // This leader's removal is committed, so it steps down and the others elect a new
             // leader.
             self.become_follower(step, self.hard_state.term, None);
@@ -216,7 +216,9 @@ impl RaftCore {
         }
     }
 
-    /// Traces the latest configuration, which is the effective one.
+    /// Writes the latest membership configuration in the log to the trace. In Raft it takes effect
+    /// even before it is committed. `stage` says what has just happened, such as `appended` or
+    /// `truncated`.
     pub(super) fn trace_config(&self, step: &mut RaftStepContext<'_>, stage: &'static str) {
         let (index, membership) = self.configs.latest();
         trace_membership(step, index, membership, stage);
@@ -232,7 +234,7 @@ impl RaftCore {
     }
 }
 
-fn change_deadline_ns(now: StepTime, header: &RequestFrameHeader) -> u64 {
+fn change_deadline_ns(now: NodeClockTimes, header: &RequestFrameHeader) -> u64 {
     let timeout_ms = header.deadline_ms.unwrap_or(CHANGE_TIMEOUT_MS);
     now.mono_ns.saturating_add(timeout_ms.saturating_mul(NS_PER_MS))
 }

@@ -10,12 +10,12 @@ use super::machine::{ApplyResult, CommandResult};
 use super::non_atomic::SplitTransaction;
 use super::reads::ReadTarget;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, StepTime};
-use crate::message::{ReplyBody, RequestBody, RequestFrameHeader, TransactionPart};
+use crate::core::{ClientRequestId, NodeClockTimes};
+use crate::message::{ReplyBody, RequestBody, RequestFrameHeader, TransactionMicroOp};
 use crate::trace::{CommandOrigin, Hash64, RaftNodeEvent};
 
-/// Maximum number of pending commands. A synchronous client has one, so thousands mean that
-/// commands are not completing.
+/// Maximum number of client commands that await a reply. A synchronous client has only one at a
+/// time, so reaching this limit means that commands are stuck.
 const PENDING_COMMANDS_MAX: usize = 8192;
 
 /// Maximum total size of the pending commands.
@@ -44,9 +44,10 @@ struct PendingCommand {
 /// The client that waits for a command's result.
 #[derive(Debug)]
 pub(super) struct CommandWaiter {
-    pub(super) client: ClientRef,
-    /// The remainder of a transaction that a planted bug has split; otherwise `None`.
-    pub(super) torn: Option<Box<SplitTransaction>>,
+    pub(super) client: ClientRequestId,
+    /// The progress of a transaction that runs as several log entries instead of one. This happens
+    /// only if a deliberate atomicity bug is enabled; otherwise it is `None`.
+    pub(super) split_transaction: Option<Box<SplitTransaction>>,
 }
 
 impl PendingCommands {
@@ -58,9 +59,10 @@ impl PendingCommands {
         self.by_index.len()
     }
 
-    /// Returns the pending transactions that a planted bug has split.
-    pub(super) fn torn_transactions(&self) -> impl Iterator<Item = &SplitTransaction> {
-        self.by_index.values().filter_map(|pending| pending.waiter.torn.as_deref())
+    /// Returns the pending transactions that run as several log entries, because a deliberate
+    /// atomicity bug is enabled.
+    pub(super) fn non_atomic_transactions(&self) -> impl Iterator<Item = &SplitTransaction> {
+        self.by_index.values().filter_map(|pending| pending.waiter.split_transaction.as_deref())
     }
 
     fn insert(&mut self, index: u64, pending: PendingCommand) {
@@ -76,7 +78,7 @@ impl PendingCommands {
         Some(pending)
     }
 
-    fn first_expired(&self, now: StepTime) -> Option<u64> {
+    fn first_expired(&self, now: NodeClockTimes) -> Option<u64> {
         self.deadlines.first().filter(|(at_ns, _)| *at_ns <= now.mono_ns).map(|(_, index)| *index)
     }
 }
@@ -85,7 +87,7 @@ impl RaftCore {
     pub(super) fn on_request(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         header: RequestFrameHeader,
         body: RequestBody,
     ) {
@@ -97,11 +99,11 @@ impl RaftCore {
             RequestBody::Cas { key, expect, value } => WriteOperation::Cas { key, expect, value },
             RequestBody::Delete { key } => WriteOperation::Delete { key },
             RequestBody::Append { key, value } => WriteOperation::Append { key, value },
-            RequestBody::Transaction { parts } if parts.iter().all(TransactionPart::is_read) => {
+            RequestBody::Transaction { parts } if parts.iter().all(TransactionMicroOp::is_read) => {
                 return self.begin_read(step, client, header, ReadTarget::Parts(parts));
             }
             RequestBody::Transaction { parts } if self.splits_transactions() => {
-                return self.begin_split_transaction(step, client, header, parts);
+                return self.begin_non_atomic_transaction(step, client, header, parts);
             }
             RequestBody::Transaction { parts } => WriteOperation::Transaction { parts },
             RequestBody::Session {} => {
@@ -170,14 +172,19 @@ impl RaftCore {
     fn propose_command(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         header: &RequestFrameHeader,
         command: RaftCommand,
     ) {
-        self.propose_command_for(step, CommandWaiter { client, torn: None }, header, command);
+        self.propose_command_with_waiter(
+            step,
+            CommandWaiter { client, split_transaction: None },
+            header,
+            command,
+        );
     }
 
-    pub(super) fn propose_command_for(
+    pub(super) fn propose_command_with_waiter(
         &mut self,
         step: &mut RaftStepContext<'_>,
         waiter: CommandWaiter,
@@ -206,7 +213,7 @@ impl RaftCore {
         self.propose_entry(step, entry);
     }
 
-    pub(super) fn deadline_ns(&self, now: StepTime, header: &RequestFrameHeader) -> u64 {
+    pub(super) fn deadline_ns(&self, now: NodeClockTimes, header: &RequestFrameHeader) -> u64 {
         let timeout_ms = header.deadline_ms.unwrap_or(u64::MAX).min(self.config.op_timeout_ms);
         now.mono_ns.saturating_add(timeout_ms.saturating_mul(NS_PER_MS))
     }
@@ -223,7 +230,7 @@ impl RaftCore {
         if pending.term != entry.term() && !self.has_bug(Bug::R29) {
             return self.reply_indeterminate(step, entry.index(), &pending, "leader-changed");
         }
-        if let Some(torn) = pending.waiter.torn {
+        if let Some(torn) = pending.waiter.split_transaction {
             return self.continue_split_transaction(step, pending.waiter.client, *torn, applied);
         }
         let outcome =

@@ -37,8 +37,8 @@ pub struct RaftConfig {
     pub nodes: MemberTable,
     /// This node's index in `nodes`.
     pub me: NodeIndex,
-    /// This node's member ID: its name, or `NAME.NUMBER` after it lost its data. Used only if the
-    /// data directory is empty.
+    /// The ID under which this node is a Raft member. It is the node's name, or a new ID such as
+    /// `n1.2` if the node rejoins after losing its data. Used only if the data directory is empty.
     pub member: SharedStr,
     /// A unique ID of this member's data directory, by which peers detect that the data was lost.
     /// Used only if the directory is empty.
@@ -107,7 +107,7 @@ impl RaftConfig {
     }
 
     /// Returns a checksum of the settings that all nodes must share: the store and the node names.
-    pub fn layout_checksum(&self) -> u32 {
+    pub fn shared_settings_checksum(&self) -> u32 {
         let mut text = "raft".to_owned();
         for name in self.nodes.names() {
             text.push('\n');
@@ -117,7 +117,8 @@ impl RaftConfig {
     }
 }
 
-/// Returns the node that hosts a member: the node of that name, or `NAME` for `NAME.NUMBER`.
+/// Returns the node on which the Raft member `member` runs. A member ID is a node's name,
+/// optionally followed by a number: both `n1` and `n1.2` run on node `n1`.
 pub(super) fn node_of_member(nodes: &MemberTable, member: &str) -> Option<NodeIndex> {
     nodes.index(member).or_else(|| {
         let (node, number) = member.rsplit_once('.')?;

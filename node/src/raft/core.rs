@@ -5,7 +5,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::clients::PendingCommands;
 use super::config::{RaftConfig, node_of_member};
-use super::describe::{receive_event, send_event};
+use super::describe::{message_sent_event, receive_event};
 use super::disk::DurabilityTracker;
 use super::election::VoteTally;
 use super::identity::IdentityState;
@@ -16,9 +16,12 @@ use super::membership::{MembershipHistory, RaftMembership};
 use super::message::RaftMessage;
 use super::reads::PendingReads;
 use super::snapshot::{IncomingSnapshot, RaftSnapshot};
-use super::transfer::PendingTransferReply;
+use super::transfer::TransferAwaitingNewLeader;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, CoreEffect, CoreEvent, CoreHealth, FrameStamp, StepTime, StoreCore};
+use crate::core::{
+    ClientRequestId, CoreEffect, CoreEvent, FrameTimestamp, NodeClockTimes, StoreCore,
+    StoreStatusCounters,
+};
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::ReplyBody;
 use crate::status::RaftStatus;
@@ -57,7 +60,7 @@ pub struct RaftCore {
     pub(super) election_at_ns: u64,
     pub(super) pending: PendingCommands,
     pub(super) reads: PendingReads,
-    pub(super) handover: Option<PendingTransferReply>,
+    pub(super) handover: Option<TransferAwaitingNewLeader>,
     health_at_ns: u64,
     pub(super) n_messages: u64,
     pub(super) n_appends: u64,
@@ -83,7 +86,7 @@ pub(super) enum RaftRole {
 
 /// The context of one step of the Raft core: the current time and the effect buffer.
 pub(super) struct RaftStepContext<'a> {
-    pub(super) now: StepTime,
+    pub(super) now: NodeClockTimes,
     pub(super) effects: &'a mut Vec<CoreEffect<RaftMessage>>,
 }
 
@@ -92,7 +95,7 @@ impl RaftStepContext<'_> {
         self.effects.push(CoreEffect::Trace(NodeTraceEvent::Raft(event)));
     }
 
-    pub(super) fn reply(&mut self, client: ClientRef, outcome: ReplyBody) {
+    pub(super) fn reply(&mut self, client: ClientRequestId, outcome: ReplyBody) {
         self.effects.push(CoreEffect::Reply { client, outcome });
     }
 }
@@ -106,7 +109,7 @@ impl StoreCore for RaftCore {
 
     fn step(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         event: CoreEvent<RaftMessage>,
         effects: &mut Vec<CoreEffect<RaftMessage>>,
     ) {
@@ -116,7 +119,7 @@ impl StoreCore for RaftCore {
         let step = &mut RaftStepContext { now, effects };
         match event {
             CoreEvent::Start { mono_offset_ns } => return self.start(step, mono_offset_ns),
-            CoreEvent::Durable { appended } => self.on_durable(step, appended),
+            CoreEvent::Durable { appended } => self.on_records_durable(step, appended),
             CoreEvent::Request { client, header, body } => {
                 self.on_request(step, client, header, body)
             }
@@ -138,7 +141,7 @@ impl StoreCore for RaftCore {
         [
             Some(role_ns),
             Some(self.health_at_ns),
-            self.identities.wake_at_ns(),
+            self.identities.next_introduction_ns(),
             self.pending.wake_at_ns(),
             self.reads.wake_at_ns(),
             self.reads.forwarded.wake_at_ns(self.heartbeat_ns()),
@@ -149,8 +152,8 @@ impl StoreCore for RaftCore {
         .min()
     }
 
-    fn health(&self) -> CoreHealth {
-        CoreHealth {
+    fn health(&self) -> StoreStatusCounters {
+        StoreStatusCounters {
             keys: self.machine.key_count() as u64,
             open_operations: (self.pending.count() + self.reads.count()) as u64,
         }
@@ -159,7 +162,7 @@ impl StoreCore for RaftCore {
     fn standing(&self) -> Option<RaftStatus> {
         let (index, membership) = self.configs.latest();
         Some(RaftStatus {
-            member: self.member().clone(),
+            member: self.member_id().clone(),
             role: self.role_name().into(),
             term: self.hard_state.term,
             leader: self.leader_node(),
@@ -178,16 +181,16 @@ impl StoreCore for RaftCore {
         &self,
         _to: NodeIndex,
         message: &RaftMessage,
-        stamp: FrameStamp,
+        stamp: FrameTimestamp,
     ) -> Option<NodeTraceEvent> {
-        Some(NodeTraceEvent::Raft(send_event(message, stamp)))
+        Some(NodeTraceEvent::Raft(message_sent_event(message, stamp)))
     }
 
     fn received(
         &self,
         _from: NodeIndex,
         message: &RaftMessage,
-        stamp: FrameStamp,
+        stamp: FrameTimestamp,
     ) -> Option<NodeTraceEvent> {
         Some(NodeTraceEvent::Raft(receive_event(message, stamp)))
     }
@@ -241,7 +244,7 @@ impl RaftCore {
 
     /// Returns the current term and the index and term of the last log entry; for tests and
     /// simulators.
-    pub fn progress(&self) -> (u64, LogPosition) {
+    pub fn term_and_last_log_position(&self) -> (u64, LogPosition) {
         (self.hard_state.term, self.log.last())
     }
 
@@ -251,7 +254,7 @@ impl RaftCore {
     }
 
     /// Returns this node's member ID.
-    pub fn member(&self) -> &SharedStr {
+    pub fn member_id(&self) -> &SharedStr {
         &self.identities.identity.member
     }
 
@@ -268,7 +271,7 @@ impl RaftCore {
     }
 
     pub(super) fn is_voter(&self) -> bool {
-        self.configs.latest().1.is_voter(self.member())
+        self.configs.latest().1.is_voter(self.member_id())
     }
 
     /// Returns the name of the node that hosts the leader, to which clients can be redirected.
@@ -287,7 +290,7 @@ impl RaftCore {
     }
 
     /// Restarts the election timer with a random duration of one to two minimum timeouts.
-    pub(super) fn reset_election_timer(&mut self, now: StepTime) {
+    pub(super) fn reset_election_timer(&mut self, now: NodeClockTimes) {
         let shortest_ns = self.config.election_ms.saturating_mul(NS_PER_MS);
         let wait_ns = self.rng.random_range(shortest_ns..shortest_ns.saturating_mul(2));
         self.election_at_ns = now.mono_ns.saturating_add(wait_ns);
@@ -303,9 +306,9 @@ impl RaftCore {
 
     fn start(&mut self, step: &mut RaftStepContext<'_>, mono_offset_ns: i64) {
         let is_new = self.init_identity_if_new();
-        self.trace_start(step, mono_offset_ns);
+        self.emit_startup_event(step, mono_offset_ns);
         if is_new {
-            self.record_identity(step);
+            self.persist_identity(step);
         }
         // The previous incarnation may have promised a leader not to vote for one election timeout.
         // That promise is not persisted, so assume that it was made.

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::core::{RaftCore, RaftStepContext};
 use super::message::{RaftMessage, RaftMessageBody};
-use crate::core::FrameStamp;
+use crate::core::FrameTimestamp;
 use crate::members::SharedStr;
 use crate::trace::{CommandOrigin, RaftNodeEvent};
 
 /// Builds the trace event for an outgoing message.
-pub(super) fn send_event(message: &RaftMessage, stamp: FrameStamp) -> RaftNodeEvent {
+pub(super) fn message_sent_event(message: &RaftMessage, stamp: FrameTimestamp) -> RaftNodeEvent {
     let (mut prev, mut last, mut commit, mut ok) = (None, None, None, None);
     match &message.body {
         RaftMessageBody::PreVote { last: position }
@@ -41,7 +41,7 @@ pub(super) fn send_event(message: &RaftMessage, stamp: FrameStamp) -> RaftNodeEv
 }
 
 /// Builds the trace event for an incoming message.
-pub(super) fn receive_event(message: &RaftMessage, stamp: FrameStamp) -> RaftNodeEvent {
+pub(super) fn receive_event(message: &RaftMessage, stamp: FrameTimestamp) -> RaftNodeEvent {
     RaftNodeEvent::Receive {
         from: message.from.clone(),
         id: frame_id(message, stamp),
@@ -50,24 +50,25 @@ pub(super) fn receive_event(message: &RaftMessage, stamp: FrameStamp) -> RaftNod
     }
 }
 
-fn frame_id(message: &RaftMessage, stamp: FrameStamp) -> SharedStr {
+fn frame_id(message: &RaftMessage, stamp: FrameTimestamp) -> SharedStr {
     format!("{}/{}/{}", message.from, stamp.incarnation, stamp.lamport).into()
 }
 
-/// Returns the origin to trace for a command. It is empty outside a session, because retries have
-/// no exactly-once guarantee there.
-pub(super) fn origin_if_in_session(origin: CommandOrigin) -> CommandOrigin {
+/// Returns the client and sequence number to record in the trace for a command. They are omitted
+/// outside a session, because retries have no exactly-once guarantee there.
+pub(super) fn client_request_for_trace(origin: CommandOrigin) -> CommandOrigin {
     if origin.session.is_some() { origin } else { CommandOrigin::default() }
 }
 
 impl RaftCore {
-    /// Traces the state recovered from disk. The previous incarnation may have crashed between an
-    /// fsync and its trace event.
-    pub(super) fn trace_start(&self, step: &mut RaftStepContext<'_>, mono_offset_ns: i64) {
+    /// Emits a trace event with the Raft state that was recovered from disk at start-up. The trace
+    /// from before the restart may be missing some of it, because a node can crash after an fsync
+    /// but before tracing that fsync.
+    pub(super) fn emit_startup_event(&self, step: &mut RaftStepContext<'_>, mono_offset_ns: i64) {
         let (_, membership) = self.configs.latest();
         let list = |members: &BTreeSet<SharedStr>| members.iter().cloned().collect();
         step.trace(RaftNodeEvent::RaftStart {
-            member: self.member().clone(),
+            member: self.member_id().clone(),
             term: self.hard_state.term,
             vote: self.hard_state.vote.clone(),
             base: self.log.base(),

@@ -25,7 +25,8 @@ enum DeferredAction {
     OwnVote { term: u64 },
 }
 
-/// Tracks which of this incarnation's log records are durable, by the driver's record numbers.
+/// Tracks which write-ahead log records have been fsynced, and queues the actions that must wait
+/// for an fsync. Records are numbered consecutively from the start of the process.
 #[derive(Debug, Default)]
 pub(super) struct DurabilityTracker {
     appended: u64,
@@ -41,14 +42,21 @@ pub(super) struct DurabilityTracker {
 
 impl DurabilityTracker {
     /// Marks the entries up to `last_index` as durable, because they were read from disk.
-    pub(super) fn mark_loaded(&mut self, last_index: u64) {
+    pub(super) fn mark_recovered_entries_durable(&mut self, last_index: u64) {
         self.durable_index = last_index;
     }
 
-    /// Records that a pending compaction replaces the log, which then ends at `last`. Retained
-    /// entries can become durable before the compaction does.
-    pub(super) fn on_log_replaced(&mut self, last: LogPosition, is_discarded: bool) {
-        if is_discarded {
+    /// Records that the log is being rewritten after a snapshot was installed, and will end at
+    /// `last`.
+    ///
+    /// If `discards_old_entries` is false, the entries that were kept need not wait for the
+    /// rewrite. They become durable as soon as their own records do.
+    pub(super) fn on_log_replaced_by_snapshot(
+        &mut self,
+        last: LogPosition,
+        discards_old_entries: bool,
+    ) {
+        if discards_old_entries {
             self.entries.clear();
             self.durable_index = 0;
         }
@@ -105,7 +113,7 @@ impl RaftCore {
     }
 
     /// Counts the candidate's vote for itself once that vote is durable.
-    pub(super) fn defer_own_vote(&mut self) {
+    pub(super) fn count_own_vote_when_durable(&mut self) {
         self.defer(DeferredAction::OwnVote { term: self.hard_state.term });
     }
 
@@ -141,25 +149,29 @@ impl RaftCore {
         }
     }
 
-    pub(super) fn on_durable(&mut self, step: &mut RaftStepContext<'_>, appended: u64) {
-        self.disk.durable = appended;
+    pub(super) fn on_records_durable(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        last_durable_record: u64,
+    ) {
+        self.disk.durable = last_durable_record;
         let mut newest = None;
-        while let Some(position) = pop_if_durable(&mut self.disk.entries, appended) {
+        while let Some(position) = pop_if_durable(&mut self.disk.entries, last_durable_record) {
             newest = Some(position);
         }
         if let Some((upto, term_at)) = newest.filter(|position| self.log.contains(*position)) {
             self.disk.durable_index = upto;
             step.trace(RaftNodeEvent::Fsync { upto, term_at, replayed: false });
         }
-        while let Some(deferred) = pop_if_durable(&mut self.disk.waiting, appended) {
-            self.run_deferred(step, deferred);
+        while let Some(deferred) = pop_if_durable(&mut self.disk.waiting, last_durable_record) {
+            self.run_deferred_action(step, deferred);
         }
         if matches!(self.role, RaftRole::Leader(_)) {
             self.commit_replicated_entries(step);
         }
     }
 
-    fn run_deferred(&mut self, step: &mut RaftStepContext<'_>, deferred: DeferredAction) {
+    fn run_deferred_action(&mut self, step: &mut RaftStepContext<'_>, deferred: DeferredAction) {
         match deferred {
             DeferredAction::TraceHardState(HardState { term, vote }) => {
                 step.trace(RaftNodeEvent::Hard { term, vote })
@@ -168,7 +180,7 @@ impl RaftCore {
             DeferredAction::Send(message) if message.term < self.hard_state.term => {}
             DeferredAction::Send(message) => self.emit_message(step, message),
             DeferredAction::OwnVote { term } if term == self.hard_state.term => {
-                self.on_vote_reply(step, self.member().clone(), true)
+                self.on_vote_reply(step, self.member_id().clone(), true)
             }
             DeferredAction::OwnVote { .. } => {}
         }
@@ -201,7 +213,8 @@ impl RaftCore {
         self.emit_message(step, message);
     }
 
-    /// Sends a message once the current term and vote are durable.
+    /// Sends a message as soon as the current term and vote have been fsynced, which may be
+    /// immediately.
     pub(super) fn send_when_hard_state_durable(
         &mut self,
         step: &mut RaftStepContext<'_>,
@@ -232,7 +245,7 @@ impl RaftCore {
 
     fn build_message(&self, to: &SharedStr, term: u64, body: RaftMessageBody) -> RaftMessage {
         RaftMessage {
-            from: self.member().clone(),
+            from: self.member_id().clone(),
             to: to.clone(),
             birth: self.identities.identity.birth,
             term,
@@ -285,7 +298,7 @@ impl RaftCore {
             RaftRecord::Part(part) => self.load_snapshot_chunk(&part)?,
             RaftRecord::Base(base) => self.log.reset(base),
         }
-        self.disk.mark_loaded(self.log.last_index());
+        self.disk.mark_recovered_entries_durable(self.log.last_index());
         Ok(())
     }
 }
@@ -301,7 +314,7 @@ mod tests {
         let durable_with_the_first_record = |is_discarded| {
             let mut disk = DurabilityTracker { appended: 2, ..DurabilityTracker::default() };
             disk.entries.push_back((1, (73, 1)));
-            disk.on_log_replaced((73, 1), is_discarded);
+            disk.on_log_replaced_by_snapshot((73, 1), is_discarded);
             pop_if_durable(&mut disk.entries, 1)
         };
         assert_eq!(durable_with_the_first_record(false), Some((73, 1)));

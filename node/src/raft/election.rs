@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::core::{RaftCore, RaftRole, RaftStepContext};
 use super::message::RaftMessageBody;
 use crate::bugs::Bug;
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
 use crate::trace::LogPosition;
 
@@ -20,7 +20,7 @@ pub(super) struct VoteTally {
 impl RaftCore {
     /// Returns whether this node withholds its vote (leader stickiness): it is the leader, or heard
     /// from one within the minimum election timeout.
-    pub(super) fn has_recent_leader(&self, now: StepTime) -> bool {
+    pub(super) fn has_recent_leader(&self, now: NodeClockTimes) -> bool {
         matches!(self.role, RaftRole::Leader(_)) || now.mono_ns < self.sticky_until_ns
     }
 
@@ -45,8 +45,8 @@ impl RaftCore {
     /// §4.2.2).
     fn may_campaign(&self) -> bool {
         let (index, _) = self.configs.latest();
-        let is_perhaps_a_voter =
-            index > self.commit && self.configs.effective_at(self.commit).is_voter(self.member());
+        let is_perhaps_a_voter = index > self.commit
+            && self.configs.effective_at(self.commit).is_voter(self.member_id());
         self.identities.is_confirmed && (self.is_voter() || is_perhaps_a_voter)
     }
 
@@ -58,7 +58,7 @@ impl RaftCore {
             return;
         }
         self.leader = None;
-        let granted = BTreeSet::from([self.member().clone()]);
+        let granted = BTreeSet::from([self.member_id().clone()]);
         self.set_role(step, RaftRole::PreCandidate(VoteTally { granted }));
         let last = self.log.last();
         for voter in self.other_voters() {
@@ -77,10 +77,10 @@ impl RaftCore {
     pub(super) fn start_election(&mut self, step: &mut RaftStepContext<'_>, is_transfer: bool) {
         self.leader = None;
         self.reset_election_timer(step.now);
-        let member = self.member().clone();
+        let member = self.member_id().clone();
         self.set_hard_state(step, self.hard_state.term + 1, Some(member));
         self.set_role(step, RaftRole::Candidate(VoteTally::default()));
-        self.defer_own_vote();
+        self.count_own_vote_when_durable();
         let last = self.log.last();
         for voter in self.other_voters() {
             self.send_when_durable(
@@ -94,7 +94,7 @@ impl RaftCore {
     fn other_voters(&self) -> Vec<SharedStr> {
         let (_, membership) = self.configs.latest();
         let members = membership.all_members().into_iter();
-        members.filter(|member| membership.is_voter(member) && member != self.member()).collect()
+        members.filter(|member| membership.is_voter(member) && member != self.member_id()).collect()
     }
 
     pub(super) fn on_pre_vote(
@@ -135,15 +135,15 @@ impl RaftCore {
         }
     }
 
-    pub(super) fn on_vote(
+    pub(super) fn on_vote_request(
         &mut self,
         step: &mut RaftStepContext<'_>,
         from: &SharedStr,
-        last: LogPosition,
-        transfer: bool,
+        candidate_last: LogPosition,
+        is_transfer: bool,
     ) {
-        let is_free = transfer || !self.has_recent_leader(step.now);
-        let granted = is_free && self.may_vote_for(from) && self.is_up_to_date(last);
+        let is_free = is_transfer || !self.has_recent_leader(step.now);
+        let granted = is_free && self.may_vote_for(from) && self.is_up_to_date(candidate_last);
         if granted {
             if self.hard_state.vote.as_ref() != Some(from) {
                 self.set_hard_state(step, self.hard_state.term, Some(from.clone()));
@@ -172,7 +172,8 @@ impl RaftCore {
 
     fn has_vote_quorum(&self, ballot: &VoteTally) -> bool {
         let granted = |voter: &SharedStr| ballot.granted.contains(voter);
-        let membership = self.quorum_config();
-        membership.is_quorum(granted) || (self.has_bug(Bug::R08) && membership.is_half(granted))
+        let membership = self.effective_membership();
+        membership.is_quorum(granted)
+            || (self.has_bug(Bug::R08) && membership.has_at_least_half(granted))
     }
 }

@@ -14,7 +14,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::hash::fnv1a;
 use super::membership::RaftMembership;
 use crate::members::SharedStr;
-use crate::message::TransactionPart;
+use crate::message::TransactionMicroOp;
 use crate::trace::{CommandOrigin, Hash64, LogPosition};
 
 /// The payload of a log entry. An unknown kind is a decoding error and is never skipped, because
@@ -22,8 +22,8 @@ use crate::trace::{CommandOrigin, Hash64, LogPosition};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RaftCommand {
-    /// The first entry of a leader's term, which also records the members' data IDs known to the
-    /// leader.
+    /// The no-op entry with which a leader starts its term. It also records the ID of each member's
+    /// data directory, as far as the leader knows it.
     Noop {
         /// Each member's data directory ID; see [`super::RaftConfig::birth`].
         births: BTreeMap<SharedStr, u64>,
@@ -50,7 +50,8 @@ pub enum RaftCommand {
         /// The client's sequence number for the request.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sequence: Option<u64>,
-        /// The session that the write belongs to, if any.
+        /// ID of the client session, which is used to detect retries of this write; `None` if the
+        /// client has no session.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         session: Option<u64>,
         /// The modification to apply.
@@ -93,7 +94,7 @@ pub enum WriteOperation {
     /// Read and write several keys atomically.
     Transaction {
         /// The micro-operations, in execution order.
-        parts: Vec<TransactionPart>,
+        parts: Vec<TransactionMicroOp>,
     },
 }
 
@@ -121,8 +122,8 @@ impl RaftCommand {
         }
     }
 
-    /// Returns the client, sequence number and session that issued the command; empty for internal
-    /// commands.
+    /// Identifies the client request behind this command by client, sequence number and session.
+    /// All three are `None` for commands that Raft creates itself.
     pub fn origin(&self) -> CommandOrigin {
         match self {
             RaftCommand::Noop { .. } | RaftCommand::Config(_) => CommandOrigin::default(),

@@ -50,7 +50,7 @@ impl RaftCore {
         }
         let last = if last_sent.0 < base.0 { base } else { last_sent };
         let matched = if self.has_bug(Bug::R13) { commit } else { commit.min(last.0) };
-        self.follow_leader_commit(step, matched);
+        self.advance_follower_commit(step, matched);
         self.send_when_durable(step, from, RaftMessageBody::Appended { last });
     }
 
@@ -90,12 +90,12 @@ impl RaftCore {
         commit: u64,
         round: u64,
     ) {
-        self.follow_leader_commit(step, commit);
+        self.advance_follower_commit(step, commit);
         self.send_when_hard_state_durable(step, from, RaftMessageBody::HeartbeatReply { round });
     }
 
     /// Advances the commit index to `to`, up to which the leader has committed and both logs match.
-    fn follow_leader_commit(&mut self, step: &mut RaftStepContext<'_>, to: u64) {
+    fn advance_follower_commit(&mut self, step: &mut RaftStepContext<'_>, to: u64) {
         let to = if self.has_bug(Bug::R13) { to.min(self.log.last_index()) } else { to };
         // The check against the last index is redundant: the leader never names an index that this
         // follower is not known to have.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::core::{RaftCore, RaftStepContext};
 use super::message::RaftMessageBody;
 use super::reads::ReadRequester;
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
 
 /// Number of heartbeat intervals after which an unanswered read-index request is resent.
@@ -19,7 +19,7 @@ pub(super) struct FollowerReads {
     /// Reads that arrived after the in-flight read-index request was sent.
     waiting: Vec<u64>,
     in_flight: Option<ReadIndexRequest>,
-    /// Number of read-index requests in this incarnation.
+    /// Number of read-index requests that this node has made since it started.
     n_requests: u64,
     /// Reads that wait for their read index to be applied, by that index.
     awaiting_apply: BTreeMap<u64, Vec<u64>>,
@@ -28,8 +28,8 @@ pub(super) struct FollowerReads {
 /// A follower's request to the leader for a read index.
 #[derive(Debug)]
 struct ReadIndexRequest {
-    /// Unique across this node's incarnations, because the response to an older request could carry
-    /// a stale index.
+    /// The request's ID, which stays unique across restarts of this node. Otherwise a late response
+    /// to an older request could supply a stale index.
     id: u64,
     sent_ns: u64,
     /// The reads that arrived before the request was first sent.
@@ -47,7 +47,8 @@ impl FollowerReads {
         self.waiting.push(read);
     }
 
-    /// Removes and returns all waiting reads, from every stage.
+    /// Removes and returns the IDs of all pending reads, whether they wait for a read index or for
+    /// it to be applied.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         let mut reads = std::mem::take(&mut self.waiting);
         reads.extend(self.in_flight.take().into_iter().flat_map(|request| request.reads));
@@ -58,8 +59,8 @@ impl FollowerReads {
 }
 
 impl RaftCore {
-    /// Requests a read index from the leader, unless a request is in flight. One request serves all
-    /// reads that arrived before it.
+    /// Asks the leader for a read index on behalf of all reads that are waiting for one. Does
+    /// nothing while an earlier request is unanswered.
     pub(super) fn request_read_index(&mut self, step: &mut RaftStepContext<'_>) {
         let Some(leader) = self.leader.clone() else { return };
         let forwarded = &mut self.reads.forwarded;
@@ -76,8 +77,10 @@ impl RaftCore {
         self.send(step, &leader, RaftMessageBody::AskIndex { id });
     }
 
-    /// Resends an overdue read-index request. It keeps its ID, because on a slow link the first
-    /// response may still arrive, and any response is recent enough for the request's reads.
+    /// Resends a read-index request that has gone unanswered for too long.
+    ///
+    /// The request keeps its ID, so that a late response to the first copy is still accepted. That
+    /// is safe, because both copies were sent after the reads arrived.
     fn resend_read_index_request(&mut self, step: &mut RaftStepContext<'_>) {
         let Some(leader) = self.leader.clone() else {
             // No leader is known, so the reads wait for the next one, without a retry timer.
@@ -91,7 +94,8 @@ impl RaftCore {
         self.send(step, &leader, RaftMessageBody::AskIndex { id });
     }
 
-    /// Handles a follower's read-index request, which the leader confirms like a client's read.
+    /// Handles a follower's request for a read index. As for a client's read, the leader first
+    /// confirms that it is still the leader.
     pub(super) fn on_read_index_request(
         &mut self,
         step: &mut RaftStepContext<'_>,
@@ -103,8 +107,8 @@ impl RaftCore {
         }
     }
 
-    /// Handles the leader's read index, which covers everything committed before the request's
-    /// reads began.
+    /// Handles the leader's response to a read-index request. The waiting reads are served once
+    /// this node has applied the log up to `index`.
     pub(super) fn on_read_index_reply(
         &mut self,
         step: &mut RaftStepContext<'_>,
@@ -116,12 +120,12 @@ impl RaftCore {
             return;
         };
         forwarded.awaiting_apply.entry(index).or_default().extend(request.reads);
-        self.serve_applied_reads(step);
+        self.serve_ready_follower_reads(step);
         self.request_read_index(step);
     }
 
     /// Serves the follower reads whose read index this node has applied.
-    pub(super) fn serve_applied_reads(&mut self, step: &mut RaftStepContext<'_>) {
+    pub(super) fn serve_ready_follower_reads(&mut self, step: &mut RaftStepContext<'_>) {
         while let Some(entry) = self
             .reads
             .forwarded
@@ -134,7 +138,8 @@ impl RaftCore {
         }
     }
 
-    /// Advances the follower reads after time has passed or the role has changed.
+    /// Requests a read index for the waiting reads, or resends an overdue request. If this node has
+    /// become the leader, it confirms the reads itself.
     pub(super) fn advance_follower_reads(&mut self, step: &mut RaftStepContext<'_>) {
         if self.leader_state().is_some() {
             // This node has become the leader, so it confirms the reads itself.
@@ -148,7 +153,7 @@ impl RaftCore {
         self.request_read_index(step);
     }
 
-    fn is_read_index_overdue(&self, now: StepTime) -> bool {
+    fn is_read_index_overdue(&self, now: NodeClockTimes) -> bool {
         let due_ns = self.reads.forwarded.wake_at_ns(self.heartbeat_ns());
         due_ns.is_some_and(|due_ns| now.mono_ns >= due_ns)
     }

@@ -27,11 +27,14 @@ pub(super) struct IdentityState {
     pub(super) identity: MemberIdentity,
     /// True once an identity has been loaded or created.
     is_loaded: bool,
-    /// Birth ID of each known peer.
+    /// Each known peer's birth ID, which identifies its data directory and changes if the peer
+    /// loses its data.
     pub(super) births: BTreeMap<SharedStr, u64>,
-    /// Whether this member may vote and acknowledge.
+    /// Whether enough peers have confirmed that this member has not lost its data. Until then, it
+    /// must not vote or acknowledge entries.
     pub(super) is_confirmed: bool,
-    /// Peers that know of no older data directory of this member.
+    /// The peers that have confirmed this member's identity: they have never seen it with a
+    /// different data directory.
     confirmed_by: BTreeSet<SharedStr>,
     introduce_at_ns: u64,
 }
@@ -57,7 +60,7 @@ impl IdentityState {
         }
     }
 
-    pub(super) fn wake_at_ns(&self) -> Option<u64> {
+    pub(super) fn next_introduction_ns(&self) -> Option<u64> {
         (!self.is_confirmed).then_some(self.introduce_at_ns)
     }
 }
@@ -78,30 +81,31 @@ impl RaftCore {
         is_new
     }
 
-    /// Persists this member's identity before any peer learns of it.
-    pub(super) fn record_identity(&mut self, step: &mut RaftStepContext<'_>) {
+    /// Writes this member's ID and data directory ID to the log, which must happen before any peer
+    /// learns of them.
+    pub(super) fn persist_identity(&mut self, step: &mut RaftStepContext<'_>) {
         self.append_record(step, &RaftRecord::Identity(self.identities.identity.clone()));
         self.try_confirm_identity(step);
     }
 
-    /// Returns the number of peers that must confirm: with this member, a majority of the initial
-    /// voters.
-    fn confirmations_needed(&self) -> usize {
+    /// Returns how many peers must confirm this member's identity. Together with this member, they
+    /// form a majority of the initial voters.
+    fn n_identity_confirmations_needed(&self) -> usize {
         let is_alone = !self.config.join && self.config.voters.len() == 1;
         if is_alone { 0 } else { (self.config.voters.len() / 2).max(1) }
     }
 
     fn try_confirm_identity(&mut self, step: &mut RaftStepContext<'_>) {
         if !self.identities.is_confirmed
-            && self.identities.confirmed_by.len() >= self.confirmations_needed()
+            && self.identities.confirmed_by.len() >= self.n_identity_confirmations_needed()
         {
             self.identities.is_confirmed = true;
             self.append_record(step, &RaftRecord::Confirmed {});
         }
     }
 
-    /// Resends `Introduce` to all peers, once per election timeout, until the identity is
-    /// confirmed.
+    /// Asks all peers again to confirm this member's identity. Does so once per election timeout,
+    /// until enough of them have.
     pub(super) fn resend_introductions(&mut self, step: &mut RaftStepContext<'_>) {
         if self.identities.is_confirmed || step.now.mono_ns < self.identities.introduce_at_ns {
             return;
@@ -113,8 +117,8 @@ impl RaftCore {
         }
     }
 
-    /// Sends `Introduce` to a node, whatever its member ID, unless the identity is already
-    /// confirmed.
+    /// Asks `peer` to confirm this member's identity, unless it is confirmed already. The message
+    /// is addressed to the node, so the peer's member ID need not be known.
     pub(super) fn introduce_to(&mut self, step: &mut RaftStepContext<'_>, peer: NodeIndex) {
         if !self.identities.is_confirmed && peer != self.config.me {
             let to = self.config.nodes.name(peer).clone();
@@ -122,23 +126,26 @@ impl RaftCore {
         }
     }
 
-    /// Checks the sender's birth ID and handles identity messages. Returns true if the message
-    /// needs no further handling.
-    pub(super) fn handle_identity(
+    /// Checks that the sender has not lost its data, by comparing `birth_id` with the known ID of
+    /// its data directory. Also handles the messages that confirm identities.
+    ///
+    /// Returns true if the message was handled or rejected here, and false if the caller should
+    /// process it.
+    pub(super) fn check_sender_identity(
         &mut self,
         step: &mut RaftStepContext<'_>,
         from: &SharedStr,
-        birth: u64,
+        birth_id: u64,
         body: &RaftMessageBody,
     ) -> bool {
-        if let RaftMessageBody::Stranger { birth } = body {
-            if *birth == self.identities.identity.birth {
+        if let RaftMessageBody::Stranger { birth: birth_id } = body {
+            if *birth_id == self.identities.identity.birth {
                 self.stop_on_identity_mismatch(step, from);
             }
             return true;
         }
-        if !self.check_or_record_birth_id(step, from, birth) {
-            self.send(step, from, RaftMessageBody::Stranger { birth });
+        if !self.check_or_record_birth_id(step, from, birth_id) {
+            self.send(step, from, RaftMessageBody::Stranger { birth: birth_id });
             return true;
         }
         match body {
@@ -154,49 +161,53 @@ impl RaftCore {
         true
     }
 
-    /// Returns whether `birth` matches the member's known birth ID. Records it on first contact.
+    /// Returns whether `birth_id`, the ID of a data directory, is the one known for `member`. If
+    /// none is known yet, stores it and returns true.
     fn check_or_record_birth_id(
         &mut self,
         step: &mut RaftStepContext<'_>,
         member: &SharedStr,
-        birth: u64,
+        birth_id: u64,
     ) -> bool {
-        if member == self.member() {
-            return birth == self.identities.identity.birth;
+        if member == self.member_id() {
+            return birth_id == self.identities.identity.birth;
         }
         match self.identities.births.get(member) {
-            Some(known) => *known == birth,
+            Some(known) => *known == birth_id,
             None => {
-                self.identities.births.insert(member.clone(), birth);
-                self.append_record(step, &RaftRecord::Met { member: member.clone(), birth });
+                self.identities.births.insert(member.clone(), birth_id);
+                self.append_record(
+                    step,
+                    &RaftRecord::Met { member: member.clone(), birth: birth_id },
+                );
                 true
             }
         }
     }
 
-    /// Returns the birth IDs of all known members, including this one, for the leader's no-op
-    /// entry.
+    /// Returns the data directory ID (birth ID) of each known member, including this one. A new
+    /// leader records them in its no-op entry.
     pub(super) fn known_birth_ids(&self) -> BTreeMap<SharedStr, u64> {
         let mut births = self.identities.births.clone();
-        births.insert(self.member().clone(), self.identities.identity.birth);
+        births.insert(self.member_id().clone(), self.identities.identity.birth);
         births
     }
 
-    /// Records the birth IDs from a leader's no-op entry.
-    pub(super) fn record_birth_ids(
+    /// Stores the IDs of the members' data directories, which a leader lists in its no-op entry.
+    pub(super) fn learn_data_directory_ids(
         &mut self,
         step: &mut RaftStepContext<'_>,
         births: &BTreeMap<SharedStr, u64>,
     ) {
         for (member, birth) in births {
-            if member != self.member() {
+            if member != self.member_id() {
                 self.check_or_record_birth_id(step, member, *birth);
             }
         }
     }
 
     fn stop_on_identity_mismatch(&mut self, step: &mut RaftStepContext<'_>, from: &SharedStr) {
-        let member = self.member();
+        let member = self.member_id();
         let node = self.config.nodes.name(self.config.me);
         let reason = format!(
             "this node's data directory is new or belongs to another member: `{from}` knows \

@@ -7,11 +7,11 @@ use super::core::{RaftCore, RaftRole, RaftStepContext};
 use super::entry::{RaftCommand, RaftEntry};
 use super::membership::{RaftMembership, majority};
 use super::message::RaftMessageBody;
-use super::reads::HeartbeatRounds;
+use super::reads::LeaderLeaseTracker;
 use super::snapshot::OutgoingSnapshot;
 use super::transfer::LeadershipTransfer;
 use crate::bugs::Bug;
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::{NodeIndex, SharedStr};
 
 /// Maximum unacknowledged appends per follower. Two keep the link busy; entries that arrive
@@ -31,7 +31,7 @@ pub(super) struct LeaderState {
     /// Index of the term's no-op entry. The commit index may be stale until that entry commits.
     pub(super) first_index: u64,
     heartbeat_at_ns: u64,
-    pub(super) rounds: HeartbeatRounds,
+    pub(super) rounds: LeaderLeaseTracker,
     pub(super) change: Option<PendingMembershipChange>,
     pub(super) transfer: Option<LeadershipTransfer>,
 }
@@ -76,7 +76,7 @@ impl LeaderState {
 }
 
 impl FollowerProgress {
-    fn new(now: StepTime, last_index: u64) -> FollowerProgress {
+    fn new(now: NodeClockTimes, last_index: u64) -> FollowerProgress {
         FollowerProgress {
             match_index: 0,
             next_index: last_index + 1,
@@ -116,12 +116,12 @@ impl RaftCore {
             progress: BTreeMap::new(),
             first_index: self.log.last_index() + 1,
             heartbeat_at_ns: step.now.mono_ns.saturating_add(self.heartbeat_ns()),
-            rounds: HeartbeatRounds::default(),
+            rounds: LeaderLeaseTracker::default(),
             change: None,
             transfer: None,
         };
         self.set_role(step, RaftRole::Leader(Box::new(leader)));
-        self.set_leader(step, self.member().clone());
+        self.set_leader(step, self.member_id().clone());
         let births = self.known_birth_ids();
         self.propose(step, RaftCommand::Noop { births });
     }
@@ -144,8 +144,8 @@ impl RaftCore {
     }
 
     /// Adds and removes progress entries to match the members of the latest configuration.
-    fn update_follower_set(&mut self, now: StepTime) {
-        let own = self.member().clone();
+    fn update_follower_set(&mut self, now: NodeClockTimes) {
+        let own = self.member_id().clone();
         let last_index = self.log.last_index();
         let members = self.configs.latest().1.all_members();
         let Some(leader) = self.leader_mut() else { return };
@@ -172,7 +172,7 @@ impl RaftCore {
 
     /// Sends a follower as many appends as flow control allows, or starts a snapshot transfer.
     fn replicate(&mut self, step: &mut RaftStepContext<'_>, to: &SharedStr) {
-        while let Some((from, needs_snapshot)) = self.next_to_send(to) {
+        while let Some((from, needs_snapshot)) = self.next_replication_step(to) {
             if needs_snapshot {
                 return self.start_snapshot_transfer(step, to);
             }
@@ -196,8 +196,8 @@ impl RaftCore {
 
     /// Returns the follower's next index and whether it needs a snapshot, or `None` if nothing may
     /// be sent now.
-    fn next_to_send(&self, to: &SharedStr) -> Option<(u64, bool)> {
-        let progress = self.leader_state()?.progress.get(to)?;
+    fn next_replication_step(&self, follower: &SharedStr) -> Option<(u64, bool)> {
+        let progress = self.leader_state()?.progress.get(follower)?;
         let may_send = match &progress.mode {
             ReplicationMode::Probe { is_sent } => !is_sent,
             ReplicationMode::Pipeline { in_flight: flying } => {
@@ -238,31 +238,31 @@ impl RaftCore {
         }
     }
 
-    fn record_contact(&mut self, now: StepTime, from: &SharedStr) {
+    fn record_contact(&mut self, now: NodeClockTimes, from: &SharedStr) {
         if let Some(progress) = self.progress_mut(from) {
             progress.last_contact_ns = now.mono_ns;
         }
     }
 
-    /// Handles a follower's acknowledgement that its log is durable up to `last`.
-    pub(super) fn on_appended(
+    /// Handles a follower's acknowledgement that its log is durable up to `last_entry`.
+    pub(super) fn on_append_acknowledged(
         &mut self,
         step: &mut RaftStepContext<'_>,
         from: &SharedStr,
-        last: (u64, u64),
+        last_entry: (u64, u64),
     ) {
         self.record_contact(step.now, from);
         let Some(progress) = self.progress_mut(from) else { return };
-        progress.match_index = progress.match_index.max(last.0);
+        progress.match_index = progress.match_index.max(last_entry.0);
         progress.next_index = progress.next_index.max(progress.match_index + 1);
         progress.last_activity_ns = step.now.mono_ns;
         let can_pipeline = match &mut progress.mode {
             ReplicationMode::Pipeline { in_flight: flying } => {
-                flying.retain(|index| *index > last.0);
+                flying.retain(|index| *index > last_entry.0);
                 false
             }
             ReplicationMode::Probe { .. } => true,
-            ReplicationMode::Snapshot(delivery) => delivery.is_covered_by(last.0),
+            ReplicationMode::Snapshot(delivery) => delivery.has_follower_caught_up(last_entry.0),
         };
         if can_pipeline {
             progress.next_index = progress.match_index + 1;
@@ -274,11 +274,11 @@ impl RaftCore {
     }
 
     /// Handles a rejected append by moving the follower's next index back a whole term at a time.
-    pub(super) fn on_rejected(
+    pub(super) fn on_append_rejected(
         &mut self,
         step: &mut RaftStepContext<'_>,
         from: &SharedStr,
-        prev: u64,
+        prev_index: u64,
         conflict_term: Option<u64>,
         conflict_index: u64,
     ) {
@@ -286,20 +286,20 @@ impl RaftCore {
         let last_of_term = conflict_term.and_then(|term| self.log.last_index_of_term(term));
         let Some(progress) = self.progress_mut(from) else { return };
         let is_current = match progress.mode {
-            ReplicationMode::Probe { .. } => prev + 1 == progress.next_index,
-            ReplicationMode::Pipeline { .. } => prev > progress.match_index,
+            ReplicationMode::Probe { .. } => prev_index + 1 == progress.next_index,
+            ReplicationMode::Pipeline { .. } => prev_index > progress.match_index,
             ReplicationMode::Snapshot(_) => false,
         };
         if is_current {
             let next = last_of_term.map_or(conflict_index, |last| last + 1);
-            progress.next_index = next.min(prev).max(progress.match_index + 1);
+            progress.next_index = next.min(prev_index).max(progress.match_index + 1);
             progress.mode = ReplicationMode::Probe { is_sent: false };
             self.replicate(step, from);
         }
     }
 
     /// Returns the configuration that decides elections and commitment: the latest one in the log.
-    pub(super) fn quorum_config(&self) -> RaftMembership {
+    pub(super) fn effective_membership(&self) -> RaftMembership {
         let (_, membership) = self.configs.latest();
         if self.has_bug(Bug::R31) { membership.leave_joint() } else { membership.clone() }
     }
@@ -307,29 +307,29 @@ impl RaftCore {
     /// Returns whether an index that a quorum holds may be committed. Its entry must be of the
     /// current term, because an entry of an earlier term can still be overwritten (Ongaro and
     /// Ousterhout 2014, §5.4.2, Figure 8).
-    fn can_commit_by_counting(&self, index: u64) -> bool {
+    fn may_commit_replicated_index(&self, index: u64) -> bool {
         index > self.commit
             && (self.log.term_at(index) == Some(self.hard_state.term) || self.has_bug(Bug::R04))
     }
 
-    /// Commits the entries that a quorum holds durably. The leader counts its own durable index
-    /// only.
+    /// Commits the entries that a quorum has stored durably. The leader counts towards that quorum
+    /// only for entries that are already on its own disk.
     pub(super) fn commit_replicated_entries(&mut self, step: &mut RaftStepContext<'_>) {
         let Some(leader) = self.leader_state() else { return };
-        let own = self.member();
+        let own = self.member_id();
         let durable_index =
             if self.has_bug(Bug::R03) { self.log.last_index() } else { self.disk.durable_index };
         let reached = |member: &SharedStr| {
             if member == own { durable_index } else { leader.match_index(member) }
         };
-        let index = match self.quorum_config() {
+        let index = match self.effective_membership() {
             _ if self.has_bug(Bug::R36) => durable_index,
             quorums if self.has_bug(Bug::R09) => {
-                quorums.index_reached_by(|voters| majority(voters) - 1, reached)
+                quorums.highest_index_on_n_voters(|voters| majority(voters) - 1, reached)
             }
             quorums => quorums.quorum_index(reached),
         };
-        if self.can_commit_by_counting(index) {
+        if self.may_commit_replicated_index(index) {
             self.advance_commit(step, index, "count");
         }
         self.advance_membership_change(step);
@@ -399,18 +399,21 @@ impl RaftCore {
     }
 
     /// Returns whether a quorum responded within the last election timeout (check-quorum).
-    fn has_active_quorum(&self, now: StepTime) -> bool {
+    fn has_active_quorum(&self, now: NodeClockTimes) -> bool {
         let Some(leader) = self.leader_state() else { return false };
         let since_ns = now.mono_ns.saturating_sub(self.election_timeout_ns());
         let is_active = |member: &SharedStr| match leader.progress.get(member) {
             Some(progress) => progress.last_contact_ns > since_ns,
-            None => member == self.member(),
+            None => member == self.member_id(),
         };
         self.configs.latest().1.is_quorum(is_active)
     }
 
     /// Returns the lowest match index among followers that responded within an election timeout.
-    pub(super) fn min_active_match_index(&self, now: StepTime) -> Option<u64> {
+    pub(super) fn min_match_index_of_responsive_followers(
+        &self,
+        now: NodeClockTimes,
+    ) -> Option<u64> {
         let since_ns = now.mono_ns.saturating_sub(self.election_timeout_ns());
         let active = self
             .leader_state()?
@@ -447,7 +450,8 @@ impl RaftCore {
         self.replicate(step, to);
     }
 
-    /// Retransmits to the members on node `peer` after its link is established.
+    /// Resends unacknowledged entries to the process `peer` when a connection to it is established.
+    /// That process may host any of several Raft member IDs, so this covers them all.
     pub(super) fn retransmit_to_node(&mut self, step: &mut RaftStepContext<'_>, peer: NodeIndex) {
         for member in self.peers() {
             if super::config::node_of_member(&self.config.nodes, &member) == Some(peer) {

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use super::entry::RaftEntry;
 use crate::trace::LogPosition;
 
-/// Entries `base + 1 ..= last`, without gaps.
+/// The Raft log entries that have not been compacted: those from index `base + 1` to the last,
+/// without gaps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RaftLog {
     base: LogPosition,
@@ -27,15 +28,16 @@ impl RaftLog {
         self.last().0
     }
 
-    fn offset(&self, index: u64) -> Option<usize> {
+    fn position_in_entries(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.base.0 + 1)?).ok()
     }
 
     pub(super) fn entry(&self, index: u64) -> Option<&RaftEntry> {
-        self.entries.get(self.offset(index)?)
+        self.entries.get(self.position_in_entries(index)?)
     }
 
-    /// Returns the term of the entry at `index`, which may be the base.
+    /// Returns the term of the entry at `index`; `None` if it is not in the log. The last compacted
+    /// entry's term is also known.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.base.0 {
             return Some(self.base.1);
@@ -52,7 +54,8 @@ impl RaftLog {
     /// limit.
     pub(super) fn batch(&self, from: u64, bytes_max: usize) -> Vec<RaftEntry> {
         let mut bytes = 0;
-        let start = self.offset(from).unwrap_or(self.entries.len()).min(self.entries.len());
+        let start =
+            self.position_in_entries(from).unwrap_or(self.entries.len()).min(self.entries.len());
         self.entries
             .range(start..)
             .take_while(|entry| {
@@ -74,13 +77,13 @@ impl RaftLog {
 
     /// Removes the entries at index `from` and later.
     pub(super) fn truncate(&mut self, from: u64) {
-        self.entries.truncate(self.offset(from).unwrap_or(0));
+        self.entries.truncate(self.position_in_entries(from).unwrap_or(0));
     }
 
     /// Removes the entries up to index `to`, which becomes the base. Does nothing if `to` is not in
     /// the log.
     pub(super) fn compact(&mut self, to: u64) {
-        let (Some(term), Some(offset)) = (self.term_at(to), self.offset(to)) else {
+        let (Some(term), Some(offset)) = (self.term_at(to), self.position_in_entries(to)) else {
             return;
         };
         self.entries.drain(..=offset);

@@ -10,12 +10,12 @@ use super::entry::{RaftCommand, RaftEntry, WriteOperation};
 use super::hash::{fnv1a, fnv1a_extend, mix64};
 use super::session::{SessionLookup, SessionTable};
 use crate::members::SharedStr;
-use crate::message::{FORMAT_VERSION, ReplyBody, is_readable};
+use crate::message::{FORMAT_VERSION, ReplyBody, is_supported_version};
 use crate::trace::{Hash64, LogPosition};
 use crate::version::ValueVersion;
 
-/// Size limit for the result of an append and for the total that a transaction reads. The reply
-/// fits in a frame even if every byte must be escaped.
+/// Maximum size of a value after an append, and of all values that one transaction reads. At this
+/// size a reply fits in one network frame even if every byte must be escaped.
 pub(super) const APPENDED_BYTES_MAX: usize = 128 << 10;
 
 /// A key's value and the log entry that wrote it.
@@ -42,14 +42,15 @@ pub enum CommandResult {
         swapped: bool,
         /// The key's value before the command.
         seen: Option<SharedStr>,
-        /// The log entry that wrote the key's current value.
+        /// Index and term of the log entry that wrote the key's current value.
         at: Option<LogPosition>,
     },
     /// The result of a transaction.
     Transaction {
         /// Whether the transaction took effect.
         committed: bool,
-        /// The value that each step read; `None` for a write or a missing key.
+        /// The value read by each micro-operation of the transaction; `None` for a write or a
+        /// missing key.
         seen: Vec<Option<SharedStr>>,
         /// The log position at which the transaction ran.
         at: LogPosition,
@@ -72,16 +73,18 @@ impl CommandResult {
     /// Converts this result to the outcome that is sent to the client.
     pub fn outcome(&self) -> ReplyBody {
         match self {
-            CommandResult::Stored { at } => ReplyBody::Stored { version: client_version(*at) },
+            CommandResult::Stored { at } => {
+                ReplyBody::Stored { version: log_position_to_value_version(*at) }
+            }
             CommandResult::Cas { swapped, seen, at } => ReplyBody::Cas {
                 swapped: *swapped,
                 seen: seen.clone(),
-                version: at.map(client_version),
+                version: at.map(log_position_to_value_version),
             },
             CommandResult::Transaction { committed, seen, at } => ReplyBody::Transaction {
                 committed: *committed,
                 seen: seen.clone(),
-                version: client_version(*at),
+                version: log_position_to_value_version(*at),
             },
             CommandResult::Opened { id } => ReplyBody::Session { id: *id },
             CommandResult::TooLarge {} => ReplyBody::failed(
@@ -105,7 +108,7 @@ impl CommandResult {
 }
 
 /// Converts a log position to the version that clients see.
-pub(super) fn client_version((index, term): LogPosition) -> ValueVersion {
+pub(super) fn log_position_to_value_version((index, term): LogPosition) -> ValueVersion {
     ValueVersion { counter: index, node: "log".into(), incarnation: term, sequence: 0 }
 }
 
@@ -114,7 +117,8 @@ pub(super) fn client_version((index, term): LogPosition) -> ValueVersion {
 pub struct ApplyResult {
     /// The result to send to the client.
     pub answer: CommandResult,
-    /// Whether a session command took effect this time; `None` outside sessions.
+    /// Whether the command took effect now, as opposed to being a duplicate or being rejected by
+    /// its client session. `None` if the command has no session.
     pub effect: Option<bool>,
 }
 
@@ -167,7 +171,8 @@ impl StateMachine {
         }
     }
 
-    /// Applies an entry without checking its session for duplicates, so a retry takes effect twice.
+    /// Applies an entry without checking whether its client session already applied it, so that a
+    /// retried command takes effect twice.
     pub(super) fn apply_without_deduplication(&mut self, entry: &RaftEntry) -> ApplyResult {
         match entry.command() {
             RaftCommand::Write { session: Some(_), operation, .. } => ApplyResult {
@@ -264,7 +269,7 @@ impl StateMachine {
         let unreadable = |error| format!("cannot decode a snapshot: {error}");
         let decoded: EncodedStateMachine<SharedStr> =
             serde_json::from_str(text).map_err(unreadable)?;
-        if !is_readable(decoded.v) {
+        if !is_supported_version(decoded.v) {
             return Err(format!(
                 "a snapshot has format version {}, which this build does not support",
                 decoded.v
@@ -410,7 +415,7 @@ mod tests {
         machine.apply(&RaftEntry::new(2, 1, command(1, put("k", "1"))));
         let before = r#"{"v":1,"values":[["k","1",2,1]],"sessions":{"1":{"used":2,"floor":0,"answers":{"1":{"stored":{"at":[2,1]}}}}}}"#;
         assert_eq!(machine.encode(), before);
-        let get = crate::message::TransactionPart::Get { key: "k".into() };
+        let get = crate::message::TransactionMicroOp::Get { key: "k".into() };
         machine.apply(&RaftEntry::new(
             3,
             1,

@@ -54,7 +54,7 @@ impl RaftMembership {
     }
 
     /// Returns whether at least half of the voters, rounded down, agree: one fewer than a quorum.
-    pub fn is_half(&self, agrees: impl Fn(&SharedStr) -> bool) -> bool {
+    pub fn has_at_least_half(&self, agrees: impl Fn(&SharedStr) -> bool) -> bool {
         self.voter_sets().all(|voters| {
             voters.iter().filter(|voter| agrees(voter)).count() >= majority(voters) - 1
         })
@@ -62,19 +62,21 @@ impl RaftMembership {
 
     /// Returns the highest index that a quorum has reached.
     pub fn quorum_index(&self, reached: impl Fn(&SharedStr) -> u64) -> u64 {
-        self.index_reached_by(majority, reached)
+        self.highest_index_on_n_voters(majority, reached)
     }
 
-    /// Returns the highest index that `count` voters have reached, in each voter set if joint.
-    pub(super) fn index_reached_by(
+    /// Returns the highest log index that at least `n_required(voters)` of the voters have reached.
+    /// `match_index` gives each voter's index. In a joint configuration, both voter sets must
+    /// qualify.
+    pub(super) fn highest_index_on_n_voters(
         &self,
-        count: impl Fn(&BTreeSet<SharedStr>) -> usize,
-        reached: impl Fn(&SharedStr) -> u64,
+        n_required: impl Fn(&BTreeSet<SharedStr>) -> usize,
+        match_index: impl Fn(&SharedStr) -> u64,
     ) -> u64 {
         let index_in_set = |voters: &BTreeSet<SharedStr>| {
-            let mut indexes: Vec<u64> = voters.iter().map(&reached).collect();
+            let mut indexes: Vec<u64> = voters.iter().map(&match_index).collect();
             indexes.sort_unstable_by(|left, right| right.cmp(left));
-            let rank = count(voters).checked_sub(1);
+            let rank = n_required(voters).checked_sub(1);
             rank.and_then(|rank| indexes.get(rank)).copied().unwrap_or(0)
         };
         self.voter_sets().map(index_in_set).min().unwrap_or(0)
@@ -124,7 +126,7 @@ impl MembershipHistory {
 
     /// Returns the configuration in effect and its index: the latest in the log, committed or not.
     pub(super) fn latest(&self) -> (u64, &RaftMembership) {
-        let (index, membership) = self.stack.last().expect("one is always there");
+        let (index, membership) = self.stack.last().expect("the membership stack is never empty");
         (*index, membership)
     }
 
@@ -147,7 +149,8 @@ impl MembershipHistory {
         self.stack.len() < before
     }
 
-    /// Drops all but the last configuration up to the committed `index`.
+    /// Discards obsolete configurations. Keeps the one in effect at the committed `index`, and all
+    /// later ones.
     pub(super) fn compact(&mut self, index: u64) {
         let keep_from = self.stack.iter().rposition(|(at, _)| *at <= index).unwrap_or(0);
         self.stack.drain(..keep_from);

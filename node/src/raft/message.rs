@@ -14,7 +14,8 @@ pub struct RaftMessage {
     pub from: SharedStr,
     /// The receiver's member ID. A node that has since changed its ID ignores the message.
     pub to: SharedStr,
-    /// The ID of the sender's data directory; see [`super::RaftConfig::birth`].
+    /// Unique ID of the sender's data directory. It changes if the data is lost, which lets peers
+    /// detect the loss. See [`super::RaftConfig::birth`].
     pub birth: u64,
     /// The sender's term, or the proposed next term in a pre-vote request and in its grant.
     pub term: u64,
@@ -67,7 +68,7 @@ pub enum RaftMessageBody {
     Rejected {
         /// The index of the rejected append's `prev` entry.
         prev: u64,
-        /// The follower's term at that index; `None` if its log is too short.
+        /// Term of the follower's entry at index `prev`; `None` if its log has no entry there.
         conflict_term: Option<u64>,
         /// The first index of `conflict_term`, or the index after the log's end. The leader need
         /// not try any later index.
@@ -77,7 +78,8 @@ pub enum RaftMessageBody {
     Heartbeat {
         /// The index up to which the follower may commit; never more than it acknowledged.
         commit: u64,
-        /// The heartbeat round. The reply echoes it, which shows when the sender was still leader.
+        /// Sequence number of this round of heartbeats. The reply echoes it, which proves that the
+        /// sender was still leader when the round began.
         round: u64,
     },
     /// Acknowledges a heartbeat.
@@ -99,8 +101,8 @@ pub enum RaftMessageBody {
         /// Request ID, echoed in the response.
         id: u64,
     },
-    /// The response to `AskIndex`: the commit index at or after the request's arrival. A majority
-    /// has confirmed the leader since then.
+    /// The leader's reply to `AskIndex`, with the read index. This is its commit index at some time
+    /// after the request arrived; a majority has since confirmed that it is still leader.
     Index {
         /// The ID of the `AskIndex` request.
         id: u64,
@@ -109,14 +111,16 @@ pub enum RaftMessageBody {
     },
     /// Tells the receiver to start an election immediately (Ongaro 2014, §3.10).
     TimeoutNow {},
-    /// Asks whether the receiver knows an older data directory of the sender, whose directory is
-    /// new.
+    /// Asks the receiver to accept the sender, which has a new data directory. The receiver refuses
+    /// if it knew this member ID with another directory, since the member has then lost its data.
     Introduce {},
-    /// Confirms an `Introduce`: the sender knows no older directory and has recorded this one.
+    /// Accepts an `Introduce` request. The sender had not seen that member with another data
+    /// directory, and has recorded this one.
     Known {},
-    /// Rejects the receiver, whose member ID is known with a different data directory.
+    /// Rejects a node that has lost its data: the sender knows the node's member ID with a
+    /// different data directory.
     Stranger {
-        /// The rejected data directory ID.
+        /// Unique ID of the data directory that the rejected node presented.
         birth: u64,
     },
 }

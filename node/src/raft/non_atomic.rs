@@ -12,9 +12,9 @@ use super::entry::{RaftCommand, WriteOperation};
 use super::machine::{ApplyResult, CommandResult};
 use super::transaction::{AbortReason, TransactionEffects};
 use crate::bugs::Bug;
-use crate::core::ClientRef;
+use crate::core::ClientRequestId;
 use crate::members::SharedStr;
-use crate::message::{ReplyBody, RequestFrameHeader, TransactionPart};
+use crate::message::{ReplyBody, RequestFrameHeader, TransactionMicroOp};
 
 /// The progress of a transaction that a planted bug has split into several log entries.
 #[derive(Clone, Debug, Default)]
@@ -22,10 +22,11 @@ pub(super) struct SplitTransaction {
     header: RequestFrameHeader,
     /// Values read by the earlier steps.
     reads: Vec<Option<SharedStr>>,
-    /// True if `reads` already includes the results of the current step.
+    /// True if the whole transaction's reads were evaluated up front. Otherwise `reads` grows as
+    /// each log entry is applied.
     has_all_reads: bool,
     /// Micro-operations left for later steps.
-    remaining: Vec<TransactionPart>,
+    remaining: Vec<TransactionMicroOp>,
     /// Keys that the current step writes.
     written: BTreeSet<SharedStr>,
 }
@@ -37,37 +38,37 @@ impl RaftCore {
     }
 
     /// Starts a transaction non-atomically, as the enabled planted bug dictates.
-    pub(super) fn begin_split_transaction(
+    pub(super) fn begin_non_atomic_transaction(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         header: RequestFrameHeader,
-        parts: Vec<TransactionPart>,
+        micro_ops: Vec<TransactionMicroOp>,
     ) {
         if let Some(refusal) = self.command_rejection() {
             return step.reply(client, refusal);
         }
         if self.has_bug(Bug::R40) || self.has_bug(Bug::R41) {
-            return self.propose_precomputed_writes(step, client, header, &parts);
+            return self.evaluate_early_and_propose_writes(step, client, header, &micro_ops);
         }
-        self.propose_next_step(
+        self.propose_next_split_entry(
             step,
             client,
-            SplitTransaction { header, remaining: parts, ..SplitTransaction::default() },
+            SplitTransaction { header, remaining: micro_ops, ..SplitTransaction::default() },
         );
     }
 
-    /// Evaluates the transaction immediately, outside the log, and proposes only the resulting
-    /// writes.
-    fn propose_precomputed_writes(
+    /// Evaluates the transaction at once against the current state, instead of when it commits, and
+    /// proposes only the resulting writes. This is a planted bug.
+    fn evaluate_early_and_propose_writes(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         header: RequestFrameHeader,
-        parts: &[TransactionPart],
+        micro_ops: &[TransactionMicroOp],
     ) {
         let TransactionEffects { reads: seen, writes: written } =
-            match self.machine.evaluate_transaction(parts) {
+            match self.machine.evaluate_transaction(micro_ops) {
                 Ok(draft) => draft,
                 Err(AbortReason::InvalidNumber) => {
                     return step.reply(
@@ -86,7 +87,7 @@ impl RaftCore {
             };
         let locks_writes = self.has_bug(Bug::R41);
         let is_locked = |key: &SharedStr| {
-            self.pending.torn_transactions().any(|other| other.written.contains(key))
+            self.pending.non_atomic_transactions().any(|other| other.written.contains(key))
         };
         if locks_writes && (!self.has_committed_in_current_term() || written.keys().any(is_locked))
         {
@@ -94,8 +95,10 @@ impl RaftCore {
             return step.reply(client, ReplyBody::failed("conflict", message));
         }
         let keys = written.keys().cloned().collect();
-        let parts =
-            written.into_iter().map(|(key, value)| TransactionPart::Put { key, value }).collect();
+        let micro_ops = written
+            .into_iter()
+            .map(|(key, value)| TransactionMicroOp::Put { key, value })
+            .collect();
         let split = SplitTransaction {
             header,
             reads: seen,
@@ -103,33 +106,33 @@ impl RaftCore {
             remaining: Vec::new(),
             written: keys,
         };
-        self.propose_step(step, client, parts, split);
+        self.propose_partial_transaction(step, client, micro_ops, split);
     }
 
     /// Proposes as many of the remaining micro-operations as the planted bug puts in one entry.
-    fn propose_next_step(
+    fn propose_next_split_entry(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         mut split: SplitTransaction,
     ) {
         let count = match self.has_bug(Bug::R43) {
             // Take a single read, or everything from the first write onwards.
-            true if split.remaining.first().is_some_and(TransactionPart::is_read) => 1,
+            true if split.remaining.first().is_some_and(TransactionMicroOp::is_read) => 1,
             true => split.remaining.len(),
             // Take everything up to and including the first write.
             false => split.remaining.iter().take_while(|part| part.is_read()).count() + 1,
         };
         let later = split.remaining.split_off(count.min(split.remaining.len()));
         let parts = std::mem::replace(&mut split.remaining, later);
-        self.propose_step(step, client, parts, split);
+        self.propose_partial_transaction(step, client, parts, split);
     }
 
-    fn propose_step(
+    fn propose_partial_transaction(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
-        parts: Vec<TransactionPart>,
+        client: ClientRequestId,
+        micro_ops: Vec<TransactionMicroOp>,
         split: SplitTransaction,
     ) {
         let header = split.header.clone();
@@ -138,17 +141,18 @@ impl RaftCore {
             client: header.client.clone(),
             sequence: None,
             session: None,
-            operation: WriteOperation::Transaction { parts },
+            operation: WriteOperation::Transaction { parts: micro_ops },
         };
-        let waiting = CommandWaiter { client, torn: Some(Box::new(split)) };
-        self.propose_command_for(step, waiting, &header, command);
+        let waiting = CommandWaiter { client, split_transaction: Some(Box::new(split)) };
+        self.propose_command_with_waiter(step, waiting, &header, command);
     }
 
-    /// Proposes the next step after one was applied, or replies to the client after the last.
+    /// Continues a transaction that was split into several log entries, after one of them was
+    /// applied. Proposes the next entry, or replies to the client if none is left.
     pub(super) fn continue_split_transaction(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         mut split: SplitTransaction,
         applied: &ApplyResult,
     ) {
@@ -163,7 +167,7 @@ impl RaftCore {
             return step.reply(client, answer.outcome());
         }
         match self.command_rejection() {
-            None => self.propose_next_step(step, client, split),
+            None => self.propose_next_split_entry(step, client, split),
             Some(_) => {
                 let message =
                     "this node is no longer the leader, and the transaction was partially applied";

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::config::RaftReadMode;
 use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
 use super::forward::FollowerReads;
-use super::machine::client_version;
+use super::machine::log_position_to_value_version;
 use super::message::RaftMessageBody;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, StepTime};
+use crate::core::{ClientRequestId, NodeClockTimes};
 use crate::members::SharedStr;
-use crate::message::{ReplyBody, RequestFrameHeader, TransactionPart};
+use crate::message::{ReplyBody, RequestFrameHeader, TransactionMicroOp};
 use crate::trace::RaftNodeEvent;
 
 /// Maximum number of pending reads.
@@ -23,7 +23,7 @@ const LEASE_TENTHS: u64 = 9;
 
 /// A leader's heartbeat rounds and the lease that they grant.
 #[derive(Debug, Default)]
-pub(super) struct HeartbeatRounds {
+pub(super) struct LeaderLeaseTracker {
     last: u64,
     /// Number and wall-clock start time of each round that no quorum has acknowledged yet.
     unconfirmed: VecDeque<(u64, u64)>,
@@ -34,16 +34,16 @@ pub(super) struct HeartbeatRounds {
     pub(super) is_lease_revoked: bool,
 }
 
-impl HeartbeatRounds {
+impl LeaderLeaseTracker {
     /// Starts a new round and returns its number.
-    pub(super) fn begin(&mut self, now: StepTime) -> u64 {
+    pub(super) fn begin(&mut self, now: NodeClockTimes) -> u64 {
         self.last += 1;
         self.unconfirmed.push_back((self.last, now.wall_ns));
         self.last
     }
 
     /// Records that a quorum acknowledged `round`. The lease runs from the start of that round.
-    fn confirm(&mut self, round: u64, lease_ns: u64) {
+    fn record_quorum_ack(&mut self, round: u64, lease_ns: u64) {
         while let Some((_, wall_ns)) =
             self.unconfirmed.front().copied().filter(|(begun, _)| *begun <= round)
         {
@@ -57,7 +57,7 @@ impl HeartbeatRounds {
         self.last
     }
 
-    fn has_lease(&self, now: StepTime) -> bool {
+    fn has_lease(&self, now: NodeClockTimes) -> bool {
         !self.is_lease_revoked && now.wall_ns < self.lease_until_wall_ns
     }
 }
@@ -69,7 +69,8 @@ pub(super) struct PendingReads {
     /// Pairs of deadline and read ID.
     deadlines: BTreeSet<(u64, u64)>,
     last_id: u64,
-    /// Reads that arrived after the current heartbeat round began.
+    /// IDs of the reads that must wait for the next heartbeat round, because they arrived after the
+    /// current one began.
     waiting: Vec<u64>,
     confirming: Option<ReadIndexBatch>,
     /// Reads that wait for a read index from another node, the leader.
@@ -87,7 +88,12 @@ struct PendingRead {
 #[derive(Debug)]
 pub(super) enum ReadRequester {
     /// A client of this node.
-    Client { client: ClientRef, target: ReadTarget, name: Option<SharedStr>, sequence: Option<u64> },
+    Client {
+        client: ClientRequestId,
+        target: ReadTarget,
+        name: Option<SharedStr>,
+        sequence: Option<u64>,
+    },
     /// A follower that needs a read index for its own clients.
     Member { member: SharedStr, id: u64 },
 }
@@ -98,7 +104,7 @@ pub(super) enum ReadTarget {
     /// The value of a key.
     Key(SharedStr),
     /// A read-only transaction, which reads several keys atomically.
-    Parts(Vec<TransactionPart>),
+    Parts(Vec<TransactionMicroOp>),
 }
 
 /// Reads that wait for a quorum to acknowledge one heartbeat round.
@@ -152,7 +158,7 @@ impl RaftCore {
     pub(super) fn begin_read(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         header: RequestFrameHeader,
         target: ReadTarget,
     ) {
@@ -193,7 +199,8 @@ impl RaftCore {
         }
     }
 
-    /// Starts a ReadIndex read on the leader for another member. A majority always confirms it.
+    /// Starts a ReadIndex read on the leader, on behalf of another member. It is always confirmed
+    /// by a heartbeat round, never by the lease.
     pub(super) fn begin_read_index(
         &mut self,
         step: &mut RaftStepContext<'_>,
@@ -213,15 +220,15 @@ impl RaftCore {
         self.start_read_round(step);
     }
 
-    /// Returns whether the lease is valid on the leader's wall clock and the commit index is
-    /// current.
-    fn may_read_by_lease(&self, now: StepTime) -> bool {
+    /// Returns whether the leader may serve a read without contacting followers: its lease is
+    /// valid, and it has committed an entry in its own term.
+    fn may_read_by_lease(&self, now: NodeClockTimes) -> bool {
         self.has_committed_in_current_term()
             && self.leader_state().is_some_and(|leader| leader.rounds.has_lease(now))
     }
 
-    /// Starts a heartbeat round for the waiting reads, unless one is in progress or the leader has
-    /// not yet committed in its term.
+    /// Sends heartbeats to confirm leadership for the waiting reads. Does nothing while an earlier
+    /// round of reads awaits confirmation, or until the leader has committed an entry in its term.
     pub(super) fn start_read_round(&mut self, step: &mut RaftStepContext<'_>) {
         if self.reads.confirming.is_some()
             || self.reads.waiting.is_empty()
@@ -243,7 +250,7 @@ impl RaftCore {
     pub(super) fn process_confirmed_rounds(&mut self, step: &mut RaftStepContext<'_>) {
         let tenths = if self.has_bug(Bug::R17) { 4 * LEASE_TENTHS } else { LEASE_TENTHS };
         let lease_ns = self.config.election_ms.saturating_mul(NS_PER_MS) / 10 * tenths;
-        let own = self.member().clone();
+        let own = self.member_id().clone();
         let (_, membership) = self.configs.latest();
         let Some(leader) = self.leader_state() else { return };
         let answered = |member: &SharedStr| match leader.progress.get(member) {
@@ -253,7 +260,7 @@ impl RaftCore {
         };
         let confirmed = membership.quorum_index(answered);
         if let Some(leader) = self.leader_mut() {
-            leader.rounds.confirm(confirmed, lease_ns);
+            leader.rounds.record_quorum_ack(confirmed, lease_ns);
         }
         if let Some(ReadIndexBatch { index, reads, .. }) =
             self.reads.confirming.take_if(|asked| asked.round <= confirmed)
@@ -277,18 +284,18 @@ impl RaftCore {
         }
     }
 
-    /// Answers a read from the state machine, which has applied `index`.
+    /// Answers a read from the state machine, which has applied all entries up to `read_index`.
     fn serve_read(
         &mut self,
         step: &mut RaftStepContext<'_>,
         read: &PendingRead,
-        index: u64,
-        basis: RaftReadMode,
+        read_index: u64,
+        read_mode: RaftReadMode,
     ) {
         let (client, target, name, sequence) = match &read.requester {
             ReadRequester::Member { member, id } => {
                 let (member, id) = (member.clone(), *id);
-                return self.send(step, &member, RaftMessageBody::Index { id, index });
+                return self.send(step, &member, RaftMessageBody::Index { id, index: read_index });
             }
             ReadRequester::Client { client, target, name, sequence } => {
                 (*client, target, name, *sequence)
@@ -298,9 +305,9 @@ impl RaftCore {
             client: name.clone(),
             sequence,
             key: target.first_key(),
-            index,
+            index: read_index,
             applied: self.applied,
-            basis: basis.name(),
+            basis: read_mode.name(),
             begun_ns: read.begun_ns,
             term: self.hard_state.term,
         });
@@ -309,7 +316,7 @@ impl RaftCore {
                 let stored = self.machine.get(key);
                 ReplyBody::Value {
                     value: stored.map(|stored| stored.value.clone()),
-                    version: stored.map(|stored| client_version(stored.at)),
+                    version: stored.map(|stored| log_position_to_value_version(stored.at)),
                 }
             }
             ReadTarget::Parts(parts) => {
@@ -320,8 +327,8 @@ impl RaftCore {
         step.reply(client, outcome);
     }
 
-    /// Fails all pending client reads, which is safe because reads change nothing. Members retry
-    /// theirs.
+    /// Fails all pending client reads, which is safe because reads change nothing. Read index
+    /// requests from followers are dropped; the followers retry them.
     pub(super) fn fail_pending_reads(&mut self, step: &mut RaftStepContext<'_>) {
         for read in std::mem::take(&mut self.reads.by_id).into_values() {
             if let ReadRequester::Client { client, .. } = read.requester {

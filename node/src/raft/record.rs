@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::entry::RaftEntry;
 use super::membership::RaftMembership;
 use crate::members::SharedStr;
-use crate::message::{FORMAT_VERSION, is_readable};
+use crate::message::{FORMAT_VERSION, is_supported_version};
 use crate::trace::LogPosition;
 
 /// Maximum snapshot bytes per record, so that a log batch stays well below the reader's size limit.
@@ -18,9 +18,12 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 pub(super) enum RaftRecord {
     /// The node's identity; always the first record.
     Identity(MemberIdentity),
-    /// No peer knows an older data directory of this member, so it may vote and acknowledge.
+    /// Records that the peers have confirmed this member to be new: none of them knew it with
+    /// another data directory. It therefore cannot have lost any votes or entries, and may vote and
+    /// acknowledge appends.
     Confirmed {},
-    /// The birth ID of a peer's data directory.
+    /// Records the first contact with the peer `member`. `birth` is the random ID of the peer's
+    /// data directory; a different ID later shows that the peer has lost its data.
     Met { member: SharedStr, birth: u64 },
     /// The hard state: current term and vote.
     Hard { term: u64, vote: Option<SharedStr> },
@@ -32,7 +35,8 @@ pub(super) enum RaftRecord {
     Snapshot { last: LogPosition, membership: RaftMembership, length: u64 },
     /// The next chunk of the snapshot.
     Part(SharedStr),
-    /// The last compacted entry; the log continues after it.
+    /// Index and term of the last entry that compaction removed. The log continues with the entry
+    /// after it.
     Base(LogPosition),
 }
 
@@ -59,7 +63,7 @@ struct RaftRecordVersion {
 /// Serialises a record as JSON with the format version.
 pub(super) fn encode(record: &RaftRecord) -> Vec<u8> {
     let versioned = VersionedRaftRecord { v: FORMAT_VERSION, is: record };
-    serde_json::to_vec(&versioned).expect("plain data and a Vec takes every write")
+    serde_json::to_vec(&versioned).expect("plain data always serialises to a Vec")
 }
 
 /// Parses a record.
@@ -69,10 +73,12 @@ pub(super) fn encode(record: &RaftRecord) -> Vec<u8> {
 pub(super) fn decode(bytes: &[u8]) -> Result<RaftRecord, String> {
     let unreadable = |error| format!("cannot decode a log record: {error}");
     match serde_json::from_slice::<VersionedRaftRecord<RaftRecord>>(bytes) {
-        Ok(versioned) if is_readable(versioned.v) => Ok(versioned.is),
+        Ok(versioned) if is_supported_version(versioned.v) => Ok(versioned.is),
         Ok(versioned) => Err(unsupported_version_message(versioned.v)),
         Err(error) => match serde_json::from_slice::<RaftRecordVersion>(bytes) {
-            Ok(RaftRecordVersion { v }) if !is_readable(v) => Err(unsupported_version_message(v)),
+            Ok(RaftRecordVersion { v }) if !is_supported_version(v) => {
+                Err(unsupported_version_message(v))
+            }
             _ => Err(unreadable(error)),
         },
     }
@@ -86,7 +92,7 @@ fn unsupported_version_message(v: u32) -> String {
 pub(super) fn split_into_chunks(text: &str) -> impl Iterator<Item = SharedStr> + '_ {
     let mut rest = text;
     std::iter::from_fn(move || {
-        let part = first_chunk(rest, CHUNK_BYTES_MAX);
+        let part = truncate_at_char_boundary(rest, CHUNK_BYTES_MAX);
         rest = &rest[part.len()..];
         (!part.is_empty()).then(|| part.into())
     })
@@ -94,7 +100,7 @@ pub(super) fn split_into_chunks(text: &str) -> impl Iterator<Item = SharedStr> +
 
 /// Returns the longest prefix of at most `bytes_max` bytes (at least 4) that ends at a character
 /// boundary.
-pub(super) fn first_chunk(text: &str, bytes_max: usize) -> &str {
+pub(super) fn truncate_at_char_boundary(text: &str, bytes_max: usize) -> &str {
     let mut end = bytes_max.min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;

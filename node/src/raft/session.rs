@@ -115,7 +115,8 @@ impl SessionTable {
     }
 }
 
-/// Returns a session's contribution to the state hash: its ID, last use and cached sequence range.
+/// Hashes a session's ID, last use and range of cached sequence numbers, as part of the state
+/// machine's hash.
 fn hash_session(id: u64, session: &ClientSession) -> u64 {
     let newest = session.answers.last_key_value().map_or(0, |(sequence, _)| *sequence);
     let numbers = [id, session.used, session.floor, session.answers.len() as u64, newest];

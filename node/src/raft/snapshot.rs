@@ -8,16 +8,18 @@ use super::entry::RaftCommand;
 use super::machine::StateMachine;
 use super::membership::{MembershipHistory, RaftMembership};
 use super::message::{RaftMessageBody, SnapshotChunk};
-use super::record::{self, RaftRecord, encode, first_chunk};
+use super::record::{self, RaftRecord, encode, truncate_at_char_boundary};
 use crate::bugs::Bug;
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::SharedStr;
 use crate::trace::{LogPosition, RaftNodeEvent};
 
-/// Snapshot bytes per message, before JSON escaping. A frame holds more than six times as much.
+/// Maximum snapshot bytes per message. JSON escaping can make them six times larger, which still
+/// fits in a frame.
 const CHUNK_BYTES_MAX: usize = 128 << 10;
 
-/// Compaction keeps at least `--snapshot-every` divided by this many entries.
+/// Sets how many recent entries survive log compaction: at least the snapshot interval
+/// (`--snapshot-every`) divided by this number.
 const RETAINED_ENTRIES_DIVISOR: u64 = 4;
 
 /// A serialised state machine and the log position at which it was taken.
@@ -79,7 +81,7 @@ impl OutgoingSnapshot {
             membership: membership.clone(),
             offset: self.offset as u64,
             length: data.len() as u64,
-            data: first_chunk(&data[self.offset..], CHUNK_BYTES_MAX).into(),
+            data: truncate_at_char_boundary(&data[self.offset..], CHUNK_BYTES_MAX).into(),
         }
     }
 
@@ -95,9 +97,9 @@ impl OutgoingSnapshot {
         is_new_offset
     }
 
-    /// Returns whether a follower whose log reaches `index` no longer needs this snapshot.
-    pub(super) fn is_covered_by(&self, index: u64) -> bool {
-        index >= self.snapshot.last.0
+    /// Returns whether a follower whose log reaches `match_index` no longer needs this snapshot.
+    pub(super) fn has_follower_caught_up(&self, match_index: u64) -> bool {
+        match_index >= self.snapshot.last.0
     }
 }
 
@@ -122,13 +124,15 @@ impl RaftCore {
         self.compact_wal(step);
     }
 
-    /// Returns the index up to which the log may be discarded. A leader keeps the entries that an
-    /// active follower lacks, up to one snapshot interval: under load a follower always lags a
-    /// little, and sending it a snapshot each time would add to the lag.
-    fn compaction_index(&self, now: StepTime) -> u64 {
+    /// Returns the index up to which the log may be discarded.
+    ///
+    /// A leader keeps the entries that an active follower still lacks, up to one snapshot interval
+    /// of them. Otherwise a follower that lags slightly under load would be sent a whole snapshot,
+    /// and fall further behind.
+    fn compaction_index(&self, now: NodeClockTimes) -> u64 {
         let every = self.config.snapshot_every;
         let enough = self.applied.saturating_sub(every / RETAINED_ENTRIES_DIVISOR);
-        let slowest = self.min_active_match_index(now).unwrap_or(enough);
+        let slowest = self.min_match_index_of_responsive_followers(now).unwrap_or(enough);
         slowest.clamp(self.applied.saturating_sub(every).min(enough), enough)
     }
 
@@ -171,7 +175,8 @@ impl RaftCore {
         Ok(())
     }
 
-    /// Resets the configurations and the commit and applied indexes to match a restored snapshot.
+    /// Updates the node's Raft state after `incoming` has been loaded into the state machine: the
+    /// cluster membership, the commit index and the applied index.
     fn adopt_snapshot(&mut self, incoming: IncomingSnapshot) {
         let IncomingSnapshot { last, membership, data, .. } = incoming;
         self.configs = MembershipHistory::new(last.0, membership.clone());
@@ -260,7 +265,7 @@ impl RaftCore {
         });
         self.trace_config(step, "committed");
         self.compact_wal(step);
-        self.disk.on_log_replaced(self.log.last(), !keeps_suffix);
+        self.disk.on_log_replaced_by_snapshot(self.log.last(), !keeps_suffix);
         self.send_when_durable(step, from, RaftMessageBody::Appended { last });
     }
 }

@@ -18,7 +18,7 @@ impl RaftCore {
             return;
         }
         let RaftMessage { from, to, birth, term, body, .. } = message;
-        if self.handle_identity(step, &from, birth, &body) || to != *self.member() {
+        if self.check_sender_identity(step, &from, birth, &body) || to != *self.member_id() {
             return;
         }
         if term > self.hard_state.term && !self.handle_higher_term(step, &from, term, &body) {
@@ -35,14 +35,16 @@ impl RaftCore {
             RaftMessageBody::PreVoteReply { granted } => {
                 self.on_pre_vote_reply(step, from, term, granted)
             }
-            RaftMessageBody::Vote { last, transfer } => self.on_vote(step, &from, last, transfer),
+            RaftMessageBody::Vote { last, transfer } => {
+                self.on_vote_request(step, &from, last, transfer)
+            }
             RaftMessageBody::VoteReply { granted } => self.on_vote_reply(step, from, granted),
             RaftMessageBody::Append { prev, entries, commit } => {
                 self.on_append(step, &from, prev, entries, commit)
             }
-            RaftMessageBody::Appended { last } => self.on_appended(step, &from, last),
+            RaftMessageBody::Appended { last } => self.on_append_acknowledged(step, &from, last),
             RaftMessageBody::Rejected { prev, conflict_term, conflict_index } => {
-                self.on_rejected(step, &from, prev, conflict_term, conflict_index)
+                self.on_append_rejected(step, &from, prev, conflict_term, conflict_index)
             }
             RaftMessageBody::Heartbeat { commit, round } => {
                 self.on_heartbeat(step, &from, commit, round)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::machine::{APPENDED_BYTES_MAX, CommandResult, StateMachine};
 use crate::members::SharedStr;
-use crate::message::TransactionPart;
+use crate::message::TransactionMicroOp;
 use crate::trace::LogPosition;
 
 /// The reads and writes of an evaluated transaction, before the writes are applied.
@@ -33,7 +33,7 @@ impl StateMachine {
     pub(super) fn execute_transaction(
         &mut self,
         at: LogPosition,
-        parts: &[TransactionPart],
+        parts: &[TransactionMicroOp],
     ) -> CommandResult {
         match self.evaluate_transaction(parts) {
             Ok(TransactionEffects { reads: seen, writes: written }) => {
@@ -49,15 +49,16 @@ impl StateMachine {
         }
     }
 
-    /// Executes a read-only transaction on the current state, which is the state after entry `at`.
+    /// Executes a read-only transaction on the current state. `last_applied` is the log position of
+    /// that state, and is returned with the result.
     pub(super) fn execute_read_only(
         &self,
-        at: LogPosition,
-        parts: &[TransactionPart],
+        last_applied: LogPosition,
+        micro_ops: &[TransactionMicroOp],
     ) -> CommandResult {
-        match self.evaluate_transaction(parts) {
+        match self.evaluate_transaction(micro_ops) {
             Ok(TransactionEffects { reads: seen, .. }) => {
-                CommandResult::Transaction { committed: true, seen, at }
+                CommandResult::Transaction { committed: true, seen, at: last_applied }
             }
             Err(_) => CommandResult::TooLarge {},
         }
@@ -66,18 +67,18 @@ impl StateMachine {
     /// Computes a transaction's reads and writes without changing the state.
     pub(super) fn evaluate_transaction(
         &self,
-        parts: &[TransactionPart],
+        micro_ops: &[TransactionMicroOp],
     ) -> Result<TransactionEffects, AbortReason> {
         let mut effects = TransactionEffects::default();
         let mut bytes_read = 0;
-        for part in parts {
+        for part in micro_ops {
             let key = part.key();
             let current_value = || {
                 let written = effects.writes.get(key);
                 written.or_else(|| self.get(key).map(|stored| &stored.value)).cloned()
             };
             let value = match part {
-                TransactionPart::Get { .. } => {
+                TransactionMicroOp::Get { .. } => {
                     let seen = current_value();
                     bytes_read += seen.as_ref().map_or(0, |seen| seen.len());
                     if bytes_read > APPENDED_BYTES_MAX {
@@ -86,15 +87,15 @@ impl StateMachine {
                     effects.reads.push(seen);
                     continue;
                 }
-                TransactionPart::Put { value, .. } => value.clone(),
-                TransactionPart::Append { value, .. } => {
+                TransactionMicroOp::Put { value, .. } => value.clone(),
+                TransactionMicroOp::Append { value, .. } => {
                     let before = current_value().unwrap_or_else(|| "".into());
                     if before.len() + value.len() > APPENDED_BYTES_MAX {
                         return Err(AbortReason::TooLarge);
                     }
                     [before.as_ref(), value.as_ref()].concat().into()
                 }
-                TransactionPart::Add { amount, opening, .. } => {
+                TransactionMicroOp::Add { amount, opening, .. } => {
                     let before = current_value().map_or(Ok(*opening), |text| text.parse::<i64>());
                     let sum = before.ok().and_then(|before| before.checked_add(*amount));
                     let sum = sum.filter(|sum| *sum >= 0).ok_or(AbortReason::InvalidNumber)?;
@@ -112,26 +113,26 @@ impl StateMachine {
 mod tests {
     use super::*;
 
-    fn get(key: &str) -> TransactionPart {
-        TransactionPart::Get { key: key.into() }
+    fn get(key: &str) -> TransactionMicroOp {
+        TransactionMicroOp::Get { key: key.into() }
     }
 
-    fn put(key: &str, value: &str) -> TransactionPart {
-        TransactionPart::Put { key: key.into(), value: value.into() }
+    fn put(key: &str, value: &str) -> TransactionMicroOp {
+        TransactionMicroOp::Put { key: key.into(), value: value.into() }
     }
 
-    fn append(key: &str, value: &str) -> TransactionPart {
-        TransactionPart::Append { key: key.into(), value: value.into() }
+    fn append(key: &str, value: &str) -> TransactionMicroOp {
+        TransactionMicroOp::Append { key: key.into(), value: value.into() }
     }
 
-    fn add(key: &str, amount: i64) -> TransactionPart {
-        TransactionPart::Add { key: key.into(), amount, opening: 100 }
+    fn add(key: &str, amount: i64) -> TransactionMicroOp {
+        TransactionMicroOp::Add { key: key.into(), amount, opening: 100 }
     }
 
     /// Applies transactions as entries 1, 2, … and returns the reads of each, or `None` if it
     /// aborted.
     fn run_transactions(
-        transactions: &[&[TransactionPart]],
+        transactions: &[&[TransactionMicroOp]],
     ) -> (StateMachine, Vec<Option<Vec<Option<String>>>>) {
         let mut machine = StateMachine::default();
         let answers = transactions.iter().zip(1..).map(|(parts, index)| {

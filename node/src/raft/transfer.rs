@@ -4,30 +4,30 @@
 use super::core::{RaftCore, RaftStepContext};
 use super::message::RaftMessageBody;
 use crate::bugs::Bug;
-use crate::core::ClientRef;
+use crate::core::ClientRequestId;
 use crate::members::SharedStr;
 use crate::message::ReplyBody;
 
 /// A leadership transfer in progress on the current leader.
 #[derive(Debug)]
 pub(super) struct LeadershipTransfer {
-    client: ClientRef,
+    client: ClientRequestId,
     to: SharedStr,
     pub(super) deadline_ns: u64,
 }
 
 /// A leadership transfer after the old leader stepped down, while it waits to learn the new leader.
 #[derive(Debug)]
-pub(super) struct PendingTransferReply {
-    client: ClientRef,
+pub(super) struct TransferAwaitingNewLeader {
+    client: ClientRequestId,
     pub(super) deadline_ns: u64,
 }
 
-impl From<LeadershipTransfer> for PendingTransferReply {
+impl From<LeadershipTransfer> for TransferAwaitingNewLeader {
     fn from(
         LeadershipTransfer { client, deadline_ns, .. }: LeadershipTransfer,
-    ) -> PendingTransferReply {
-        PendingTransferReply { client, deadline_ns }
+    ) -> TransferAwaitingNewLeader {
+        TransferAwaitingNewLeader { client, deadline_ns }
     }
 }
 
@@ -35,13 +35,13 @@ impl RaftCore {
     pub(super) fn begin_transfer(
         &mut self,
         step: &mut RaftStepContext<'_>,
-        client: ClientRef,
+        client: ClientRequestId,
         to: &SharedStr,
     ) {
         if let Some(refusal) = self.command_rejection() {
             return step.reply(client, refusal);
         }
-        if to == self.member() {
+        if to == self.member_id() {
             let leader = to.clone();
             return step.reply(client, ReplyBody::Transferred { leader });
         }

@@ -10,11 +10,13 @@ use super::disk::SimDisk;
 use super::environment::SimEnvironment;
 use super::network::{SimNetwork, SimPacket};
 use super::panics;
-use super::process::{CoreInput, ScheduledWake, SimProcess};
+use super::process::{ScheduledWake, SimNodeInput, SimProcess};
 use super::queue::SimEventQueue;
 use super::rng::SimRng;
 use super::trace::SimTraceLog;
-use crate::core::{ClientRef, CoreEffect, CoreEvent, FrameStamp, StepTime, StoreCore};
+use crate::core::{
+    ClientRequestId, CoreEffect, CoreEvent, FrameTimestamp, NodeClockTimes, StoreCore,
+};
 use crate::members::{MemberTable, NodeIndex};
 use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use crate::quorum::QuorumCore;
@@ -32,7 +34,7 @@ pub enum SimNotification {
     /// A reply reached its client.
     Reply {
         /// The client that sent the request.
-        client: ClientRef,
+        client: ClientRequestId,
         /// The outcome of the request.
         outcome: ReplyBody,
     },
@@ -66,16 +68,17 @@ pub struct SimCounters {
 
 enum SimEvent<M> {
     Message(SimPacket<M>),
-    /// An input from the kernel or a client for one incarnation of a node.
+    /// A client request or a simulated OS event for a node. It is dropped if the node has restarted
+    /// since.
     Inbound {
         at: NodeIndex,
         incarnation: u64,
-        inbound: CoreInput<M>,
+        inbound: SimNodeInput<M>,
     },
     Reply {
         from: NodeIndex,
         incarnation: u64,
-        client: ClientRef,
+        client: ClientRequestId,
         outcome: ReplyBody,
     },
     Synced {
@@ -92,8 +95,8 @@ enum SimEvent<M> {
 
 struct SimNode<C: StoreCore> {
     process: Option<SimProcess<C>>,
-    /// The current or most recent incarnation. It is durable before the node has any visible
-    /// effect.
+    /// The node's current or most recent incarnation number, which grows with each start. It
+    /// survives crashes, as a real node persists it before doing anything else.
     incarnation: u64,
     disk: SimDisk,
     trace: SimTraceLog,
@@ -102,8 +105,8 @@ struct SimNode<C: StoreCore> {
 }
 
 /// Returns a wall clock with a constant skew.
-fn skewed_clock(skew_ns: i64) -> Box<dyn Fn(u64) -> u64> {
-    Box::new(move |true_ns| true_ns.saturating_add_signed(skew_ns))
+fn wall_clock_with_offset(offset_ns: i64) -> Box<dyn Fn(u64) -> u64> {
+    Box::new(move |true_ns| true_ns.saturating_add_signed(offset_ns))
 }
 
 /// A simulated cluster whose nodes all run a core of type `C`.
@@ -125,10 +128,11 @@ pub struct SimCluster<C: StoreCore> {
     counts: SimCounters,
 }
 
-/// A core whose event loop is monomorphised in this crate, because the calling crate may be
-/// optimised for size.
+/// A [`StoreCore`] that the simulator can run. The trait exists so that the event loop is compiled
+/// in this crate, because the calling crate may be optimised for size instead of speed.
 pub trait SimulatedCore: StoreCore + Sized {
-    /// Calls [`SimCluster::next_notice`], the simulator's hot loop.
+    /// Runs the simulation until it has a notification for the caller. Implementations just call
+    /// [`SimCluster::next_notice`], so that the event loop is compiled in this crate.
     fn next_notice(cluster: &mut SimCluster<Self>) -> Option<SimNotification>;
 }
 
@@ -159,7 +163,7 @@ impl<C: StoreCore> SimCluster<C> {
             incarnation: 0,
             disk: SimDisk::default(),
             trace: SimTraceLog::new(members.name(at).clone()),
-            wall_clock: skewed_clock(
+            wall_clock: wall_clock_with_offset(
                 environment.wall_skew_ns.get(usize::from(at.0)).copied().unwrap_or(0),
             ),
         };
@@ -200,9 +204,10 @@ impl<C: StoreCore> SimCluster<C> {
         self.node(at).process.as_ref().is_some_and(SimProcess::is_paused)
     }
 
-    /// Returns a node's core, or `None` if the node is down.
-    pub fn core(&self, at: NodeIndex) -> Option<&C> {
-        self.node(at).process.as_ref().map(SimProcess::core)
+    /// Returns the state machine that implements a node's protocol logic, or `None` if the node is
+    /// down.
+    pub fn core(&self, node: NodeIndex) -> Option<&C> {
+        self.node(node).process.as_ref().map(SimProcess::state_machine)
     }
 
     /// Returns whether the directed link from `from` to `to` is cut.
@@ -211,8 +216,8 @@ impl<C: StoreCore> SimCluster<C> {
     }
 
     /// Returns a node's current or most recent incarnation; 0 before its first start.
-    pub fn incarnation(&self, at: NodeIndex) -> u64 {
-        self.node(at).incarnation
+    pub fn incarnation(&self, node: NodeIndex) -> u64 {
+        self.node(node).incarnation
     }
 
     /// Returns a node's disk, which persists across restarts.
@@ -240,9 +245,9 @@ impl<C: StoreCore> SimCluster<C> {
         self.counts
     }
 
-    /// Schedules a [`SimNotification::Timer`] with this token for `at_ns`, or for now if that is in the
-    /// past.
-    pub fn call_at(&mut self, at_ns: u64, token: u64) {
+    /// Schedules a [`SimNotification::Timer`] with this token for `at_ns`, or for now if that is in
+    /// the past.
+    pub fn schedule_timer(&mut self, at_ns: u64, token: u64) {
         self.queue.schedule(at_ns.max(self.now_ns), SimEvent::Timer(token));
     }
 
@@ -251,7 +256,7 @@ impl<C: StoreCore> SimCluster<C> {
     pub fn request(
         &mut self,
         at: NodeIndex,
-        client: ClientRef,
+        client: ClientRequestId,
         header: RequestFrameHeader,
         body: RequestBody,
     ) -> bool {
@@ -259,9 +264,9 @@ impl<C: StoreCore> SimCluster<C> {
             return false;
         }
         let delay_ns = self.client_rng.delay_ns(self.environment.clients);
-        let stamp = FrameStamp { incarnation: 0, lamport: header.lamport.unwrap_or(0) };
+        let stamp = FrameTimestamp { incarnation: 0, lamport: header.lamport.unwrap_or(0) };
         let event = CoreEvent::Request { client, header, body };
-        let inbound = CoreInput { stamp, event };
+        let inbound = SimNodeInput { stamp, event };
         self.schedule_input(at, delay_ns, inbound);
         true
     }
@@ -272,7 +277,7 @@ impl<C: StoreCore> SimCluster<C> {
             if let Some(notice) = self.notifications.pop_front() {
                 return Some(notice);
             }
-            let (at_ns, number, event) = self.queue.pop()?;
+            let (at_ns, number, event) = self.queue.pop_earliest()?;
             self.now_ns = at_ns;
             self.counts.happenings += 1;
             self.digest.update(&(at_ns, number));
@@ -315,21 +320,21 @@ impl<C: StoreCore> SimCluster<C> {
             return;
         };
         let stamp =
-            FrameStamp { incarnation: in_flight.from_incarnation, lamport: in_flight.lamport };
+            FrameTimestamp { incarnation: in_flight.from_incarnation, lamport: in_flight.lamport };
         let event = CoreEvent::Message { from: in_flight.from, message: in_flight.message };
-        self.deliver(in_flight.to, CoreInput { stamp, event });
+        self.deliver(in_flight.to, SimNodeInput { stamp, event });
     }
 
     /// Delivers an input to a node, or queues it if the node is paused. Drops it if the node is
     /// down.
-    fn deliver(&mut self, at: NodeIndex, inbound: CoreInput<C::Message>) {
+    fn deliver(&mut self, at: NodeIndex, inbound: SimNodeInput<C::Message>) {
         let Some(process) = &mut self.node_mut(at).process else { return };
         if process.is_paused() {
             return process.queue_input(inbound);
         }
-        let CoreInput { stamp, event } = inbound;
+        let SimNodeInput { stamp, event } = inbound;
         process.lamport.observe(stamp.lamport);
-        self.record_received(at, stamp, &event);
+        self.trace_received_message(at, stamp, &event);
         self.step(at, event);
     }
 
@@ -344,7 +349,7 @@ impl<C: StoreCore> SimCluster<C> {
         let event = CoreEvent::Durable { appended: process.complete_sync() };
         // The log thread notifies the node after a delay, during which the node may die.
         let delay_ns = self.disk_rng.below(20_000);
-        self.schedule_input(at, delay_ns, CoreInput::from_local_event(event));
+        self.schedule_input(at, delay_ns, SimNodeInput::from_local_event(event));
     }
 
     fn on_wake_timer(&mut self, at: NodeIndex, incarnation: u64, due_ns: u64) {
@@ -359,7 +364,7 @@ impl<C: StoreCore> SimCluster<C> {
             return; // rescheduled when the node resumes
         }
         process.wake = None;
-        if process.core().wake_at_ns().is_some_and(|at_ns| at_ns <= now_ns) {
+        if process.state_machine().wake_at_ns().is_some_and(|at_ns| at_ns <= now_ns) {
             self.step(at, CoreEvent::Wake);
         } else {
             self.schedule_wake(at);
@@ -373,7 +378,7 @@ impl<C: StoreCore> SimCluster<C> {
         let mut effects = std::mem::take(&mut self.effects);
         let node = self.node_mut(at);
         let Some(process) = &mut node.process else { return };
-        let now = StepTime { mono_ns: now_ns, wall_ns: (node.wall_clock)(EPOCH_NS + now_ns) };
+        let now = NodeClockTimes { mono_ns: now_ns, wall_ns: (node.wall_clock)(EPOCH_NS + now_ns) };
         let stepped = process.step(now, event, &mut effects);
         let mut exit_reason = stepped.err();
         if exit_reason.is_some() {
@@ -394,7 +399,7 @@ impl<C: StoreCore> SimCluster<C> {
         self.effects = effects;
         match exit_reason {
             None => {
-                self.submit_to_disk(at);
+                self.start_log_fsync(at);
                 self.schedule_wake(at);
             }
             Some(reason) => {
@@ -406,9 +411,9 @@ impl<C: StoreCore> SimCluster<C> {
 
     fn apply_effect(&mut self, at: NodeIndex, effect: CoreEffect<C::Message>) {
         match effect {
-            CoreEffect::Append { record } => self.process_mut(at).append(&record),
+            CoreEffect::Append { record } => self.process_mut(at).queue_log_record(&record),
             CoreEffect::Compact { records } => self.process_mut(at).replace_log(records),
-            CoreEffect::Stop { .. } => unreachable!("taken out before"),
+            CoreEffect::Stop { .. } => unreachable!("the caller handles `Stop` effects"),
             CoreEffect::Send { to, message } => self.send(at, to, message),
             CoreEffect::Reply { client, outcome } => {
                 self.process_mut(at).lamport.tick();
@@ -429,7 +434,7 @@ impl<C: StoreCore> SimCluster<C> {
         let lamport = self.process_mut(from).lamport.tick();
         self.record_sent(from, to, &message, lamport);
         let in_flight = SimPacket { from, from_incarnation, to, lamport, message };
-        let delivery = self.network.sample_delivery(&self.environment);
+        let delivery = self.network.sample_message_delays(&self.environment);
         if let Some(delay_ns) = delivery.duplicate {
             self.schedule_after(delay_ns, SimEvent::Message(in_flight.clone()));
         }
@@ -438,11 +443,11 @@ impl<C: StoreCore> SimCluster<C> {
         }
     }
 
-    fn submit_to_disk(&mut self, at: NodeIndex) {
-        let incarnation = self.node(at).incarnation;
-        if self.process_mut(at).flush_pending() {
+    fn start_log_fsync(&mut self, node: NodeIndex) {
+        let incarnation = self.node(node).incarnation;
+        if self.process_mut(node).start_log_write_if_idle() {
             let delay_ns = self.disk_rng.delay_ns(self.environment.fsync);
-            self.schedule_after(delay_ns, SimEvent::Synced { at, incarnation });
+            self.schedule_after(delay_ns, SimEvent::Synced { at: node, incarnation });
         }
     }
 
@@ -452,7 +457,7 @@ impl<C: StoreCore> SimCluster<C> {
         let node = self.node_mut(at);
         let incarnation = node.incarnation;
         let Some(process) = &node.process else { return };
-        let Some(requested_ns) = process.core().wake_at_ns() else { return };
+        let Some(requested_ns) = process.state_machine().wake_at_ns() else { return };
         if process.wake.is_some_and(|wake| wake.requested_ns <= requested_ns) {
             return;
         }
@@ -471,7 +476,7 @@ impl<C: StoreCore> SimCluster<C> {
         for (at, peer) in [(one, other), (other, one)] {
             let delay_ns = self.network.sample_delay_ns(&self.environment);
             let event = CoreEvent::LinkUp { peer };
-            self.schedule_input(at, delay_ns, CoreInput::from_local_event(event));
+            self.schedule_input(at, delay_ns, SimNodeInput::from_local_event(event));
         }
     }
 
@@ -480,7 +485,7 @@ impl<C: StoreCore> SimCluster<C> {
     }
 
     /// Schedules an input for the current incarnation of a node.
-    fn schedule_input(&mut self, at: NodeIndex, delay_ns: u64, inbound: CoreInput<C::Message>) {
+    fn schedule_input(&mut self, at: NodeIndex, delay_ns: u64, inbound: SimNodeInput<C::Message>) {
         let incarnation = self.node(at).incarnation;
         self.schedule_after(delay_ns, SimEvent::Inbound { at, incarnation, inbound });
     }

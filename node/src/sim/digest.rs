@@ -35,7 +35,7 @@ impl Hasher for RunDigest {
     fn write(&mut self, bytes: &[u8]) {
         let mut chunks = bytes.chunks_exact(8);
         for chunk in &mut chunks {
-            self.mix_word(u64::from_le_bytes(chunk.try_into().expect("chunks of eight")));
+            self.mix_word(u64::from_le_bytes(chunk.try_into().expect("chunks have eight bytes")));
         }
         let rest = chunks.remainder();
         if !rest.is_empty() {

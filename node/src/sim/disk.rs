@@ -2,9 +2,9 @@
 //! unsynced ones in a crash.
 //!
 //! An fsync takes time, so it has two halves: [`WalStorage::sync`] starts it, and the simulator
-//! completes it with [`SimDisk::complete_sync`]. A crash in between keeps none, all or some sectors of
-//! the unsynced tail (Pillai et al., OSDI 2014, §3: appends are neither atomic nor ordered within a
-//! file).
+//! completes it with [`SimDisk::complete_sync`]. A crash in between keeps none, all or some sectors
+//! of the unsynced tail (Pillai et al., OSDI 2014, §3: appends are neither atomic nor ordered
+//! within a file).
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,8 +18,8 @@ const SECTOR_BYTES: usize = 512;
 #[derive(Debug, Default)]
 struct SimDiskState {
     bytes: Vec<u8>,
-    /// Length of the prefix that survives a crash, unless the crash undoes a replacement of the
-    /// file.
+    /// Number of leading bytes that are durable. A crash keeps them, unless it rolls back a
+    /// replacement of the whole file that was not yet synced.
     durable_len: usize,
     /// The file's previous content, kept until its replacement is durable.
     replaced_content: Option<Vec<u8>>,
@@ -46,14 +46,17 @@ impl SimDisk {
     }
 
     /// Returns the number of bytes that are written but not yet durable.
-    pub fn unsynced(&self) -> usize {
+    pub fn unsynced_bytes(&self) -> usize {
         let state = self.lock_state();
         state.bytes.len() - state.durable_len
     }
 
-    /// Simulates a crash. A pending file replacement is undone half of the time. With equal
-    /// probability, the unsynced tail is then dropped, kept, or truncated at a random offset with
-    /// random sectors zeroed.
+    /// Simulates a power failure. An unsynced replacement of the file is rolled back half of the
+    /// time. The unsynced bytes at the end then meet one of three equally likely fates:
+    ///
+    /// - all are lost
+    /// - all survive
+    /// - they are cut off at a random offset, and random sectors are zeroed
     pub fn crash(&self, rng: &mut SimRng) {
         let mut state = self.lock_state();
         if let Some(before) = state.replaced_content.take()
@@ -72,7 +75,7 @@ impl SimDisk {
             _ => {
                 let kept = durable
                     + usize::try_from(rng.below((written - durable) as u64 + 1))
-                        .expect("no more than is in memory");
+                        .expect("the length is at most the size of an in-memory buffer");
                 state.bytes.truncate(kept);
                 let mut begin = durable;
                 while begin < kept {
@@ -125,8 +128,9 @@ impl WalStorage for SimDisk {
         Ok(())
     }
 
-    /// Starts the replacement: until [`SimDisk::complete_sync`], a crash may restore the old content.
-    /// The log is never replaced during an fsync, so all of the old content is durable.
+    /// Replaces the file's content. Until [`SimDisk::complete_sync`], a crash may bring back the
+    /// old content. The old content is fully durable, because the log is never replaced during an
+    /// fsync.
     fn replace(&mut self, content: &[u8]) -> io::Result<()> {
         let mut state = self.lock_state();
         let before = std::mem::replace(&mut state.bytes, content.to_vec());
@@ -212,7 +216,7 @@ mod tests {
         let disk = SimDisk::default();
         let (mut wal, _) = Wal::recover(disk.clone(), Path::new("sim"), &mut |_| Ok(())).unwrap();
         commit(&mut wal, &["a"]);
-        assert!(disk.unsynced() > 0);
+        assert!(disk.unsynced_bytes() > 0);
         assert_eq!(recover_records(&disk), ["a"]);
         for seed in 0..50 {
             disk.crash(&mut SimRng::new(seed, "sim.disk"));

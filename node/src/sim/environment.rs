@@ -8,7 +8,8 @@ const MS: u64 = 1_000_000;
 pub struct DelayDistribution {
     /// The minimum delay.
     pub least_ns: u64,
-    /// Bound of the random extra delay in half of the samples. One in 32 has 32 times this bound.
+    /// Scale of the random delay added to the minimum. Half of the samples add up to this much; the
+    /// others up to 2, 4, 8, 16 or 32 times as much, with decreasing probability.
     pub spread_ns: u64,
 }
 
@@ -24,8 +25,8 @@ pub struct SimEnvironment {
     pub lost_per_mille: u16,
     /// Probability that a message is duplicated.
     pub doubled_per_mille: u16,
-    /// Maximum extra delay of a duplicate; long enough to reach a later incarnation of the
-    /// receiver.
+    /// Maximum extra delay of a duplicated message. It is long enough for the duplicate to arrive
+    /// after the receiver has restarted.
     pub double_late_ns_max: u64,
     /// Probability that a message on a cut link is delivered after the heal, as TCP would
     /// retransmit it. The other messages are lost.

@@ -72,7 +72,7 @@ impl<M: Clone> SimNetwork<M> {
     }
 
     /// Samples whether a message is lost or duplicated, and the delay of each copy.
-    pub(super) fn sample_delivery(&mut self, environment: &SimEnvironment) -> DeliveryDelays {
+    pub(super) fn sample_message_delays(&mut self, environment: &SimEnvironment) -> DeliveryDelays {
         let is_lost = self.rng.bool_per_mille(environment.lost_per_mille);
         let is_duplicated = self.rng.bool_per_mille(environment.doubled_per_mille);
         let arrives_ns = self.rng.delay_ns(environment.peers);
@@ -146,7 +146,7 @@ mod tests {
         };
         let mut network = SimNetwork::<u32>::new(2, 1);
         let deliveries: Vec<DeliveryDelays> =
-            (0..1000).map(|_| network.sample_delivery(&environment)).collect();
+            (0..1000).map(|_| network.sample_message_delays(&environment)).collect();
         let count = |is: fn(&DeliveryDelays) -> bool| {
             deliveries.iter().filter(|delivery| is(delivery)).count()
         };

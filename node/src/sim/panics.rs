@@ -10,13 +10,14 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
-    /// Whether this thread is currently running a core's code.
+    /// Whether this thread is currently running a simulated node's code.
     static IS_CORE: Cell<bool> = const { Cell::new(false) };
-    /// Source location of the latest panic in a core on this thread.
+    /// Source location of the latest panic of a simulated node on this thread.
     static PANIC_LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Wraps the panic hook. Later calls do nothing.
+/// Installs a panic hook that records the location of a simulated node's panic instead of printing
+/// it. Later calls do nothing.
 pub(super) fn install_hook() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
@@ -31,7 +32,8 @@ pub(super) fn install_hook() {
     });
 }
 
-/// Runs a core's code and catches a panic. Inconsistent state is dropped with the core.
+/// Runs a simulated node's code and catches a panic. This is unwind-safe, because the node's state
+/// is discarded after a panic.
 ///
 /// # Errors
 /// Returns the text that a real process would print: the location, then the message on a new line.

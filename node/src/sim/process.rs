@@ -5,33 +5,34 @@ use std::path::Path;
 
 use super::disk::SimDisk;
 use super::panics::catch_core_panic;
-use crate::core::{CoreEffect, CoreEvent, FrameStamp, StepTime, StoreCore};
+use crate::core::{CoreEffect, CoreEvent, FrameTimestamp, NodeClockTimes, StoreCore};
 use crate::lamport::LamportClock;
 use crate::wal::{Wal, WalBatch};
 
 /// The log's path in error messages.
 const WAL_NAME: &str = "the simulated disk";
 
-/// An event to deliver to a core.
+/// An event for a simulated node's state machine, such as a message or a completed fsync.
 #[derive(Clone, Debug)]
-pub(super) struct CoreInput<M> {
-    /// The sender's incarnation and Lamport timestamp.
-    pub(super) stamp: FrameStamp,
+pub(super) struct SimNodeInput<M> {
+    /// The sending node's incarnation (which start of its process this is) and Lamport timestamp.
+    /// Zero for local events.
+    pub(super) stamp: FrameTimestamp,
     pub(super) event: CoreEvent<M>,
 }
 
-impl<M> CoreInput<M> {
+impl<M> SimNodeInput<M> {
     /// Wraps a local event, which has no sender and therefore a zero timestamp.
-    pub(super) fn from_local_event(event: CoreEvent<M>) -> CoreInput<M> {
-        let stamp = FrameStamp { incarnation: 0, lamport: 0 };
-        CoreInput { stamp, event }
+    pub(super) fn from_local_event(event: CoreEvent<M>) -> SimNodeInput<M> {
+        let stamp = FrameTimestamp { incarnation: 0, lamport: 0 };
+        SimNodeInput { stamp, event }
     }
 }
 
-/// A wake-up in the event queue.
+/// A timer that a simulated node has set, and that has not fired yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScheduledWake {
-    /// The time that the core requested.
+    /// The time at which the node asked to be woken.
     pub(super) requested_ns: u64,
     /// The time at which the timer fires, including its simulated lateness.
     pub(super) due_ns: u64,
@@ -41,7 +42,9 @@ pub(super) struct ScheduledWake {
 #[derive(Debug, Default)]
 struct PendingWalWrite {
     replacement: Option<Vec<Vec<u8>>>,
-    /// Number of records, including replacements, that the replacement supersedes.
+    /// Number of queued writes that `replacement` covers: each record that it made obsolete, and
+    /// each request to replace the log. They are all reported as durable once `replacement` is
+    /// synced.
     n_superseded: u64,
     batch: WalBatch,
 }
@@ -58,15 +61,18 @@ pub(super) struct SimProcess<C: StoreCore> {
     n_syncing: u64,
     /// Number of records that this incarnation has made durable.
     n_durable: u64,
-    /// Queued inputs; `Some` exactly while the process is paused.
-    inbox: Option<Vec<CoreInput<C::Message>>>,
+    /// Inputs that arrived while the process is paused; `None` if it is running.
+    inbox: Option<Vec<SimNodeInput<C::Message>>>,
     /// The pending wake-up, if any.
     pub(super) wake: Option<ScheduledWake>,
 }
 
 impl<C: StoreCore> SimProcess<C> {
-    /// Replays the log into the core, and returns the process and the number of records replayed.
-    /// `start_number` counts starts across all nodes.
+    /// Starts a simulated process by replaying the log on `disk` into its state machine, `core`.
+    /// Returns the process and the number of records replayed.
+    ///
+    /// `start_number` counts process starts across the whole cluster. It seeds the Lamport clock,
+    /// so that a restarted node's timestamps exceed its earlier ones.
     ///
     /// # Errors
     /// Returns the reason why the node refuses to start.
@@ -92,17 +98,17 @@ impl<C: StoreCore> SimProcess<C> {
         Ok((process, recovered.records))
     }
 
-    pub(super) fn core(&self) -> &C {
+    pub(super) fn state_machine(&self) -> &C {
         &self.core
     }
 
-    /// Passes one event to the core.
+    /// Passes one event to the node's state machine, which adds its outputs to `effects`.
     ///
     /// # Errors
-    /// Returns the panic message if the core panics. A real process would have exited.
+    /// Returns the panic message if the state machine panics. A real process would have exited.
     pub(super) fn step(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         event: CoreEvent<C::Message>,
         effects: &mut Vec<CoreEffect<C::Message>>,
     ) -> Result<(), String> {
@@ -116,22 +122,22 @@ impl<C: StoreCore> SimProcess<C> {
     }
 
     /// Adds a record to the next batch.
-    pub(super) fn append(&mut self, record: &[u8]) {
+    pub(super) fn queue_log_record(&mut self, record: &[u8]) {
         self.pending.batch.push(record);
     }
 
     /// Queues a replacement of the log with `records`, which supersede all pending writes.
     pub(super) fn replace_log(&mut self, records: Vec<Vec<u8>>) {
         let pending = &mut self.pending;
-        pending.n_superseded += u64::from(pending.batch.records()) + 1;
+        pending.n_superseded += u64::from(pending.batch.n_records()) + 1;
         pending.batch.clear();
         pending.replacement = Some(records);
     }
 
     /// Writes the pending records unless the disk is busy. Returns true if an fsync starts.
-    pub(super) fn flush_pending(&mut self) -> bool {
+    pub(super) fn start_log_write_if_idle(&mut self) -> bool {
         let pending = &mut self.pending;
-        let records = pending.n_superseded + u64::from(pending.batch.records());
+        let records = pending.n_superseded + u64::from(pending.batch.n_records());
         if self.n_syncing > 0 || records == 0 {
             return false;
         }
@@ -139,7 +145,7 @@ impl<C: StoreCore> SimProcess<C> {
         let replaced =
             pending.replacement.take().map_or(Ok(()), |records| self.wal.replace(&records));
         let committed = replaced.and_then(|()| self.wal.commit(&mut pending.batch));
-        committed.expect("the simulated disk takes every write");
+        committed.expect("writes to the simulated disk cannot fail");
         pending.batch.clear();
         pending.n_superseded = 0;
         true
@@ -159,16 +165,16 @@ impl<C: StoreCore> SimProcess<C> {
         self.inbox.get_or_insert_default();
     }
 
-    /// Resumes the process and returns its queued inputs, disk events first, as the real driver
-    /// does.
-    pub(super) fn resume(&mut self) -> Vec<CoreInput<C::Message>> {
+    /// Resumes a paused process and returns the inputs that arrived meanwhile. Completed fsyncs
+    /// come first, as in a real node's event loop.
+    pub(super) fn resume_and_take_inputs(&mut self) -> Vec<SimNodeInput<C::Message>> {
         let mut inbox = self.inbox.take().unwrap_or_default();
         inbox.sort_by_key(|inbound| !matches!(inbound.event, CoreEvent::Durable { .. }));
         inbox
     }
 
     /// Queues an input for a paused process.
-    pub(super) fn queue_input(&mut self, inbound: CoreInput<C::Message>) {
+    pub(super) fn queue_input(&mut self, inbound: SimNodeInput<C::Message>) {
         self.inbox.get_or_insert_default().push(inbound);
     }
 }

@@ -34,7 +34,7 @@ impl<T> SimEventQueue<T> {
             None => {
                 self.slots.push(Some(event));
                 u32::try_from(self.slots.len() - 1)
-                    .expect("fewer than 2^32 happenings are due at once")
+                    .expect("fewer than 2^32 events are queued at once")
             }
         };
         self.n_scheduled += 1;
@@ -42,7 +42,7 @@ impl<T> SimEventQueue<T> {
     }
 
     /// Removes the earliest event and returns its time in ns, its insertion number and the event.
-    pub(super) fn pop(&mut self) -> Option<(u64, u64, T)> {
+    pub(super) fn pop_earliest(&mut self) -> Option<(u64, u64, T)> {
         let Reverse((at_ns, number, slot)) = self.heap.pop()?;
         self.free.push(slot);
         let event =
@@ -61,10 +61,11 @@ mod tests {
         for (at_ns, name) in [(5, "late"), (3, "first"), (3, "second"), (1, "early")] {
             queue.schedule(at_ns, name);
         }
-        assert_eq!(queue.pop().map(|(at_ns, _, name)| (at_ns, name)), Some((1, "early")));
+        assert_eq!(queue.pop_earliest().map(|(at_ns, _, name)| (at_ns, name)), Some((1, "early")));
         queue.schedule(3, "third");
-        let rest: Vec<_> =
-            std::iter::from_fn(|| queue.pop()).map(|(at_ns, _, name)| (at_ns, name)).collect();
+        let rest: Vec<_> = std::iter::from_fn(|| queue.pop_earliest())
+            .map(|(at_ns, _, name)| (at_ns, name))
+            .collect();
         assert_eq!(rest, [(3, "first"), (3, "second"), (3, "third"), (5, "late")]);
         assert_eq!(queue.slots.len(), 4, "slots are used again");
     }

@@ -6,10 +6,12 @@ use rand_chacha::ChaCha8Rng;
 
 use super::environment::DelayDistribution;
 
-/// Maximum number of times that the spread of a [`DelayDistribution`] doubles.
+/// Maximum number of times that the random part of a sampled delay is doubled; see
+/// [`DelayDistribution`].
 const DOUBLINGS_MAX: u32 = 5;
 
-/// A deterministic random number generator for one named stream.
+/// A deterministic random number generator. Each part of the simulator has its own, derived from
+/// the run's seed and a name such as `sim.network`.
 #[derive(Debug, Clone)]
 pub struct SimRng {
     generator: ChaCha8Rng,
@@ -47,14 +49,17 @@ impl SimRng {
         self.below(1000) < u64::from(per_mille)
     }
 
-    /// Samples a delay: `least_ns` plus a uniform part of the spread, doubled on each of up to five
-    /// consecutive coin flips. The long tail makes reordering common. Uses only integers, because
-    /// machines may round logarithms differently.
+    /// Samples a delay: `least_ns` plus a uniform random amount up to `spread_ns`. That amount is
+    /// doubled for each consecutive head in up to five coin flips.
+    ///
+    /// The long tail makes reordering common. Only integers are used, because machines may round
+    /// logarithms differently.
     pub fn delay_ns(&mut self, delay: DelayDistribution) -> u64 {
         let word = self.generator.next_u64();
         let doublings = word.trailing_ones().min(DOUBLINGS_MAX);
         let share = u128::from(word >> 32) * u128::from(delay.spread_ns);
-        delay.least_ns + (u64::try_from(share >> 32).expect("a part of 64 bits") << doublings)
+        delay.least_ns
+            + (u64::try_from(share >> 32).expect("a fraction of a u64 fits in u64") << doublings)
     }
 }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{SimCluster, SimEnvironment, SimNotification};
-use crate::core::{ClientRef, CoreEffect, CoreEvent, CoreHealth, StepTime, StoreCore};
+use crate::core::{
+    ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes, StoreCore, StoreStatusCounters,
+};
 use crate::members::{MemberTable, NodeIndex};
 use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use crate::trace::NodeTraceEvent;
@@ -21,7 +23,7 @@ struct RecordingCore {
     recovered: Vec<String>,
     /// Values appended in this incarnation, in order.
     appended: Vec<String>,
-    waiting: Vec<ClientRef>,
+    waiting: Vec<ClientRequestId>,
     n_answered: usize,
     /// Senders of the received messages, in order.
     senders: Vec<NodeIndex>,
@@ -42,7 +44,12 @@ impl StoreCore for RecordingCore {
         Ok(())
     }
 
-    fn step(&mut self, now: StepTime, event: CoreEvent<u32>, effects: &mut Vec<CoreEffect<u32>>) {
+    fn step(
+        &mut self,
+        now: NodeClockTimes,
+        event: CoreEvent<u32>,
+        effects: &mut Vec<CoreEffect<u32>>,
+    ) {
         match event {
             CoreEvent::Request { client, body: RequestBody::Put { key, value }, .. } => {
                 assert_ne!(key.as_ref(), "panic", "told to");
@@ -80,8 +87,8 @@ impl StoreCore for RecordingCore {
         self.wake_at_ns
     }
 
-    fn health(&self) -> CoreHealth {
-        CoreHealth::default()
+    fn health(&self) -> StoreStatusCounters {
+        StoreStatusCounters::default()
     }
 }
 
@@ -104,7 +111,7 @@ fn start_cluster(environment: SimEnvironment, seed: u64) -> SimCluster<Recording
 
 /// Advances virtual time by `span_ns` and returns the notifications from that period.
 fn run_for(cluster: &mut SimCluster<RecordingCore>, span_ns: u64) -> Vec<SimNotification> {
-    cluster.call_at(cluster.now_ns() + span_ns, u64::MAX);
+    cluster.schedule_timer(cluster.now_ns() + span_ns, u64::MAX);
     std::iter::from_fn(|| match cluster.next_notice() {
         Some(SimNotification::Timer(u64::MAX)) => None,
         notifications => notifications,
@@ -119,7 +126,7 @@ fn put(
     key: &str,
     value: &str,
 ) -> bool {
-    let client = ClientRef { connection: 1, request };
+    let client = ClientRequestId { connection: 1, request };
     let body = RequestBody::Put { key: key.into(), value: value.into() };
     cluster.request(at, client, RequestFrameHeader::default(), body)
 }
@@ -222,7 +229,7 @@ fn an_fsync_completes_while_the_node_is_paused() {
     run_for(&mut cluster, MS / 4);
     cluster.pause(N1);
     assert_eq!(count_replies(&run_for(&mut cluster, 100 * MS)), 0);
-    assert_eq!(cluster.disk(N1).unsynced(), 0);
+    assert_eq!(cluster.disk(N1).unsynced_bytes(), 0);
     cluster.kill(N1);
     cluster.start(N1);
     assert_eq!(cluster.core(N1).unwrap().recovered, ["v"]);

@@ -20,10 +20,10 @@ impl Serialize for Hash64 {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut text = [b'0'; 16];
         for (position, digit) in text.iter_mut().enumerate() {
-            *digit =
-                DIGITS[usize::try_from(self.0 >> (60 - 4 * position) & 15).expect("four bits")];
+            *digit = DIGITS[usize::try_from(self.0 >> (60 - 4 * position) & 15)
+                .expect("a four-bit value fits in usize")];
         }
-        serializer.serialize_str(std::str::from_utf8(&text).expect("hex digits are text"))
+        serializer.serialize_str(std::str::from_utf8(&text).expect("hex digits are valid UTF-8"))
     }
 }
 
@@ -45,8 +45,8 @@ pub struct CommandOrigin {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum RaftNodeEvent {
-    /// The node starts serving from its recovered state. Its log follows immediately, as `append`
-    /// events and one `fsync`.
+    /// The node has recovered its state and starts serving. The next events in the trace list the
+    /// recovered log, as `append` events and one `fsync`.
     RaftStart {
         /// This node's member ID.
         member: SharedStr,
@@ -54,7 +54,7 @@ pub enum RaftNodeEvent {
         term: u64,
         /// The durable vote of that term.
         vote: Option<SharedStr>,
-        /// The last compacted entry.
+        /// The index and term of the last entry that log compaction discarded.
         base: LogPosition,
         /// The last entry of the log.
         last: LogPosition,
@@ -74,7 +74,8 @@ pub enum RaftNodeEvent {
         learners: Vec<SharedStr>,
         /// How reads are served: `read-index`, `lease` or `local`.
         reads: &'static str,
-        /// Whether retried commands of a session take effect once.
+        /// Whether client sessions deduplicate commands, so that a retried command takes effect
+        /// only once.
         sessions: bool,
         /// Shortest election timeout, in ms.
         election_ms: u64,
@@ -141,7 +142,8 @@ pub enum RaftNodeEvent {
         to: u64,
         /// The term of the entry at `to`.
         term_at: u64,
-        /// The source of the new commit index: `count`, `leader`, `snapshot` or `start`.
+        /// Why the commit index advanced: `count` (the leader counted a majority of replicas),
+        /// `leader` (the leader announced it), `snapshot` or `start`.
         by: &'static str,
         /// The node's term.
         term: u64,
@@ -159,7 +161,8 @@ pub enum RaftNodeEvent {
         /// The client that submitted the command; empty outside sessions.
         #[serde(flatten)]
         origin: CommandOrigin,
-        /// For a session command, false if it was a duplicate or was rejected.
+        /// Whether the command took effect: false if it was a duplicate or was rejected. `None`
+        /// unless it belongs to a client session.
         #[serde(skip_serializing_if = "Option::is_none")]
         effect: Option<bool>,
     },
@@ -239,7 +242,8 @@ pub enum RaftNodeEvent {
     Send {
         /// The receiving member.
         to: SharedStr,
-        /// `<member>/<incarnation>/<Lamport stamp of the frame>`, the same at both ends.
+        /// The message ID, `<sender>/<incarnation>/<Lamport timestamp>`. The matching `Receive`
+        /// event has the same ID.
         id: SharedStr,
         /// The message type.
         m: &'static str,

@@ -49,7 +49,7 @@ impl WalBatch {
     }
 
     /// Returns the number of records in the batch.
-    pub fn records(&self) -> u32 {
+    pub fn n_records(&self) -> u32 {
         self.records
     }
 
@@ -75,8 +75,9 @@ impl WalBatch {
             .expect("a batch is bounded by the driver");
         self.bytes[0..8].copy_from_slice(&MAGIC);
         self.bytes[8..10].copy_from_slice(&FORMAT_VERSION.to_be_bytes());
-        self.bytes[10..12]
-            .copy_from_slice(&u16::try_from(HEADER_BYTES).expect("32 fits").to_be_bytes());
+        self.bytes[10..12].copy_from_slice(
+            &u16::try_from(HEADER_BYTES).expect("the header size fits in u16").to_be_bytes(),
+        );
         self.bytes[12..16].copy_from_slice(&payload_length.to_be_bytes());
         self.bytes[16..24].copy_from_slice(&sequence.to_be_bytes());
         self.bytes[24..28].copy_from_slice(&self.records.to_be_bytes());

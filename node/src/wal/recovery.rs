@@ -35,7 +35,7 @@ pub enum WalError {
 
 /// Statistics from the recovery of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RecoveryStats {
+pub struct WalRecoveryStats {
     /// Number of intact batches, which is also the last batch's sequence number.
     pub batches: u64,
     /// Number of records in the intact batches.
@@ -44,12 +44,13 @@ pub struct RecoveryStats {
     pub bytes_cut: u64,
 }
 
-/// Implements [`super::Wal::recover`].
+/// Passes every record in `storage` to `load` in order, and truncates a torn last batch. `path` is
+/// used only in error messages.
 pub(super) fn recover(
     storage: &mut dyn WalStorage,
     path: &Path,
     load: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-) -> Result<RecoveryStats, WalError> {
+) -> Result<WalRecoveryStats, WalError> {
     let io_error = |source| WalError::Io { path: path.to_owned(), source };
     let damaged = |offset, what: String| WalError::Damaged { path: path.to_owned(), offset, what };
     let length = storage.length().map_err(io_error)?;
@@ -59,14 +60,14 @@ pub(super) fn recover(
         // cache may even hold data that never reaches the disk.
         storage.settle().map_err(io_error)?;
     }
-    let mut recovered = RecoveryStats::default();
+    let mut recovered = WalRecoveryStats::default();
     let mut payload = Vec::new();
     let mut offset = 0;
     while offset < length {
         let Some(header) = read_batch(storage, offset, length, &mut payload).map_err(io_error)?
         else {
             if let Some((later_offset, sequence)) =
-                find_later_batch(storage, offset + 1, length, recovered.batches)
+                find_intact_batch_after(storage, offset + 1, length, recovered.batches)
                     .map_err(io_error)?
             {
                 let expected = recovered.batches + 1;
@@ -132,24 +133,24 @@ fn read_batch(
 }
 
 /// Scans past a corrupt batch for an intact later one, and returns its offset and sequence number.
-fn find_later_batch(
+fn find_intact_batch_after(
     storage: &dyn WalStorage,
-    from: u64,
-    length: u64,
-    last_good: u64,
+    start_offset: u64,
+    file_length: u64,
+    last_good_sequence: u64,
 ) -> io::Result<Option<(u64, u64)>> {
     const WINDOW: usize = 1 << 20;
     let mut window = vec![0; WINDOW];
     let mut payload = Vec::new();
-    let mut start = from;
-    while start < length {
+    let mut start = start_offset;
+    while start < file_length {
         let count = storage.read_at(start, &mut window)?;
         for (position, _) in
             window[..count].windows(MAGIC.len()).enumerate().filter(|(_, bytes)| *bytes == MAGIC)
         {
             let offset = start + position as u64;
-            if let Some(header) = read_batch(storage, offset, length, &mut payload)?
-                && header.sequence > last_good
+            if let Some(header) = read_batch(storage, offset, file_length, &mut payload)?
+                && header.sequence > last_good_sequence
             {
                 return Ok(Some((offset, header.sequence)));
             }

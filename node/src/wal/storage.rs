@@ -18,8 +18,8 @@ pub trait WalStorage: Send {
     /// Returns the I/O error.
     fn length(&self) -> io::Result<u64>;
 
-    /// Syncs data written by an earlier process and drops the page cache, so that reads reflect the
-    /// disk.
+    /// Prepares for recovery: syncs what an earlier process wrote and drops the page cache, so that
+    /// reads return what is really on disk.
     ///
     /// # Errors
     /// Returns the I/O error.
@@ -44,7 +44,7 @@ pub trait WalStorage: Send {
     /// Returns the I/O error, after which it is unknown which data is durable.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Truncates the file to `length` bytes, durably.
+    /// Truncates the file to `length` bytes and syncs the change.
     ///
     /// # Errors
     /// Returns the I/O error.

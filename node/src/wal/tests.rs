@@ -88,7 +88,7 @@ type RecoveredRecords = Vec<Vec<u8>>;
 
 fn recover(
     disk: &FakeWalStorage,
-) -> Result<(Wal<FakeWalStorage>, RecoveryStats, RecoveredRecords), WalError> {
+) -> Result<(Wal<FakeWalStorage>, WalRecoveryStats, RecoveredRecords), WalError> {
     let mut records = RecoveredRecords::new();
     let (wal, recovered) = Wal::recover(disk.clone(), Path::new("data/wal"), &mut |record| {
         records.push(record.to_vec());
@@ -120,7 +120,7 @@ fn recovers_committed_records_and_appends_after_them() {
     let (bytes, _) = log_with_three_batches();
     let disk = FakeWalStorage::from_bytes(&bytes);
     let (mut wal, recovered, found) = recover(&disk).unwrap();
-    assert_eq!(recovered, RecoveryStats { batches: 3, records: 5, bytes_cut: 0 });
+    assert_eq!(recovered, WalRecoveryStats { batches: 3, records: 5, bytes_cut: 0 });
     assert_eq!(found, [&b"a"[..], b"bb", b"ccc", b"dddd", b"e"]);
     wal.commit(&mut make_batch(&[b"f"])).unwrap();
     assert_eq!(recover(&disk).unwrap().1.batches, 4);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_node::core::{CoreEffect, CoreEvent, StepTime, StoreCore};
+use squall_node::core::{CoreEffect, CoreEvent, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex};
 use squall_node::raft::{RaftConfig, RaftCore, RaftMessage};
 
@@ -85,7 +85,7 @@ impl RaftTestCluster {
     pub(crate) fn step(
         &mut self,
         at: NodeIndex,
-        now: StepTime,
+        now: NodeClockTimes,
         event: CoreEvent<RaftMessage>,
     ) -> Vec<CoreEffect<RaftMessage>> {
         let node = self.node_mut(at);
@@ -106,7 +106,8 @@ impl RaftTestCluster {
         rest
     }
 
-    /// Makes the first `count` unsynced writes durable and returns the total for `CoreEvent::Durable`.
+    /// Makes the first `count` unsynced writes durable and returns the total for
+    /// `CoreEvent::Durable`.
     pub(crate) fn sync(&mut self, at: NodeIndex, count: usize) -> u64 {
         let node = self.node_mut(at);
         node.persist(count);
@@ -123,7 +124,11 @@ impl RaftTestCluster {
     }
 
     /// Starts a new incarnation of a node from its disk.
-    pub(crate) fn start(&mut self, at: NodeIndex, now: StepTime) -> Vec<CoreEffect<RaftMessage>> {
+    pub(crate) fn start(
+        &mut self,
+        at: NodeIndex,
+        now: NodeClockTimes,
+    ) -> Vec<CoreEffect<RaftMessage>> {
         let seed = self.seed;
         let node = self.node_mut(at);
         node.incarnation += 1;

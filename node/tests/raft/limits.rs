@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use squall_node::core::{ClientRef, CoreEffect, CoreEvent, StepTime};
+use squall_node::core::{ClientRequestId, CoreEffect, CoreEvent, NodeClockTimes};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use squall_node::raft::{RaftConfig, RaftMessage, RaftReadMode};
@@ -41,13 +41,13 @@ fn single_node_leader() -> RaftTestCluster {
     cluster
 }
 
-fn now_at_ms(ms: u64) -> StepTime {
-    StepTime { mono_ns: ms * MS, wall_ns: ms * MS }
+fn now_at_ms(ms: u64) -> NodeClockTimes {
+    NodeClockTimes { mono_ns: ms * MS, wall_ns: ms * MS }
 }
 
 fn put(cluster: &mut RaftTestCluster, request: u64, value: &str) -> Option<ReplyBody> {
     let event: CoreEvent<RaftMessage> = CoreEvent::Request {
-        client: ClientRef { connection: 1, request },
+        client: ClientRequestId { connection: 1, request },
         header: RequestFrameHeader::default(),
         body: RequestBody::Put { key: "k".into(), value: value.into() },
     };

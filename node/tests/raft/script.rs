@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
 use serde_json::{Value, json};
-use squall_node::core::{CoreEffect, CoreEvent, FrameStamp, StepTime, StoreCore};
+use squall_node::core::{CoreEffect, CoreEvent, FrameTimestamp, NodeClockTimes, StoreCore};
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
 use squall_node::raft::{RaftConfig, RaftMessage, RaftReadMode};
 use squall_node::trace::NodeTraceEvent;
@@ -219,10 +219,10 @@ impl RaftScriptRunner {
         links
     }
 
-    fn now(&self, at: NodeIndex) -> StepTime {
+    fn now(&self, at: NodeIndex) -> NodeClockTimes {
         let mono_ns = self.clocks[&at];
         let offset_ms = self.wall_offset_ms.get(&at).copied().unwrap_or(0);
-        StepTime {
+        NodeClockTimes {
             mono_ns,
             wall_ns: ((1 << 60) + mono_ns).saturating_add_signed(offset_ms * 1_000_000),
         }
@@ -327,7 +327,7 @@ impl RaftScriptRunner {
             match effect {
                 CoreEffect::Trace(NodeTraceEvent::Raft(event)) => self.print_event(at, &event),
                 CoreEffect::Send { to, message } => {
-                    let stamp = FrameStamp { incarnation: 1, lamport: 1 };
+                    let stamp = FrameTimestamp { incarnation: 1, lamport: 1 };
                     if let Some(NodeTraceEvent::Raft(event)) =
                         self.cluster.core(at).and_then(|core| core.sent(to, &message, stamp))
                     {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::stream::{TransactionStep, TransactionStream};
 use crate::options::Options;
-use crate::rotation::{ClientGroup, LongLivedKeys};
+use crate::rotation::{ClientGroup, LongLivedKeyOptions};
 use crate::transaction::{ClientMicroOp, ClientTransaction};
 use crate::workload::{LONG_LIVED_KEYS_MAX, WorkloadInfo};
 
@@ -64,8 +64,8 @@ const ACCOUNTS: u32 = 8;
 
 const INITIAL_BALANCE: i64 = 100;
 
-/// Number of locks acquired at the end of a run: more than there are nodes, so each node has a free
-/// one.
+/// Number of new locks that clients may try to acquire in the final phase of a run. It exceeds the
+/// number of nodes, so that each node can be tested with a lock of its own.
 const FINAL_LOCKS: u32 = 100;
 
 /// Number of keys that one final transaction reads.
@@ -120,13 +120,13 @@ impl TransactionWorkloadKind {
     }
 
     /// Returns the constant sum of all balances, or `None` unless this is the bank workload.
-    pub fn total(self) -> Option<i64> {
+    pub fn total_balance(self) -> Option<i64> {
         (self == TransactionWorkloadKind::Bank).then_some(INITIAL_BALANCE * i64::from(ACCOUNTS))
     }
 
-    /// Returns a long-lived key's lifetime as a multiple of an ordinary key's. Lists are read in
-    /// full, so they must stay short.
-    fn long_lifetime_factor(self) -> u64 {
+    /// Returns how many times longer a long-lived key stays in use than an ordinary key. The
+    /// multiplier is lower for lists, because each read returns the whole list.
+    fn key_lifetime_multiplier(self) -> u64 {
         if self == TransactionWorkloadKind::ListAppend { 5 } else { 20 }
     }
 }
@@ -146,7 +146,7 @@ impl TransactionWorkloadKind {
 pub struct TransactionWorkload {
     kind: TransactionWorkloadKind,
     options: Options,
-    long_lived: LongLivedKeys,
+    long_lived: LongLivedKeyOptions,
 }
 
 impl TransactionWorkload {
@@ -195,17 +195,23 @@ impl TransactionWorkload {
         ];
         match rules.into_iter().find(|(broken, _)| *broken) {
             Some((_, message)) => Err(message),
-            None => Ok(TransactionWorkload { kind, options, long_lived: LongLivedKeys::default() }),
+            None => Ok(TransactionWorkload {
+                kind,
+                options,
+                long_lived: LongLivedKeyOptions::default(),
+            }),
         }
     }
 
-    /// Adds keys that stay for a whole fault phase, like
-    /// [`Workload::with_lasting_keys`](crate::Workload::with_lasting_keys). Bank accounts are never
-    /// rotated, and `long-fork` keys always are.
+    /// Gives each group of clients `keys` extra keys that stay in use for a whole fault phase.
+    /// Ordinary keys are soon replaced by new ones.
+    ///
+    /// This has no effect on `bank`, which never replaces its accounts, or on `long-fork`, which
+    /// needs new keys for every round.
     ///
     /// # Errors
     /// Fails if `keys` exceeds 100.
-    pub fn with_lasting_keys(self, keys: u32) -> Result<TransactionWorkload, String> {
+    pub fn with_long_lived_keys(self, keys: u32) -> Result<TransactionWorkload, String> {
         if keys > LONG_LIVED_KEYS_MAX {
             return Err(format!(
                 "the workload would keep {keys} keys in use for the whole run; the maximum is \
@@ -213,7 +219,10 @@ impl TransactionWorkload {
             ));
         }
         Ok(TransactionWorkload {
-            long_lived: LongLivedKeys { keys, lifetime_factor: self.kind.long_lifetime_factor() },
+            long_lived: LongLivedKeyOptions {
+                keys,
+                lifetime_factor: self.kind.key_lifetime_multiplier(),
+            },
             ..self
         })
     }
@@ -228,9 +237,10 @@ impl TransactionWorkload {
         TransactionStream::new(self, client)
     }
 
-    /// Returns the transaction of `client` at `count`, which does not depend on earlier ones.
-    pub fn transaction(&self, client: u32, count: u64) -> ClientTransaction {
-        self.stream(client).transaction_at(count)
+    /// Returns the transaction at position `index` in the sequence that `client` runs. It is
+    /// deterministic and does not depend on the client's earlier transactions.
+    pub fn transaction(&self, client: u32, index: u64) -> ClientTransaction {
+        self.stream(client).transaction_at(index)
     }
 
     /// Returns the final reads, given the keys that may have been written. Each transaction reads
@@ -243,9 +253,9 @@ impl TransactionWorkload {
                     (ClientGroup::for_client(&self.options, client).members.start, generation)
                 };
                 let forks: BTreeSet<(u32, u64)> =
-                    written.iter().filter_map(|key| parse_fork_key(key)).map(first).collect();
+                    written.iter().filter_map(|key| parse_long_fork_key(key)).map(first).collect();
                 let read = |(client, generation)| {
-                    read_fork_keys(&ClientGroup::for_client(&self.options, client), generation)
+                    read_long_fork_keys(&ClientGroup::for_client(&self.options, client), generation)
                 };
                 forks.into_iter().map(read).collect()
             }
@@ -288,22 +298,23 @@ fn account_key(number: u32) -> Arc<str> {
 }
 
 fn read_all_balances() -> ClientTransaction {
-    ClientTransaction::balances((0..ACCOUNTS).map(account_key), INITIAL_BALANCE)
+    ClientTransaction::read_balances((0..ACCOUNTS).map(account_key), INITIAL_BALANCE)
 }
 
 /// Returns the `long-fork` key that `client` writes in `generation`.
-fn fork_key(client: u32, generation: u64) -> Arc<str> {
+fn long_fork_key(client: u32, generation: u64) -> Arc<str> {
     format!("f{generation}-{client}").into()
 }
 
 /// Parses a `long-fork` key into its client and generation.
-fn parse_fork_key(key: &str) -> Option<(u32, u64)> {
+fn parse_long_fork_key(key: &str) -> Option<(u32, u64)> {
     let (generation, client) = key.strip_prefix('f')?.split_once('-')?;
     Some((client.parse().ok()?, generation.parse().ok()?))
 }
 
-/// Returns a transaction that reads the `long-fork` keys of a whole group in `generation`.
-fn read_fork_keys(group: &ClientGroup, generation: u64) -> ClientTransaction {
-    let read = |client| ClientMicroOp::Read { key: fork_key(client, generation) };
+/// Returns a `long-fork` transaction that reads all keys of one round. Each client in `group`
+/// writes one key in round `generation`.
+fn read_long_fork_keys(group: &ClientGroup, generation: u64) -> ClientTransaction {
+    let read = |client| ClientMicroOp::Read { key: long_fork_key(client, generation) };
     ClientTransaction::new(group.members.clone().map(read).collect::<Vec<_>>())
 }

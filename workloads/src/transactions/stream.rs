@@ -14,10 +14,10 @@ use super::{
     ACCOUNTS, INITIAL_BALANCE, TransactionWorkload, TransactionWorkloadKind, account_key,
     read_all_balances,
 };
-use super::{fork_key, read_fork_keys};
+use super::{long_fork_key, read_long_fork_keys};
 use crate::client::ClientOutcome;
 use crate::options::Options;
-use crate::pace::{ClientPacer, NextDue};
+use crate::pace::{ClientPacer, PacerPoll};
 use crate::rng::SeekableRng;
 use crate::rotation::{ClientGroup, KeyRotation};
 use crate::transaction::{ClientMicroOp, ClientTransaction};
@@ -25,7 +25,9 @@ use crate::transaction::{ClientMicroOp, ClientTransaction};
 /// Maximum micro-operations in a transaction on lists or registers.
 const MICRO_OPS_MAX: u64 = 4;
 
-/// Number of random values reserved for each transaction.
+/// Number of random values reserved for each transaction. Transaction `n` draws from position
+/// `n * SAMPLES_PER_TRANSACTION` of the random stream, so it does not depend on earlier
+/// transactions.
 const SAMPLES_PER_TRANSACTION: u64 = 16;
 
 /// Percentage of register writes without a preceding read. A preceding read reveals which value the
@@ -35,7 +37,8 @@ const BLIND_WRITES_PERCENT: u64 = 10;
 /// A list's lifetime is a register's divided by this number, because lists are read in full.
 const LIST_LIFETIME_DIVISOR: u32 = 4;
 
-/// Transactions per client in one `long-fork` generation. One is a write and the others are reads.
+/// Number of transactions that each client runs on one set of keys in the `long-fork` workload: one
+/// write, and otherwise reads.
 const FORK_GENERATION_LENGTH: u64 = 4;
 
 /// Maximum transfer amount; large enough to empty an account occasionally.
@@ -44,10 +47,12 @@ const AMOUNT_MAX: u64 = 30;
 /// Number of locks per client group. With a single lock, nearly every acquisition fails.
 const LOCKS_PER_GROUP: u64 = 2;
 
-/// Percentage of locks that are held for a long time, so that faults hit a lock holder.
+/// Percentage of lock acquisitions after which the client keeps the lock for a while instead of
+/// releasing it at once. This lets faults hit a client that holds a lock.
 const LONG_HOLDS_PERCENT: u64 = 2;
 
-/// Maximum duration of a long hold, in counts: 1.5 s at the default rate.
+/// Maximum time for which a client keeps a lock, as a multiple of the interval between its
+/// operations. At the default rate this is 1.5 s.
 const LONG_HOLD_MAX: u64 = 150;
 
 /// The next action that a transaction generator gives its client.
@@ -81,7 +86,8 @@ enum ClientLockState {
     Free,
     /// The client has requested this lock.
     Requested(Arc<str>),
-    /// The client holds this lock until this count.
+    /// The client holds the named lock, and releases it when its operation counter reaches the
+    /// given number.
     HeldUntil(Arc<str>, u64),
 }
 
@@ -132,7 +138,7 @@ impl TransactionStream {
         let key = Arc::clone(key);
         self.lock = ClientLockState::Free;
         if matches!(last, ClientOutcome::Ok(_)) {
-            let now = self.pace.next_count();
+            let now = self.pace.next_sequence_number();
             let mut rng = TransactionRng {
                 source: &mut self.rng,
                 next: now.saturating_mul(SAMPLES_PER_TRANSACTION),
@@ -144,11 +150,11 @@ impl TransactionStream {
     }
 
     /// Returns the next step of the lock workload. A client holds at most one lock at a time.
-    fn next_lock_step(&mut self, count: u64) -> TransactionStep {
+    fn next_acquire_or_release(&mut self, index: u64) -> TransactionStep {
         let held = match std::mem::replace(&mut self.lock, ClientLockState::Free) {
-            ClientLockState::HeldUntil(key, end) if count < end => {
+            ClientLockState::HeldUntil(key, end) if index < end => {
                 self.lock = ClientLockState::HeldUntil(key, end);
-                return TransactionStep::WaitUntil(self.pace.slot_start_ns(count + 1));
+                return TransactionStep::WaitUntil(self.pace.time_slot_start_ns(index + 1));
             }
             ClientLockState::HeldUntil(key, _) => Some(key),
             ClientLockState::Free | ClientLockState::Requested(_) => None,
@@ -156,7 +162,7 @@ impl TransactionStream {
         TransactionStep::Invoke(match held {
             Some(key) => ClientTransaction::from_single_op(ClientMicroOp::Release { key }),
             None => {
-                let acquire = self.transaction_at(count);
+                let acquire = self.transaction_at(index);
                 self.lock = ClientLockState::Requested(Arc::clone(acquire.micro_ops()[0].key()));
                 acquire
             }
@@ -166,28 +172,30 @@ impl TransactionStream {
     /// Returns the client's next step. `now_ns` is the time since the workload started.
     pub fn next(&mut self, now_ns: u64) -> TransactionStep {
         match self.pace.poll(now_ns) {
-            NextDue::Now(count) if self.kind == TransactionWorkloadKind::Lock => {
-                self.next_lock_step(count)
+            PacerPoll::Now(count) if self.kind == TransactionWorkloadKind::Lock => {
+                self.next_acquire_or_release(count)
             }
-            NextDue::Now(count) => TransactionStep::Invoke(self.transaction_at(count)),
-            NextDue::At(due_ns) => TransactionStep::WaitUntil(due_ns),
+            PacerPoll::Now(count) => TransactionStep::Invoke(self.transaction_at(count)),
+            PacerPoll::At(due_ns) => TransactionStep::WaitUntil(due_ns),
         }
     }
 
-    pub(super) fn transaction_at(&mut self, count: u64) -> ClientTransaction {
+    pub(super) fn transaction_at(&mut self, index: u64) -> ClientTransaction {
         let group = self.group.number;
         let TransactionStream { kind, reads_percent, rotation, rng: draws, .. } = self;
         let mut rng =
-            TransactionRng { source: draws, next: count.saturating_mul(SAMPLES_PER_TRANSACTION) };
+            TransactionRng { source: draws, next: index.saturating_mul(SAMPLES_PER_TRANSACTION) };
         // Values encode the client and the count. They are never 0, which buggy stores often
         // return.
-        let first = (count * self.clients + u64::from(self.client)) * MICRO_OPS_MAX + 1;
+        let first = (index * self.clients + u64::from(self.client)) * MICRO_OPS_MAX + 1;
         let unique = |step: usize| {
-            i64::try_from(first + step as u64).expect("a count is a moment of the run in slots")
+            i64::try_from(first + step as u64)
+                .expect("a run has too few operations to overflow i64")
         };
         let key = |slot: u64| -> Arc<str> {
-            let slot = usize::try_from(slot).expect("a place is below the number of keys at once");
-            rotation.key_name(slot, rotation.key_number(slot, count)).into()
+            let slot =
+                usize::try_from(slot).expect("a slot index is below the number of active keys");
+            rotation.format_key_name(slot, rotation.key_id_at(slot, index)).into()
         };
         let n_slots = rotation.slot_count() as u64;
         match kind {
@@ -263,17 +271,17 @@ impl TransactionStream {
                 })
             }
             TransactionWorkloadKind::LongFork => {
-                let generation = count / FORK_GENERATION_LENGTH;
+                let generation = index / FORK_GENERATION_LENGTH;
                 // All counts of a generation sample the same number, which selects the count that
                 // writes.
                 let mut rng = TransactionRng {
                     source: rng.source,
                     next: generation * FORK_GENERATION_LENGTH * SAMPLES_PER_TRANSACTION,
                 };
-                if rng.below(FORK_GENERATION_LENGTH) != count % FORK_GENERATION_LENGTH {
-                    return read_fork_keys(&self.group, generation);
+                if rng.below(FORK_GENERATION_LENGTH) != index % FORK_GENERATION_LENGTH {
+                    return read_long_fork_keys(&self.group, generation);
                 }
-                let key = fork_key(self.client, generation);
+                let key = long_fork_key(self.client, generation);
                 ClientTransaction::new([ClientMicroOp::Write { key, value: unique(0) }])
             }
         }

@@ -9,7 +9,7 @@ use crate::transaction::TransactionPurpose;
 
 fn seeded_workload(kind: TransactionWorkloadKind) -> TransactionWorkload {
     let workload = TransactionWorkload::new(kind, Options { seed: 7, ..Options::default() });
-    workload.and_then(|it| it.with_lasting_keys(1)).expect("the defaults fit")
+    workload.and_then(|it| it.with_long_lived_keys(1)).expect("the defaults fit")
 }
 
 /// Returns the first `n_counts` transactions of each client, with the client and the count.
@@ -181,7 +181,7 @@ fn money_moves_between_two_accounts_and_all_are_read() {
         }
     }
     assert!((800..1_200).contains(&n_transfers), "{n_transfers} of 2000");
-    assert_eq!(TransactionWorkloadKind::Bank.total(), Some(800));
+    assert_eq!(TransactionWorkloadKind::Bank.total_balance(), Some(800));
     assert_eq!(
         seeded_workload(TransactionWorkloadKind::Bank).final_reads(&BTreeSet::new()).len(),
         1

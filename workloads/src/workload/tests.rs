@@ -338,7 +338,7 @@ fn a_compare_and_set_expects_what_its_client_saw_last() {
     assert!(pairs.windows(2).any(|two| two[1].0 == Some(two[0].1)), "what it set itself");
 
     let pairs = collect_cas_arguments(|_| {
-        ClientOutcome::Failed(OperationError::mismatch(ObservedValue::Number(9)))
+        ClientOutcome::Failed(OperationError::cas_mismatch(ObservedValue::Number(9)))
     });
     assert!(
         pairs[2..].iter().all(|(expected, _)| *expected == Some(9)),
@@ -386,7 +386,10 @@ fn every_workload_is_listed_under_its_name() {
     for kind in WorkloadKind::ALL {
         assert_eq!(WorkloadKind::from_name(kind.name()), Some(kind));
         let functions = kind.functions(&Options::default());
-        assert!(functions.contains(&kind.read()) && functions.iter().any(|f| !f.is_read_only()));
+        assert!(
+            functions.contains(&kind.read_function())
+                && functions.iter().any(|f| !f.is_read_only())
+        );
     }
     assert_eq!(WorkloadKind::from_name("nosuch"), None);
 }
@@ -394,7 +397,8 @@ fn every_workload_is_listed_under_its_name() {
 #[test]
 fn long_lived_keys_stay_while_ordinary_keys_rotate() {
     let options = Options { seed: 7, ..Options::default() };
-    let workload = register_workload(options.clone()).with_lasting_keys(1).expect("one is allowed");
+    let workload =
+        register_workload(options.clone()).with_long_lived_keys(1).expect("one is allowed");
     let mut users: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
     let mut ops_by_key: BTreeMap<String, u32> = BTreeMap::new();
     for client in 0..10 {
@@ -419,5 +423,5 @@ fn long_lived_keys_stay_while_ordinary_keys_rotate() {
     let mean = full_lifetimes.iter().sum::<u32>()
         / u32::try_from(full_lifetimes.len()).expect("a few keys");
     assert!((160..=240).contains(&mean), "others live for 200 operations as before: {mean}");
-    assert!(register_workload(options).with_lasting_keys(101).is_err());
+    assert!(register_workload(options).with_long_lived_keys(101).is_err());
 }

@@ -8,41 +8,43 @@ use serde_json::{Map, Value};
 
 use crate::history::History;
 use crate::history::mark::MODEL;
-use crate::history::micro_operations::accessed_keys;
+use crate::history::micro_operations::keys_read_or_written;
 use crate::history::operation::{OpFunction, Operation};
-use crate::history::parts::{SEATS, WorkloadPart, workload_parts};
+use crate::history::parts::{ConcurrentWorkload, SEATS, workload_parts};
 use crate::model::ModelChoice;
 
-/// Name of the field that holds the [`ObjectKind`] in a header or in one of its workloads.
+/// Name of the history header field that declares a workload's [`ObjectKind`]. With several
+/// workloads, each has its own field.
 pub const OBJECTS_FIELD: &str = "objects";
 
-/// The kind of objects that a workload uses, which determines the final reads that it needs. Every
-/// workload and model has one.
+/// The kind of data that a workload operates on, such as keys, accounts or queues. It determines
+/// which final reads a run needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ObjectKind {
-    /// Keys that operations or transactions change, and that a read returns in full.
+    /// Independent keys that each hold a value, such as a register or a list. Reading a key returns
+    /// its whole value.
     Keys,
-    /// Accounts that transfers change, and that a single read returns together.
+    /// Bank accounts. Transfers move money between them, and one read returns all balances.
     Accounts,
     /// Queues. The final read of a queue is its drain.
     Queues,
-    /// Objects without a read, such as locks. They need no final read.
+    /// Objects that have no read operation, such as locks. They need no final read.
     Unreadable,
 }
 
-/// The objects that one operation changes and reads.
+/// The objects, such as keys or queues, that one operation writes and reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ObjectAccess<'a> {
+pub struct ReadWriteSet<'a> {
     /// The objects that the operation changes if it takes effect.
     pub changes: Vec<Cow<'a, str>>,
     /// The objects that the operation reads in full if it succeeds.
     pub reads: Vec<Cow<'a, str>>,
 }
 
-impl ObjectAccess<'_> {
+impl ReadWriteSet<'_> {
     /// Returns whether the operation changes any object. All other operations count as reads.
     pub fn is_write(&self) -> bool {
         !self.changes.is_empty()
@@ -50,7 +52,8 @@ impl ObjectAccess<'_> {
 }
 
 impl ObjectKind {
-    /// Returns the kind of a model's objects, for histories whose header does not give it.
+    /// Returns the kind of data that `model` describes, such as accounts for the bank model. Used
+    /// when the history's header declares no kind.
     fn from_model(model: ModelChoice) -> ObjectKind {
         match model {
             ModelChoice::Register
@@ -82,28 +85,30 @@ impl ObjectKind {
         }
     }
 
-    /// Returns the kind that a header declares for a workload: directly, through a model, or
-    /// through the workload's name.
+    /// Determines a workload's kind of data from its fields in the history header. Uses the
+    /// `objects` field if present. Otherwise derives the kind from the declared model or, if none
+    /// is declared, from the workload's name.
     fn from_header_fields(workload: &str, fields: &Map<String, Value>) -> Option<ObjectKind> {
         let named = fields.get(OBJECTS_FIELD).and_then(|kind| ObjectKind::deserialize(kind).ok());
         let model = fields.get(MODEL).and_then(Value::as_str).unwrap_or(workload);
         named.or_else(|| ModelChoice::from_name(model).map(ObjectKind::from_model))
     }
 
-    fn classify_access<'a>(self, history: &'a History, operation: &Operation) -> ObjectAccess<'a> {
+    fn classify_access<'a>(self, history: &'a History, operation: &Operation) -> ReadWriteSet<'a> {
         let object = || vec![Cow::Borrowed(history.key(operation).unwrap_or_default())];
-        let changes = || ObjectAccess { changes: object(), reads: Vec::new() };
-        let reads = || ObjectAccess { changes: Vec::new(), reads: object() };
+        let changes = || ReadWriteSet { changes: object(), reads: Vec::new() };
+        let reads = || ReadWriteSet { changes: Vec::new(), reads: object() };
         match (self, history.function(operation)) {
             (_, "txn") => {
                 let micro_ops = history.value(operation.argument);
-                let keys =
-                    |read| accessed_keys(&micro_ops, read).into_iter().map(Cow::Owned).collect();
-                ObjectAccess { changes: keys(false), reads: keys(true) }
+                let keys = |read| {
+                    keys_read_or_written(&micro_ops, read).into_iter().map(Cow::Owned).collect()
+                };
+                ReadWriteSet { changes: keys(false), reads: keys(true) }
             }
             (ObjectKind::Queues, "drain") => reads(),
             // These operations read only part of their object.
-            (_, "dequeue" | "contains" | "poll") => ObjectAccess::default(),
+            (_, "dequeue" | "contains" | "poll") => ReadWriteSet::default(),
             _ if operation.f == OpFunction::Read => reads(),
             _ => changes(),
         }
@@ -112,23 +117,24 @@ impl ObjectKind {
 
 /// The workloads of a history, with a mapping from operations to workloads.
 #[derive(Debug)]
-pub struct HistoryWorkloads<'a> {
+pub struct WorkloadTable<'a> {
     history: &'a History,
     /// The name and kind of each workload; never empty.
     entries: Vec<(String, ObjectKind)>,
-    /// The clients of each workload, if there are several workloads.
-    parts: Vec<WorkloadPart>,
+    /// The header's description of each workload, including which clients ran it. Empty unless the
+    /// run had several workloads.
+    parts: Vec<ConcurrentWorkload>,
     n_clients: u64,
 }
 
-impl<'a> HistoryWorkloads<'a> {
-    /// Reads the workloads from the header, or infers one from the operations if there is no
-    /// header.
-    pub fn from_history(history: &'a History) -> HistoryWorkloads<'a> {
+impl<'a> WorkloadTable<'a> {
+    /// Builds the table from the history's header. Without a header, assumes a single workload and
+    /// infers its kind from the operations.
+    pub fn from_history(history: &'a History) -> WorkloadTable<'a> {
         let header = history.header.as_ref();
         let parts = header.and_then(workload_parts).unwrap_or_default();
         let n_clients = header.and_then(|header| header.extra.get(SEATS)?.as_u64()).unwrap_or(1);
-        let to_entry = |part: &WorkloadPart| {
+        let to_entry = |part: &ConcurrentWorkload| {
             let kind = ObjectKind::from_header_fields(&part.workload, &part.says);
             (part.workload.clone(), kind.unwrap_or(ObjectKind::Keys))
         };
@@ -139,11 +145,11 @@ impl<'a> HistoryWorkloads<'a> {
             let kind = kind.unwrap_or_else(|| ObjectKind::from_model(ModelChoice::infer(history)));
             entries.push((header.map(|header| header.workload.clone()).unwrap_or_default(), kind));
         }
-        HistoryWorkloads { history, entries, parts, n_clients }
+        WorkloadTable { history, entries, parts, n_clients }
     }
 
     /// Returns the objects that `operation` changes and reads.
-    pub fn object_access(&self, operation: &Operation) -> ObjectAccess<'a> {
+    pub fn object_access(&self, operation: &Operation) -> ReadWriteSet<'a> {
         self.entries[self.workload_index(operation)].1.classify_access(self.history, operation)
     }
 
@@ -152,11 +158,11 @@ impl<'a> HistoryWorkloads<'a> {
         &self.entries
     }
 
-    /// Returns the index of the operation's workload in [`HistoryWorkloads::entries`].
+    /// Returns the index of the operation's workload in [`WorkloadTable::entries`].
     pub(super) fn workload_index(&self, operation: &Operation) -> usize {
         self.parts
             .iter()
-            .position(|part| part.owns_process(operation.process, self.n_clients))
+            .position(|part| part.is_run_by_process(operation.process, self.n_clients))
             .unwrap_or(0)
     }
 }

@@ -4,26 +4,30 @@
 
 use std::collections::BTreeSet;
 
-use super::{EvidenceContext, NAMES_MAX, RunEvidence};
+use super::{EvidenceCheckInputs, NAMES_MAX, RunEvidence};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{idle, rare_states};
 use crate::history::mark::OUT_OF_REACH;
 
-/// Records a gap for each cluster-file fault whose command failed or hung.
-pub(super) fn check_fault_commands(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+/// Reports user-defined faults whose command (from the cluster file) failed or hung. Such a fault
+/// had no effect, so the run cannot be `VALID`.
+pub(super) fn check_fault_commands(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     for injection in context.timeline.injected().filter(|it| it.bit == Some(false) && !it.ceased) {
-        if let Some(output) = injection.bite_probe.as_ref().and_then(failed_command_output) {
+        if let Some(output) = injection.bite_probe.as_ref().and_then(failed_fault_command_output) {
             let message = format!("{} had no effect: {output}", injection.name());
-            evidence.add_blocking_gap(message, "fix the fault's command in the cluster file");
+            evidence.record_missing_essential_evidence(
+                message,
+                "fix the fault's command in the cluster file",
+            );
         }
     }
 }
 
 /// Checks that every requested fault kind was injected, and took effect while clients were active.
-pub(super) fn check_fault_effects(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
-    let EvidenceContext { header, history, timeline, .. } = *context;
+pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
+    let EvidenceCheckInputs { header, history, timeline, .. } = *context;
     for kind in &header.requested {
-        check_kind_injected(kind, timeline, evidence);
+        check_fault_kind_was_injected(kind, timeline, evidence);
     }
     check_disk_fault_coverage(timeline, evidence);
     let messages = timeline.injected().filter_map(|it| Some((no_effect_reason(it)?, it)));
@@ -32,28 +36,31 @@ pub(super) fn check_fault_effects(context: &EvidenceContext<'_>, evidence: &mut 
             "run `squall doctor` to check that this machine supports the fault, or remove {kind} \
              from `--faults`"
         );
-        evidence.add_blocking_gap(message, remedy);
+        evidence.record_missing_essential_evidence(message, remedy);
     }
-    for message in timeline.injected().filter_map(describe_missing_stage) {
-        evidence.add_blocking_gap(message, "the history is incomplete; repeat the run");
+    for message in timeline.injected().filter_map(describe_missing_fault_event) {
+        evidence.record_missing_essential_evidence(
+            message,
+            "the history is incomplete; repeat the run",
+        );
     }
     if idle::clients_idle_during_faults(header, history, timeline) {
-        evidence.add_blocking_gap(
+        evidence.record_missing_essential_evidence(
             "clients were idle during the faults: no operation was invoked or completed, although \
              a majority of the nodes stayed connected",
             "use a shorter `--operation-timeout` or a longer `--fault-for`",
         );
     }
-    if let Some(message) = rare_states::check_retry_succeeded(header, timeline) {
-        evidence.add_blocking_gap(
+    if let Some(message) = rare_states::warn_if_no_retry_succeeded(header, timeline) {
+        evidence.record_missing_essential_evidence(
             message,
             "use faults that interrupt operations, such as `--faults kill`, or turn retries off \
              with `--retry none`",
         );
     }
     for injection in timeline.injected() {
-        if let Some(reason) = store_refusal(injection) {
-            evidence.add_advisory_gap(
+        if let Some(reason) = fault_rejection_message(injection) {
+            evidence.record_missing_minor_evidence(
                 format!("the store rejected the request made by {}: {reason}", injection.name()),
                 "this fault combines a request to the store with a network partition, and only \
                  the partition was tested",
@@ -62,8 +69,9 @@ pub(super) fn check_fault_effects(context: &EvidenceContext<'_>, evidence: &mut 
     }
 }
 
-/// Returns the store's response (`n1 refused: …`) if it rejected the request that the fault makes.
-pub fn store_refusal(injection: &InjectionRecord) -> Option<String> {
+/// Returns the store's error message (`n1 refused: …`) if it refused to carry out a fault. This
+/// applies to faults that are injected by sending a request to the store.
+pub fn fault_rejection_message(injection: &InjectionRecord) -> Option<String> {
     let response = || injection.probe.as_ref()?.get("request")?.as_str();
     let response = injection.skipped.as_deref().or_else(response)?;
     // The response starts with the name of the node that received the request.
@@ -75,28 +83,32 @@ pub fn store_refusal(injection: &InjectionRecord) -> Option<String> {
 const RESPONSE_CHARS_MAX: usize = 300;
 
 /// Checks that a requested fault kind was injected at least once.
-fn check_kind_injected(kind: &str, timeline: &Timeline, evidence: &mut RunEvidence) {
-    let mut of_kind = timeline.injections.iter().filter(|injection| injection.kind == kind);
+fn check_fault_kind_was_injected(
+    fault_kind: &str,
+    timeline: &Timeline,
+    evidence: &mut RunEvidence,
+) {
+    let mut of_kind = timeline.injections.iter().filter(|injection| injection.kind == fault_kind);
     if of_kind.clone().any(|injection| injection.skipped.is_none()) {
         return;
     }
-    let leave_out = format!("remove {kind} from `--faults`");
+    let leave_out = format!("remove {fault_kind} from `--faults`");
     let more_time = format!(
         "use a longer `--time` to give the fault more chances to be injected, or {leave_out}"
     );
-    match of_kind.next().map(|first| (store_refusal(first), first.skipped.as_deref())) {
-        Some((Some(answer), _)) => evidence.add_blocking_gap(
-            format!("the fault {kind} was requested, but the store rejected it: {answer}"),
+    match of_kind.next().map(|first| (fault_rejection_message(first), first.skipped.as_deref())) {
+        Some((Some(answer), _)) => evidence.record_missing_essential_evidence(
+            format!("the fault {fault_kind} was requested, but the store rejected it: {answer}"),
             leave_out,
         ),
-        Some((None, Some(reason))) => evidence.add_blocking_gap(
+        Some((None, Some(reason))) => evidence.record_missing_essential_evidence(
             format!(
-                "the fault {kind} was requested, but all of its injections were skipped: {reason}"
+                "the fault {fault_kind} was requested, but all of its injections were skipped: {reason}"
             ),
             more_time,
         ),
-        _ => evidence.add_blocking_gap(
-            format!("the fault {kind} was requested but never injected"),
+        _ => evidence.record_missing_essential_evidence(
+            format!("the fault {fault_kind} was requested but never injected"),
             more_time,
         ),
     }
@@ -120,13 +132,15 @@ fn check_disk_fault_coverage(timeline: &Timeline, evidence: &mut RunEvidence) {
             dirs.iter().take(NAMES_MAX).map(|it| format!("{quote}{it}{quote}")).collect();
         dirs.join(", ")
     };
-    evidence.add_blocking_gap(
+    evidence.record_missing_essential_evidence(
         format!("{first}{others} wrote to {}, which disk faults do not cover", listed("")),
         format!("add `data = [{}]` to the cluster file", listed("\"")),
     );
 }
 
-/// Explains why an injected fault does not count: a probe found no effect, or no probe ran.
+/// Explains why there is no evidence that a fault took effect: for example, the probe that verifies
+/// it found no effect, or never ran. Returns `None` if the fault took effect or its failed command
+/// is reported elsewhere.
 fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
     let name = injection.name();
     match injection.bit {
@@ -135,7 +149,9 @@ fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
             "{name} took effect, but a probe just before the heal found that the effect had \
                  stopped"
         )),
-        Some(false) if injection.bite_probe.as_ref().and_then(failed_command_output).is_some() => {
+        Some(false)
+            if injection.bite_probe.as_ref().and_then(failed_fault_command_output).is_some() =>
+        {
             None
         }
         Some(false) => {
@@ -148,18 +164,20 @@ fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
     }
 }
 
-/// Returns the output of a user-defined fault command that failed on any of its nodes.
-fn failed_command_output(probe: &serde_json::Value) -> Option<String> {
-    let per_node = probe["proofs"].as_array().into_iter().flatten();
-    let mut answers = std::iter::once(probe).chain(per_node).map(|proof| &proof["answered"]);
+/// Returns the output of a user-defined fault command if it failed on any node. `probe_result` is
+/// the recorded result of the probe that verified the fault.
+fn failed_fault_command_output(probe_result: &serde_json::Value) -> Option<String> {
+    let per_node = probe_result["proofs"].as_array().into_iter().flatten();
+    let mut answers = std::iter::once(probe_result).chain(per_node).map(|proof| &proof["answered"]);
     let output = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;
     // Squall's own requests have responses too; keep only those of `fault.*` commands.
     output.contains(" of `fault.").then(|| crate::escape::printable(output, RESPONSE_CHARS_MAX))
 }
 
-/// Reports a fault stage that is missing although a later one was recorded. Without it, the
-/// interval in which the fault was active is unknown.
-fn describe_missing_stage(injection: &InjectionRecord) -> Option<String> {
+/// Returns a message if one of a fault's events (`asked`, `applied` or `heal-asked`) is missing
+/// from the history. An event is missing only if a later one is present. Without it, the time
+/// during which the fault was active is unknown.
+fn describe_missing_fault_event(injection: &InjectionRecord) -> Option<String> {
     let healed = injection.healed_ns.is_some();
     let missing = [
         ("asked", injection.asked_ns.is_none()),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::{EvidenceContext, ObjectKind, RunEvidence, SLOW_RECOVERY_REMEDY, describe_names};
+use super::{EvidenceCheckInputs, ObjectKind, RunEvidence, SLOW_RECOVERY_REMEDY, format_name_list};
 use crate::check::timeline::Timeline;
 use crate::check::vacuity::observes_state;
 use crate::history::History;
@@ -20,13 +20,13 @@ const FINAL_PHASE: &str = "final";
 /// The `f` of the harness event that lists the nodes whose client port never opened.
 pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
 
-/// Write and final-read counts of one workload.
+/// How many objects one workload wrote, and how many of them the final reads missed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct WorkloadEvidence {
+pub struct WorkloadWriteCoverage {
     /// The name of the workload.
     pub workload: String,
-    /// The kind of objects that the workload uses.
+    /// The kind of data that the workload operates on, such as keys or queues.
     pub objects: ObjectKind,
     /// Number of writes that the store acknowledged.
     pub acknowledged_writes: u64,
@@ -36,14 +36,14 @@ pub struct WorkloadEvidence {
     pub unread_objects: u64,
 }
 
-/// Returns the start of the final phase, or `u64::MAX` if it never started.
-pub(in crate::check) fn final_phase_start_ns(timeline: &Timeline) -> u64 {
+/// Returns the time at which the final reads began, or `u64::MAX` if they never did.
+pub(in crate::check) fn final_reads_start_ns(timeline: &Timeline) -> u64 {
     timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX)
 }
 
 /// The writes and final reads of one workload, accumulated over the history.
 #[derive(Default)]
-struct WorkloadTally<'a> {
+struct WritesAndFinalReads<'a> {
     attempted_writes: u64,
     acknowledged_writes: u64,
     /// Each changed object, with the index of its first change.
@@ -53,10 +53,13 @@ struct WorkloadTally<'a> {
 
 /// Checks that every changed object has a successful final read. Indeterminate writes count as
 /// changes.
-pub(super) fn check_objects_read(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
-    let final_ns = final_phase_start_ns(context.timeline);
-    let mut tallies: Vec<WorkloadTally<'_>> =
-        context.workloads.entries().iter().map(|_| WorkloadTally::default()).collect();
+pub(super) fn check_final_reads_cover_writes(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
+    let final_ns = final_reads_start_ns(context.timeline);
+    let mut tallies: Vec<WritesAndFinalReads<'_>> =
+        context.workloads.entries().iter().map(|_| WritesAndFinalReads::default()).collect();
     for (index, (operation, access)) in
         context.history.operations.iter().zip(&context.accesses).enumerate()
     {
@@ -82,16 +85,16 @@ pub(super) fn check_objects_read(context: &EvidenceContext<'_>, evidence: &mut R
         let unread = tally.changed.iter().filter(|(object, _)| is_unread(object));
         let in_order: BTreeSet<(usize, &str)> = unread.map(|(it, index)| (*index, *it)).collect();
         let unread: Vec<&str> = in_order.into_iter().map(|(_, object)| object).collect();
-        if let Some(message) = describe_unread(*kind, &unread) {
-            evidence.add_blocking_gap(message, SLOW_RECOVERY_REMEDY);
+        if let Some(message) = describe_missing_final_reads(*kind, &unread) {
+            evidence.record_missing_essential_evidence(message, SLOW_RECOVERY_REMEDY);
         }
         if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
-            evidence.add_advisory_gap(
+            evidence.record_missing_minor_evidence(
                 format!("no write of the workload {workload} was acknowledged"),
                 format!("to see its errors, run with `--workload {workload}`"),
             );
         }
-        evidence.workloads.push(WorkloadEvidence {
+        evidence.workloads.push(WorkloadWriteCoverage {
             workload: workload.clone(),
             objects: *kind,
             acknowledged_writes: tally.acknowledged_writes,
@@ -101,19 +104,19 @@ pub(super) fn check_objects_read(context: &EvidenceContext<'_>, evidence: &mut R
     }
 }
 
-fn describe_unread(kind: ObjectKind, unread: &[&str]) -> Option<String> {
+fn describe_missing_final_reads(kind: ObjectKind, unread_objects: &[&str]) -> Option<String> {
     match kind {
-        ObjectKind::Accounts if !unread.is_empty() => Some(
+        ObjectKind::Accounts if !unread_objects.is_empty() => Some(
             "the bank accounts were changed, but there was no successful final read of them".into(),
         ),
-        ObjectKind::Queues => describe_names(
-            unread,
+        ObjectKind::Queues => format_name_list(
+            unread_objects,
             "queue",
             "was written to, but its final drain did not complete",
             "were written to, but their final drains did not complete",
         ),
-        _ => describe_names(
-            unread,
+        _ => format_name_list(
+            unread_objects,
             "key",
             "was written but has no successful final read",
             "were written but have no successful final read",
@@ -121,8 +124,9 @@ fn describe_unread(kind: ObjectKind, unread: &[&str]) -> Option<String> {
     }
 }
 
-/// Returns the queues with an indeterminate drain and an acknowledged element that was never
-/// dequeued. That drain may have removed the element, so a later empty drain does not prove a loss.
+/// Returns the queues in which a drain with an unknown outcome may have removed elements unseen.
+/// These are the queues with such a drain and with an acknowledged element that no operation
+/// returned. That element is not proven lost, even if a later drain finds the queue empty.
 fn incompletely_drained_queues(history: &History) -> BTreeSet<&str> {
     let is_unknown_drain =
         |it: &&Operation| it.outcome == Outcome::Unknown && history.function(it) == "drain";
@@ -150,9 +154,12 @@ fn incompletely_drained_queues(history: &History) -> BTreeSet<&str> {
 }
 
 /// Checks that every live node that serves clients responded to a final read.
-pub(super) fn check_nodes_responded(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
-    let EvidenceContext { header, history, timeline, .. } = *context;
-    let final_ns = final_phase_start_ns(timeline);
+pub(super) fn check_final_reads_cover_nodes(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
+    let EvidenceCheckInputs { header, history, timeline, .. } = *context;
+    let final_ns = final_reads_start_ns(timeline);
     let may_refuse = header.extra.get(REPLICAS_REFUSE).and_then(Json::as_bool).unwrap_or(false);
     let is_answer = |operation: &&Operation| match operation.outcome {
         _ if operation.invoked_ns < final_ns => false,
@@ -168,13 +175,13 @@ pub(super) fn check_nodes_responded(context: &EvidenceContext<'_>, evidence: &mu
     let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
     let one = "is running but did not respond to any final read";
     if let Some(message) =
-        describe_names(&silent, "node", one, "are running but did not respond to any final read")
+        format_name_list(&silent, "node", one, "are running but did not respond to any final read")
     {
         let remedy = format!(
             "if only the leader serves requests, add `leader` to the cluster file; otherwise \
              {SLOW_RECOVERY_REMEDY}"
         );
-        evidence.add_blocking_gap(message, remedy);
+        evidence.record_missing_essential_evidence(message, remedy);
     }
 }
 

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{EvidenceContext, RunEvidence};
+use super::{EvidenceCheckInputs, RunEvidence};
 use crate::check::idle::{NodeFaultEffect, has_connected_majority, parse_fault_effect};
-use crate::check::rare_states::active_period_ns;
+use crate::check::rare_states::intermittent_fault_on_time_ns;
 use crate::check::timeline::InjectionRecord;
 use crate::history::History;
 use crate::seconds::seconds;
 
-/// The `f` of the event with which the harness starts to watch leaders. Its value contains
-/// `takes_over_ms` if the cluster file declares a failover time.
+/// Function name (`:f`) of the history event that marks the start of leader polling. Its value
+/// contains `takes_over_ms` if the cluster file declares a failover time.
 pub const LEADER_WATCH: &str = "leader-watch";
 
 /// The `f` of an event that records whether a node claims leadership:
@@ -32,8 +32,9 @@ struct LeaderClaim<'a> {
     leads: bool,
 }
 
-/// Counts the leader changes, and requires one if a fault should have forced it.
-pub(super) fn check_failover(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+/// Counts the leader changes. Reports missing evidence if a fault should have caused a failover,
+/// but no new leader was seen.
+pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     let Some(watch) = context.history.harness_events(LEADER_WATCH).next() else { return };
     let claims = leader_claims(context.history);
     let changes = leader_change_times_ns(&claims);
@@ -43,22 +44,23 @@ pub(super) fn check_failover(context: &EvidenceContext<'_>, evidence: &mut RunEv
         context
             .timeline
             .injected()
-            .find_map(|it| expected_failover(context, it, &claims, failover_ns))
+            .find_map(|it| expected_failover_for_fault(context, it, &claims, failover_ns))
     });
     match forcing {
         Some((message, began_ns)) if changes.iter().all(|change_ns| *change_ns < began_ns) => {
-            evidence.add_blocking_gap(
+            evidence.record_missing_essential_evidence(
                 message,
                 "measure the failover time with `squall doctor FILE` and set `takes_over` to it; \
                  remove `takes_over` if the store does not fail over",
             );
         }
         _ if !changes.is_empty() => {}
-        _ if claims.iter().all(|(_, claim)| !claim.leads) => evidence.add_advisory_gap(
-            "no failover was tested: no node ever reported being the leader",
-            "check the `leader` setting in the cluster file",
-        ),
-        _ => evidence.add_advisory_gap(
+        _ if claims.iter().all(|(_, claim)| !claim.leads) => evidence
+            .record_missing_minor_evidence(
+                "no failover was tested: no node ever reported being the leader",
+                "check the `leader` setting in the cluster file",
+            ),
+        _ => evidence.record_missing_minor_evidence(
             "no failover was tested: the leader never changed",
             match (failover_ns, watch.value["described"].as_bool()) {
                 (None, Some(true)) => {
@@ -83,8 +85,10 @@ fn leader_claims(history: &History) -> Vec<(u64, LeaderClaim<'_>)> {
 
 /// Returns the times at which a node took over leadership from another.
 ///
-/// A leader that steps down and resumes while no other node leads does not count. Neither does a
-/// node whose first response claims leadership, as in a store with one leader per shard.
+/// Two cases are not takeovers:
+/// - A leader steps down and later resumes, with no other leader in between.
+/// - A node is already leader when it first responds. This happens in stores with one leader per
+///   shard.
 fn leader_change_times_ns(claims: &[(u64, LeaderClaim<'_>)]) -> Vec<u64> {
     let (mut answered, mut claiming) = (BTreeSet::new(), BTreeSet::new());
     // The nodes that claim to lead; while there are none, the last one that did.
@@ -108,7 +112,7 @@ fn leader_change_times_ns(claims: &[(u64, LeaderClaim<'_>)]) -> Vec<u64> {
 }
 
 /// Returns the node that claimed leadership at `time_ns`, if exactly one did.
-fn only_leader_at<'a>(claims: &[(u64, LeaderClaim<'a>)], time_ns: u64) -> Option<&'a str> {
+fn sole_leader_at<'a>(claims: &[(u64, LeaderClaim<'a>)], time_ns: u64) -> Option<&'a str> {
     let mut claiming = BTreeSet::new();
     for (_, claim) in claims.iter().take_while(|(claimed_ns, _)| *claimed_ns <= time_ns) {
         if claim.leads {
@@ -120,23 +124,25 @@ fn only_leader_at<'a>(claims: &[(u64, LeaderClaim<'a>)], time_ns: u64) -> Option
     claiming.first().copied().filter(|_| claiming.len() == 1)
 }
 
-/// Detects a fault that made the only leader unavailable for at least the failover time, while
-/// other nodes could have replaced it. Returns the message to report if they did not, and the
-/// fault's start time.
-fn expected_failover(
-    context: &EvidenceContext<'_>,
+/// Checks whether the fault `injection` should have caused a failover. It should if it disabled the
+/// sole leader for at least `failover_ns`, and other nodes could have taken over.
+///
+/// If so, returns an error message for the case that no failover followed, and the time at which
+/// the fault began.
+fn expected_failover_for_fault(
+    context: &EvidenceCheckInputs<'_>,
     injection: &InjectionRecord,
-    claims: &[(u64, LeaderClaim<'_>)],
+    leader_claims: &[(u64, LeaderClaim<'_>)],
     failover_ns: u64,
 ) -> Option<(String, u64)> {
     let (began_ns, ended_ns) = (injection.began_ns()?, injection.heal_asked_ns?);
     let lasted_ns = ended_ns.saturating_sub(injection.applied_ns?);
-    let lasted_ns = lasted_ns.min(active_period_ns(injection).unwrap_or(u64::MAX));
+    let lasted_ns = lasted_ns.min(intermittent_fault_on_time_ns(injection).unwrap_or(u64::MAX));
     if lasted_ns < failover_ns || injection.bit != Some(true) {
         return None;
     }
-    let (nodes, leader) = (&context.header.nodes, only_leader_at(claims, began_ns)?);
-    let own = effect_on_nodes(injection)?;
+    let (nodes, leader) = (&context.header.nodes, sole_leader_at(leader_claims, began_ns)?);
+    let own = disabled_nodes_and_links(injection)?;
     let is_cut = |from: &str, to: &str| own.cuts.iter().any(|cut| cut.0 == from && cut.1 == to);
     let n_cut_off =
         nodes.iter().filter(|node| is_cut(leader, node) && is_cut(node, leader)).count();
@@ -165,9 +171,9 @@ fn expected_failover(
         .then_some((message, began_ns))
 }
 
-/// Returns the nodes and links that a fault disables, ignoring other effects, such as those of a
-/// power failure on disks.
-fn effect_on_nodes(injection: &InjectionRecord) -> Option<NodeFaultEffect> {
+/// Returns the nodes that a fault stopped or paused, and the links that it cut. Other effects, such
+/// as data lost in a power failure, are ignored.
+fn disabled_nodes_and_links(injection: &InjectionRecord) -> Option<NodeFaultEffect> {
     let mut state =
         injection.resolved.as_ref()?.get("resolved")?.get("state")?.as_object()?.clone();
     state.retain(|field, _| ["cuts", "down", "paused"].contains(&field.as_str()));

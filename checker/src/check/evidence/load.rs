@@ -1,7 +1,7 @@
 //! Checks that clients ran enough operations before and after the faults, and ran them
 //! concurrently.
 
-use super::{EvidenceContext, RunEvidence, SLOW_RECOVERY_REMEDY, final_phase_start_ns};
+use super::{EvidenceCheckInputs, RunEvidence, SLOW_RECOVERY_REMEDY, final_reads_start_ns};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::vacuity::is_conclusive;
 use crate::history::mark::{HistoryHeader, LATENCY_US};
@@ -12,13 +12,16 @@ use crate::sorting::LightSort as _;
 /// (documented in docs/verdicts.md).
 pub const OPERATIONS_MIN: usize = 100;
 
-/// One-way network trips per operation: client to leader, leader to quorum and back, leader to
-/// client.
+/// Number of one-way network delays in a typical operation. The four are client to leader, leader
+/// to followers, followers to leader, and leader to client.
 const TRIPS_PER_OPERATION: u64 = 4;
 
-/// Checks that the store acknowledged a write after the last heal, or any write in a run without
-/// faults. Read-only workloads are exempt.
-pub(super) fn check_writes_acknowledged(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+/// Checks that the store acknowledged at least one write. If the run had faults, that write must
+/// come after the last heal. Workloads that never write are exempt.
+pub(super) fn check_writes_acknowledged(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
     let operations = context.history.operations.iter().zip(&context.accesses);
     let writes = operations.filter(|(_, access)| access.is_write()).map(|(write, _)| write);
     let acknowledged = writes.clone().filter(|write| write.outcome == Outcome::Ok);
@@ -33,18 +36,18 @@ pub(super) fn check_writes_acknowledged(context: &EvidenceContext<'_>, evidence:
         return;
     }
     if acknowledged.count() == 0 {
-        evidence.add_blocking_gap(
+        evidence.record_missing_essential_evidence(
             format!("the store accepts no writes: none of {n_attempts} attempts was acknowledged"),
             "see the clients' errors with `squall check RUN --numbers`, and test the clients with `squall doctor FILE`",
         );
     } else if let (Some(healed_ns), Some(0)) = (healed_ns, evidence.writes_after_last_heal) {
         match writes.filter(|write| write.invoked_ns >= healed_ns).count() {
-            0 => evidence.add_blocking_gap(
+            0 => evidence.record_missing_essential_evidence(
                 "no write was attempted after the last heal, so it is unknown whether the store \
                  still accepts writes",
                 "use a higher `--rate` or a lower `--reads`",
             ),
-            n_late => evidence.add_blocking_gap(
+            n_late => evidence.record_missing_essential_evidence(
                 format!(
                     "the store no longer accepts writes: none of {n_late} attempts after the last \
                      heal was acknowledged"
@@ -55,17 +58,21 @@ pub(super) fn check_writes_acknowledged(context: &EvidenceContext<'_>, evidence:
     }
 }
 
-/// Checks for 100 conclusive operations before the first fault and 100 after the last heal, or 100
-/// in total without faults. High latency lowers the threshold ([`required_operations`]).
-pub(super) fn check_operation_counts(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
-    let required = required_operations(context.header);
+/// Checks that enough operations returned a conclusive result for the run to count as a test. It
+/// takes 100 before the first fault and 100 after the last heal, or 100 in total if there were no
+/// faults. High latency lowers the threshold ([`min_conclusive_operations`]).
+pub(super) fn check_operation_counts(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
+    let required = min_conclusive_operations(context.header);
     let mut require = |when: &str, if_unanswered: &str, is_in_time: &dyn Fn(&Operation) -> bool| {
         let attempts = context.history.operations.iter().filter(|it| is_in_time(it));
         let count = attempts.clone().filter(|it| is_conclusive(it)).count();
         if count < required {
             // More load does not help if most operations fail.
             let is_unanswered = count * 2 < attempts.count();
-            evidence.add_blocking_gap(
+            evidence.record_missing_essential_evidence(
                 format!(
                     "too few operations returned a conclusive result {when}: {count}, but at \
                      least {required} are needed"
@@ -83,7 +90,7 @@ pub(super) fn check_operation_counts(context: &EvidenceContext<'_>, evidence: &m
         Ok(healed_ns) => {
             require("after the last heal", SLOW_RECOVERY_REMEDY, &|it| it.invoked_ns >= healed_ns);
         }
-        Err(unhealed) => evidence.add_blocking_gap(
+        Err(unhealed) => evidence.record_missing_essential_evidence(
             format!(
                 "the heal of {} was never verified, so the run does not show that the store \
                  recovers",
@@ -102,10 +109,12 @@ const MORE_LOAD_REMEDY: &str = "use a longer `--time` or a higher `--rate`";
 const FAILING_STORE_REMEDY: &str = "most operations fail even without a fault; test the clients \
     with `squall doctor FILE`, or give a slow store a longer `--operation-timeout`";
 
-/// Counts the conclusive operations that overlap another. Excludes rejected operations, which race
-/// with nothing, and final reads, which are concurrent only with each other.
-pub(super) fn check_concurrency(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
-    let final_ns = final_phase_start_ns(context.timeline);
+/// Warns if no two operations overlapped in time, although there were several clients.
+///
+/// Only operations with a conclusive result count, because a rejected one races with nothing. The
+/// reads at the end of the run are ignored too, because they overlap only each other.
+pub(super) fn check_concurrency(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
+    let final_ns = final_reads_start_ns(context.timeline);
     let answered = context.history.operations.iter().filter(|it| is_conclusive(it));
     let before_final = answered.filter(|operation| operation.invoked_ns < final_ns);
     let mut intervals: Vec<(u64, u64)> =
@@ -115,7 +124,7 @@ pub(super) fn check_concurrency(context: &EvidenceContext<'_>, evidence: &mut Ru
     evidence.overlapping_operations = count_overlapping(&intervals);
     let clients = context.header.clients;
     if clients > 1 && intervals.len() > 1 && evidence.overlapping_operations == 0 {
-        evidence.add_advisory_gap(
+        evidence.record_missing_minor_evidence(
             format!("no two operations overlapped, although there were {clients} clients"),
             "to test concurrency, use a higher `--rate`",
         );
@@ -137,9 +146,10 @@ fn first_fault_ns(timeline: &Timeline) -> Option<u64> {
     timeline.injected().filter_map(InjectionRecord::began_ns).min()
 }
 
-/// Returns the number of conclusive operations required. With high latency, as many as the clients
-/// can complete in one second suffice, but at least one per client.
-fn required_operations(header: &HistoryHeader) -> usize {
+/// Returns how many operations must return a conclusive result for the run to count as a test. This
+/// is normally 100. On a slow network, it drops to the number that the clients can complete in one
+/// second, but not below one per client.
+fn min_conclusive_operations(header: &HistoryHeader) -> usize {
     let clients = u64::from(header.clients.max(1));
     let latency_us = header.extra.get(LATENCY_US).and_then(serde_json::Value::as_u64).unwrap_or(0);
     let in_a_second = (clients * 1_000_000)
@@ -148,8 +158,8 @@ fn required_operations(header: &HistoryHeader) -> usize {
     OPERATIONS_MIN.min(in_a_second)
 }
 
-/// Returns when the last fault was healed, or `Err` with the first fault whose heal was never
-/// probed.
+/// Returns the time at which the last fault was healed. Fails with the first fault for which the
+/// history has no verified heal.
 fn last_heal_ns(timeline: &Timeline) -> Result<u64, &InjectionRecord> {
     let mut last_ns = 0;
     // A fault that was requested but never applied is reported as a separate gap.

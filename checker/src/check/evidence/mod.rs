@@ -16,12 +16,12 @@ mod load;
 use serde::Serialize;
 
 #[doc(hidden)]
-pub use self::access::{HistoryWorkloads, OBJECTS_FIELD, ObjectAccess, ObjectKind};
+pub use self::access::{OBJECTS_FIELD, ObjectKind, ReadWriteSet, WorkloadTable};
 #[doc(hidden)]
-pub use self::faults::store_refusal;
-pub(super) use self::final_reads::final_phase_start_ns;
+pub use self::faults::fault_rejection_message;
+pub(super) use self::final_reads::final_reads_start_ns;
 #[doc(hidden)]
-pub use self::final_reads::{WITHOUT_CLIENTS, WorkloadEvidence};
+pub use self::final_reads::{WITHOUT_CLIENTS, WorkloadWriteCoverage};
 #[doc(hidden)]
 pub use self::leaders::{LEADER_CLAIM, LEADER_WATCH};
 #[doc(hidden)]
@@ -38,21 +38,23 @@ use crate::history::mark::HistoryHeader;
 /// Maximum number of objects or nodes that a message lists.
 const NAMES_MAX: usize = 5;
 
-/// A summary of the evidence that a run gathered, and of the gaps in it.
+/// A summary of what a run actually tested, such as writes, final reads and leader changes, and of
+/// what it failed to test.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct RunEvidence {
     /// Write and final-read counts for each workload.
-    pub workloads: Vec<WorkloadEvidence>,
+    pub workloads: Vec<WorkloadWriteCoverage>,
     /// Number of acknowledged writes invoked after the last heal; `None` in a run without faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_after_last_heal: Option<u64>,
     /// Number of leader changes; `None` if leaders were not watched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_changes: Option<u64>,
-    /// Number of operations before the final reads that returned a conclusive result.
+    /// Number of conclusive operations invoked before the final reads. An operation is conclusive
+    /// if it succeeded, or failed and reported the value that it found.
     pub answered_operations: u64,
-    /// Number of conclusive operations that overlapped another in time.
+    /// Number of the `answered_operations` that ran concurrently with another one.
     pub overlapping_operations: u64,
     /// The missing evidence. Gaps that are likely to have caused others come first.
     pub gaps: Vec<EvidenceGap>,
@@ -66,39 +68,41 @@ pub struct EvidenceGap {
     pub message: String,
     /// Advice on how to obtain the evidence in the next run.
     pub remedy: String,
-    /// Whether this gap makes the run `VACUOUS`. Otherwise it only limits what `VALID` covers.
+    /// Whether this gap rules out a `VALID` verdict. If true, the run tested too little and is
+    /// `VACUOUS`. If false, the gap is only reported as a note.
     pub withholds_valid: bool,
 }
 
 /// The inputs shared by all evidence checks.
-struct EvidenceContext<'a> {
+struct EvidenceCheckInputs<'a> {
     header: &'a HistoryHeader,
     history: &'a History,
     timeline: &'a Timeline,
     /// The objects that each operation reads and changes, in history order.
-    accesses: Vec<ObjectAccess<'a>>,
-    workloads: HistoryWorkloads<'a>,
+    accesses: Vec<ReadWriteSet<'a>>,
+    workloads: WorkloadTable<'a>,
 }
 
 impl RunEvidence {
     /// Collects the evidence of a run that Squall recorded. Returns `None` for an external history.
     pub fn from_history(history: &History, timeline: &Timeline) -> Option<RunEvidence> {
         let header = history.header.as_ref();
-        let header = header.filter(|header| header.describes_run() || timeline.end.is_some())?;
-        let workloads = HistoryWorkloads::from_history(history);
+        let header =
+            header.filter(|header| header.has_nodes_or_faults() || timeline.end.is_some())?;
+        let workloads = WorkloadTable::from_history(history);
         let accesses = history.operations.iter().map(|it| workloads.object_access(it)).collect();
-        let context = EvidenceContext { header, history, timeline, accesses, workloads };
+        let context = EvidenceCheckInputs { header, history, timeline, accesses, workloads };
         let mut evidence = RunEvidence::default();
         // Failed fault commands come first, because they cause the other gaps.
         faults::check_fault_commands(&context, &mut evidence);
         load::check_writes_acknowledged(&context, &mut evidence);
         load::check_operation_counts(&context, &mut evidence);
-        final_reads::check_objects_read(&context, &mut evidence);
-        final_reads::check_nodes_responded(&context, &mut evidence);
+        final_reads::check_final_reads_cover_writes(&context, &mut evidence);
+        final_reads::check_final_reads_cover_nodes(&context, &mut evidence);
         faults::check_fault_effects(&context, &mut evidence);
         leaders::check_failover(&context, &mut evidence);
         load::check_concurrency(&context, &mut evidence);
-        if fault_notes::unshifted_deadline_note(history).is_some() {
+        if fault_notes::clock_fault_limitation_note(history).is_some() {
             for gap in
                 evidence.gaps.iter_mut().filter(|gap| gap.remedy.ends_with(SLOW_RECOVERY_REMEDY))
             {
@@ -111,26 +115,37 @@ impl RunEvidence {
         Some(evidence)
     }
 
-    /// Returns a `VACUOUS` finding for each gap that withholds `VALID`.
+    /// Returns a `VACUOUS` finding for each piece of missing evidence that rules out a `VALID`
+    /// verdict.
     pub(super) fn findings(&self) -> impl Iterator<Item = RuleFinding> {
         let withholding = self.gaps.iter().filter(|gap| gap.withholds_valid);
         withholding.map(|gap| vacuous_finding(RULE, &gap.message, &gap.remedy))
     }
 
-    /// Returns a note for each gap that does not withhold `VALID`.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+    /// Returns notes about missing evidence that is minor: the user is told, but the verdict is
+    /// unaffected.
+    pub(super) fn missing_evidence_notes(&self) -> impl Iterator<Item = String> {
         let limiting = self.gaps.iter().filter(|gap| !gap.withholds_valid);
         limiting.map(|gap| format!("{}; {}", gap.message, gap.remedy))
     }
 
-    /// Records a gap that withholds `VALID`.
-    fn add_blocking_gap(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
+    /// Records missing evidence that makes the verdict `VACUOUS` instead of `VALID`.
+    fn record_missing_essential_evidence(
+        &mut self,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
         let (message, remedy) = (message.into(), remedy.into());
         self.gaps.push(EvidenceGap { message, remedy, withholds_valid: true });
     }
 
-    /// Records something that the run did not test, and that `VALID` therefore does not cover.
-    fn add_advisory_gap(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
+    /// Records something that the run did not test. It is reported as a note, and the verdict can
+    /// still be `VALID`.
+    fn record_missing_minor_evidence(
+        &mut self,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
         let (message, remedy) = (message.into(), remedy.into());
         self.gaps.push(EvidenceGap { message, remedy, withholds_valid: false });
     }
@@ -141,12 +156,17 @@ const SLOW_RECOVERY_REMEDY: &str = "look for the cause in the node logs; if the 
      `returns` in the cluster file or `recovery_bound_ms` in the plan";
 
 /// Formats a sentence like `keys k1, k2 and 7 more were written …`, or `None` if `names` is empty.
-fn describe_names(names: &[&str], noun: &str, singular: &str, plural: &str) -> Option<String> {
+fn format_name_list(
+    names: &[&str],
+    noun: &str,
+    singular_phrase: &str,
+    plural_phrase: &str,
+) -> Option<String> {
     let joined = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
     match names.len() {
         0 => None,
-        1 => Some(format!("{noun} {joined} {singular}")),
-        count if count <= NAMES_MAX => Some(format!("{noun}s {joined} {plural}")),
-        count => Some(format!("{noun}s {joined} and {} more {plural}", count - NAMES_MAX)),
+        1 => Some(format!("{noun} {joined} {singular_phrase}")),
+        count if count <= NAMES_MAX => Some(format!("{noun}s {joined} {plural_phrase}")),
+        count => Some(format!("{noun}s {joined} and {} more {plural_phrase}", count - NAMES_MAX)),
     }
 }

@@ -20,7 +20,7 @@ fn run_evidence(run: &RunHistoryFixture) -> RunEvidence {
 fn vacuous_message(run: &RunHistoryFixture) -> String {
     let result = check_run(run);
     assert_eq!(result.verdict, Verdict::Vacuous, "{:?}", result.findings);
-    let first = result.decisive_finding().unwrap();
+    let first = result.most_severe_finding().unwrap();
     assert!(first.evidence[0].starts_with(REMEDY_PREFIX), "{first:?}");
     first.message.clone()
 }
@@ -221,5 +221,5 @@ fn a_deadline_that_a_clock_fault_did_not_move_is_not_blamed_on_the_store() {
     );
     let result = check_run(&run);
     assert_eq!(result.verdict, Verdict::Unknown);
-    assert!(result.decisive_finding().unwrap().message.contains("timerfd_settime"));
+    assert!(result.most_severe_finding().unwrap().message.contains("timerfd_settime"));
 }

@@ -1,7 +1,7 @@
 //! Tests files with unfamiliar field names: each suggested `--fields` option must work as printed,
 //! and no unknown name may cause a false positive.
 
-use crate::check::{AvailableTraces, CheckOptions, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
 use crate::formats::{ReadOptions, read_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
@@ -13,7 +13,7 @@ fn check_and_describe(text: &str, fields: &str) -> Result<(Verdict, String), Str
         read_interpretations(text.as_bytes(), &options, None).map_err(|error| error.to_string())?;
     let result = check_interpretations(
         &read.interpretations,
-        AvailableTraces::Missing,
+        NodeTraceAvailability::Missing,
         &CheckOptions::default(),
     );
     let messages = result.findings.iter().flat_map(|finding| {

@@ -204,8 +204,8 @@ impl RunHistoryFixture {
         for (index, line) in lines.iter_mut().enumerate() {
             line["index"] = json!(index);
         }
-        // Serialise through `HistoryHeader`: a header is recognised by its first field, and a plain JSON
-        // object does not keep the field order.
+        // Serialise through `HistoryHeader`: a header is recognised by its first field, and a plain
+        // JSON object does not keep the field order.
         let header = self.header.clone().map(|header| {
             serde_json::from_value::<HistoryHeader>(header).expect("the story's header is one")
         });

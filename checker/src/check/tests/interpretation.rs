@@ -2,7 +2,8 @@
 //! must not fire.
 
 use crate::check::{
-    AvailableTraces, CheckOptions, CheckResult, check_interpretations, check_interpretations_at,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations,
+    check_interpretations_at_level,
 };
 use crate::formats::{EdnValue, EventOrder, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
@@ -21,7 +22,7 @@ pub(super) fn check_text(
     let read = read_interpretations(text.as_bytes(), &options, order)
         .unwrap_or_else(|error| panic!("{error}\n{text}"));
     let check_options = CheckOptions { model, ..CheckOptions::default() };
-    check_interpretations(&read.interpretations, AvailableTraces::Missing, &check_options)
+    check_interpretations(&read.interpretations, NodeTraceAvailability::Missing, &check_options)
 }
 
 /// Builds sequential operations as EDN from `(process, f, argument, type, result)` tuples.
@@ -42,7 +43,7 @@ pub(super) fn assert_verdict(operations: &[(u32, &str, &str, &str, &str)], expec
 
 /// Returns the message of the decisive finding, or an empty string if there is none.
 pub(super) fn decisive_message(result: &CheckResult) -> &str {
-    result.decisive_finding().map_or("", |finding| &finding.message)
+    result.most_severe_finding().map_or("", |finding| &finding.message)
 }
 
 #[test]
@@ -198,8 +199,13 @@ fn values_written_twice_cause_no_false_positive_at_weaker_levels() {
                 .unwrap();
         let level = Some(level.parse().unwrap());
         let all = understood.interpretations;
-        check_interpretations_at(&all, AvailableTraces::Missing, &CheckOptions::default(), level)
-            .verdict
+        check_interpretations_at_level(
+            &all,
+            NodeTraceAvailability::Missing,
+            &CheckOptions::default(),
+            level,
+        )
+        .verdict
     };
     assert_eq!((at("si"), at("strong-ser")), (Valid, Invalid));
 }
@@ -540,9 +546,9 @@ fn what_an_increment_returns_can_be_named() {
         let check_options =
             CheckOptions { model: Some(ModelChoice::PlainCounter), ..CheckOptions::default() };
         let level = Some("ser".parse().unwrap());
-        check_interpretations_at(
+        check_interpretations_at_level(
             &read.interpretations,
-            AvailableTraces::Missing,
+            NodeTraceAvailability::Missing,
             &check_options,
             level,
         )

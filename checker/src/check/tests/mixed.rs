@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::check::{AvailableTraces, CheckResult, check_history};
+use crate::check::{CheckResult, NodeTraceAvailability, check_history};
 use crate::history::History;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
@@ -39,7 +39,7 @@ fn check_with_header(header: Value, counter: i64, set: &[i64]) -> CheckResult {
         }
     }
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-    check_history(&History::read(text.as_bytes()).unwrap(), AvailableTraces::Missing)
+    check_history(&History::read(text.as_bytes()).unwrap(), NodeTraceAvailability::Missing)
 }
 
 #[track_caller]

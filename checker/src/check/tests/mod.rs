@@ -22,7 +22,9 @@ mod unknown_functions;
 mod vacuity;
 mod wrapped;
 
-use super::{AvailableTraces, CheckOptions, CheckResult, check_history, check_interpretations_at};
+use super::{
+    CheckOptions, CheckResult, NodeTraceAvailability, check_history, check_interpretations_at_level,
+};
 use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
 use crate::history::History;
 use crate::trace::NodeTraces;
@@ -32,7 +34,7 @@ use fixture::RunHistoryFixture;
 fn check_run(run: &RunHistoryFixture) -> CheckResult {
     check_history(
         &History::read(run.to_json_lines().as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&NodeTraces::default()),
+        NodeTraceAvailability::AtHand(&NodeTraces::default()),
     )
 }
 
@@ -49,9 +51,9 @@ fn check_file_with(
     let check_options = CheckOptions { model: fields.model(), ..CheckOptions::default() };
     let options = ReadOptions { fields, ..ReadOptions::default() };
     let read = read_interpretations(file, &options, None).map_err(|error| error.to_string())?;
-    Ok(check_interpretations_at(
+    Ok(check_interpretations_at_level(
         &read.interpretations,
-        AvailableTraces::Missing,
+        NodeTraceAvailability::Missing,
         &check_options,
         level,
     ))

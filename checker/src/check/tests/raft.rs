@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{RunHistoryFixture, valid_run_with};
-use crate::check::{AvailableTraces, CheckResult, ViolationClass, check_history};
+use crate::check::{CheckResult, NodeTraceAvailability, ViolationClass, check_history};
 use crate::history::History;
 use crate::trace::NodeTraces;
 use crate::verdict::Verdict::{Invalid, Unknown, Vacuous, Valid};
@@ -72,7 +72,7 @@ fn check_with_traces(run: &RunHistoryFixture, rows: &[TraceEventRow]) -> CheckRe
     let traces = build_traces(rows);
     check_history(
         &History::read(run.to_json_lines().as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&traces),
+        NodeTraceAvailability::AtHand(&traces),
     )
 }
 
@@ -81,7 +81,7 @@ fn a_broken_raft_rule_is_a_safety_violation_with_surrounding_events() {
     let rows = [election_events("n1", "n2", 1, 1), election_events("n3", "n2", 1, 5)].concat();
     let result = check_with_traces(&traced_run(|_| ()), &rows);
     assert_eq!(result.verdict, Invalid);
-    let finding = result.decisive_finding().expect("a finding");
+    let finding = result.most_severe_finding().expect("a finding");
     assert_eq!((finding.rule.as_str(), finding.class), ("trace T1", Some(ViolationClass::Safety)));
     assert_eq!(finding.neighbourhood.as_ref().map(|around| around.lanes.len()), Some(3));
     let text = serde_json::to_string(finding).expect("a finding is plain data");
@@ -130,7 +130,7 @@ fn a_broken_rule_that_only_the_online_check_saw_is_unknown() {
 fn a_broken_rule_that_was_seen_online_is_unknown_without_the_traces() {
     let result = check_history(
         &History::read(stopped_run().to_json_lines().as_bytes()).unwrap(),
-        AvailableTraces::Missing,
+        NodeTraceAvailability::Missing,
     );
     let message = "the online checker reported a violation (trace T1) that the offline checker cannot \
          confirm without the node traces";
@@ -153,7 +153,7 @@ fn a_run_that_killed_a_leader_saw_an_election() {
     let result = check_with_traces(&killed, &first);
     assert_eq!(result.verdict, Vacuous, "{:?}", result.findings);
     assert_eq!(
-        result.decisive_finding().expect("a finding").message,
+        result.most_severe_finding().expect("a finding").message,
         "fault 1 (partition) made the leader n1 unavailable, and no new leader was elected \
          afterwards"
     );
@@ -206,7 +206,7 @@ fn a_run_whose_clients_retry_saw_a_retry_succeed() {
         });
         check_history(
             &History::read(run.to_json_lines().as_bytes()).unwrap(),
-            AvailableTraces::Missing,
+            NodeTraceAvailability::Missing,
         )
         .verdict
     };
@@ -228,7 +228,7 @@ fn a_truncated_trace_makes_a_run_unknown() {
     let result = check_with_traces(&traced_run(|_| ()), &rows);
     assert_eq!(result.verdict, Unknown);
     assert_eq!(
-        result.decisive_finding().expect("a finding").message,
+        result.most_severe_finding().expect("a finding").message,
         "the trace of n1 is incomplete: the last lines of incarnation 1 are missing: n3 received \
          a message (line 2 of its trace) for which no send was recorded"
     );

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::rules::assert_finding;
 use super::{RunHistoryFixture, check_run, valid_run_with};
-use crate::check::{AvailableTraces, check_history};
+use crate::check::{NodeTraceAvailability, check_history};
 use crate::history::History;
 use crate::trace::NodeTraces;
 use crate::verdict::Verdict::*;
@@ -151,7 +151,7 @@ fn an_unknown_function_is_reported() {
 #[test]
 fn a_truncated_header_alone_is_reported() {
     let history = History::read(&br#"{"squall_history":1,"run":"r"#[..]).unwrap();
-    let result = check_history(&history, AvailableTraces::Missing);
+    let result = check_history(&history, NodeTraceAvailability::Missing);
     assert_eq!(result.verdict, Vacuous);
     assert_eq!(
         result.notes,
@@ -164,7 +164,7 @@ fn a_truncated_last_line_is_reported_with_its_length() {
     let text = RunHistoryFixture::valid().to_json_lines() + r#"{"index":9999,"ti"#;
     let result = check_history(
         &History::read(text.as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&NodeTraces::default()),
+        NodeTraceAvailability::AtHand(&NodeTraces::default()),
     );
     assert_eq!(result.verdict, Valid);
     assert_eq!(result.notes.len(), 1);

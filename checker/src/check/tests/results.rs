@@ -3,7 +3,8 @@
 
 use super::interpretation::{decisive_message, sequential_edn};
 use crate::check::{
-    AvailableTraces, CheckOptions, CheckResult, check_interpretations_at, check_transaction_file,
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
+    check_transaction_file,
 };
 use crate::formats::{self, EdnValue, ReadOptions, read_interpretations};
 use crate::model::ModelChoice;
@@ -24,7 +25,12 @@ pub(super) fn check_with_args(text: &str, options: &str) -> CheckResult {
         ..ReadOptions::default()
     };
     let read = read_interpretations(text.as_bytes(), &read_options, None).unwrap().interpretations;
-    let result = check_interpretations_at(&read, AvailableTraces::Missing, &check_options, level);
+    let result = check_interpretations_at_level(
+        &read,
+        NodeTraceAvailability::Missing,
+        &check_options,
+        level,
+    );
     let is_plain = model.is_none() && read_options.initial.is_none();
     if let Some(file) = formats::read_transactions(text.as_bytes(), false).filter(|_| is_plain) {
         assert_eq!(
@@ -36,8 +42,8 @@ pub(super) fn check_with_args(text: &str, options: &str) -> CheckResult {
     if let Some(levels) = result.levels.as_ref().filter(|_| read.others.is_empty()) {
         let all = extract_transactions(&read.main.history, read.initial_is_known).unwrap();
         let all = match model {
-            Some(model) if model.noun() == "counter" => {
-                all.with_increment_results(model == ModelChoice::Counter)
+            Some(model) if model.object_noun() == "counter" => {
+                all.interpret_increment_results(model == ModelChoice::Counter)
             }
             _ => all,
         };

@@ -16,7 +16,7 @@ pub(super) fn assert_finding(
 ) {
     let result = check_run(run);
     assert_eq!(result.verdict, verdict, "{:#?}", result.findings);
-    let decisive = result.decisive_finding().expect("some rule has something to say");
+    let decisive = result.most_severe_finding().expect("some rule has something to say");
     assert_eq!(decisive.class, class, "{decisive:?}");
     assert!(decisive.message.contains(expected), "`{expected}` is not in {decisive:?}");
 }

@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use super::{RunHistoryFixture, valid_run_with};
-use crate::check::{AvailableTraces, CheckResult, ViolationClass, check_history};
+use crate::check::{CheckResult, NodeTraceAvailability, ViolationClass, check_history};
 use crate::history::History;
 use crate::trace::NodeTraces;
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
@@ -32,7 +32,7 @@ fn check_with_traces(run: &RunHistoryFixture, traces: &[(&str, &[&str])]) -> Che
     }
     check_history(
         &History::read(run.to_json_lines().as_bytes()).unwrap(),
-        AvailableTraces::AtHand(&node_traces),
+        NodeTraceAvailability::AtHand(&node_traces),
     )
 }
 
@@ -57,7 +57,7 @@ fn a_broken_trace_rule_is_a_safety_violation_with_its_events() {
         &[start_only_trace("n1"), ("n2", &[START, PUT_17]), ("n3", &[START, &put_18])],
     );
     assert_eq!(result.verdict, Invalid);
-    let finding = result.decisive_finding().expect("a finding");
+    let finding = result.most_severe_finding().expect("a finding");
     assert_eq!((finding.rule.as_str(), finding.class), ("trace K3", Some(ViolationClass::Safety)));
     assert_eq!(
         finding.evidence,
@@ -72,7 +72,7 @@ fn a_broken_trace_rule_is_a_safety_violation_with_its_events() {
 fn a_missing_trace_of_a_node_that_served_makes_a_run_unknown() {
     let result = check_with_traces(&traced_run(|_| ()), &[start_only_trace("n1"), ("n2", &[])]);
     assert_eq!(result.verdict, Unknown);
-    let finding = result.decisive_finding().expect("a finding");
+    let finding = result.most_severe_finding().expect("a finding");
     assert_eq!(
         finding.message,
         "the trace of n2 is missing, although the node was ready at 0.001 s"
@@ -105,7 +105,7 @@ fn a_damaged_trace_makes_a_run_unknown_but_hides_no_violation() {
         &[damaged, start_only_trace("n2"), start_only_trace("n3")],
     );
     assert_eq!(result.verdict, Unknown);
-    let message = &result.decisive_finding().expect("a finding").message;
+    let message = &result.most_severe_finding().expect("a finding").message;
     assert_eq!(
         message,
         "cannot read the trace of n1: line 2: the line is not a valid trace event: expected a \
@@ -128,7 +128,7 @@ fn a_system_without_traces_misses_none() {
 #[test]
 fn a_history_checked_without_its_traces_notes_the_skipped_rules() {
     let history = History::read(traced_run(|_| ()).to_json_lines().as_bytes()).unwrap();
-    let result = check_history(&history, AvailableTraces::Missing);
+    let result = check_history(&history, NodeTraceAvailability::Missing);
     assert_eq!(
         result.notes,
         ["the trace rules were not checked, because the node traces are missing"]

@@ -8,7 +8,7 @@ type UnknownFunctionRow<'a> = (u32, &'a str, &'a str, &'a str, &'a str);
 fn unknown_verdict_text(operations: &[UnknownFunctionRow<'_>]) -> String {
     let result = check_text(&sequential_edn(operations), None, None, None);
     assert_eq!(result.verdict, Unknown, "{:#?}", result.findings);
-    let evidence = &result.decisive_finding().expect("a finding").evidence;
+    let evidence = &result.most_severe_finding().expect("a finding").evidence;
     format!("{}\n{}", decisive_message(&result), evidence.join("\n"))
 }
 

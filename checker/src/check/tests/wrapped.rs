@@ -2,7 +2,7 @@
 //! with results that must be blamed on the store.
 
 use super::interpretation::{assert_verdict, check_text, decisive_message, sequential_edn};
-use crate::check::{AvailableTraces, CheckOptions, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
 use crate::formats::{ReadOptions, ValueEquality, read_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
@@ -23,8 +23,12 @@ fn assert_values_option_decides(operations: &[WrappedValueRow<'_>], alike: Verdi
 fn verdict_with_values(text: &str, values: ValueEquality) -> Verdict {
     let options = ReadOptions { values: Some(values), ..ReadOptions::default() };
     let read = read_interpretations(text.as_bytes(), &options, None).expect("a history");
-    check_interpretations(&read.interpretations, AvailableTraces::Missing, &CheckOptions::default())
-        .verdict
+    check_interpretations(
+        &read.interpretations,
+        NodeTraceAvailability::Missing,
+        &CheckOptions::default(),
+    )
+    .verdict
 }
 
 fn write_row(value: &str) -> WrappedValueRow<'_> {

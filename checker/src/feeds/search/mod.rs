@@ -19,17 +19,17 @@ mod schedule;
 use std::collections::BTreeMap;
 
 use self::orders::{SolverOutcome, SolverSettings, solve};
-use self::problem::{FeedProblem, SIZE_MAX, SearchSelection};
+use self::problem::{FeedSearchInput, FeedSearchProblem, SIZE_MAX};
 use super::context::FeedContext;
 use super::delivery::DeliveryLog;
-use super::writes::WriteMatch;
+use super::writes::CandidateWrites;
 use super::{FeedRule, FeedViolation, explain};
 use crate::history::feeds::FeedPayload;
 
 /// Step budget for searching a whole history, which takes a few tenths of a second.
 const HISTORY_STEPS_MAX: u64 = 30_000_000;
 
-/// Step budgets for one key of a larger history, and for all of its keys together.
+/// Step budget for searching one key, when the history is too large to search as a whole.
 const KEY_STEPS_MAX: u64 = 300_000;
 const ALL_KEYS_STEPS_MAX: u64 = 5_000_000;
 
@@ -38,39 +38,49 @@ const EVIDENCE_LINES_MAX: usize = 12;
 
 pub(super) struct FeedSearchResult {
     pub(super) violation: Option<FeedViolation>,
-    /// Number of events that match several writes and were not covered by a complete search.
+    /// Number of events left unchecked because the search skipped them or gave up. Only events that
+    /// match more than one write are counted.
     pub(super) n_unsearched: usize,
 }
 
-/// Searches the whole history if it is small, and otherwise each small key with ambiguous events.
+/// Searches for an order of the operations that would produce the events of all change feeds.
+/// Reports a violation if no such order exists.
+///
+/// A small history is searched as a whole, and a larger one key by key. A key is searched only if
+/// it has few operations, and one of its events matches more than one write.
 pub(super) fn search_feeds(
     context: &FeedContext<'_>,
     logs: &[DeliveryLog],
     checks_liveness: bool,
 ) -> FeedSearchResult {
-    let mut ambiguous = count_ambiguous_events(context);
-    let mut search = FeedSearch { context, logs, checks_liveness, steps_left: HISTORY_STEPS_MAX };
+    let mut ambiguous = count_events_matching_several_writes(context);
+    let mut search =
+        FeedSearchDriver { context, logs, checks_liveness, steps_left: HISTORY_STEPS_MAX };
     if context.has_retries {
         return FeedSearchResult { violation: None, n_unsearched: ambiguous.values().sum() };
     }
     if context.table.writes.len() <= SIZE_MAX {
-        let mut whole = SearchSelection::default();
+        let mut whole = FeedSearchInput::default();
         for selection in
-            select_by_key(context, |key| context.table.is_comparable(key)).into_values()
+            search_inputs_by_key(context, |key| context.table.has_only_known_writes(key))
+                .into_values()
         {
             whole.extend(selection);
         }
-        if let Some(violation) = search.find_violation(whole, HISTORY_STEPS_MAX) {
+        if let Some(violation) = search.try_find_violation(whole, HISTORY_STEPS_MAX) {
             return FeedSearchResult { violation, n_unsearched: 0 };
         }
     }
     search.steps_left = ALL_KEYS_STEPS_MAX;
     let is_small =
         |key| ambiguous.contains_key(&key) && context.table.writes_of_key(key).len() <= SIZE_MAX;
-    let keys =
-        if ambiguous.is_empty() { BTreeMap::new() } else { select_by_key(context, is_small) };
+    let keys = if ambiguous.is_empty() {
+        BTreeMap::new()
+    } else {
+        search_inputs_by_key(context, is_small)
+    };
     for (key, selection) in keys {
-        match search.find_violation(selection, KEY_STEPS_MAX) {
+        match search.try_find_violation(selection, KEY_STEPS_MAX) {
             Some(None) => drop(ambiguous.remove(&key)),
             Some(violation) => return FeedSearchResult { violation, n_unsearched: 0 },
             None => {}
@@ -80,34 +90,34 @@ pub(super) fn search_feeds(
 }
 
 /// Counts, per key, the events that match several writes. Keys without any are omitted.
-fn count_ambiguous_events(context: &FeedContext<'_>) -> BTreeMap<u32, usize> {
+fn count_events_matching_several_writes(context: &FeedContext<'_>) -> BTreeMap<u32, usize> {
     let table = &context.table;
     let mut by_group = vec![0; table.groups.len()];
     for matched in table.matches.iter().flatten() {
-        if let WriteMatch::Ambiguous(group) = matched {
+        if let CandidateWrites::Ambiguous(group) = matched {
             by_group[*group as usize] += 1;
         }
     }
     let mut by_key = BTreeMap::new();
     for (group, count) in table.groups.iter().zip(by_group) {
         if group.writes.len() > 1 && count > 0 {
-            *by_key.entry(context.write(group.writes[0]).key).or_default() += count;
+            *by_key.entry(context.client_write(group.writes[0]).key).or_default() += count;
         }
     }
     by_key
 }
 
 /// Collects the writes, reads and events of each wanted key that has writes.
-fn select_by_key(
+fn search_inputs_by_key(
     context: &FeedContext<'_>,
     is_wanted: impl Fn(u32) -> bool,
-) -> BTreeMap<u32, SearchSelection> {
+) -> BTreeMap<u32, FeedSearchInput> {
     let table = &context.table;
-    let mut by_key: BTreeMap<u32, SearchSelection> = BTreeMap::new();
+    let mut by_key: BTreeMap<u32, FeedSearchInput> = BTreeMap::new();
     for key in (0..table.keys.len() as u32).filter(|&key| is_wanted(key)) {
         let writes = table.writes_of_key(key).to_vec();
         if !writes.is_empty() {
-            by_key.insert(key, SearchSelection { writes, ..SearchSelection::default() });
+            by_key.insert(key, FeedSearchInput { writes, ..FeedSearchInput::default() });
         }
     }
     for read in &table.reads {
@@ -123,23 +133,26 @@ fn select_by_key(
     by_key
 }
 
-struct FeedSearch<'a> {
+struct FeedSearchDriver<'a> {
     context: &'a FeedContext<'a>,
     logs: &'a [DeliveryLog],
     checks_liveness: bool,
     steps_left: u64,
 }
 
-impl FeedSearch<'_> {
-    /// Searches `selection` for a violation. The outer `None` means that it is too large to decide.
-    fn find_violation(
+impl FeedSearchDriver<'_> {
+    /// Searches the operations and events in `selection`, and returns:
+    /// - `Some(Some(violation))` if they contain a violation;
+    /// - `Some(None)` if they do not;
+    /// - `None` if the search is too large to finish.
+    fn try_find_violation(
         &mut self,
-        selection: SearchSelection,
+        selection: FeedSearchInput,
         steps_max: u64,
     ) -> Option<Option<FeedViolation>> {
         let setup = (self.logs.len() * selection.writes.len()) as u64;
         self.steps_left = self.steps_left.checked_sub(setup)?;
-        let problem = FeedProblem::new(self.context, self.logs, selection)?;
+        let problem = FeedSearchProblem::new(self.context, self.logs, selection)?;
         let mut run = |settings: SolverSettings<'_>| {
             let (outcome, steps) = solve(&problem, settings, steps_max.min(self.steps_left));
             self.steps_left = self.steps_left.saturating_sub(steps);
@@ -147,7 +160,7 @@ impl FeedSearch<'_> {
         };
         let streams = &problem.streams[..];
         let mut settings =
-            SolverSettings { streams, uses_reads: true, liveness: self.checks_liveness };
+            SolverSettings { streams, uses_reads: true, checks_liveness: self.checks_liveness };
         let mut outcome = run(settings);
         // If the reads alone admit no order, the feeds are not to blame: ignore the reads.
         if outcome == SolverOutcome::Impossible
@@ -161,7 +174,7 @@ impl FeedSearch<'_> {
             SolverOutcome::OutOfSteps => return None,
             SolverOutcome::Impossible => {}
         }
-        let safety = SolverSettings { liveness: false, ..settings };
+        let safety = SolverSettings { checks_liveness: false, ..settings };
         let has_idle_stream = streams.iter().any(|stream| stream.idle_since_ns.is_some());
         if !has_idle_stream || run(safety) == SolverOutcome::Impossible {
             settings = safety;
@@ -174,14 +187,14 @@ impl FeedSearch<'_> {
 
 fn build_violation(
     context: &FeedContext<'_>,
-    problem: &FeedProblem,
+    problem: &FeedSearchProblem,
     settings: SolverSettings<'_>,
 ) -> FeedViolation {
     let feeds = match settings.streams {
         [only] => explain::format_feed(context.subscription(only.subscription)),
         _ => "the change feeds".to_owned(),
     };
-    let (rule, message) = if settings.liveness {
+    let (rule, message) = if settings.checks_liveness {
         let message = format!(
             "{feeds} failed to deliver at least one change, in every possible order of the \
              operations"

@@ -1,7 +1,7 @@
 //! Encodes the operations and events of one feed search, using bit sets for speed.
 
 use crate::feeds::clock::NEVER;
-use crate::feeds::context::{FeedContext, compacted_revision, first_required_revision};
+use crate::feeds::context::{FeedContext, compacted_revision, first_revision_to_deliver};
 use crate::feeds::delivery::DeliveryLog;
 use crate::feeds::guarantees::FeedRelaxations;
 use crate::feeds::writes::ClientRead;
@@ -17,7 +17,7 @@ pub(super) const SIZE_MAX: usize = IndexMask::BITS as usize;
 const DEPTH_MAX: usize = 512;
 
 /// Iterates over the indices in `set` in ascending order.
-pub(super) fn members(mut set: IndexMask) -> impl Iterator<Item = usize> {
+pub(super) fn indices_in(mut set: IndexMask) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let lowest = (set != 0).then(|| set.trailing_zeros() as usize)?;
         set &= set - 1;
@@ -31,98 +31,113 @@ fn mask_where<T>(items: &[T], is_member: impl Fn(&T) -> bool) -> IndexMask {
 
 /// The writes, reads and events of a history that take part in one search.
 #[derive(Default)]
-pub(super) struct SearchSelection {
+pub(super) struct FeedSearchInput {
     pub(super) writes: Vec<u32>,
     pub(super) reads: Vec<ClientRead>,
     /// Each event as (subscription index, item index).
     pub(super) events: Vec<(usize, usize)>,
 }
 
-impl SearchSelection {
-    pub(super) fn extend(&mut self, other: SearchSelection) {
+impl FeedSearchInput {
+    pub(super) fn extend(&mut self, other: FeedSearchInput) {
         self.writes.extend(other.writes);
         self.reads.extend(other.reads);
         self.events.extend(other.events);
     }
 }
 
-pub(super) struct ProblemOperation {
+pub(super) struct FeedSearchOperation {
     /// Index of the operation in the history.
     pub(super) history_index: u32,
     pub(super) earliest_ns: u64,
     pub(super) deadline_ns: u64,
-    /// Each read as (changes of its key, value, whether the key equalled that value).
+    /// The operation's reads, each as `(changes, value, is_equal)`:
+    /// - `changes` identifies the key, as the set of all writes to it;
+    /// - `saw_value` is true if the key held `value`, and false if it held anything else.
     pub(super) reads: Vec<(IndexMask, FeedValue, bool)>,
     pub(super) changes: IndexMask,
-    /// True for indeterminate deletes: the keys of a lease are all deleted at one revision.
+    /// Whether the operation may have the same revision as another one. This is true for a delete
+    /// with an unknown outcome: it may be a lease expiry, which deletes all of the lease's keys at
+    /// one revision.
     pub(super) may_share_revision: bool,
 }
 
-/// One write of an operation. The changes of a transaction are numbered in program order.
-pub(super) struct ProblemChange {
+/// A write to one key, called a change in the search. A transaction makes one change per write, and
+/// these are numbered in program order.
+pub(super) struct FeedSearchChange {
     pub(super) operation: usize,
     pub(super) value: FeedValue,
-    /// All changes of the same key.
+    /// All writes to the same key as this one.
     pub(super) same_key: IndexMask,
-    /// All changes that share this change's revision counter.
+    /// All writes that share a revision counter with this one. That is every write if revisions are
+    /// global, and otherwise the writes to the same key.
     pub(super) same_counter: IndexMask,
 }
 
-pub(super) struct ProblemEvent {
+pub(super) struct FeedSearchEvent {
     pub(super) item: usize,
     pub(super) value: FeedValue,
     pub(super) revision: Option<i64>,
     pub(super) arrived_ns: u64,
     /// Position of the event within its message, if known.
     pub(super) position: Option<u32>,
-    /// All changes of the event's key. `candidates` are those that also match the event's value,
-    /// and `scope` has all changes that are ordered with the event.
+    /// All changes of the event's key.
     pub(super) same_key: IndexMask,
+    /// The changes of the event's key that also match its value.
     pub(super) candidates: IndexMask,
+    /// The writes whose delivery order relative to this event is guaranteed: all writes, or only
+    /// those to the same key.
     pub(super) scope: IndexMask,
     pub(super) may_predate_history: bool,
     pub(super) is_redelivery: bool,
-    /// Whether a bookmark or a higher revision arrived earlier, so that it must be a duplicate.
+    /// Whether the feed had already moved past this event's revision, as shown by an earlier event
+    /// or progress notification. The event can then only be a duplicate.
     pub(super) is_late: bool,
 }
 
-/// The events of one subscription, and the bounds on what it must deliver.
+/// The events that one subscription received. It also records when the subscription started and how
+/// far it got, which determines the changes that it had to deliver.
 pub(super) struct EventStream {
     pub(super) subscription: usize,
-    pub(super) events: Vec<ProblemEvent>,
+    pub(super) events: Vec<FeedSearchEvent>,
     pub(super) watched: IndexMask,
     pub(super) required_after_ns: Option<u64>,
     pub(super) first_revision: Option<i64>,
     pub(super) compacted: Option<i64>,
-    /// For each change, the revision up to which the subscription is complete in its scope.
+    /// The revision up to which the subscription must have delivered everything. There is one entry
+    /// per change, because this revision depends on the key if events are ordered only per key.
     pub(super) complete_up_to: Vec<Option<i64>>,
     pub(super) idle_since_ns: Option<u64>,
 }
 
-pub(super) struct FeedProblem {
+pub(super) struct FeedSearchProblem {
     pub(super) relaxed: FeedRelaxations,
     pub(super) initial: FeedValue,
-    pub(super) operations: Vec<ProblemOperation>,
-    pub(super) changes: Vec<ProblemChange>,
+    pub(super) operations: Vec<FeedSearchOperation>,
+    pub(super) changes: Vec<FeedSearchChange>,
     pub(super) streams: Vec<EventStream>,
-    /// Changes that are overwritten later in the same transaction.
+    /// The set of writes whose key is written again later in the same transaction.
     pub(super) intermediate: IndexMask,
-    /// Changes that at least one subscription watches.
+    /// The set of writes to keys that at least one subscription watches.
     pub(super) watched: IndexMask,
-    /// Triples (time, changes, revision): after that time, those changes exceed that revision.
+    /// Lower bounds on revisions, each as `(time, changes, revision)`. The store had reached
+    /// `revision` by `time`, so a write in `changes` that takes effect later gets a higher
+    /// revision.
     pub(super) revision_floors: Vec<(u64, IndexMask, i64)>,
 }
 
-impl FeedProblem {
-    /// Encodes `selection`, or returns `None` if it is too large to search.
+impl FeedSearchProblem {
+    /// Converts the writes, reads and events in `selection` to the solver's bit sets. Returns
+    /// `None` if there are too many to search.
     pub(super) fn new(
         context: &FeedContext<'_>,
         logs: &[DeliveryLog],
-        mut selection: SearchSelection,
-    ) -> Option<FeedProblem> {
+        mut selection: FeedSearchInput,
+    ) -> Option<FeedSearchProblem> {
         selection.writes.sort_unstable();
         selection.events.sort_unstable();
-        let writes: Vec<_> = selection.writes.iter().map(|&index| context.write(index)).collect();
+        let writes: Vec<_> =
+            selection.writes.iter().map(|&index| context.client_write(index)).collect();
         let mut indices: Vec<u32> = writes.iter().map(|write| write.operation).collect();
         indices.extend(selection.reads.iter().map(|read| read.operation));
         // The search tries the earliest deadline first.
@@ -136,21 +151,21 @@ impl FeedProblem {
         let operation = |&index: &u32| {
             let changes = mask_where(&writes, |write| write.operation == index);
             let reads = selection.reads.iter().filter(|read| read.operation == index);
-            ProblemOperation {
+            FeedSearchOperation {
                 history_index: index,
-                earliest_ns: context.clock.invoked_ns(context.operation(index)),
+                earliest_ns: context.clock.earliest_effect_ns(context.operation(index)),
                 deadline_ns: returned(index),
                 reads: reads
-                    .map(|read| (key_changes(read.key), read.value, read.is_equal))
+                    .map(|read| (key_changes(read.key), read.value, read.saw_value))
                     .collect(),
                 changes,
                 may_share_revision: returned(index) == NEVER
-                    && members(changes).all(|change| writes[change].value == FeedValue::Null),
+                    && indices_in(changes).all(|change| writes[change].value == FeedValue::Null),
             }
         };
-        let operations: Vec<ProblemOperation> = indices.iter().map(operation).collect();
+        let operations: Vec<FeedSearchOperation> = indices.iter().map(operation).collect();
         let changes = writes.iter().map(|write| {
-            Some(ProblemChange {
+            Some(FeedSearchChange {
                 operation: indices.iter().position(|&index| index == write.operation)?,
                 value: write.value,
                 same_key: key_changes(write.key),
@@ -161,7 +176,7 @@ impl FeedProblem {
                 },
             })
         });
-        let mut problem = FeedProblem {
+        let mut problem = FeedSearchProblem {
             relaxed: context.relaxed,
             initial: context.table.translator.initial,
             operations,
@@ -174,48 +189,51 @@ impl FeedProblem {
         for (index, logs) in logs.iter().enumerate() {
             let subscription = context.subscription(index);
             let watched =
-                mask_where(&writes, |write| logs.watches(context, subscription, write.key));
-            if let Some((time_ns, revision)) = context.clock.start_point(subscription) {
+                mask_where(&writes, |write| logs.is_key_watched(context, subscription, write.key));
+            if let Some((time_ns, revision)) = context.clock.opened_time_and_revision(subscription)
+            {
                 let changes = if context.has_global_revisions { !0 } else { watched };
                 problem.revision_floors.push((time_ns, changes, revision));
             }
             let own =
                 &selection.events[selection.events.partition_point(|event| event.0 < index)..];
             let items = own.iter().take_while(|event| event.0 == index).map(|event| event.1);
-            let events = problem.encode_events(context, index, items, &key_changes);
+            let events = problem.build_search_events(context, index, items, &key_changes);
             if watched == 0 && events.is_empty() {
                 continue;
             }
-            let complete = |key: u32| Some(logs.complete_up_to(context.relaxed.scope(key))?.0);
+            let complete = |key: u32| {
+                Some(logs.last_complete_revision(context.relaxed.ordering_scope_of_key(key))?.0)
+            };
             problem.watched |= watched;
             problem.streams.push(EventStream {
                 subscription: index,
                 events,
                 watched,
-                required_after_ns: context.clock.required_after_ns(subscription),
-                first_revision: first_required_revision(subscription),
+                required_after_ns: context.clock.delivery_required_from_ns(subscription),
+                first_revision: first_revision_to_deliver(subscription),
                 compacted: compacted_revision(subscription),
                 complete_up_to: writes.iter().map(|write| complete(write.key)).collect(),
                 idle_since_ns: context
                     .clock
-                    .final_idle_period(subscription)
+                    .idle_period_before_close(subscription)
                     .map(|(_, from_ns)| from_ns),
             });
         }
         (selection.events.len() + problem.streams.len() <= DEPTH_MAX).then_some(problem)
     }
 
-    fn encode_events(
+    fn build_search_events(
         &self,
         context: &FeedContext<'_>,
         subscription_index: usize,
-        items: impl Iterator<Item = usize>,
-        key_changes: &dyn Fn(u32) -> IndexMask,
-    ) -> Vec<ProblemEvent> {
+        item_indices: impl Iterator<Item = usize>,
+        changes_of_key: &dyn Fn(u32) -> IndexMask,
+    ) -> Vec<FeedSearchEvent> {
         let subscription = context.subscription(subscription_index);
-        let mut events: Vec<ProblemEvent> = Vec::new();
+        let mut events: Vec<FeedSearchEvent> = Vec::new();
         let (mut bookmark, mut n_scanned) = (None, 0);
-        for index in items {
+        for index in item_indices {
             let item = &subscription.items[index];
             let FeedPayload::Event { key, value, place: position } = item.what else { continue };
             // Unless duplicates are allowed, the revision rules have already found every late
@@ -225,13 +243,13 @@ impl FeedProblem {
             let bookmarks = passed.iter().filter(|item| item.what == FeedPayload::Bookmark);
             bookmark = bookmarks.map(|item| item.revision).fold(bookmark, Ord::max);
             n_scanned = index;
-            let same_key = key_changes(key);
+            let same_key = changes_of_key(key);
             let scope = if self.relaxed.per_key { same_key } else { !0 };
             let has_value =
-                |change: &ProblemChange| [change.value, FeedValue::UNSTATED].contains(&value);
+                |change: &FeedSearchChange| [change.value, FeedValue::UNSPECIFIED].contains(&value);
             let is_higher =
-                |other: &ProblemEvent| other.scope == scope && other.revision > item.revision;
-            events.push(ProblemEvent {
+                |other: &FeedSearchEvent| other.scope == scope && other.revision > item.revision;
+            events.push(FeedSearchEvent {
                 item: index,
                 value,
                 revision: item.revision,
@@ -240,7 +258,7 @@ impl FeedProblem {
                 same_key,
                 candidates: same_key & mask_where(&self.changes, has_value),
                 scope,
-                may_predate_history: context.may_predate_history(
+                may_predate_history: context.event_may_predate_history(
                     subscription,
                     item,
                     context.table.matches[subscription_index][index],
@@ -254,19 +272,25 @@ impl FeedProblem {
     }
 }
 
-/// Constraints from events that match exactly one change: its operation took effect, by a known
-/// time and after certain other operations. They prune most orders before any matching is tried.
-pub(super) struct OrderConstraints {
-    /// Operations that definitely took effect.
+/// Constraints that rule out most operation orders early in the search.
+///
+/// They come from events that match exactly one write. Such an event shows that the write took
+/// effect, by what time, and after which other operations.
+pub(super) struct FeedOrderConstraints {
+    /// The operations that definitely took effect, and so must appear in every order.
     pub(super) required: IndexMask,
     /// For each operation, the latest time at which it can have taken effect.
     pub(super) deadlines_ns: Vec<u64>,
-    /// For each operation, the operations that some feed delivered before it.
+    /// For each operation, the operations that must precede it because a feed delivered their
+    /// events first.
     pub(super) predecessors: Vec<IndexMask>,
 }
 
-impl OrderConstraints {
-    pub(super) fn new(problem: &FeedProblem, streams: &[EventStream]) -> OrderConstraints {
+impl FeedOrderConstraints {
+    pub(super) fn new(
+        problem: &FeedSearchProblem,
+        streams: &[EventStream],
+    ) -> FeedOrderConstraints {
         let operations = &problem.operations;
         let mut required = mask_where(operations, |operation| operation.deadline_ns != NEVER);
         let mut deadlines_ns: Vec<u64> =
@@ -286,13 +310,14 @@ impl OrderConstraints {
                 required |= 1 << index;
                 deadlines_ns[index] = deadlines_ns[index].min(event.arrived_ns);
                 if !may_repeat && !event.is_redelivery {
-                    for earlier in members(delivered & event.scope & !operations[index].changes) {
+                    for earlier in indices_in(delivered & event.scope & !operations[index].changes)
+                    {
                         predecessors[index] |= 1 << problem.changes[earlier].operation;
                     }
                     delivered |= event.candidates;
                 }
             }
         }
-        OrderConstraints { required, deadlines_ns, predecessors }
+        FeedOrderConstraints { required, deadlines_ns, predecessors }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests each feed rule with a feed that violates it.
 
 use super::{findings, violation_messages};
-use crate::check::{AvailableTraces, check_history};
+use crate::check::{NodeTraceAvailability, check_history};
 use crate::history::History;
 use crate::verdict::Verdict;
 
@@ -220,7 +220,7 @@ fn feeds_without_revisions_are_compared_with_each_other() {
 fn the_overall_verdict_includes_the_feed_rules() {
     let verdict = |lines: &[&str]| {
         let history = History::read(with_feed(lines).as_bytes()).expect("a history");
-        check_history(&history, AvailableTraces::Missing).verdict
+        check_history(&history, NodeTraceAvailability::Missing).verdict
     };
     assert_eq!(verdict(&[OPEN, OPENED, "#1", "#2"]), Verdict::Valid);
     assert_eq!(verdict(&[OPEN, OPENED, "#1", "#3"]), Verdict::Invalid);

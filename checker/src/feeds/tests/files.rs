@@ -2,14 +2,16 @@
 
 use std::fmt::Write;
 
-use crate::check::{AvailableTraces, CheckOptions, CheckResult, check_interpretations};
-use crate::formats::{EdnValue, IndependentKeys, ReadOptions, ValueEquality, read_interpretations};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations};
+use crate::formats::{
+    EdnValue, IndependentKeyMode, ReadOptions, ValueEquality, read_interpretations,
+};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 fn check_text(text: &str, options: &ReadOptions) -> CheckResult {
     let all =
         read_interpretations(text.as_bytes(), options, None).expect("a history").interpretations;
-    check_interpretations(&all, AvailableTraces::Missing, &CheckOptions::default())
+    check_interpretations(&all, NodeTraceAvailability::Missing, &CheckOptions::default())
 }
 
 /// Asserts the verdict, and that a finding or a note contains `expected`.
@@ -126,7 +128,7 @@ fn events_are_compared_with_the_values_of_the_file_under_an_initial_value() {
 
 #[test]
 fn the_keys_of_tuples_are_the_keys_of_events() {
-    let options = ReadOptions { independent: IndependentKeys::Yes, ..ReadOptions::default() };
+    let options = ReadOptions { independent: IndependentKeyMode::Yes, ..ReadOptions::default() };
     let step = |n| (format!(r#""f":"write","value":[7,{n}]"#), format!(r#""key":7,"value":{n}"#));
     let mut steps = [1, 2, 3].map(step);
     assert_verdict_with(&options, &sequential_history("", &steps), Valid, "3 events");

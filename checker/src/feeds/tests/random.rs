@@ -10,7 +10,7 @@ use super::simulated::{
     FeedOpOutcome, FeedScenario, SimulatedEvent, SimulatedMessage, generate_healthy,
 };
 use super::violation_messages;
-use crate::feeds::apply_fast_rules;
+use crate::feeds::check_cheap_feed_rules;
 use crate::feeds::context::FeedContext;
 use crate::feeds::coverage::FeedCoverage;
 use crate::history::History;
@@ -188,7 +188,7 @@ fn compare_with_oracle(seed: u64, n_histories: usize) -> [[u32; 2]; FAULTS.len()
         if !is_possible {
             let history = History::read(lines.as_bytes()).expect("the lines are a history");
             let context = FeedContext::new(&history, true);
-            let (found, _) = apply_fast_rules(&context, &FeedCoverage::new(&context));
+            let (found, _) = check_cheap_feed_rules(&context, &FeedCoverage::new(&context));
             counts[kind][0] += 1;
             counts[kind][1] += u32::from(!found.is_empty());
         }

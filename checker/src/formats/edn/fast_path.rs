@@ -16,7 +16,8 @@ pub(in crate::formats) struct FastEdnOperation<'a> {
     pub(in crate::formats) kind: EventType,
     pub(in crate::formats) process: u64,
     pub(in crate::formats) f: &'a str,
-    /// The key's name, as [`key_to_name`](crate::formats::keys::key_to_name) would return it.
+    /// The operation's key as written: `7`, or `"7"` with its quotes. This is also the name that
+    /// [`key_to_name`](crate::formats::keys::key_to_name) gives the key.
     pub(in crate::formats) key: Option<&'a str>,
     /// The interned value, or `None` if the map has no `:value`.
     pub(in crate::formats) value: Option<ValueId>,
@@ -93,7 +94,7 @@ impl<'a> EdnCursor<'a> {
 
     fn parse_keyword(&mut self) -> Option<&'a [u8]> {
         self.eat(b':')?;
-        self.0.symbol().filter(|_| self.expect_delimiter().is_some())
+        self.0.parse_symbol().filter(|_| self.expect_delimiter().is_some())
     }
 
     fn parse_u64(&mut self) -> Option<u64> {
@@ -111,8 +112,9 @@ impl<'a> EdnCursor<'a> {
         std::str::from_utf8(&rest[..text.len() + 2]).ok()
     }
 
-    /// Parses a key whose name equals its source text: a number, or a string that keeps its quotes
-    /// because it looks like a number or a keyword.
+    /// Parses a key that needs no conversion: a number such as `7`, or a simple string such as
+    /// `"7"`. A string keeps its quotes, so that these two keys differ. Returns `None` for any
+    /// other key.
     fn parse_key(&mut self) -> Option<&'a str> {
         if self.0.peek()? != b'"' {
             let rest = self.0.rest();
@@ -121,14 +123,14 @@ impl<'a> EdnCursor<'a> {
         }
         let text = self.parse_quoted_str()?;
         let mut name = scanner::ByteCursor::new(text.as_bytes(), 1);
-        let is_plain = name.parse_u64().is_some() || name.symbol().is_some();
+        let is_plain = name.parse_u64().is_some() || name.parse_symbol().is_some();
         (is_plain && name.rest() == b"\"").then_some(text)
     }
 
     fn parse_value(&mut self, values: &mut ValueTable, depth: usize) -> Option<ValueId> {
         match self.0.peek()? {
             b'0'..=b'9' | b'-' => ValueId::from_integer(
-                self.0.parse_inline_int().filter(|_| self.expect_delimiter().is_some())?,
+                self.0.parse_i64().filter(|_| self.expect_delimiter().is_some())?,
             ),
             b'n' => {
                 self.0.eat(b"nil").and_then(|()| self.expect_delimiter()).map(|()| ValueId::NULL)

@@ -37,20 +37,22 @@ fn write_form(form: &EdnForm, out: &mut String) {
         }
         // Wrap whole floats, which would otherwise be mistaken for integers.
         EdnForm::Float(float) if float.is_finite() => {
-            write_wrapped("float", &format!("{float:?}"), out)
+            write_single_field_object("float", &format!("{float:?}"), out)
         }
-        EdnForm::Float(float) => write_wrapped("float", &float.to_string(), out),
-        EdnForm::Decimal(digits) => write_wrapped("decimal", digits, out),
-        EdnForm::Ratio(ratio) => write_wrapped("ratio", ratio, out),
-        EdnForm::Char(character) => write_wrapped("char", &character.to_string(), out),
+        EdnForm::Float(float) => write_single_field_object("float", &float.to_string(), out),
+        EdnForm::Decimal(digits) => write_single_field_object("decimal", digits, out),
+        EdnForm::Ratio(ratio) => write_single_field_object("ratio", ratio, out),
+        EdnForm::Char(character) => write_single_field_object("char", &character.to_string(), out),
         EdnForm::Text(text) if text.strip_prefix(':').is_some_and(is_keyword) => {
-            write_wrapped("string", text, out)
+            write_single_field_object("string", text, out)
         }
         EdnForm::Text(text) => write_string(text, out),
-        EdnForm::Keyword(name) if !is_keyword(name) => write_wrapped("keyword", name, out),
+        EdnForm::Keyword(name) if !is_keyword(name) => {
+            write_single_field_object("keyword", name, out)
+        }
         EdnForm::Keyword(name) => write_string(&format!(":{name}"), out),
-        EdnForm::Symbol(name) => write_wrapped("symbol", name, out),
-        EdnForm::Regex(pattern) => write_wrapped("regex", pattern, out),
+        EdnForm::Symbol(name) => write_single_field_object("symbol", name, out),
+        EdnForm::Regex(pattern) => write_single_field_object("regex", pattern, out),
         EdnForm::List(items) | EdnForm::Vector(items) => {
             write_array(items.iter().map(form_to_json), out)
         }
@@ -96,8 +98,8 @@ fn write_array(items: impl Iterator<Item = String>, out: &mut String) {
     out.push(']');
 }
 
-fn write_wrapped(kind: &str, text: &str, out: &mut String) {
-    out.push_str(&format!("{{\"{kind}\":"));
+fn write_single_field_object(field_name: &str, text: &str, out: &mut String) {
+    out.push_str(&format!("{{\"{field_name}\":"));
     write_string(text, out);
     out.push('}');
 }
@@ -106,9 +108,10 @@ fn write_string(text: &str, out: &mut String) {
     out.push_str(&Value::from(text).to_string());
 }
 
-/// Converts the keywords in a feed line's JSON to plain strings. Event values keep their keywords,
-/// because they are compared with the values of operations.
-pub(crate) fn strip_keywords(json: &str) -> String {
+/// Removes the leading colon from the keywords in a change feed line, so that `":put"` becomes
+/// `"put"`. The `value` fields are left alone, because they must equal the values that operations
+/// wrote.
+pub(crate) fn keywords_to_strings(json: &str) -> String {
     fn strip_colons(json: &mut Value) {
         match json {
             Value::String(text) if text.starts_with(':') => drop(text.remove(0)),
@@ -171,7 +174,7 @@ pub(crate) fn json_to_form(json: &str) -> EdnForm {
 
 fn object_to_form(fields: &BTreeMap<String, &RawValue>) -> EdnForm {
     if let (1, Some((kind, value))) = (fields.len(), fields.first_key_value())
-        && let Some(form) = decode_wrapper(kind, value.get())
+        && let Some(form) = decode_wrapper_object(kind, value.get())
     {
         return form;
     }
@@ -181,18 +184,19 @@ fn object_to_form(fields: &BTreeMap<String, &RawValue>) -> EdnForm {
     EdnForm::Map(pairs.collect())
 }
 
-/// Decodes the wrapper object `{kind: json}`, or returns `None` if it is an ordinary object.
-fn decode_wrapper(kind: &str, json: &str) -> Option<EdnForm> {
-    if (kind, json) == ("nil", "null") {
+/// Decodes a one-field JSON object that stands for an EDN value, such as `{"set": [1, 2]}` for
+/// `#{1 2}`. Returns `None` if it is an ordinary object.
+fn decode_wrapper_object(field_name: &str, field_json: &str) -> Option<EdnForm> {
+    if (field_name, field_json) == ("nil", "null") {
         return Some(EdnForm::Nil);
     }
-    let text = || serde_json::from_str::<String>(json).ok();
-    let form = match kind {
-        "set" => match json_to_form(json) {
+    let text = || serde_json::from_str::<String>(field_json).ok();
+    let form = match field_name {
+        "set" => match json_to_form(field_json) {
             EdnForm::Vector(items) => EdnForm::Set(items),
             _ => return None,
         },
-        "map" => match json_to_form(json) {
+        "map" => match json_to_form(field_json) {
             EdnForm::Vector(pairs) => {
                 let pairs = pairs
                     .iter()
@@ -220,7 +224,7 @@ fn decode_wrapper(kind: &str, json: &str) -> Option<EdnForm> {
         "regex" => parse_single_form(&format!("#\"{}\"", text()?))?,
         _ => return None,
     };
-    (form_to_json(&form) == format!("{{\"{kind}\":{json}}}")).then_some(form)
+    (form_to_json(&form) == format!("{{\"{field_name}\":{field_json}}}")).then_some(form)
 }
 
 /// Parses `text` as exactly one EDN form.

@@ -1,8 +1,9 @@
 //! Tests cheaply whether an EDN history has only common keywords, so that its first forms need not
 //! be parsed twice.
 
-/// Returns whether `keyword` is a known field name or a common value.
-fn is_common_keyword(keyword: &[u8]) -> bool {
+/// Returns whether `keyword` is one that most Jepsen histories use: a field name such as
+/// `:process`, or a value such as `:invoke`.
+fn is_standard_keyword(keyword: &[u8]) -> bool {
     match keyword.len() {
         1 => keyword == b"f",
         2 => keyword == b"ok",
@@ -13,11 +14,12 @@ fn is_common_keyword(keyword: &[u8]) -> bool {
     }
 }
 
-/// No common keyword is longer than this.
+/// Length in bytes of the longest keyword that `is_standard_keyword` accepts.
 const KEYWORD_BYTES_MAX: usize = 10;
 
-/// Returns whether every keyword in `head` is common, which implies that no field is unknown.
-pub(crate) fn has_only_common_keywords(head: &[u8]) -> bool {
+/// Returns whether every keyword in `head`, the start of a file, is one that most Jepsen histories
+/// use, such as `:process` or `:ok`. If so, `head` has no unknown fields.
+pub(crate) fn has_only_standard_keywords(head: &[u8]) -> bool {
     memchr::memchr_iter(b':', head).all(|colon| {
         let rest = &head[colon + 1..];
         let is_delimiter =
@@ -26,7 +28,7 @@ pub(crate) fn has_only_common_keywords(head: &[u8]) -> bool {
             // The last keyword may be truncated.
             return rest.len() <= KEYWORD_BYTES_MAX;
         };
-        is_common_keyword(&rest[..end])
+        is_standard_keyword(&rest[..end])
     })
 }
 
@@ -37,8 +39,10 @@ mod tests {
 
     #[test]
     fn known_fields_are_common_keywords() {
-        assert!(EVENT_FIELDS.iter().all(|name| is_common_keyword(name.as_bytes())));
-        assert!(has_only_common_keywords(b"{:process 0, :type :invoke, :f :dequeue, :value nil}"));
-        assert!(!has_only_common_keywords(b"{:process 0, :type :invoke, :f :read, :latency 5}"));
+        assert!(EVENT_FIELDS.iter().all(|name| is_standard_keyword(name.as_bytes())));
+        assert!(has_only_standard_keywords(
+            b"{:process 0, :type :invoke, :f :dequeue, :value nil}"
+        ));
+        assert!(!has_only_standard_keywords(b"{:process 0, :type :invoke, :f :read, :latency 5}"));
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::BufRead;
 
 use super::EdnForm;
-use super::json::{form_to_json, strip_keywords};
+use super::json::{form_to_json, keywords_to_strings};
 use super::reader::{EdnItem, EdnReader};
 use crate::escape::printable;
 use crate::formats::HistoryFormat;
@@ -74,8 +74,10 @@ enum EntryReadResult {
     End,
 }
 
-/// Assigns process IDs in a file that has none, by matching each completion to the pending
-/// operation with the same function. If that is ambiguous, the missing process is an error.
+/// Invents process IDs for a history that has no `:process` fields.
+///
+/// A completion gets the ID of the pending invocation with the same `:f`. If that is ambiguous, it
+/// gets none, and the missing process is reported as an error.
 #[derive(Default)]
 struct ProcessAssigner {
     pending: Vec<(EdnForm, i64)>,
@@ -86,7 +88,11 @@ impl ProcessAssigner {
     fn assign_process(&mut self, form: EdnForm) -> EdnForm {
         let EdnForm::Map(mut pairs) = form else { return form };
         let field = |name: &str| {
-            let has_name = |(key, _): &&(EdnForm, EdnForm)| matches!(key, EdnForm::Keyword(key) if key == name);
+            let has_name = |(key, _): &&(EdnForm, EdnForm)| {
+                matches!(
+                    key, EdnForm::Keyword(key) if key == name
+                )
+            };
             pairs.iter().find(has_name).map(|(_, value)| value.clone())
         };
         let (Some(kind), Some(f), None) = (field("type"), field("f"), field("process")) else {
@@ -122,7 +128,7 @@ fn read_entry(
     reader.operation = Some(assembler.len() as u64);
     reader.skip_blank()?;
     let (line, column) = (reader.line, reader.column);
-    if let Some(length) = assembler.try_push_fast(reader.buffered(), line, column)? {
+    if let Some(length) = assembler.try_push_simple_edn(reader.buffered(), line, column)? {
         reader.advance(length);
         return Ok(EntryReadResult::Entry);
     }
@@ -132,7 +138,7 @@ fn read_entry(
         EdnItem::Eof => return Ok(EntryReadResult::End),
     };
     let ordinal = assembler.len() as u64;
-    if let Some(feed) = to_feed_line(&form) {
+    if let Some(feed) = change_feed_line_to_json(&form) {
         assembler.push_feed_line(&feed, line)?;
         return Ok(EntryReadResult::Entry);
     }
@@ -147,13 +153,14 @@ fn read_entry(
     Ok(EntryReadResult::Entry)
 }
 
-/// Returns `form` as a JSON feed line if its `:type` is `:feed`.
-fn to_feed_line(form: &EdnForm) -> Option<String> {
+/// Converts `form` to JSON if it is a line of a change feed (`:type :feed`). Returns `None`
+/// otherwise.
+fn change_feed_line_to_json(form: &EdnForm) -> Option<String> {
     let EdnForm::Map(pairs) = form else { return None };
     let is_type = |(name, value): &(EdnForm, EdnForm)| {
         name.as_name() == Some("type") && value.as_name() == Some("feed")
     };
-    pairs.iter().any(is_type).then(|| strip_keywords(&form_to_json(form)))
+    pairs.iter().any(is_type).then(|| keywords_to_strings(&form_to_json(form)))
 }
 
 pub(crate) fn parse_entry(
@@ -220,8 +227,9 @@ pub(crate) fn parse_entry(
     Ok(entry)
 }
 
-/// Converts a whole float to an integer, since some programs write integers as floats.
-fn coerce_to_integer(value: &EdnForm) -> Cow<'_, EdnForm> {
+/// Converts a float such as `3.0` to an integer, since some programs write integers that way.
+/// Returns any other value unchanged.
+fn whole_float_to_integer(value: &EdnForm) -> Cow<'_, EdnForm> {
     match value {
         // From 2^53 on, a float cannot represent every integer.
         EdnForm::Float(number) if number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64 => {
@@ -232,7 +240,7 @@ fn coerce_to_integer(value: &EdnForm) -> Cow<'_, EdnForm> {
 }
 
 fn parse_index(value: &EdnForm) -> Result<Option<u64>, String> {
-    match &*coerce_to_integer(value) {
+    match &*whole_float_to_integer(value) {
         EdnForm::Nil => Ok(None),
         EdnForm::Integer(index) => u64::try_from(*index)
             .map(Some)
@@ -245,7 +253,7 @@ fn parse_index(value: &EdnForm) -> Result<Option<u64>, String> {
 
 /// Parses `:time`. Jepsen uses a negative time to mean that there is none.
 fn parse_time_ns(value: &EdnForm) -> Result<Option<u64>, String> {
-    match &*coerce_to_integer(value) {
+    match &*whole_float_to_integer(value) {
         EdnForm::Nil => Ok(None),
         EdnForm::Integer(time_ns) => Ok(u64::try_from(*time_ns).ok()),
         other => Err(format!(
@@ -270,7 +278,7 @@ pub(crate) fn parse_event_type(value: &EdnForm) -> Result<EventType, String> {
 }
 
 fn parse_process(value: &EdnForm) -> Result<EventProcess, String> {
-    match &*coerce_to_integer(value) {
+    match &*whole_float_to_integer(value) {
         EdnForm::Integer(number) => match u64::try_from(*number) {
             Ok(number) => Ok(EventProcess::Client(number)),
             Err(_) => Err(format!("`:process` must not be negative, but is {number}")),

@@ -29,7 +29,7 @@ pub(crate) struct EdnReader<R> {
     pub(crate) column: usize,
     /// Index of the current operation, for error messages. `None` before any are counted.
     pub(crate) operation: Option<u64>,
-    /// Remaining size allowance of the current form, in bytes.
+    /// Number of bytes that the current form may still take before it is rejected as too long.
     bytes_left: usize,
 }
 
@@ -47,7 +47,7 @@ impl<R: BufRead> EdnReader<R> {
         EdnReader { source, line, column: 1, operation: None, bytes_left: LINE_BYTES_MAX }
     }
 
-    /// Resets the size limit for a new top-level form.
+    /// Starts counting the length of a new top-level form, which may take up to `LINE_BYTES_MAX`.
     pub(crate) fn reset_size_limit(&mut self) {
         self.bytes_left = LINE_BYTES_MAX;
     }
@@ -87,7 +87,8 @@ impl<R: BufRead> EdnReader<R> {
         }
     }
 
-    /// Consumes `byte`, which was just peeked, and updates the position and the size allowance.
+    /// Consumes the just-peeked `byte` and advances the line and column. Fails if the current form
+    /// becomes too long.
     pub(crate) fn bump(&mut self, byte: u8) -> Result<(), HistoryReadError> {
         self.bytes_left = match self.bytes_left.checked_sub(1) {
             Some(left) => left,

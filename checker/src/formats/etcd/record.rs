@@ -150,7 +150,8 @@ pub(super) struct ValueOrHash {
     hash: u32,
 }
 
-/// Length from which responses carry only a value's hash, while requests may carry the value.
+/// Values of at least this many bytes appear in etcd's saved responses only as a hash. Requests may
+/// still contain them in full.
 const HASHED_BYTES: usize = 20;
 
 impl ValueOrHash {

@@ -16,7 +16,8 @@ pub(super) struct EtcdTranslator {
     values: BTreeMap<(String, i64), Value>,
     /// The (key, JSON value) pairs that were put with each lease.
     leased: BTreeMap<i64, BTreeSet<(String, String)>>,
-    /// The next unused client ID, for the synthetic operations of revoked leases.
+    /// The next unused client ID. Revoking a lease deletes its keys, and each of those deletes is
+    /// recorded under a new client.
     next_client: u64,
 }
 
@@ -105,8 +106,8 @@ impl EtcdTranslator {
         }
     }
 
-    /// Translates one request into rows of one operation each.
-    pub(super) fn translate_request(
+    /// Translates one etcd request into Squall operations, each a JSON object.
+    pub(super) fn request_to_operations(
         &mut self,
         record: &EtcdRecord,
         omissions: &mut OmissionCounts,
@@ -126,10 +127,11 @@ impl EtcdTranslator {
                     return Vec::new();
                 }
                 match &output.range {
-                    Some(response) => {
-                        atomic_row(record, self.range_to_reads(range, response, omissions))
-                    }
-                    None => vec![unsupported_row(
+                    Some(response) => accesses_to_operation(
+                        record,
+                        self.range_to_reads(range, response, omissions),
+                    ),
+                    None => vec![unsupported_operation(
                         record,
                         "range-without-a-response",
                         Some(&range.start),
@@ -148,12 +150,13 @@ impl EtcdTranslator {
                     self.next_client += 1;
                     let value: Value = serde_json::from_str(&value).unwrap_or_default();
                     rows.push(json!({
-                        "proc": client, "f": "cas", "key": key, "arg": [value, null], "res": null, "inv": record.call, "ret": null,
+                        "proc": client, "f": "cas", "key": key, "arg": [value, null], "res": null,
+                        "inv": record.call, "ret": null,
                     }));
                 }
                 rows
             }
-            (kind, ..) => vec![unsupported_row(record, kind, None)],
+            (kind, ..) => vec![unsupported_operation(record, kind, None)],
         }
     }
 
@@ -161,7 +164,7 @@ impl EtcdTranslator {
         &self,
         record: &EtcdRecord,
         txn: &EtcdTxn,
-        is_known: bool,
+        is_outcome_known: bool,
         omissions: &mut OmissionCounts,
     ) -> Vec<Value> {
         let conditions = txn.conditions.as_deref().unwrap_or_default();
@@ -175,14 +178,14 @@ impl EtcdTranslator {
         };
         let unsupported = |f: &str| {
             let keys: BTreeSet<&str> = all_keys().collect();
-            keys.into_iter().map(|key| unsupported_row(record, f, Some(key))).collect()
+            keys.into_iter().map(|key| unsupported_operation(record, f, Some(key))).collect()
         };
         if on_success
             .iter()
             .chain(on_failure)
             .any(|step| !TXN_OPERATION_TYPES.contains(&step.kind.as_str()))
         {
-            return vec![unsupported_row(record, "txn-of-another-kind", None)];
+            return vec![unsupported_operation(record, "txn-of-another-kind", None)];
         }
         let expected: Option<Vec<EtcdAccess>> =
             conditions.iter().map(|condition| self.condition_to_read(condition)).collect();
@@ -190,7 +193,7 @@ impl EtcdTranslator {
             steps.iter().filter_map(operation_to_write).collect::<Vec<EtcdAccess>>()
         };
         let result = match &record.output.txn {
-            Some(result) if is_known => result,
+            Some(result) if is_outcome_known => result,
             // Drop the condition of an indeterminate transaction. That only allows more histories,
             // so it causes no false positives.
             _ => {
@@ -200,7 +203,7 @@ impl EtcdTranslator {
                         omissions.failed_reads += 1;
                         Vec::new()
                     }
-                    (false, true) => indeterminate_row(record, done),
+                    (false, true) => writes_to_indeterminate_operation(record, done),
                     _ => unsupported("txn-of-an-unknown-branch"),
                 };
             }
@@ -227,11 +230,11 @@ impl EtcdTranslator {
                 },
             }
         }
-        atomic_row(record, accesses)
+        accesses_to_operation(record, accesses)
     }
 
-    /// Returns the read that a satisfied condition implies, or `None` if the file does not show the
-    /// key's value at that revision.
+    /// Converts a transaction condition that held, such as "the key is at revision 7", into a read
+    /// of the key's value at that revision. Returns `None` if that value is unknown.
     fn condition_to_read(&self, condition: &EtcdCondition) -> Option<EtcdAccess> {
         let value = match (condition.expected_revision, condition.expected_version) {
             (0, 0) => Value::Null,
@@ -241,7 +244,8 @@ impl EtcdTranslator {
         Some(EtcdAccess::Read(condition.key.clone(), value))
     }
 
-    /// Returns the reads that a range response implies for every key in the range.
+    /// Converts the response to a range request into single-key reads. A key that lies in the range
+    /// but is missing from the response is read as null.
     fn range_to_reads(
         &self,
         range: &RangeRequest,
@@ -297,18 +301,22 @@ fn operation_to_write(operation: &EtcdOperation) -> Option<EtcdAccess> {
     }
 }
 
-/// Returns a row that no register model supports, which makes the verdict unknown for `key`, or for
-/// every key if it is `None`.
-fn unsupported_row(record: &EtcdRecord, f: &str, key: Option<&str>) -> Value {
-    let mut row = json!({ "proc": record.client_id, "f": f, "arg": null, "res": null, "inv": record.call, "ret": record.returned });
+/// Returns a JSON operation that stands for a request that cannot be checked. It makes the verdict
+/// unknown for `key`, or for every key if `key` is `None`.
+fn unsupported_operation(record: &EtcdRecord, function: &str, key: Option<&str>) -> Value {
+    let mut row = json!({
+        "proc": record.client_id, "f": function, "arg": null, "res": null, "inv": record.call,
+        "ret": record.returned
+    });
     if let Some(key) = key {
         row["key"] = key.into();
     }
     row
 }
 
-/// Returns the row for accesses that happened atomically: a read, write, `cas` or `txn`.
-fn atomic_row(record: &EtcdRecord, accesses: Vec<EtcdAccess>) -> Vec<Value> {
+/// Converts the accesses of one atomic request into a `read`, `write`, `cas` or `txn` operation, as
+/// JSON. The result is empty if there are no accesses.
+fn accesses_to_operation(record: &EtcdRecord, accesses: Vec<EtcdAccess>) -> Vec<Value> {
     let (f, key, argument, result) = match &accesses[..] {
         [] => return Vec::new(),
         [EtcdAccess::Read(key, seen)] => ("read", Some(key), Value::Null, seen.clone()),
@@ -328,16 +336,19 @@ fn atomic_row(record: &EtcdRecord, accesses: Vec<EtcdAccess>) -> Vec<Value> {
             ("txn", None, parts(true), parts(false))
         }
     };
-    let mut row = json!({ "proc": record.client_id, "f": f, "arg": argument, "res": result, "inv": record.call, "ret": record.returned });
+    let mut row = json!({
+        "proc": record.client_id, "f": f, "arg": argument, "res": result, "inv": record.call,
+        "ret": record.returned
+    });
     if let Some(key) = key {
         row["key"] = key.as_str().into();
     }
     vec![row]
 }
 
-/// Returns the row for writes whose outcome is indeterminate.
-fn indeterminate_row(record: &EtcdRecord, writes: Vec<EtcdAccess>) -> Vec<Value> {
-    let mut rows = atomic_row(record, writes);
+/// Converts writes with an unknown outcome into an operation without a completion, as JSON.
+fn writes_to_indeterminate_operation(record: &EtcdRecord, writes: Vec<EtcdAccess>) -> Vec<Value> {
+    let mut rows = accesses_to_operation(record, writes);
     for row in &mut rows {
         row["ret"] = Value::Null;
         row["res"] = Value::Null;

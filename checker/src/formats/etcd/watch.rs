@@ -56,11 +56,12 @@ impl EtcdWatchEvent {
 }
 
 impl EtcdWatch {
-    /// Adds this watch to `feeds` as process `watch {number}`, attributing all its items to `line`.
-    pub(super) fn add_to(&self, feeds: &mut ChangeFeeds, number: usize, line: u64) {
+    /// Appends this watch's events to the change feeds, under the process name
+    /// `watch {watch_number}`. Every event gets `line` as its line number.
+    pub(super) fn append_to_feeds(&self, feeds: &mut ChangeFeeds, watch_number: usize, line: u64) {
         let mut emit = |time: u64, fields: Value| {
             let mut object =
-                json!({ "time": time, "type": "feed", "process": format!("watch {number}") });
+                json!({ "time": time, "type": "feed", "process": format!("watch {watch_number}") });
             if let (Value::Object(object), Value::Object(fields)) = (&mut object, fields) {
                 object.extend(fields);
             }

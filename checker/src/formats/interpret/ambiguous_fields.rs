@@ -1,8 +1,11 @@
 //! Interprets a file once for each resolution of the ambiguities that [normalisation](normalize)
 //! reports.
 
-use super::possible_key::interpret_with_possible_key;
-use super::{InterpretContext, InterpretationSet, enumerate_interpretations, leak_flag, normalize};
+use super::possible_key::interpret_with_and_without_key_field;
+use super::{
+    HistoryInterpretations, InterpretContext, enumerate_interpretations, leak_option_string,
+    normalize,
+};
 use crate::formats::{FieldMapping, ReadOptions};
 use crate::history::History;
 use crate::history::error::HistoryReadError;
@@ -11,41 +14,48 @@ use crate::history::error::HistoryReadError;
 const AMBIGUITIES_MAX: usize = 6;
 
 /// The interpretations of a history, and notes on the guesses made.
-type InterpretationsWithNotes = (InterpretationSet, Vec<String>);
+type InterpretationsWithNotes = (HistoryInterpretations, Vec<String>);
 
-/// Returns every interpretation of a history, or only the most likely unless `wants_all`.
+/// Returns the possible interpretations of an ambiguous history file. If `include_alternatives` is
+/// false, returns only the most likely one.
 ///
 /// # Errors
 /// If the history does not fit the user's options. The error gives the line.
 pub(in crate::formats) fn interpret_history(
     raw: History,
     context: InterpretContext<'_>,
-    wants_all: bool,
+    include_alternatives: bool,
 ) -> Result<InterpretationsWithNotes, HistoryReadError> {
-    let mut result = explore_ambiguities(raw, context, &context.options.fields, wants_all, 0)?;
+    let mut result =
+        interpret_ambiguous_fields(raw, context, &context.options.fields, include_alternatives, 0)?;
     result.0.fields = context.options.fields.clone();
     Ok(result)
 }
 
-/// Recursively tries both resolutions of the next ambiguous field. `user_fields` is the user's
-/// mapping, and `context` also has the `depth` resolutions chosen so far.
-fn explore_ambiguities(
+/// Interprets a history whose fields may have two meanings each. Tries both meanings of the first
+/// such field, and recurses for the others.
+///
+/// `user_fields` is the user's `--fields` mapping. The mapping in `context` also holds the meanings
+/// chosen for the `n_resolved_fields` earlier fields.
+fn interpret_ambiguous_fields(
     raw: History,
     context: InterpretContext<'_>,
     user_fields: &FieldMapping,
-    wants_all: bool,
-    depth: usize,
+    include_alternatives: bool,
+    n_resolved_fields: usize,
 ) -> Result<InterpretationsWithNotes, HistoryReadError> {
-    let backup = normalize::is_needed(&raw, &context.options.fields).then(|| raw.clone());
+    let backup = normalize::needs_normalization(&raw, &context.options.fields).then(|| raw.clone());
     let result = match &context.ambiguities.possible_key {
-        Some(field) => interpret_with_possible_key(raw, field, context, wants_all),
-        None => enumerate_interpretations(raw, context, wants_all),
+        Some(field) => {
+            interpret_with_and_without_key_field(raw, field, context, include_alternatives)
+        }
+        None => enumerate_interpretations(raw, context, include_alternatives),
     };
-    let (Some(items), Some(raw)) = (context.question.take(), backup) else { return result };
-    if depth == AMBIGUITIES_MAX {
+    let (Some(items), Some(raw)) = (context.ambiguous_field.take(), backup) else { return result };
+    if n_resolved_fields == AMBIGUITIES_MAX {
         let message = format!(
             "too many fields are ambiguous; to specify their meaning, type `{}`",
-            user_fields.format_option_with([items[0].clone()])
+            user_fields.to_fields_option([items[0].clone()])
         );
         return Err(super::error_at_line(
             1,
@@ -53,17 +63,22 @@ fn explore_ambiguities(
         ));
     }
     let resolve_as = |item: &String| -> Result<InterpretationsWithNotes, HistoryReadError> {
-        let fields = context.options.fields.clone().and(FieldMapping::from_item(item));
+        let fields = context.options.fields.clone().merge(FieldMapping::from_option_item(item));
         let options = ReadOptions { fields, ..context.options.clone() };
         let context = InterpretContext { options: &options, ..context };
-        let (mut set, notes) =
-            explore_ambiguities(raw.clone(), context, user_fields, wants_all, depth + 1)?;
-        let flag = leak_flag(user_fields.format_option_with([item.clone()]));
+        let (mut set, notes) = interpret_ambiguous_fields(
+            raw.clone(),
+            context,
+            user_fields,
+            include_alternatives,
+            n_resolved_fields + 1,
+        )?;
+        let flag = leak_option_string(user_fields.to_fields_option([item.clone()]));
         std::iter::once(&mut set.main).chain(&mut set.others).for_each(|it| it.flags.push(flag));
         Ok((set, notes))
     };
     let (mut set, notes) = resolve_as(&items[0])?;
-    if wants_all && let Ok((other, _)) = resolve_as(&items[1]) {
+    if include_alternatives && let Ok((other, _)) = resolve_as(&items[1]) {
         set.others.extend(std::iter::once(other.main).chain(other.others));
     }
     Ok((set, notes))

@@ -24,13 +24,14 @@ use crate::scanner::json_string_len;
 pub enum ValueEquality {
     /// Each encoding is a distinct value.
     Exact,
-    /// `1`, `1.0` and `"1"` are equal. So are `[1]` or `{"value":1}`, if all reads are wrapped so.
+    /// Treats `1`, `1.0` and `"1"` as equal. Also unwraps values if every read returns them
+    /// wrapped, so that `[1]` or `{"value":1}` equals `1`.
     Alike,
 }
 
 impl ValueEquality {
     /// Returns the command-line option that selects this variant.
-    pub(crate) fn flag(self) -> &'static str {
+    pub(crate) fn cli_option(self) -> &'static str {
         match self {
             ValueEquality::Exact => "--values exact",
             ValueEquality::Alike => "--values alike",
@@ -43,20 +44,26 @@ pub(super) struct NormalizedHistory {
     pub(super) history: History,
     /// Explanation of the encoding mismatch for the user.
     pub(super) note: String,
-    /// Whether this interpretation is more likely, because no read fits the exact encoding.
-    pub(super) is_likelier: bool,
+    /// Whether to prefer this history to the original. True if no read in the original returns a
+    /// value exactly as it was written.
+    pub(super) is_preferred: bool,
 }
 
-/// Returns the history with normalised encodings, if reads or feed events suggest a mismatch.
+/// Returns a copy of the history in which different encodings of a value, such as `1` and `"1"`,
+/// are made equal. Returns `None` if reads and feed events already use the encoding of the writes.
 pub(super) fn normalize_encodings(history: &History) -> Option<NormalizedHistory> {
     let other = normalize_operation_encodings(history);
     let reencoded =
         feed_values::reencode_feeds(other.as_ref().map_or(history, |other| &other.history));
-    let Some(feed_values::ReencodedFeeds { feeds, note, is_likelier }) = reencoded else {
+    let Some(feed_values::ReencodedFeeds { feeds, note, is_preferred: is_likelier }) = reencoded
+    else {
         return other;
     };
-    let mut other =
-        other.unwrap_or_else(|| NormalizedHistory { history: history.clone(), note, is_likelier });
+    let mut other = other.unwrap_or_else(|| NormalizedHistory {
+        history: history.clone(),
+        note,
+        is_preferred: is_likelier,
+    });
     other.history.feeds = feeds;
     Some(other)
 }
@@ -70,7 +77,7 @@ fn normalize_operation_encodings(history: &History) -> Option<NormalizedHistory>
         (None, Some(note)) => Some(NormalizedHistory {
             history: with_normalized_scalars(history),
             note,
-            is_likelier: false,
+            is_preferred: false,
         }),
         (Some((unwrapped, note)), mismatch) => {
             let history =
@@ -81,14 +88,14 @@ fn normalize_operation_encodings(history: &History) -> Option<NormalizedHistory>
                 operation.f != OpFunction::Write && seen.is_some_and(|seen| seen != ValueId::NULL)
             };
             let is_likelier = history.operations.iter().any(has_value);
-            Some(NormalizedHistory { history, note, is_likelier })
+            Some(NormalizedHistory { history, note, is_preferred: is_likelier })
         }
     }
 }
 
 /// Selects the reads or the writes of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum MicroOpFilter {
+enum ReadsOrWrites {
     Read,
     Write,
 }
@@ -97,12 +104,12 @@ enum MicroOpFilter {
 fn for_each_value(
     history: &History,
     value: ValueId,
-    filter: MicroOpFilter,
+    filter: ReadsOrWrites,
     visit: &mut dyn FnMut(&str),
 ) {
     let text = history.value(value);
     let is_wanted = |[f, ..]: &&[&str; 3]| {
-        (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == (filter == MicroOpFilter::Read)
+        (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == (filter == ReadsOrWrites::Read)
     };
     match parse_known_micro_ops(&text) {
         Some(parts) => parts.iter().filter(is_wanted).for_each(|[_, _, value]| visit(value)),
@@ -122,8 +129,11 @@ fn may_have_quoted_scalar(entry: &InternedValue) -> bool {
     memchr::memchr_iter(b'"', bytes).any(starts_scalar)
 }
 
-/// Describes the first read that returned a written value in another encoding. Returns `None` if
-/// quoted numbers also round-trip unchanged, since the store then preserves types.
+/// Describes the first read that returned a value in a different encoding than was written, such as
+/// `"1"` for `1`. Returns `None` if no read did.
+///
+/// Also returns `None` if some quoted number was read back unchanged. That shows that the store
+/// preserves types.
 fn find_encoding_mismatch(history: &History) -> Option<String> {
     if !history.values.entries().iter().any(may_have_quoted_scalar) {
         return None;
@@ -133,7 +143,7 @@ fn find_encoding_mismatch(history: &History) -> Option<String> {
         // A completed transaction repeats its writes in its result.
         let has_result = operation.outcome == Outcome::Ok && history.function(operation) == TXN;
         let value = operation.observed().filter(|_| has_result).unwrap_or(operation.argument);
-        for_each_value(history, value, MicroOpFilter::Write, &mut |text| {
+        for_each_value(history, value, ReadsOrWrites::Write, &mut |text| {
             for_each_scalar(text, &mut |item| {
                 written.insert(item.to_owned());
             });
@@ -147,7 +157,7 @@ fn find_encoding_mismatch(history: &History) -> Option<String> {
     let are_counters = is_counter_history(history);
     let (mut found, mut is_text) = (None, false);
     for operation in history.operations.iter().filter(has_observation) {
-        for_each_value(history, operation.observed, MicroOpFilter::Read, &mut |text| {
+        for_each_value(history, operation.observed, ReadsOrWrites::Read, &mut |text| {
             for_each_scalar(text, &mut |item| {
                 let number = unquote_scalar(item);
                 if written.contains(item) {
@@ -218,7 +228,8 @@ fn for_each_scalar(text: &str, visit: &mut dyn FnMut(&str)) {
     }
 }
 
-/// Start of the wrapper that [`json`](crate::formats::edn::json) puts around whole floats.
+/// Start of the JSON object that marks an integer written as a float: `12.0` is stored as
+/// `{"float":"12.0"}`.
 const FLOAT_PREFIX: &str = "{\"float\":\"";
 
 /// Replaces each whole float in `text` with the equal integer.
@@ -238,9 +249,14 @@ fn floats_to_integers(text: &str) -> String {
     out + rest
 }
 
-/// Converts whole floats to integers, unless the file also contains one of those integers.
+/// Converts floats such as `12.0` to integers. Does nothing if the history has both forms of some
+/// number, because they may then be distinct values.
 pub(super) fn normalize_whole_floats(history: &mut History) {
-    let is_float = |entry: &InternedValue| matches!(entry, InternedValue::Text(text) if text.contains(FLOAT_PREFIX));
+    let is_float = |entry: &InternedValue| {
+        matches!(
+            entry, InternedValue::Text(text) if text.contains(FLOAT_PREFIX)
+        )
+    };
     if !history.values.entries().iter().any(is_float) {
         return;
     }

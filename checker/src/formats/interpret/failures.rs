@@ -6,20 +6,22 @@ use crate::history::History;
 use crate::history::operation::{NEVER_NS, Outcome};
 use crate::history::values::ValueId;
 
-/// An unrecognised field that may mark some `ok` operations as failed.
+/// An unrecognised field in a history file that may mean that an operation failed, although the
+/// operation is recorded as `ok`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PossibleFailures {
+pub(crate) struct PossibleErrorField {
     /// The option to pass if the field does indicate failure.
     pub(crate) failure_option: String,
     /// The option to pass if the field should be ignored.
     pub(crate) ignore_option: String,
-    /// Completion lines of the affected operations.
+    /// Line numbers of the completions that this field may mark as failed.
     pub(crate) lines: FxHashSet<u64>,
 }
 
-impl PossibleFailures {
-    /// Returns the history with the affected operations indeterminate, or `None` if it has none.
-    pub(crate) fn as_indeterminate(&self, history: &History) -> Option<History> {
+impl PossibleErrorField {
+    /// Returns a copy of `history` in which the `ok` operations that this field may mark as failed
+    /// are indeterminate. Returns `None` if there are no such operations.
+    pub(crate) fn make_flagged_ops_indeterminate(&self, history: &History) -> Option<History> {
         let is_affected = |line: Option<u64>| line.is_some_and(|line| self.lines.contains(&line));
         let mut found = false;
         let mut history = history.clone();

@@ -9,7 +9,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::layers::strip_layers;
 use super::transactions::TXN;
-use super::wrapped::Wrapping;
+use super::wrapped::ValueWrapping;
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::feeds::{ChangeFeeds, FeedItem, FeedPayload, FeedValue, parse_feed_value};
@@ -28,12 +28,13 @@ pub(super) struct ReencodedFeeds {
     pub(super) feeds: ChangeFeeds,
     /// Explanation of the encoding mismatch for the user.
     pub(super) note: String,
-    /// Whether this interpretation is more likely, because no event fits the exact encoding.
-    pub(super) is_likelier: bool,
+    /// Whether to prefer these change feeds to the originals. True if no original event has a value
+    /// exactly as it was written.
+    pub(super) is_preferred: bool,
 }
 
-/// Converts event values to the writes' encoding. Returns `None` if they already match the written
-/// values, or are unrelated to them.
+/// Converts the values in change feed events to the encoding that the writes use, such as `1.0` to
+/// `1`. Returns `None` if no conversion is needed, or none makes the values match.
 pub(super) fn reencode_feeds(history: &History) -> Option<ReencodedFeeds> {
     let feeds = &history.feeds;
     let sample: Vec<String> = event_values(feeds).take(SAMPLE_SIZE).map(|(_, json)| json).collect();
@@ -44,7 +45,7 @@ pub(super) fn reencode_feeds(history: &History) -> Option<ReencodedFeeds> {
     // Fast path: usually one of the first writes matches one of the first events.
     let sampled: FxHashSet<String> = sample.iter().map(|json| comparison_key(json)).collect();
     let has_fractions =
-        feeds.texts().any(|text| canonical_integer(text).is_some_and(|it| it != text));
+        feeds.interned_values().any(|text| canonical_integer(text).is_some_and(|it| it != text));
     if !has_fractions && all_written().any(|json| sampled.contains(&comparison_key(&json))) {
         return None;
     }
@@ -56,19 +57,20 @@ pub(super) fn reencode_feeds(history: &History) -> Option<ReencodedFeeds> {
         number.unwrap_or_else(|| json.to_owned())
     };
     if event_values(feeds).any(|(_, json)| is_written(&reencode(&json))) {
-        return replace_event_values(feeds, false, &|json| Some(reencode(json)));
+        return reencode_event_values(feeds, false, &|json| Some(reencode(json)));
     }
-    match Wrapping::best_fit(&sample, false, 1, &|json| is_written(&reencode(json))) {
-        Wrapping::Found(layers) => {
-            replace_event_values(feeds, true, &|json| Some(reencode(&strip_layers(&layers, json))))
+    match ValueWrapping::from_sample(&sample, false, 1, &|json| is_written(&reencode(json))) {
+        ValueWrapping::Found(layers) => {
+            reencode_event_values(feeds, true, &|json| Some(reencode(&strip_layers(&layers, json))))
         }
-        Wrapping::Ambiguous => replace_event_values(feeds, true, &|_| None),
-        Wrapping::NotFound | Wrapping::Bare => {
+        ValueWrapping::Ambiguous => reencode_event_values(feeds, true, &|_| None),
+        ValueWrapping::NotFound | ValueWrapping::Bare => {
             let delivered: FxHashSet<String> =
                 event_values(feeds).map(|it| comparison_key(&it.1)).collect();
             let is_delivered = |json: &str| delivered.contains(&comparison_key(json));
             let sample: Vec<String> = all_written().take(SAMPLE_SIZE).collect();
-            let Wrapping::Found(layers) = Wrapping::best_fit(&sample, false, 1, &is_delivered)
+            let ValueWrapping::Found(layers) =
+                ValueWrapping::from_sample(&sample, false, 1, &is_delivered)
             else {
                 return None;
             };
@@ -79,22 +81,23 @@ pub(super) fn reencode_feeds(history: &History) -> Option<ReencodedFeeds> {
                 let known = originals.entry(inner).or_insert_with(|| Some(json.clone()));
                 known.take_if(|known| *known != json);
             }
-            replace_event_values(feeds, true, &|json| {
+            reencode_event_values(feeds, true, &|json| {
                 originals.get(&comparison_key(json)).cloned().unwrap_or(Some(json.into()))
             })
         }
     }
 }
 
-/// Applies `replacement` to all event values, or returns `None` if it changes none.
-fn replace_event_values(
+/// Returns a copy of `feeds` with `reencode` applied to the value of every event, or `None` if no
+/// value changes. `is_preferred` says whether the copy is more plausible than the original.
+fn reencode_event_values(
     feeds: &ChangeFeeds,
-    is_likelier: bool,
-    replacement: &dyn Fn(&str) -> Option<String>,
+    is_preferred: bool,
+    reencode: &dyn Fn(&str) -> Option<String>,
 ) -> Option<ReencodedFeeds> {
     let (line, json) =
-        event_values(feeds).find(|(_, json)| replacement(json).as_ref() != Some(json))?;
-    let meaning = replacement(&json).map_or_else(
+        event_values(feeds).find(|(_, json)| reencode(json).as_ref() != Some(json))?;
+    let meaning = reencode(&json).map_or_else(
         || "which could match several written values".to_owned(),
         |other| format!("which may mean {}", printable(&other, EXCERPT_CHARS_MAX)),
     );
@@ -104,8 +107,8 @@ fn replace_event_values(
              {meaning}"
     );
     let mut feeds = feeds.clone();
-    feeds.replace_values(replacement);
-    Some(ReencodedFeeds { feeds, note, is_likelier })
+    feeds.replace_values(reencode);
+    Some(ReencodedFeeds { feeds, note, is_preferred })
 }
 
 /// Returns the line and JSON text of each event that has a value.
@@ -136,7 +139,8 @@ fn written_values(history: &History, operation: &Operation) -> Vec<String> {
     values
 }
 
-/// Returns a string that is equal for exactly the values that the feed rules treat as equal.
+/// Normalises a JSON value for comparison. Two values give the same string if and only if the
+/// change feed checker treats them as equal.
 fn comparison_key(json: &str) -> String {
     let mut comparable = String::new();
     let keep = |text: &str| {

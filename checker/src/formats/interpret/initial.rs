@@ -12,7 +12,7 @@ use crate::formats::edn::EdnForm;
 use crate::formats::edn::json::{form_to_json, json_to_form};
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::micro_operations::{MicroOpKind, parse_micro_ops};
-use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallId};
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::{DEPTH_MAX, ValueId};
 use crate::history::{History, replace_nulls};
@@ -52,8 +52,8 @@ impl AppendedKeys {
         appended
     }
 
-    /// Returns whether some operation uses a key that is never appended to.
-    fn has_plain_register(&self, history: &History) -> bool {
+    /// Returns whether `history` uses a key that no operation appends to.
+    fn has_key_without_appends(&self, history: &History) -> bool {
         history.operations.iter().any(|operation| {
             let txn_has_register = || {
                 let text = history.value(operation.argument);
@@ -70,11 +70,12 @@ impl AppendedKeys {
     }
 }
 
-/// Applies the initial value from `--init` or the format. Returns a note if reads were dropped.
+/// Rewrites the history so that registers start at the value given by `--init`, or at the format's
+/// default. Returns a note for the user if reads of null had to be ignored.
 ///
 /// # Errors
 /// If the history has non-register operations, or every key is appended to.
-pub(super) fn apply_initial_value(
+pub(super) fn apply_initial_register_value(
     history: &mut History,
     context: InterpretContext<'_>,
 ) -> Result<Option<String>, HistoryReadError> {
@@ -105,7 +106,7 @@ pub(super) fn apply_initial_value(
         check_initial_applies(history, &initial)?;
     }
     let nulls = null_read_semantics(context.format);
-    let n_dropped = rewrite_for_initial(history, &initial, nulls)?;
+    let n_dropped = encode_initial_value_as_null(history, &initial, nulls)?;
     Ok((n_dropped > 0 && requested.is_some()).then(|| {
         let reads = if n_dropped == 1 {
             "1 read of nil was"
@@ -119,7 +120,7 @@ pub(super) fn apply_initial_value(
     }))
 }
 
-/// Functions of counters, which accept an initial value too.
+/// Names of the functions that change a counter.
 pub(super) const COUNTER_FUNCTIONS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
 
 fn has_only_counter_operations(history: &History) -> bool {
@@ -140,7 +141,7 @@ pub fn with_initial_count(history: &History, first: i64) -> Option<History> {
         return None;
     }
     let mut history = history.clone();
-    let add = SmallId::new(history.functions.intern("add"))?;
+    let add = SmallNameId::new(history.functions.intern("add"))?;
     let argument = ValueId::from_integer(first)?;
     let process =
         history.operations.iter().map(|operation| operation.process).max()?.checked_add(1)?;
@@ -166,7 +167,8 @@ pub fn with_initial_count(history: &History, first: i64) -> Option<History> {
     Some(history)
 }
 
-/// Inserts `operations` at the start of the history, and shifts the indices of ambiguous ones.
+/// Inserts `operations` at the start of the history, and adjusts the operation indices in
+/// [`History::doubts`].
 pub(super) fn prepend_operations(history: &mut History, operations: Vec<Operation>) {
     for doubt in &mut history.doubts {
         doubt.place += operations.len();
@@ -177,9 +179,10 @@ pub(super) fn prepend_operations(history: &mut History, operations: Vec<Operatio
 /// The meaning of a read of null when registers have a non-null initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NullReadSemantics {
-    /// The register held null.
+    /// A read that returns null really observed null, which differs from the initial value.
     Seen,
-    /// The read is ignored, as Knossos' registers always allow a read of nil.
+    /// A read that returns null carries no information and is ignored. This matches Knossos, which
+    /// accepts such a read in every state.
     Unsaid,
 }
 
@@ -224,15 +227,19 @@ fn normalize_empty_appends(history: &mut History) {
 
 /// Returns the history with registers starting at `initial` instead of null, or `None` if an
 /// initial value does not apply to it.
-pub fn with_initial(history: &History, initial: &str, nulls: NullReadSemantics) -> Option<History> {
+pub fn with_initial_value(
+    history: &History,
+    initial: &str,
+    nulls: NullReadSemantics,
+) -> Option<History> {
     let mut history = history.clone();
     check_initial_applies(&history, initial).ok()?;
-    rewrite_for_initial(&mut history, initial, nulls).ok()?;
+    encode_initial_value_as_null(&mut history, initial, nulls).ok()?;
     Some(history)
 }
 
 /// Returns the shell-quoted `--init` option that sets this initial value.
-pub fn flag(initial: &str) -> String {
+pub fn format_init_option(initial: &str) -> String {
     let text = json_to_form(initial).to_string();
     if text.chars().all(|character| character.is_ascii_alphanumeric() || "-_.:".contains(character))
     {
@@ -250,8 +257,9 @@ pub(super) fn is_read_micro_op(f: &str) -> bool {
     MicroOpKind::from_json(f) == Some(MicroOpKind::Read)
 }
 
-/// Rewrites all values so that null represents `initial`. Returns the number of null reads dropped.
-fn rewrite_for_initial(
+/// Replaces the value `initial` with null throughout the history, because the checkers assume that
+/// registers start as null. Returns how many reads of null were dropped, as `nulls` may require.
+fn encode_initial_value_as_null(
     history: &mut History,
     initial: &str,
     nulls: NullReadSemantics,
@@ -284,7 +292,7 @@ fn rewrite_for_initial(
                 n_dropped += 1;
                 operation.outcome = Outcome::Fail;
                 operation.observed = ValueId::NONE;
-                operation.error_kind = SmallId::new(history.error_kinds.intern("nil"));
+                operation.error_kind = SmallNameId::new(history.error_kinds.intern("nil"));
             }
             OpFunction::Read => {
                 if let Some(observed) = operation.observed() {
@@ -322,7 +330,7 @@ fn check_initial_applies(history: &History, initial: &str) -> Result<(), History
     }
     if initial != "\"\""
         && !history.operations.is_empty()
-        && !AppendedKeys::from_history(history).has_plain_register(history)
+        && !AppendedKeys::from_history(history).has_key_without_appends(history)
     {
         return reject(
             "`--init` sets the initial value of registers, but every key in this history is \
@@ -341,9 +349,9 @@ struct InitialValueRewriter {
 }
 
 impl InitialValueRewriter {
-    fn rewrite_value(&self, history: &mut History, value: ValueId, is_pair: bool) -> ValueId {
+    fn rewrite_value(&self, history: &mut History, value: ValueId, is_cas_pair: bool) -> ValueId {
         match history.values.pair(value) {
-            Some((expected, new)) if is_pair => {
+            Some((expected, new)) if is_cas_pair => {
                 let (expected, new) = (
                     self.rewrite_value(history, expected, false),
                     self.rewrite_value(history, new, false),

@@ -18,24 +18,26 @@ use crate::history::micro_operations;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// The evidence on whether a history's values are `[key value]` tuples.
+/// How likely it is that a history's values are `[key value]` tuples, as in Jepsen's
+/// independent-key tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TupleEvidence {
+pub(super) enum KeyTupleLikelihood {
     /// Some operation's value cannot be a tuple.
     No,
-    /// A read names its key, which is conclusive.
+    /// The values are certainly tuples, because a read names its key.
     Yes,
     /// Every operation's value looks like a tuple.
     Likely,
-    /// Lock operations carry different names, which may identify either locks or owners.
+    /// Unclear: `acquire` and `release` operations carry differing values. These could be lock
+    /// names, which are keys, or lock owners, which are not.
     LockNames,
 }
 
-impl TupleEvidence {
-    pub(super) fn from_history(history: &History) -> TupleEvidence {
+impl KeyTupleLikelihood {
+    pub(super) fn from_history(history: &History) -> KeyTupleLikelihood {
         let operations = &history.operations;
         if operations.is_empty() || operations.iter().any(|operation| operation.key.is_some()) {
-            return TupleEvidence::No;
+            return KeyTupleLikelihood::No;
         }
         // A read may be invoked with only its key, or with nil. Other operations must then decide.
         let is_bare_read = |operation: &Operation| {
@@ -67,12 +69,12 @@ impl TupleEvidence {
                 }
             };
             if is_set_without_keys(history) {
-                return TupleEvidence::No;
+                return KeyTupleLikelihood::No;
             }
             return if operations.iter().any(names_its_key) {
-                TupleEvidence::Yes
+                KeyTupleLikelihood::Yes
             } else {
-                TupleEvidence::Likely
+                KeyTupleLikelihood::Likely
             };
         }
         let first = operations[0].argument;
@@ -80,45 +82,48 @@ impl TupleEvidence {
             is_lock_operation(history, operation) && can_be_key(history, operation.argument)
         });
         if all_named && operations.iter().any(|operation| operation.argument != first) {
-            TupleEvidence::LockNames
+            KeyTupleLikelihood::LockNames
         } else {
-            TupleEvidence::No
+            KeyTupleLikelihood::No
         }
     }
 
-    /// Returns the possible answers to "are values tuples?", the more likely first.
-    pub(super) fn candidates(self) -> &'static [bool] {
+    /// Returns the interpretations to try, the more likely first. `true` reads values as
+    /// `[key value]` tuples, and `false` leaves them whole.
+    pub(super) fn tuple_settings_to_try(self) -> &'static [bool] {
         match self {
-            TupleEvidence::No => &[false],
-            TupleEvidence::Yes => &[true],
-            TupleEvidence::Likely => &[true, false],
-            TupleEvidence::LockNames => &[false, true],
+            KeyTupleLikelihood::No => &[false],
+            KeyTupleLikelihood::Yes => &[true],
+            KeyTupleLikelihood::Likely => &[true, false],
+            KeyTupleLikelihood::LockNames => &[false, true],
         }
     }
 
-    /// Returns a note for the user on the guess. If nothing looks like a tuple, only EDN gets a
-    /// note, because its compare-and-set pairs could be tuples.
-    pub(super) fn note(self, format: HistoryFormat) -> Option<String> {
+    /// Returns a note that tells the user whether values were read as `[key value]` tuples. The
+    /// assumption "not tuples" is noted only for EDN files, where a compare-and-set's
+    /// `[expected new]` looks just like a tuple.
+    pub(super) fn assumption_note(self, format: HistoryFormat) -> Option<String> {
         let note = match self {
-            TupleEvidence::Yes | TupleEvidence::Likely => {
+            KeyTupleLikelihood::Yes | KeyTupleLikelihood::Likely => {
                 "assuming that values are `[key value]` tuples, so each key is checked \
                  independently; pass `--independent no` if they are not"
             }
-            TupleEvidence::LockNames => {
+            KeyTupleLikelihood::LockNames => {
                 "the values of `acquire` and `release` could be either lock names or lock owners"
             }
-            TupleEvidence::No if format == HistoryFormat::Edn => {
+            KeyTupleLikelihood::No if format == HistoryFormat::Edn => {
                 "assuming that values are not `[key value]` tuples, so all operations act on one \
                  object; pass `--independent yes` if they are tuples"
             }
-            TupleEvidence::No => return None,
+            KeyTupleLikelihood::No => return None,
         };
         Some(note.to_owned())
     }
 }
 
-/// Returns whether the history is of a set whose reads all return a plain list, never `[key list]`.
-/// Its values cannot then be split, whatever the reads were invoked with.
+/// Returns whether this is the history of a single set: it has only adds and reads, and every read
+/// returns a plain list rather than `[key list]`. Its values must then not be split into key and
+/// value.
 fn is_set_without_keys(history: &History) -> bool {
     let is_list = |value: ValueId| {
         let json = history.value(value);
@@ -141,7 +146,7 @@ fn is_lock_operation(history: &History, operation: &Operation) -> bool {
     matches!(history.function(operation), "acquire" | "release")
 }
 
-/// Returns whether `value` is null, or the `[nil nil]` of a versioned value.
+/// Returns whether `value` is null, or `[nil nil]`, which is an empty `[version value]` pair.
 fn is_nil_argument(history: &History, value: ValueId) -> bool {
     value == ValueId::NULL || history.values.pair(value) == Some((ValueId::NULL, ValueId::NULL))
 }
@@ -311,9 +316,10 @@ impl TupleKeyCache {
     }
 }
 
-/// Strips the versions from `[version value]` pairs, as Jepsen's etcd tests write them, and returns
-/// whether it did. Applies if there are reads and all are invoked with `[nil nil]`.
-pub(super) fn strip_versions(history: &mut History) -> bool {
+/// Replaces each `[version value]` pair, as written by Jepsen's etcd tests, with just the value.
+/// Returns whether the history had this format, which is recognised by every read being invoked
+/// with `[nil nil]`.
+pub(super) fn strip_etcd_versions(history: &mut History) -> bool {
     let mut reads =
         history.operations.iter().filter(|operation| operation.f == OpFunction::Read).peekable();
     let nil_pair = (ValueId::NULL, ValueId::NULL);

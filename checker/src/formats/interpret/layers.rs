@@ -30,7 +30,8 @@ pub(super) enum WrapperLayer {
     Hex,
     /// A string as an array of byte values.
     Bytes,
-    /// A collection, with the remaining layers around each of its elements.
+    /// A list or set whose elements are each wrapped in the following layers, as in
+    /// `[{"v":1},{"v":2}]`.
     EachElement,
 }
 
@@ -38,7 +39,8 @@ pub(super) enum WrapperLayer {
 pub(super) type WrapperLayers = Vec<WrapperLayer>;
 
 impl WrapperLayer {
-    /// Removes this layer and returns the inner JSON text, or `None` if `json` is not wrapped so.
+    /// Removes this wrapper from `json`, turning `[7]` into `7` for example. Returns `None` if
+    /// `json` does not have this wrapper.
     fn peel(&self, json: &str) -> Option<String> {
         match self {
             WrapperLayer::List => match &array_items(json)?[..] {
@@ -98,8 +100,9 @@ impl WrapperLayer {
     }
 }
 
-/// Returns the candidates for the outermost layer of `json`.
-fn outermost_candidates(json: &str) -> WrapperLayers {
+/// Returns the wrappers that could be outermost in `json`, judging by its first character. A
+/// string, for example, could be base64 or hex.
+fn possible_outer_layers(json: &str) -> WrapperLayers {
     match json.as_bytes().first() {
         Some(b'[') => vec![WrapperLayer::List, WrapperLayer::Bytes],
         Some(b'{') => {
@@ -120,54 +123,68 @@ fn outermost_candidates(json: &str) -> WrapperLayers {
     }
 }
 
-/// Returns every sequence of layers whose removal yields a value that satisfies `is_wanted`. With
-/// `in_lists`, that value must be an element of a collection.
+/// Finds all ways to unwrap `json` into a value that satisfies `is_wanted`, and returns the
+/// wrappers removed by each. If `is_in_collection` is true, the value must be an element of a list
+/// or set.
 pub(super) fn find_wrappers(
     json: &str,
-    in_lists: bool,
+    is_in_collection: bool,
     is_wanted: &dyn Fn(&str) -> bool,
 ) -> Vec<WrapperLayers> {
     let mut found = Vec::new();
-    let state = if in_lists { CollectionState::Expected } else { CollectionState::NotExpected };
-    search_wrappers(json, state, is_wanted, &mut Vec::new(), &mut found);
+    let state = if is_in_collection {
+        TargetNesting::InUnopenedCollection
+    } else {
+        TargetNesting::OutsideCollections
+    };
+    find_wrappers_recursively(json, state, is_wanted, &mut Vec::new(), &mut found);
     found
 }
 
-/// Whether the wrapper search must still descend into a collection.
+/// Where the value being sought is, relative to the JSON text that is being unwrapped.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum CollectionState {
-    NotExpected,
-    Expected,
-    Entered,
+enum TargetNesting {
+    OutsideCollections,
+    InUnopenedCollection,
+    InOpenedCollection,
 }
 
-fn search_wrappers(
+fn find_wrappers_recursively(
     json: &str,
-    state: CollectionState,
+    nesting: TargetNesting,
     is_wanted: &dyn Fn(&str) -> bool,
-    layers: &mut WrapperLayers,
+    removed_layers: &mut WrapperLayers,
     found: &mut Vec<WrapperLayers>,
 ) {
-    if state != CollectionState::Expected && !layers.is_empty() && is_wanted(json) {
-        found.push(layers.clone());
+    if nesting != TargetNesting::InUnopenedCollection
+        && !removed_layers.is_empty()
+        && is_wanted(json)
+    {
+        found.push(removed_layers.clone());
         return;
     }
-    if layers.len() == LAYERS_MAX {
+    if removed_layers.len() == LAYERS_MAX {
         return;
     }
-    if let Some(first) = collection_elements(json)
-        .filter(|_| state == CollectionState::Expected)
+    if let Some(first) = parse_list_or_set(json)
+        .filter(|_| nesting == TargetNesting::InUnopenedCollection)
         .and_then(first_non_null)
     {
-        layers.push(WrapperLayer::EachElement);
-        search_wrappers(first, CollectionState::Entered, is_wanted, layers, found);
-        layers.pop();
+        removed_layers.push(WrapperLayer::EachElement);
+        find_wrappers_recursively(
+            first,
+            TargetNesting::InOpenedCollection,
+            is_wanted,
+            removed_layers,
+            found,
+        );
+        removed_layers.pop();
     }
-    for layer in outermost_candidates(json) {
+    for layer in possible_outer_layers(json) {
         if let Some(inner) = layer.peel(json) {
-            layers.push(layer);
-            search_wrappers(&inner, state, is_wanted, layers, found);
-            layers.pop();
+            removed_layers.push(layer);
+            find_wrappers_recursively(&inner, nesting, is_wanted, removed_layers, found);
+            removed_layers.pop();
         }
     }
 }
@@ -189,14 +206,14 @@ fn try_strip_layers(layers: &[WrapperLayer], json: &str) -> Option<String> {
     if *layer != WrapperLayer::EachElement {
         return try_strip_layers(rest, &layer.peel(json)?);
     }
-    let (is_set, items) = collection_elements(json)?;
+    let (is_set, items) = parse_list_or_set(json)?;
     let items: Vec<String> = items.into_iter().map(|item| strip_layers(rest, item)).collect();
     let list = format!("[{}]", items.join(","));
     Some(if is_set { format!("{{\"set\":{list}}}") } else { list })
 }
 
-/// Returns whether `json` is a set rather than a list, and its elements.
-pub(super) fn collection_elements(json: &str) -> Option<(bool, Vec<&str>)> {
+/// Parses a JSON list, or a set written as `{"set":[…]}`. Returns `(is_set, elements)`.
+pub(super) fn parse_list_or_set(json: &str) -> Option<(bool, Vec<&str>)> {
     let inside = json.strip_prefix("{\"set\":").and_then(|rest| rest.strip_suffix('}'));
     Some((inside.is_some(), array_items(inside.unwrap_or(json))?))
 }

@@ -8,57 +8,72 @@
 
 use rustc_hash::FxHashMap;
 
-use super::{InterpretationSet, leak_flag};
+use super::{HistoryInterpretations, leak_option_string};
 use crate::formats::FieldMapping;
-use crate::formats::text::FileAmbiguities;
+use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::operation::NEVER_NS;
 use crate::history::time_mapping::TimeMapping;
 use crate::sorting::LightSort as _;
 
-/// Descriptions of the interpretations, for when no option can select between them.
+/// How messages name the interpretation in which operations are unordered. It has no command-line
+/// option that could serve as its name.
 const ANY_ORDER: &str = "operations allowed to take effect in any order";
 const LINE_ORDER: &str = "operations required to take effect in line order";
 const OVERLAPPING: &str = "each client's operations allowed to overlap";
 
-/// Adds the interpretations with sequential clients, or applies the one that the user selected.
+/// Adds the interpretation that each client runs one operation at a time. A file that lacks
+/// invocation or completion times does not show whether this is so. If the user's options already
+/// say so, the existing interpretations are changed instead.
 pub(in crate::formats) fn add_sequential_interpretations(
-    set: &mut InterpretationSet,
+    set: &mut HistoryInterpretations,
     fields: &FieldMapping,
-    ambiguities: &FileAmbiguities,
+    ambiguities: &ImportAmbiguities,
 ) {
     let option = |role: &str| {
         let name = ambiguities.time_field.as_ref()?;
-        Some(leak_flag(fields.format_option_with([format!("{role}={name}")])))
+        Some(leak_option_string(fields.to_fields_option([format!("{role}={name}")])))
     };
     let is_timed = set.main.history.moments != TimeMapping::Counted;
     if ambiguities.lacks_completions && is_timed {
         let sequential = option("begin").unwrap_or(LINE_ORDER);
-        add_variants(set, fields.maps_begin(), [OVERLAPPING, sequential], infer_completion_times);
-    } else if ambiguities.lacks_invocations && !fields.maps_time() {
+        add_sequential_client_copies(
+            set,
+            fields.has_invocation_time_field(),
+            [OVERLAPPING, sequential],
+            infer_completion_times,
+        );
+    } else if ambiguities.lacks_invocations && !fields.has_time_field() {
         let flags = option("time").zip(option("end")).filter(|_| is_timed);
         let (loose, sequential) = flags.unwrap_or((ANY_ORDER, LINE_ORDER));
-        add_variants(set, fields.maps_end(), [loose, sequential], infer_invocation_times);
+        add_sequential_client_copies(
+            set,
+            fields.has_completion_time_field(),
+            [loose, sequential],
+            infer_invocation_times,
+        );
     }
 }
 
-/// Adds a sequential variant of each interpretation, or makes each sequential if `is_known`.
-fn add_variants(
-    set: &mut InterpretationSet,
-    is_known: bool,
-    [loose, sequential]: [&'static str; 2],
+/// Copies each interpretation in `set`, and applies `make_sequential` so that the copy's clients
+/// run one operation at a time. If `is_chosen_by_user`, changes the originals instead of copying
+/// them.
+fn add_sequential_client_copies(
+    set: &mut HistoryInterpretations,
+    is_chosen_by_user: bool,
+    [overlapping_flag, sequential_flag]: [&'static str; 2],
     make_sequential: fn(&mut History),
 ) {
     let mut strict = Vec::new();
     for interpretation in std::iter::once(&mut set.main).chain(&mut set.others) {
-        if is_known {
+        if is_chosen_by_user {
             make_sequential(&mut interpretation.history);
             continue;
         }
         let mut other = interpretation.clone();
         make_sequential(&mut other.history);
-        other.flags.push(sequential);
-        interpretation.flags.push(loose);
+        other.flags.push(sequential_flag);
+        interpretation.flags.push(overlapping_flag);
         strict.push(other);
     }
     set.others.extend(strict);

@@ -27,30 +27,30 @@ use std::cell::RefCell;
 pub(super) use self::ambiguous_fields::interpret_history;
 pub use self::encodings::ValueEquality;
 pub(crate) use self::encodings::describe_encoding_mismatch;
-pub(crate) use self::failures::PossibleFailures;
+pub(crate) use self::failures::PossibleErrorField;
 pub use self::initial::{
-    NullReadSemantics, flag as initial_flag, with_initial, with_initial_count,
+    NullReadSemantics, format_init_option as initial_flag, with_initial_count, with_initial_value,
 };
-use self::keys::TupleEvidence;
+use self::keys::KeyTupleLikelihood;
 pub(super) use self::missing_times::add_sequential_interpretations;
 pub use self::order::EventOrder;
-pub(super) use self::possible_key::PossibleKeyField;
-use self::ranking::EncodingVariants;
+pub(super) use self::possible_key::SuspectedKeyField;
+use self::ranking::ExactAndLooseHistories;
 pub(super) use self::results::is_acknowledgement;
 #[doc(hidden)]
-pub use self::results::with_returned_elements;
-pub(crate) use self::results::{ElementSource, infer_element_source};
+pub use self::results::use_add_results_as_elements;
+pub(crate) use self::results::{SetElementOrigin, infer_element_origin};
 pub(crate) use self::unwritten::has_multi_key_operations;
 #[doc(hidden)]
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
-use super::normalize::{self, FieldAmbiguity, NormalizeContext};
-use super::text::FileAmbiguities;
-use super::{FieldMapping, HistoryFormat, IndependentKeys, ReadOptions, format_name_list};
+use super::normalize::{self, AlternativeFieldMappings, NormalizeOptions};
+use super::text::ImportAmbiguities;
+use super::{FieldMapping, HistoryFormat, IndependentKeyMode, ReadOptions, format_name_list};
 use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::line::UNNAMED;
 use crate::history::micro_operations;
-use crate::history::operation::{OpFunction, Operation, Outcome, SmallId, UNSPECIFIED_ERROR};
+use crate::history::operation::{OpFunction, Operation, Outcome, SmallNameId, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
 
 /// One possible interpretation of an ambiguous history file.
@@ -64,7 +64,7 @@ pub struct Interpretation {
 
 /// All possible interpretations of a history file.
 #[derive(Debug, Clone)]
-pub struct InterpretationSet {
+pub struct HistoryInterpretations {
     /// The most likely interpretation.
     pub main: Interpretation,
     /// The less likely interpretations. Empty if nothing is ambiguous.
@@ -76,7 +76,7 @@ pub struct InterpretationSet {
     /// The user's `--fields` mapping.
     pub(crate) fields: FieldMapping,
     /// Unrecognised fields that may mark operations as failed.
-    pub(crate) possible_failures: Vec<PossibleFailures>,
+    pub(crate) possible_failures: Vec<PossibleErrorField>,
     /// Whether the file lacks invocation or completion times, and so has no real-time order.
     pub(crate) lacks_real_time: bool,
     /// Whether the user passed `--values` or `--init`.
@@ -87,13 +87,13 @@ pub struct InterpretationSet {
     pub(crate) dropped_functions: Vec<(String, usize)>,
 }
 
-impl InterpretationSet {
+impl HistoryInterpretations {
     /// Returns the unrecognised operation fields, on which no verdict depends.
     pub fn ignored_fields(&self) -> &[String] {
         &self.ignored_fields
     }
 
-    /// Returns a sentence for each part of the file that is not checked.
+    /// Returns notes that tell the user which fields and functions of the file were ignored.
     pub(crate) fn omission_notes(&self) -> Vec<String> {
         let fields = (!self.ignored_fields.is_empty()).then(|| {
             format!("unrecognized fields were ignored: {}", format_name_list(&self.ignored_fields))
@@ -115,32 +115,34 @@ pub(super) struct InterpretContext<'a> {
     pub(super) format: HistoryFormat,
     pub(super) options: &'a ReadOptions,
     pub(super) order: Option<EventOrder>,
-    pub(super) ambiguities: &'a FileAmbiguities,
-    /// Receives the first ambiguity that normalisation cannot resolve.
-    pub(super) question: &'a RefCell<Option<FieldAmbiguity>>,
+    pub(super) ambiguities: &'a ImportAmbiguities,
+    /// The first field of the file that turned out to have two possible meanings. It is filled in
+    /// during interpretation, so that the caller can try again with each meaning.
+    pub(super) ambiguous_field: &'a RefCell<Option<AlternativeFieldMappings>>,
 }
 
-/// One combination of choices: whether values are tuples, and which event order applies.
+/// The assumptions behind one interpretation of a history file: whether its values are
+/// `[key value]` tuples, and how its events are ordered.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct InterpretChoice {
-    tuples: bool,
+struct InterpretationAssumptions {
+    values_are_tuples: bool,
     order: Option<EventOrder>,
 }
 
-/// Returns every possible interpretation of `raw`, or only the most likely unless `wants_all`, with
-/// a note on each guess.
+/// Returns the possible interpretations of an ambiguous history file, and a note on each assumption
+/// made. If `include_alternatives` is false, returns only the most likely interpretation.
 ///
 /// # Errors
 /// If the history does not fit the user's options. The error gives the line.
 fn enumerate_interpretations(
     mut raw: History,
     context: InterpretContext<'_>,
-    wants_all: bool,
-) -> Result<(InterpretationSet, Vec<String>), HistoryReadError> {
+    include_alternatives: bool,
+) -> Result<(HistoryInterpretations, Vec<String>), HistoryReadError> {
     let initial_is_known = context.options.initial.is_some()
-        || raw.is_native()
+        || raw.is_recorded_by_squall()
         || context.format == HistoryFormat::PorcupineKv;
-    let with_main = |main| InterpretationSet {
+    let with_main = |main| HistoryInterpretations {
         main,
         others: Vec::new(),
         initial_is_known,
@@ -153,44 +155,46 @@ fn enumerate_interpretations(
         dropped_functions: Vec::new(),
     };
     let alone = |history| with_main(Interpretation { history, flags: Vec::new() });
-    let has_options = context.options.independent != IndependentKeys::Auto
+    let has_options = context.options.independent != IndependentKeyMode::Auto
         || context.options.initial.is_some()
         || context.order.is_some();
-    if raw.is_native() && !has_options {
-        check_functions(&raw)?;
+    if raw.is_recorded_by_squall() && !has_options {
+        require_function_names(&raw)?;
         return Ok((alone(raw), Vec::new()));
     }
-    if !context.options.fields.is_verbatim() {
-        normalize::functions::rename_get_and_put(&mut raw);
+    if !context.options.fields.keeps_operations_verbatim() {
+        normalize::functions::rename_get_put_to_read_write(&mut raw);
     }
     encodings::normalize_whole_floats(&mut raw);
     let mut notes = Vec::new();
     let tuples = match context.options.independent {
-        IndependentKeys::Yes => vec![true],
-        IndependentKeys::No => vec![false],
-        IndependentKeys::Auto => {
-            let guess = TupleEvidence::from_history(&raw);
+        IndependentKeyMode::Yes => vec![true],
+        IndependentKeyMode::No => vec![false],
+        IndependentKeyMode::Auto => {
+            let guess = KeyTupleLikelihood::from_history(&raw);
             let is_txn = |operation: &Operation| {
                 micro_operations::parse_known_micro_ops(&raw.value(operation.argument)).is_some()
             };
             if !raw.operations.first().is_some_and(is_txn) {
-                notes.extend(guess.note(context.format));
+                notes.extend(guess.assumption_note(context.format));
             }
-            guess.candidates().to_vec()
+            guess.tuple_settings_to_try().to_vec()
         }
     };
     let orders = order::candidate_orders(&raw, context.order)?;
     let choices = || {
-        tuples
-            .iter()
-            .flat_map(|&tuples| orders.iter().map(move |&order| InterpretChoice { tuples, order }))
+        tuples.iter().flat_map(|&tuples| {
+            orders
+                .iter()
+                .map(move |&order| InterpretationAssumptions { values_are_tuples: tuples, order })
+        })
     };
     let (Some(&first_tuples), Some(&first_order)) = (tuples.first(), orders.first()) else {
         return Ok((alone(raw), notes));
     };
-    let first = InterpretChoice { tuples: first_tuples, order: first_order };
-    let flags = |choice: InterpretChoice| {
-        let tuples = (tuples.len() > 1).then_some(if choice.tuples {
+    let first = InterpretationAssumptions { values_are_tuples: first_tuples, order: first_order };
+    let flags = |choice: InterpretationAssumptions| {
+        let tuples = (tuples.len() > 1).then_some(if choice.values_are_tuples {
             "--independent yes"
         } else {
             "--independent no"
@@ -199,14 +203,19 @@ fn enumerate_interpretations(
         tuples.into_iter().chain(order).collect()
     };
     let mut candidates = Vec::new();
-    for choice in choices().filter(|&choice| wants_all && choice != first) {
+    for choice in choices().filter(|&choice| include_alternatives && choice != first) {
         // Skip an interpretation that is inconsistent with the file.
-        if let Ok(variants) = apply_choice(raw.clone(), context, choice, wants_all, &mut Vec::new())
-        {
+        if let Ok(variants) = interpret_with_assumptions(
+            raw.clone(),
+            context,
+            choice,
+            include_alternatives,
+            &mut Vec::new(),
+        ) {
             candidates.push((variants, flags(choice)));
         }
     }
-    match apply_choice(raw, context, first, wants_all, &mut notes) {
+    match interpret_with_assumptions(raw, context, first, include_alternatives, &mut notes) {
         Ok(variants) => candidates.insert(0, (variants, flags(first))),
         // The most likely interpretation is inconsistent, but another one is not.
         Err(_) if !candidates.is_empty() => {}
@@ -214,17 +223,17 @@ fn enumerate_interpretations(
     }
     let mut ranked = ranking::rank_interpretations(candidates);
     let main = ranked.remove(0);
-    Ok((InterpretationSet { others: ranked, ..with_main(main) }, notes))
+    Ok((HistoryInterpretations { others: ranked, ..with_main(main) }, notes))
 }
 
-fn apply_choice(
+fn interpret_with_assumptions(
     mut history: History,
     context: InterpretContext<'_>,
-    choice: InterpretChoice,
-    wants_all: bool,
+    assumptions: InterpretationAssumptions,
+    include_alternatives: bool,
     notes: &mut Vec<String>,
-) -> Result<EncodingVariants, HistoryReadError> {
-    if choice.tuples {
+) -> Result<ExactAndLooseHistories, HistoryReadError> {
+    if assumptions.values_are_tuples {
         keys::split_tuples(&mut history, context.format)?;
     }
     if !history.feeds.openings.is_empty()
@@ -232,21 +241,22 @@ fn apply_choice(
     {
         super::keys::unquote_all(&mut history);
     }
-    if context.options.fields.is_verbatim() {
-        check_functions(&history)?;
-        choice.order.into_iter().for_each(|order| order::apply_order(&mut history, order));
-        return Ok(EncodingVariants::exact_only(history));
+    if context.options.fields.keeps_operations_verbatim() {
+        require_function_names(&history)?;
+        assumptions.order.into_iter().for_each(|order| order::apply_order(&mut history, order));
+        return Ok(ExactAndLooseHistories::exact_only(history));
     }
-    if keys::strip_versions(&mut history) {
+    if keys::strip_etcd_versions(&mut history) {
         notes.push(
             "assuming that values are `[version value]` pairs; the versions are not checked".into(),
         );
     }
     transactions::recognise_transfers(&mut history, context.options.fields.model());
-    let (format, ambiguities, question) = (context.format, context.ambiguities, context.question);
-    normalize::apply(
+    let (format, ambiguities, question) =
+        (context.format, context.ambiguities, context.ambiguous_field);
+    normalize::normalize_history(
         &mut history,
-        NormalizeContext {
+        NormalizeOptions {
             mapping: &context.options.fields,
             format,
             ambiguities,
@@ -256,13 +266,13 @@ fn apply_choice(
     if history.annotations().is_none_or(|it| it.multi_key_field.is_none()) {
         transactions::recognise_transactions(&mut history);
     }
-    stored_records::adopt_returned_records(&mut history);
-    transactions::restore_written_values(&mut history);
-    check_functions(&history)?;
+    stored_records::replace_writes_with_stored_records(&mut history);
+    transactions::copy_written_values_from_invocations(&mut history);
+    require_function_names(&history)?;
     normalize_register_values(&mut history)?;
     results::interpret_results(&mut history);
     // Histories that Squall recorded encode each value in only one way.
-    let requested = if wants_all && !history.is_native() {
+    let requested = if include_alternatives && !history.is_recorded_by_squall() {
         context.options.values
     } else {
         Some(ValueEquality::Exact)
@@ -272,39 +282,48 @@ fn apply_choice(
         _ => encodings::normalize_encodings(&history),
     };
     let finish = |history: &mut History| {
-        let note = initial::apply_initial_value(history, context)?;
-        if let Some(order) = choice.order {
+        let note = initial::apply_initial_register_value(history, context)?;
+        if let Some(order) = assumptions.order {
             order::apply_order(history, order);
         }
         Ok(note)
     };
     let Some(mut other) = other else {
         notes.extend(finish(&mut history)?);
-        return Ok(EncodingVariants::exact_only(history));
+        return Ok(ExactAndLooseHistories::exact_only(history));
     };
     for (recorded, compared) in history.operations.iter().zip(other.history.operations.clone()) {
         if *recorded != compared {
-            other.history.annotations_mut().save_original_values(recorded);
+            other.history.annotations_mut().save_original_argument_and_result(recorded);
         }
     }
     notes.extend(finish(&mut other.history)?);
     notes.push(other.note);
     // If the exact encoding is rejected, only the normalised one remains.
     let exact = (requested.is_none() && finish(&mut history).is_ok()).then_some(history);
-    Ok(EncodingVariants { exact, alike: Some(other.history), prefers_alike: other.is_likelier })
+    Ok(ExactAndLooseHistories {
+        exact,
+        alike: Some(other.history),
+        prefers_alike: other.is_preferred,
+    })
 }
 
 /// Leaks an option string to make it `'static`. A file needs only a few short ones.
-fn leak_flag(option: String) -> &'static str {
+fn leak_option_string(option: String) -> &'static str {
     Box::leak(option.into_boxed_str())
 }
 
-/// Checks that every operation has a function. Only transactions may omit it in the file.
-fn check_functions(history: &History) -> Result<(), HistoryReadError> {
+/// Checks that every operation names its function, such as `read`. Only transactions may omit it in
+/// the file.
+fn require_function_names(history: &History) -> Result<(), HistoryReadError> {
     let Some(unnamed) = history.functions.find(UNNAMED) else {
         return Ok(());
     };
-    let is_unnamed = |operation: &&Operation| matches!(operation.f, OpFunction::Other(name) if name.index() == unnamed);
+    let is_unnamed = |operation: &&Operation| {
+        matches!(
+            operation.f, OpFunction::Other(name) if name.index() == unnamed
+        )
+    };
     match history.operations.iter().find(is_unnamed) {
         Some(operation) => {
             let message = "missing field `f`, which gives the operation's function, such as `read` or \
@@ -315,8 +334,9 @@ fn check_functions(history: &History) -> Result<(), HistoryReadError> {
     }
 }
 
-/// Normalises register values: clears the arguments of reads, checks that each `cas` has a pair,
-/// and marks a write as ambiguous if its result is neither its value nor an acknowledgement.
+/// Normalises register operations: clears the argument of each read, and checks that each `cas` has
+/// an `[expected new]` pair. A write is marked as ambiguous if its result is neither the written
+/// value nor an acknowledgement.
 fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadError> {
     for index in 0..history.operations.len() {
         let mut operation = history.operations[index];
@@ -336,7 +356,8 @@ fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadErr
                     && operation.error_kind.is_none()
                     && operation.observed().is_none() =>
             {
-                operation.error_kind = SmallId::new(history.error_kinds.intern(UNSPECIFIED_ERROR));
+                operation.error_kind =
+                    SmallNameId::new(history.error_kinds.intern(UNSPECIFIED_ERROR));
             }
             OpFunction::Write if operation.outcome == Outcome::Ok => {
                 let observed = operation.observed().filter(|&observed| {
@@ -349,7 +370,7 @@ fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadErr
                 };
                 match observed.map(|observed| history.value(observed)) {
                     Some(text) if !is_ack(&text) => {
-                        results::mark_ambiguous(
+                        results::mark_outcome_unknown(
                             history,
                             index,
                             &mut operation,
@@ -373,7 +394,8 @@ fn error_at_line(line: u64, kind: ReadErrorKind) -> HistoryReadError {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    EventOrder as Order, InterpretationSet as Interpretations, NullReadSemantics as Nulls,
-    UnwrittenValue as Unwritten, ValueEquality as Spellings, with_initial_count as with_count,
-    with_initial_writes as with_first_writes,
+    EventOrder as Order, HistoryInterpretations as Interpretations, NullReadSemantics as Nulls,
+    UnwrittenValue as Unwritten, ValueEquality as Spellings,
+    use_add_results_as_elements as with_returned_elements, with_initial_count as with_count,
+    with_initial_value as with_initial, with_initial_writes as with_first_writes,
 };

@@ -8,7 +8,7 @@ use super::error_at_line;
 use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::operation::{NEVER_NS, Operation};
-use crate::history::time_mapping::{LineOrderedEvent, TimeMapping};
+use crate::history::time_mapping::{RetimedEvent, TimeMapping};
 
 /// The source of the real-time order of a history's events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +29,9 @@ impl EventOrder {
     }
 }
 
-/// Returns the plausible event orders, with the format's default first. `None` keeps the order in
-/// which the events were read.
+/// Returns the event orders (by time or by line) that are plausible for this history, the format's
+/// default first. An element of `None` means that the events stay in the order that the parser gave
+/// them.
 ///
 /// # Errors
 /// If the file cannot provide the `requested` order.
@@ -61,10 +62,10 @@ pub(super) fn candidate_orders(
         }
         // The reader ordered the events by timestamp.
         (TimeMapping::Recorded, None)
-            if !history.is_native()
+            if !history.is_recorded_by_squall()
                 && !has_one_line_per_operation(history)
-                && lines_contradict_times(history)
-                && !is_logged_on_completion(history) =>
+                && line_order_contradicts_timestamps(history)
+                && !are_invocations_logged_at_completion(history) =>
         {
             Ok(vec![Some(EventOrder::Time), Some(EventOrder::Lines)])
         }
@@ -72,7 +73,8 @@ pub(super) fn candidate_orders(
     }
 }
 
-/// Returns whether some completion is on or before its invocation's line, so lines give no order.
+/// Returns whether the file logs an operation as one line, rather than as an invocation and a later
+/// completion. Line numbers then say nothing about concurrency.
 fn has_one_line_per_operation(history: &History) -> bool {
     history.operations.iter().any(|operation| {
         operation.complete_line().is_some_and(|line| line <= operation.invoke_line())
@@ -82,7 +84,7 @@ fn has_one_line_per_operation(history: &History) -> bool {
 /// Returns whether, by the file's timestamps, some operation completes before it is invoked, or is
 /// invoked before its process's previous operation completes.
 fn times_go_backwards_within_a_process(history: &History) -> bool {
-    let recorded = |time_ns| history.moments.recorded_ns(time_ns);
+    let recorded = |time_ns| history.moments.to_file_time_ns(time_ns);
     let mut last = rustc_hash::FxHashMap::default();
     history.operations.iter().any(|operation| {
         let invoked_ns = recorded(operation.invoked_ns);
@@ -93,11 +95,11 @@ fn times_go_backwards_within_a_process(history: &History) -> bool {
 }
 
 /// An invocation or completion, as (line, time, operation index, is completion).
-type OperationEndpoint = (u64, u64, u32, bool);
+type InvocationOrCompletion = (u64, u64, u32, bool);
 
 /// Returns all invocations and completions, sorted by line.
-fn endpoints_by_line(history: &History) -> Vec<OperationEndpoint> {
-    let mut ends: Vec<OperationEndpoint> = Vec::with_capacity(2 * history.operations.len());
+fn events_sorted_by_line(history: &History) -> Vec<InvocationOrCompletion> {
+    let mut ends: Vec<InvocationOrCompletion> = Vec::with_capacity(2 * history.operations.len());
     for (operation, index) in history.operations.iter().zip(0..) {
         ends.push((operation.invoke_line(), operation.invoked_ns, index, false));
         if let (Some(line), Some(returned_ns)) =
@@ -112,7 +114,7 @@ fn endpoints_by_line(history: &History) -> Vec<OperationEndpoint> {
 
 /// Returns all invocations and completions in line order, each encoded as twice the operation's
 /// index, plus one for a completion.
-fn packed_endpoints_by_line(history: &History) -> Vec<u32> {
+fn event_ids_in_line_order(history: &History) -> Vec<u32> {
     const NO_END: u32 = u32::MAX;
     // If every endpoint has its own line, indexing by line avoids the sort.
     let placed = || {
@@ -129,12 +131,12 @@ fn packed_endpoints_by_line(history: &History) -> Vec<u32> {
         Some(at_line)
     };
     let sorted =
-        || endpoints_by_line(history).iter().map(|end| 2 * end.2 + u32::from(end.3)).collect();
+        || events_sorted_by_line(history).iter().map(|end| 2 * end.2 + u32::from(end.3)).collect();
     placed().unwrap_or_else(sorted)
 }
 
-/// Returns the last line that has an operation, or `None` if it is too large to index an array by,
-/// as a binary history can claim any line number.
+/// Returns the highest line number of any operation. Returns `None` if it is too large to serve as
+/// an array length, which can happen because a binary history may contain any line number.
 fn last_operation_line(history: &History) -> Option<usize> {
     let last = |operation: &Operation| {
         operation.complete_line().unwrap_or_default().max(operation.invoke_line())
@@ -143,9 +145,10 @@ fn last_operation_line(history: &History) -> Option<usize> {
     (lines <= 8 * history.operations.len() + 1_000).then_some(lines)
 }
 
-/// Returns whether both lines of each operation were written on completion: they are adjacent and
-/// in completion order, although operations overlap. The lines then add nothing to the timestamps.
-fn is_logged_on_completion(history: &History) -> bool {
+/// Returns whether the client apparently logged each invocation only when the operation completed.
+/// The sign is that each operation's two lines are adjacent and in completion order, although the
+/// timestamps overlap. Line order then adds no information.
+fn are_invocations_logged_at_completion(history: &History) -> bool {
     let mut last = (0, 0);
     let mut overlaps = false;
     let mut ended = history.operations.iter().map(|operation| {
@@ -160,9 +163,9 @@ fn is_logged_on_completion(history: &History) -> bool {
     ended.all(|follows| follows) && overlaps
 }
 
-fn lines_contradict_times(history: &History) -> bool {
+fn line_order_contradicts_timestamps(history: &History) -> bool {
     let Some(lines) = last_operation_line(history) else {
-        return !endpoints_by_line(history).is_sorted_by(|one, other| {
+        return !events_sorted_by_line(history).is_sorted_by(|one, other| {
             one.1 < other.1 || (one.1 == other.1 && (!one.3 || other.3))
         });
     };
@@ -196,9 +199,9 @@ pub(super) fn apply_order(history: &mut History, order: EventOrder) {
         EventOrder::Time => {
             let moments = std::mem::take(&mut history.moments);
             for operation in &mut history.operations {
-                operation.invoked_ns = moments.recorded_ns(operation.invoked_ns);
+                operation.invoked_ns = moments.to_file_time_ns(operation.invoked_ns);
                 if operation.returned_ns != NEVER_NS {
-                    operation.returned_ns = moments.recorded_ns(operation.returned_ns);
+                    operation.returned_ns = moments.to_file_time_ns(operation.returned_ns);
                 }
             }
         }
@@ -210,7 +213,7 @@ pub(super) fn apply_order(history: &mut History, order: EventOrder) {
 
 fn retime_by_lines(history: &mut History) {
     let mut last_ns = None;
-    let order = packed_endpoints_by_line(history);
+    let order = event_ids_in_line_order(history);
     let mut mapping = Vec::with_capacity(order.len());
     for end in order {
         let (operation, is_completion) = (&mut history.operations[end as usize / 2], end % 2 == 1);
@@ -221,7 +224,7 @@ fn retime_by_lines(history: &mut History) {
         let (line, file_ns) = (line.into(), *at_ns);
         let time_ns = last_ns.map_or(0, |last_ns: u64| last_ns + 1).max(file_ns);
         last_ns = Some(time_ns);
-        mapping.push(LineOrderedEvent { here_ns: time_ns, file_ns, line });
+        mapping.push(RetimedEvent { here_ns: time_ns, file_ns, line });
         *at_ns = time_ns;
     }
     history.moments = TimeMapping::ByLines(mapping);

@@ -8,7 +8,8 @@ use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
 use super::{
-    InterpretContext, Interpretation, InterpretationSet, enumerate_interpretations, leak_flag,
+    HistoryInterpretations, InterpretContext, Interpretation, enumerate_interpretations,
+    leak_option_string,
 };
 use crate::escape::printable;
 use crate::formats::records::json_to_name;
@@ -20,9 +21,13 @@ use crate::history::values::ValueId;
 /// Maximum length of a field name in a message, in characters.
 const EXCERPT_CHARS_MAX: usize = 40;
 
-/// An unrecognised field that may be part of the key, with the fields that definitely are.
+/// An unrecognised field of the input file, such as `sku`, that might identify the object that an
+/// operation acts on.
+///
+/// `name` is this field's name. `key_fields` lists the other fields, if any, that are known to be
+/// part of the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::formats) struct PossibleKeyField {
+pub(in crate::formats) struct SuspectedKeyField {
     pub(in crate::formats) name: String,
     pub(in crate::formats) key_fields: Vec<String>,
 }
@@ -31,29 +36,31 @@ pub(in crate::formats) struct PossibleKeyField {
 ///
 /// # Errors
 /// As for [`enumerate_interpretations`].
-pub(super) fn interpret_with_possible_key(
+pub(super) fn interpret_with_and_without_key_field(
     history: History,
-    field: &PossibleKeyField,
+    field: &SuspectedKeyField,
     context: InterpretContext<'_>,
-    wants_all: bool,
-) -> Result<(InterpretationSet, Vec<String>), HistoryReadError> {
-    let PossibleKeyField { name, key_fields } = field;
+    include_alternatives: bool,
+) -> Result<(HistoryInterpretations, Vec<String>), HistoryReadError> {
+    let SuspectedKeyField { name, key_fields } = field;
     let printable_name = printable(name, EXCERPT_CHARS_MAX);
-    let merged = drop_last_key_part(history.clone(), !key_fields.is_empty());
-    if !wants_all || reads_refute_key(&history) {
-        let (mut set, notes) = enumerate_interpretations(merged, context, wants_all)?;
+    let merged = remove_last_key_component(history.clone(), !key_fields.is_empty());
+    if !include_alternatives || often_reads_values_of_other_keys(&history) {
+        let (mut set, notes) = enumerate_interpretations(merged, context, include_alternatives)?;
         set.ignored_fields.push(name.clone());
         return Ok((set, notes));
     }
-    let (mut set, mut notes) = enumerate_interpretations(history, context, wants_all)?;
+    let (mut set, mut notes) = enumerate_interpretations(history, context, include_alternatives)?;
     notes.push(format!("the field `{printable_name}` may be the key of the operations"));
-    let Ok((merged, _)) = enumerate_interpretations(merged, context, wants_all) else {
+    let Ok((merged, _)) = enumerate_interpretations(merged, context, include_alternatives) else {
         return Ok((set, notes));
     };
     let add_flag = |role: &str, interpretation: &mut Interpretation| {
         let part = key_fields.iter().filter(|_| role == "key").map(|name| format!("key={name}"));
         let items = part.chain([format!("{role}={name}")]);
-        interpretation.flags.push(leak_flag(context.options.fields.format_option_with(items)));
+        interpretation
+            .flags
+            .push(leak_option_string(context.options.fields.to_fields_option(items)));
     };
     std::iter::once(&mut set.main).chain(&mut set.others).for_each(|one| add_flag("key", one));
     let merged = std::iter::once(merged.main).chain(merged.others);
@@ -64,11 +71,12 @@ pub(super) fn interpret_with_possible_key(
     Ok((set, notes))
 }
 
-/// Returns the history without the doubtful field, which is the last part of a composite key.
-fn drop_last_key_part(mut history: History, has_others: bool) -> History {
+/// Removes the last component of every operation's key, so that `["eu","a"]` becomes `eu`. If
+/// `has_other_key_fields` is false, keys have only one component and are removed entirely.
+fn remove_last_key_component(mut history: History, has_other_key_fields: bool) -> History {
     let keys = std::mem::take(&mut history.keys);
     let others = |name: &str| -> Option<String> {
-        let name = Some(name).filter(|_| has_others)?;
+        let name = Some(name).filter(|_| has_other_key_fields)?;
         let Ok(mut parts) = serde_json::from_str::<Vec<&RawValue>>(name) else {
             return Some(name.to_owned());
         };
@@ -86,9 +94,10 @@ fn drop_last_key_part(mut history: History, has_others: bool) -> History {
     history
 }
 
-/// Returns whether many reads returned a value that was written only under another key, so that the
-/// field is not a key. A store that mixes up its keys would cause only a few such reads.
-fn reads_refute_key(history: &History) -> bool {
+/// Returns whether many reads returned a value that was written only under another key. That shows
+/// that the field guessed to be the key is not one: a store that mixes up its keys would cause only
+/// a few such reads.
+fn often_reads_values_of_other_keys(history: &History) -> bool {
     // The key to which each value was written; `None` if there are several.
     let mut written: FxHashMap<ValueId, Option<Option<KeyId>>> = FxHashMap::default();
     let mut write = |value: ValueId, operation: &Operation| {

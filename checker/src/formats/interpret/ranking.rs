@@ -3,31 +3,35 @@
 use super::{Interpretation, ValueEquality};
 use crate::history::History;
 
-/// A history with exact and with normalised value encodings. At least one of the two is present.
-pub(super) struct EncodingVariants {
+/// The same history under two rules for comparing values. In `exact`, the values `1`, `1.0` and
+/// `"1"` are all different; in `alike`, they are equal. At least one of the two is present.
+pub(super) struct ExactAndLooseHistories {
     pub(super) exact: Option<History>,
     pub(super) alike: Option<History>,
-    /// Whether the normalised encoding is the more likely one.
+    /// Whether the `alike` version, in which `1` and `"1"` are equal, is more likely to be intended
+    /// than the `exact` one.
     pub(super) prefers_alike: bool,
 }
 
-impl EncodingVariants {
-    pub(super) fn exact_only(history: History) -> EncodingVariants {
-        EncodingVariants { exact: Some(history), alike: None, prefers_alike: false }
+impl ExactAndLooseHistories {
+    pub(super) fn exact_only(history: History) -> ExactAndLooseHistories {
+        ExactAndLooseHistories { exact: Some(history), alike: None, prefers_alike: false }
     }
 }
 
-/// Returns all interpretations, most likely first, each with the options that select it.
-/// `candidates` must also have the most likely first.
+/// Lists the ways to interpret a history file, most likely first.
+///
+/// Each of `candidates` pairs a parsed history with the command-line flags that select it. They
+/// must already be sorted, most likely first.
 pub(super) fn rank_interpretations(
-    candidates: Vec<(EncodingVariants, Vec<&'static str>)>,
+    candidates: Vec<(ExactAndLooseHistories, Vec<&'static str>)>,
 ) -> Vec<Interpretation> {
     let prefers_alike = candidates.first().is_some_and(|(variants, _)| variants.prefers_alike);
     let (mut exact, mut alike) = (Vec::new(), Vec::new());
     for (variants, flags) in candidates {
         let has_both = variants.exact.is_some() && variants.alike.is_some();
         let interpretation = |history: History, equality: ValueEquality| {
-            let equality = has_both.then(|| equality.flag());
+            let equality = has_both.then(|| equality.cli_option());
             Interpretation { history, flags: flags.iter().copied().chain(equality).collect() }
         };
         exact.extend(variants.exact.map(|history| interpretation(history, ValueEquality::Exact)));

@@ -8,7 +8,7 @@
 use rustc_hash::FxHashSet;
 
 use crate::escape::printable;
-use crate::history::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId};
+use crate::history::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::values::ValueId;
 use crate::history::{AmbiguousOperation, History};
 use crate::model::ModelValue;
@@ -20,7 +20,8 @@ const REFUSED: &str = "refused";
 enum ResultMeaning {
     Applied,
     Rejected,
-    /// The operation may have been applied or rejected, for the given reason.
+    /// The result does not show whether the operation was applied or rejected. The string explains
+    /// why.
     Ambiguous(&'static str),
 }
 
@@ -37,7 +38,7 @@ pub(super) fn interpret_results(history: &mut History) {
     {
         return;
     }
-    let booleans = BooleanRegisters::from_history(history);
+    let booleans = BooleanValuedKeys::from_history(history);
     for index in 0..history.operations.len() {
         let mut operation = history.operations[index];
         let Some(observed) = operation.observed().filter(|_| has_result(&&operation)) else {
@@ -66,26 +67,28 @@ pub(super) fn interpret_results(history: &mut History) {
             ResultMeaning::Rejected => {
                 operation.outcome = Outcome::Fail;
                 operation.observed = ValueId::NONE;
-                operation.error_kind = SmallId::new(history.error_kinds.intern(REFUSED));
+                operation.error_kind = SmallNameId::new(history.error_kinds.intern(REFUSED));
             }
-            ResultMeaning::Ambiguous(why) => mark_ambiguous(history, index, &mut operation, why),
+            ResultMeaning::Ambiguous(why) => {
+                mark_outcome_unknown(history, index, &mut operation, why)
+            }
         }
         history.operations[index] = operation;
     }
 }
 
 /// Marks the operation at `index` as indeterminate, because its result has several meanings.
-pub(super) fn mark_ambiguous(
+pub(super) fn mark_outcome_unknown(
     history: &mut History,
     index: usize,
     operation: &mut Operation,
-    why: &str,
+    explanation: &str,
 ) {
     let f = history.function(operation);
     let line = operation.complete_line().unwrap_or_default();
     let returned = operation.observed().map(|observed| history.value(observed)).unwrap_or_default();
     let reason = format!(
-        "`{f}` on line {line} returned {}, so its outcome is unknown: {why}",
+        "`{f}` on line {line} returned {}, so its outcome is unknown: {explanation}",
         printable(&returned, 40)
     );
     history.doubts.push(AmbiguousOperation { place: index, reason });
@@ -99,7 +102,7 @@ fn interpret_cas_result(
     operation: &Operation,
     observed: ValueId,
     false_id: ValueId,
-    booleans: &BooleanRegisters,
+    booleans: &BooleanValuedKeys,
 ) -> ResultMeaning {
     let Some((expected, new)) = history.values.pair(operation.argument) else {
         return ResultMeaning::Applied;
@@ -147,10 +150,10 @@ pub(in crate::formats) fn is_acknowledgement(json: &str) -> bool {
 }
 
 /// The keys of the registers that hold booleans.
-struct BooleanRegisters(FxHashSet<Option<KeyId>>);
+struct BooleanValuedKeys(FxHashSet<Option<KeyId>>);
 
-impl BooleanRegisters {
-    fn from_history(history: &History) -> BooleanRegisters {
+impl BooleanValuedKeys {
+    fn from_history(history: &History) -> BooleanValuedKeys {
         let is_boolean = |value: ValueId| {
             !value.is_inline() && matches!(&*history.value(value), "true" | "false")
         };
@@ -163,7 +166,7 @@ impl BooleanRegisters {
             }
             OpFunction::Other(_) => false,
         };
-        BooleanRegisters(
+        BooleanValuedKeys(
             history.operations.iter().filter(holds).map(|operation| operation.key).collect(),
         )
     }
@@ -173,24 +176,28 @@ impl BooleanRegisters {
     }
 }
 
-/// Whether the elements of a set or queue are the arguments or the results of its additions.
+/// Which value `add(x)` or `enqueue(x)` inserts into a set or queue: its argument `x`, or the value
+/// that the call returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ElementSource {
+pub(crate) enum SetElementOrigin {
     /// Reads contain the arguments of the additions.
     Argument,
     /// Reads contain the results of the additions, such as rows that the store created.
     Returned,
-    /// Reads contain neither, or both.
+    /// The reads do not settle the question: they contain both the arguments and the results of the
+    /// adds, or neither.
     Ambiguous,
 }
 
 /// Functions that add an element to a set or queue.
 const ADDITIONS: [&str; 2] = ["add", "enqueue"];
 
-/// Infers the source of the elements, and returns it with a history in which each addition's result
-/// is its element. Returns `None` if no addition has a distinct result, or if other functions also
-/// refer to elements.
-pub(crate) fn infer_element_source(history: &History) -> Option<(ElementSource, History)> {
+/// Infers whether `add(x)` on a set or queue inserts `x` or the value that the call returned. Also
+/// returns a copy of the history in which each add inserts its returned value.
+///
+/// Returns `None` if there is nothing to infer, because every add just echoed `x` or acknowledged
+/// it. Also returns `None` if the history has other operations on elements, such as `remove`.
+pub(crate) fn infer_element_origin(history: &History) -> Option<(SetElementOrigin, History)> {
     let known = |name: &str| matches!(name, "add" | "enqueue" | "dequeue" | "drain");
     if !history.functions.iter().all(known) {
         return None;
@@ -220,26 +227,33 @@ pub(crate) fn infer_element_source(history: &History) -> Option<(ElementSource, 
         only_arguments.remove(value);
         only_returned.remove(value);
     }
-    let elements = match source_seen_by_reads(history, &only_arguments, &only_returned)? {
+    let elements = match infer_element_origin_from_reads(history, &only_arguments, &only_returned)?
+    {
         // If results overlap with arguments, they may just be counts or sizes.
-        ElementSource::Returned if !both.is_empty() => ElementSource::Ambiguous,
+        SetElementOrigin::Returned if !both.is_empty() => SetElementOrigin::Ambiguous,
         elements => elements,
     };
     Some((elements, returned))
 }
 
-/// Returns the history with the additions' results as elements, if the reads contain those.
-pub fn with_returned_elements(history: &History) -> Option<History> {
-    let (elements, returned) = infer_element_source(history)?;
-    (elements == ElementSource::Returned).then_some(returned)
+/// Returns a copy of the history in which each add inserts the value that it returned, instead of
+/// its argument.
+///
+/// This suits a set or queue where `add(x)` returns a newly created row, and reads list those rows.
+/// Returns `None` for any other history.
+pub fn use_add_results_as_elements(history: &History) -> Option<History> {
+    let (elements, returned) = infer_element_origin(history)?;
+    (elements == SetElementOrigin::Returned).then_some(returned)
 }
 
-/// Returns which of the two sets the reads contain, or `None` if they return integers (counters).
-fn source_seen_by_reads(
+/// Infers what the adds inserted, by looking for `add_arguments` and `add_results` among the
+/// elements that were read. Returns `None` if a read returned an integer, since the object is then
+/// a counter.
+fn infer_element_origin_from_reads(
     history: &History,
-    only_arguments: &FxHashSet<ModelValue>,
-    only_returned: &FxHashSet<ModelValue>,
-) -> Option<ElementSource> {
+    add_arguments: &FxHashSet<ModelValue>,
+    add_results: &FxHashSet<ModelValue>,
+) -> Option<SetElementOrigin> {
     let (mut has_argument, mut has_returned) = (false, false);
     for operation in history.operations.iter().filter(|one| one.outcome == Outcome::Ok) {
         let Some(seen) = operation.observed().map(|seen| ModelValue::from_id(history, seen)) else {
@@ -251,12 +265,12 @@ fn source_seen_by_reads(
             "dequeue" => vec![seen],
             _ => continue,
         };
-        has_argument |= elements.iter().any(|element| only_arguments.contains(element));
-        has_returned |= elements.iter().any(|element| only_returned.contains(element));
+        has_argument |= elements.iter().any(|element| add_arguments.contains(element));
+        has_returned |= elements.iter().any(|element| add_results.contains(element));
     }
     Some(match (has_argument, has_returned) {
-        (true, false) => ElementSource::Argument,
-        (false, true) => ElementSource::Returned,
-        _ => ElementSource::Ambiguous,
+        (true, false) => SetElementOrigin::Argument,
+        (false, true) => SetElementOrigin::Returned,
+        _ => SetElementOrigin::Ambiguous,
     })
 }

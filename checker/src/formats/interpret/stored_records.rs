@@ -9,11 +9,12 @@ use crate::history::extra_fields::object_fields;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// Maximum number of comparisons between reads and writes that have no result.
+/// Maximum number of comparisons to make when searching for the write that created a record. The
+/// search is needed only for writes that did not return their record.
 const COMPARISONS_MAX: usize = 1_000_000;
 
 /// Returns the value that a write or compare-and-set tried to store, and the value it returned.
-fn written_and_returned(
+fn write_argument_and_result(
     history: &History,
     operation: &Operation,
 ) -> Option<(ValueId, Option<ValueId>)> {
@@ -28,9 +29,13 @@ fn written_and_returned(
     }
 }
 
-/// Replaces each write's value with the record that it returned, if every value read is such a
-/// record. A write without a result gets the only record read that contains its value.
-pub(super) fn adopt_returned_records(history: &mut History) {
+/// Replaces each written value with the record that the store made of it, so that reads match
+/// writes. For example, `write(7)` may return `{"id":1,"value":7}`. Does nothing unless every value
+/// read is such a record.
+///
+/// If a write returned nothing, its record is looked up among the reads: it is the only record that
+/// contains the written value.
+pub(super) fn replace_writes_with_stored_records(history: &mut History) {
     let is_record = |written: ValueId, result: ValueId| {
         result != written && !result.is_inline() && {
             let result = history.value(result);
@@ -43,7 +48,7 @@ pub(super) fn adopt_returned_records(history: &mut History) {
     }
     let mut stored: FxHashMap<usize, ValueId> = FxHashMap::default();
     for (index, operation) in history.operations.iter().enumerate() {
-        match written_and_returned(history, operation) {
+        match write_argument_and_result(history, operation) {
             Some((written, Some(result))) if is_record(written, result) => {
                 stored.insert(index, result);
             }
@@ -57,7 +62,7 @@ pub(super) fn adopt_returned_records(history: &mut History) {
     let without_result =
         history.operations.iter().enumerate().filter(|(_, it)| it.outcome != Outcome::Ok);
     let without_result: Vec<(usize, ValueId)> = without_result
-        .filter_map(|(index, it)| Some((index, written_and_returned(history, it)?.0)))
+        .filter_map(|(index, it)| Some((index, write_argument_and_result(history, it)?.0)))
         .collect();
     let mut n_comparisons = 0;
     for read in history

@@ -4,10 +4,10 @@ use super::results::is_acknowledgement;
 use super::wrapped::equals_or_wraps;
 use crate::history::History;
 use crate::history::micro_operations::{
-    MicroOpKind, parse_known_micro_ops, parse_micro_ops, returns_different_value,
+    MicroOpKind, parse_known_micro_ops, parse_micro_ops, write_value_differs,
 };
 use crate::history::names::NameTable;
-use crate::history::operation::{OpFunction, Outcome, SmallId};
+use crate::history::operation::{OpFunction, Outcome, SmallNameId};
 use crate::history::values::ValueId;
 use crate::invariants::transfer_accounts;
 use crate::model::ModelChoice;
@@ -15,9 +15,10 @@ use crate::model::ModelChoice;
 /// Function name that every recognised transaction gets.
 pub(super) const TXN: &str = "txn";
 
-/// Turns all operations into transactions if each is invoked with a list of micro-operations. A
-/// register may hold such lists too, but its reads are invoked without one. If an operation has a
-/// key of its own, that key becomes a namespace for the keys of its micro-operations.
+/// Converts the operations to transactions if every one has a list of micro-operations as its
+/// argument. A register that stores such lists is not affected, because its reads have no argument.
+///
+/// If an operation has a key `g`, each key `k` in its micro-operations becomes `[g, k]`.
 pub(super) fn recognise_transactions(history: &mut History) {
     let is_transaction = |argument: ValueId| {
         argument.integer().is_none() && parse_known_micro_ops(&history.value(argument)).is_some()
@@ -29,7 +30,7 @@ pub(super) fn recognise_transactions(history: &mut History) {
     }
     // The original function names carry no further information.
     history.functions = NameTable::default();
-    let Some(txn) = SmallId::new(history.functions.intern(TXN)) else {
+    let Some(txn) = SmallNameId::new(history.functions.intern(TXN)) else {
         return;
     };
     for index in 0..history.operations.len() {
@@ -67,15 +68,16 @@ pub(super) fn recognise_transfers(history: &mut History, model: Option<ModelChoi
             (name, OpFunction::Other(_)) => name,
             _ => continue,
         };
-        let id = SmallId::new(functions.intern(name));
+        let id = SmallNameId::new(functions.intern(name));
         history.operations[index].f = id.map_or(OpFunction::Write, OpFunction::Other);
     }
     history.functions = functions;
 }
 
-/// Restores the invoked value of each transactional write whose result is null, `"OK"`, or the same
-/// value in another spelling.
-pub(super) fn restore_written_values(history: &mut History) {
+/// Copies the values that each transaction wrote from its invocation to its completion. Some
+/// clients log a completed write with null, `"OK"` or another spelling in place of the written
+/// value.
+pub(super) fn copy_written_values_from_invocations(history: &mut History) {
     if history.functions.find(TXN).is_none() {
         return;
     }
@@ -98,7 +100,7 @@ pub(super) fn restore_written_values(history: &mut History) {
                     || is_acknowledgement(answer)
                     || equals_or_wraps(invoked[2], answer)
             };
-            if returns_different_value(*invoked, *completed) && is_ack(completed[2]) {
+            if write_value_differs(*invoked, *completed) && is_ack(completed[2]) {
                 (completed[2], is_changed) = (invoked[2], true);
             }
         }
@@ -114,7 +116,9 @@ fn format_transaction(steps: Vec<[&str; 3]>, format_step: impl Fn([&str; 3]) -> 
     format!("[{}]", steps.into_iter().map(format_step).collect::<Vec<_>>().join(","))
 }
 
-/// Applies `rewrite` to each known micro-operation. A value that is no transaction is unchanged.
+/// Replaces each micro-operation `[f, key, operand]` of the transaction `value` with the text that
+/// `rewrite` returns. Micro-operations with an unknown `f` are kept. If `value` is not a
+/// transaction, it is returned unchanged.
 pub(super) fn rewrite_micro_ops(
     history: &mut History,
     value: ValueId,

@@ -9,11 +9,13 @@ use super::initial::{AppendedKeys, is_read_micro_op, prepend_operations};
 use super::transactions::TXN;
 use crate::history::History;
 use crate::history::micro_operations::parse_known_micro_ops;
-use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallId};
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::values::ValueId;
 
-/// A value that was read before any write of it was invoked. Failed writes count too, since they
-/// explain where the value came from.
+/// A value that a read returned before any client had tried to write it. The store may have held it
+/// since before the history began.
+///
+/// Even a failed write counts as a try, since it explains where the value came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnwrittenValue {
     returned_ns: u64,
@@ -24,8 +26,9 @@ pub struct UnwrittenValue {
 }
 
 impl UnwrittenValue {
-    /// Returns whether an earlier read returned null, which suggests that this is no initial value.
-    pub(crate) fn follows_read_of_null(&self, history: &History) -> bool {
+    /// Returns whether a read returned null before this value was read. If so, the store probably
+    /// did not hold the value from the start.
+    pub(crate) fn was_null_read_earlier(&self, history: &History) -> bool {
         history.operations.iter().any(|operation| {
             (operation.f, operation.outcome) == (OpFunction::Read, Outcome::Ok)
                 && operation.observed() == Some(ValueId::NULL)
@@ -33,7 +36,8 @@ impl UnwrittenValue {
         })
     }
 
-    /// Returns the earliest unwritten value of each key, in time order.
+    /// Returns, for each key, the first value that was read before any write of it was invoked. The
+    /// values are sorted by the time of the read.
     pub fn find_all(history: &History) -> Vec<UnwrittenValue> {
         let is_txn = |operation: &Operation| history.function(operation) == TXN;
         let has_ranges = has_multi_key_operations(history);
@@ -104,26 +108,26 @@ impl UnwrittenValue {
             read.into_iter()
                 .for_each(|(ns, entry)| transactions.record_read(Some(ns), Some(as_text(entry))));
         }
-        let from_registers =
-            registers.into_unwritten().into_iter().map(|(returned_ns, (key, value))| {
-                UnwrittenValue {
-                    returned_ns,
-                    key: key
-                        .and_then(|key| history.keys.get(key.index()))
-                        .unwrap_or_default()
-                        .to_owned(),
-                    value: history.value(value).into_owned(),
-                }
-            });
+        let from_registers = registers.into_reads_of_unwritten_values().into_iter().map(
+            |(returned_ns, (key, value))| UnwrittenValue {
+                returned_ns,
+                key: key
+                    .and_then(|key| history.keys.get(key.index()))
+                    .unwrap_or_default()
+                    .to_owned(),
+                value: history.value(value).into_owned(),
+            },
+        );
         let from_transactions = transactions
-            .into_unwritten()
+            .into_reads_of_unwritten_values()
             .into_iter()
             .map(|(returned_ns, (key, value))| UnwrittenValue { returned_ns, key, value });
         from_registers.chain(from_transactions).collect()
     }
 }
 
-/// Returns whether normalisation turned multi-key operations into transactions.
+/// Returns whether the file had range or multi-key operations, which were converted to transactions
+/// on import.
 pub(crate) fn has_multi_key_operations(history: &History) -> bool {
     history.annotations().is_some_and(|annotations| annotations.multi_key_field.is_some())
 }
@@ -141,17 +145,18 @@ impl<K, V> Default for AccessTimes<K, V> {
 }
 
 impl<K: Hash + Ord + Clone, V: Hash + Ord> AccessTimes<K, V> {
-    fn record_write(&mut self, invoked_ns: u64, entry: (K, V)) {
-        let first_ns = self.written.entry(entry).or_insert(invoked_ns);
+    fn record_write(&mut self, invoked_ns: u64, key_and_value: (K, V)) {
+        let first_ns = self.written.entry(key_and_value).or_insert(invoked_ns);
         *first_ns = invoked_ns.min(*first_ns);
     }
 
-    fn record_read(&mut self, returned_ns: Option<u64>, entry: Option<(K, V)>) {
-        self.read.extend(returned_ns.zip(entry));
+    fn record_read(&mut self, returned_ns: Option<u64>, key_and_value: Option<(K, V)>) {
+        self.read.extend(returned_ns.zip(key_and_value));
     }
 
-    /// Returns the first value of each key that was read before any write of it was invoked.
-    fn into_unwritten(mut self) -> Vec<(u64, (K, V))> {
+    /// Finds the reads that returned a value before any write of that value was invoked. Returns
+    /// the earliest such read of each key, as `(completion time, (key, value))`.
+    fn into_reads_of_unwritten_values(mut self) -> Vec<(u64, (K, V))> {
         let written = &self.written;
         self.read.retain(|(returned_ns, entry)| {
             written.get(entry).is_none_or(|first_ns| first_ns > returned_ns)
@@ -163,12 +168,13 @@ impl<K: Hash + Ord + Clone, V: Hash + Ord> AccessTimes<K, V> {
     }
 }
 
-/// Returns a copy of the history that starts with a write of each unwritten value. Returns `None`
-/// if the history is empty or the writes cannot be represented.
+/// Returns a copy of the history with a write of each value in `unwritten` added at the start. The
+/// writes model data that the store already held. Returns `None` if the history is empty or the
+/// writes cannot be encoded.
 pub fn with_initial_writes(history: &History, unwritten: &[UnwrittenValue]) -> Option<History> {
     let mut history = history.clone();
     let process = history.operations.iter().map(|operation| operation.process).max()?;
-    let txn = history.functions.find(TXN).and_then(SmallId::new);
+    let txn = history.functions.find(TXN).and_then(SmallNameId::new);
     let mut writes = Vec::new();
     for (first, process) in unwritten.iter().zip(process.checked_add(1)?..) {
         let (f, key, argument) = match txn {

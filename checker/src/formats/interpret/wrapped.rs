@@ -9,8 +9,8 @@ use rustc_hash::FxHashSet;
 
 use super::encodings::normalize_scalars;
 use super::initial::COUNTER_FUNCTIONS;
-use super::layers::{WrapperLayers, collection_elements, find_wrappers, strip_layers};
-use super::results::mark_ambiguous;
+use super::layers::{WrapperLayers, find_wrappers, parse_list_or_set, strip_layers};
+use super::results::mark_outcome_unknown;
 use super::transactions::{TXN, rewrite_micro_ops};
 use crate::escape::printable;
 use crate::history::History;
@@ -18,7 +18,8 @@ use crate::history::micro_operations::{MicroOpKind, parse_known_micro_ops};
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::values::{InternedValue, ValueId};
 
-/// Number of distinct values that are sampled to detect a wrapper.
+/// Number of distinct values that are sampled to detect whether a client wraps values, as in
+/// `{"value":7}` for 7.
 const SAMPLE_VALUES: usize = 32;
 
 /// Number of leading operations to examine first. In most files they already rule out wrapping.
@@ -30,37 +31,43 @@ const SAMPLE_ELEMENTS: usize = 8;
 /// Maximum length of a value quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Functions whose values this module understands, besides those of [counters](COUNTER_FUNCTIONS).
-const FUNCTIONS: [&str; 6] = [TXN, "remove", "contains", "enqueue", "dequeue", "drain"];
+/// Names of the operations whose values can be unwrapped, as from `{"value":7}` to 7. Reads,
+/// writes, compare-and-sets and [counter operations](COUNTER_FUNCTIONS) can be too, but are not
+/// listed here.
+const UNWRAPPABLE_FUNCTIONS: [&str; 6] = [TXN, "remove", "contains", "enqueue", "dequeue", "drain"];
 
 /// Selects either the values that clients read or those that they wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ValueSide {
+enum AccessDirection {
     Read,
     Written,
 }
 
-/// A hypothesis about the data types that the keys of a history hold.
+/// A guess at the data type of a history's keys: register, set, counter or list. The type
+/// determines how a read relates to the writes, which is needed to detect wrapped values such as
+/// `{"value":7}`.
 #[derive(Debug, Clone)]
 struct DataTypeGuess<'a> {
     /// The operations to examine.
     operations: &'a [Operation],
-    /// Whether `read` returns the list of added elements.
+    /// Whether the keys hold sets, so that a read returns a list of the added elements.
     are_sets: bool,
-    /// Whether `read` returns a sum rather than a written value.
+    /// Whether the keys hold counters, so that a read returns the sum of the increments.
     are_counters: bool,
-    /// Transaction keys that are appended to, and so hold lists, as JSON text.
+    /// The keys, as JSON text, that some transaction appends to. These keys hold lists.
     appended: FxHashSet<String>,
-    /// Transaction keys that are written. For any other key, `[]` means that the key is empty.
+    /// The keys that hold registers, because some transaction overwrites them. Reading `[]` from a
+    /// register means that `[]` was written; for any other key it means that the key is empty.
     registers: FxHashSet<String>,
 }
 
 impl<'a> DataTypeGuess<'a> {
-    /// Returns the hypotheses that fit these operations; none if the history has an unknown
-    /// function.
-    fn candidates(history: &History, operations: &'a [Operation]) -> Vec<DataTypeGuess<'a>> {
+    /// Returns every guess at the data types that is consistent with `operations`. The list is
+    /// empty if the history has an operation whose name is not recognised.
+    fn all_plausible(history: &History, operations: &'a [Operation]) -> Vec<DataTypeGuess<'a>> {
         let has = |names: &[&str]| names.iter().any(|name| history.functions.find(name).is_some());
-        let is_known = |name: &str| FUNCTIONS.contains(&name) || COUNTER_FUNCTIONS.contains(&name);
+        let is_known =
+            |name: &str| UNWRAPPABLE_FUNCTIONS.contains(&name) || COUNTER_FUNCTIONS.contains(&name);
         if !history.functions.iter().all(is_known) {
             return Vec::new();
         }
@@ -92,19 +99,20 @@ impl<'a> DataTypeGuess<'a> {
         }
     }
 
-    /// Calls `visit` with each value, as JSON text, that an operation read or wrote. The flag says
-    /// whether the value is a list of written elements.
+    /// Calls `visit(is_list, json)` for each value that `operation` read or wrote, as `side`
+    /// selects. `is_list` is true if the value is a list of elements, such as the result of reading
+    /// a set.
     fn for_each_value(
         &self,
         history: &History,
         operation: &Operation,
-        side: ValueSide,
+        side: AccessDirection,
         visit: &mut dyn FnMut(bool, &str),
     ) {
         let observed = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
         let value = match side {
-            ValueSide::Read => observed,
-            ValueSide::Written => Some(operation.argument),
+            AccessDirection::Read => observed,
+            AccessDirection::Written => Some(operation.argument),
         };
         let Some(value) = value.filter(|value| *value != ValueId::NULL) else { return };
         match (side, history.function(operation)) {
@@ -115,29 +123,32 @@ impl<'a> DataTypeGuess<'a> {
                     let is_read = MicroOpKind::from_json(f) == Some(MicroOpKind::Read);
                     let is_nothing =
                         value == "null" || value == "[]" && !self.registers.contains(key);
-                    if is_read == (side == ValueSide::Read) && !is_nothing {
+                    if is_read == (side == AccessDirection::Read) && !is_nothing {
                         visit(is_read && self.appended.contains(key), value);
                     }
                 }
             }
-            (ValueSide::Read, "read") => visit(self.are_sets, &history.value(value)),
-            (ValueSide::Read, "dequeue") => visit(false, &history.value(value)),
-            (ValueSide::Read, "drain") => visit(true, &history.value(value)),
+            (AccessDirection::Read, "read") => visit(self.are_sets, &history.value(value)),
+            (AccessDirection::Read, "dequeue") => visit(false, &history.value(value)),
+            (AccessDirection::Read, "drain") => visit(true, &history.value(value)),
             // An increment returns the counter's value, unless the result only echoes the argument.
-            (ValueSide::Read, f)
+            (AccessDirection::Read, f)
                 if self.are_counters
                     && COUNTER_FUNCTIONS.contains(&f)
                     && value != operation.argument =>
             {
                 visit(false, &history.value(value));
             }
-            (ValueSide::Written, "cas") => {
+            (AccessDirection::Written, "cas") => {
                 if let Some((expected, new)) = history.values.pair(value) {
                     visit(false, &history.value(expected));
                     visit(false, &history.value(new));
                 }
             }
-            (ValueSide::Written, f @ ("write" | "add" | "remove" | "contains" | "enqueue")) => {
+            (
+                AccessDirection::Written,
+                f @ ("write" | "add" | "remove" | "contains" | "enqueue"),
+            ) => {
                 visit(false, &history.value(value));
                 // The result of an `add` or `enqueue` may itself be the stored element.
                 let made = observed.filter(|_| matches!(f, "add" | "enqueue"));
@@ -149,10 +160,10 @@ impl<'a> DataTypeGuess<'a> {
         }
     }
 
-    fn for_all_values(
+    fn for_each_value_of_all_operations(
         &self,
         history: &History,
-        side: ValueSide,
+        side: AccessDirection,
         visit: &mut dyn FnMut(bool, &str),
     ) {
         for operation in self.operations {
@@ -160,16 +171,21 @@ impl<'a> DataTypeGuess<'a> {
         }
     }
 
-    /// Returns the first distinct values of one side: lists if `in_lists` is set, else single
-    /// values.
-    fn sample_values(&self, history: &History, side: ValueSide, in_lists: bool) -> Vec<String> {
+    /// Returns the first few distinct values that were read or written, as `side` selects. It
+    /// samples lists of elements if `sample_lists` is true, and single values otherwise.
+    fn sample_values(
+        &self,
+        history: &History,
+        side: AccessDirection,
+        sample_lists: bool,
+    ) -> Vec<String> {
         let mut sample: Vec<String> = Vec::new();
         let mut n_values = 0;
         for operation in self.operations {
             self.for_each_value(history, operation, side, &mut |is_list, value| {
                 n_values += 1;
-                let is_empty = in_lists && value == "[]";
-                if is_list == in_lists && !is_empty && !sample.iter().any(|one| one == value) {
+                let is_empty = sample_lists && value == "[]";
+                if is_list == sample_lists && !is_empty && !sample.iter().any(|one| one == value) {
                     sample.push(value.to_owned());
                 }
             });
@@ -203,8 +219,9 @@ fn may_have_wrappers(history: &History) -> bool {
     history.values.entries().iter().any(may_wrap) || history.operations.iter().any(is_pair)
 }
 
-/// Returns the history with its values unwrapped, and a message about the first changed value.
-/// Returns `None` if reads return the written values, or something unrelated to them.
+/// Removes the wrapper that a client put around its values, turning `{"value":7}` into 7, for
+/// example. Returns the new history and a message that shows the first change, or `None` if no
+/// wrapper is detected.
 pub(super) fn unwrap_values(history: &History) -> Option<(History, String)> {
     if !may_have_wrappers(history) {
         return None;
@@ -212,36 +229,42 @@ pub(super) fn unwrap_values(history: &History) -> Option<(History, String)> {
     let operations = &history.operations;
     if let Some(first) = operations.get(..PREFIX_OPERATIONS) {
         let rules_out_wrapping = |objects: &DataTypeGuess<'_>| {
-            let reads =
-                [false, true].map(|in_lists| Wrapping::detect_in_reads(history, objects, in_lists));
-            reads.contains(&Wrapping::Bare) && !reads.iter().any(Wrapping::is_wrapped)
+            let reads = [false, true]
+                .map(|in_lists| ValueWrapping::detect_in_reads(history, objects, in_lists));
+            reads.contains(&ValueWrapping::Bare) && !reads.iter().any(ValueWrapping::is_wrapped)
         };
-        if DataTypeGuess::candidates(history, first).iter().any(rules_out_wrapping) {
+        if DataTypeGuess::all_plausible(history, first).iter().any(rules_out_wrapping) {
             return None;
         }
     }
-    for objects in DataTypeGuess::candidates(history, operations) {
-        let reads =
-            [false, true].map(|in_lists| Wrapping::detect_in_reads(history, &objects, in_lists));
-        if reads.iter().any(Wrapping::is_wrapped) {
-            return Some(strip_wrappers(history, &objects, ValueSide::Read, &reads));
+    for objects in DataTypeGuess::all_plausible(history, operations) {
+        let reads = [false, true]
+            .map(|in_lists| ValueWrapping::detect_in_reads(history, &objects, in_lists));
+        if reads.iter().any(ValueWrapping::is_wrapped) {
+            return Some(unwrap_history_values(history, &objects, AccessDirection::Read, &reads));
         }
-        if reads.contains(&Wrapping::Bare) {
+        if reads.contains(&ValueWrapping::Bare) {
             return None;
         }
-        let writes = Wrapping::detect_in_writes(history, &objects);
+        let writes = ValueWrapping::detect_in_writes(history, &objects);
         if writes.is_wrapped() {
-            let around = [writes, Wrapping::NotFound];
-            return Some(strip_wrappers(history, &objects, ValueSide::Written, &around));
+            let around = [writes, ValueWrapping::NotFound];
+            return Some(unwrap_history_values(
+                history,
+                &objects,
+                AccessDirection::Written,
+                &around,
+            ));
         }
     }
     None
 }
 
-/// The wrapper that was detected around the read or the written values.
+/// Whether and how a client wraps its values, for example by returning `{"value":7}` when 7 was
+/// written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Wrapping {
-    /// No wrapper was found whose removal yields the written values.
+pub(super) enum ValueWrapping {
+    /// The values read do not match the values written, and no wrapper explains the difference.
     NotFound,
     /// The values are not wrapped: at least one read matches a write exactly.
     Bare,
@@ -250,93 +273,120 @@ pub(super) enum Wrapping {
     Ambiguous,
 }
 
-impl Wrapping {
+impl ValueWrapping {
     fn is_wrapped(&self) -> bool {
-        matches!(self, Wrapping::Found(_) | Wrapping::Ambiguous)
+        matches!(self, ValueWrapping::Found(_) | ValueWrapping::Ambiguous)
     }
 
     /// Detects the wrapper around the values that were read.
-    fn detect_in_reads(history: &History, objects: &DataTypeGuess<'_>, in_lists: bool) -> Wrapping {
-        let sample = objects.sample_values(history, ValueSide::Read, in_lists);
+    fn detect_in_reads(
+        history: &History,
+        key_types: &DataTypeGuess<'_>,
+        wraps_list_elements: bool,
+    ) -> ValueWrapping {
+        let sample = key_types.sample_values(history, AccessDirection::Read, wraps_list_elements);
         if sample.is_empty() {
-            return Wrapping::NotFound;
+            return ValueWrapping::NotFound;
         }
-        if objects.are_counters {
+        if key_types.are_counters {
             let is_number = |value: &str| normalize_scalars(value).parse::<i64>().is_ok();
             return match sample.iter().any(|value| is_number(value)) {
-                true => Wrapping::Bare,
-                false => Wrapping::best_fit(&sample, false, sample.len(), &is_number),
+                true => ValueWrapping::Bare,
+                false => ValueWrapping::from_sample(&sample, false, sample.len(), &is_number),
             };
         }
         let seen: FxHashSet<String> = sample
             .iter()
-            .flat_map(|value| canonical_items(value, in_lists, SAMPLE_ELEMENTS))
+            .flat_map(|value| normalized_elements(value, wraps_list_elements, SAMPLE_ELEMENTS))
             .collect();
         // In most histories, one of the first written values is among the sampled reads.
         let mut written: FxHashSet<String> = FxHashSet::default();
-        for operation in objects.operations {
+        for operation in key_types.operations {
             let mut is_seen = false;
-            objects.for_each_value(history, operation, ValueSide::Written, &mut |_, value| {
-                let value = normalize_scalars(value);
-                is_seen |= seen.contains(&value);
-                written.insert(value);
-            });
+            key_types.for_each_value(
+                history,
+                operation,
+                AccessDirection::Written,
+                &mut |_, value| {
+                    let value = normalize_scalars(value);
+                    is_seen |= seen.contains(&value);
+                    written.insert(value);
+                },
+            );
             if is_seen {
-                return Wrapping::Bare;
+                return ValueWrapping::Bare;
             }
         }
         let is_written = |value: &str| written.contains(&normalize_scalars(value));
-        let around = match Wrapping::best_fit(&sample, in_lists, 1, &is_written) {
+        let around = match ValueWrapping::from_sample(&sample, wraps_list_elements, 1, &is_written)
+        {
             // The reads may all be wrapped empty values, such as `[]` or `{"value":null}`.
-            Wrapping::NotFound if !in_lists && !written.is_empty() => {
-                Wrapping::best_fit(&sample, false, sample.len(), &|value| value == "null")
+            ValueWrapping::NotFound if !wraps_list_elements && !written.is_empty() => {
+                ValueWrapping::from_sample(&sample, false, sample.len(), &|value| value == "null")
             }
             around => around,
         };
         let mut has_exact_match = false;
-        if around != Wrapping::NotFound {
-            objects.for_all_values(history, ValueSide::Read, &mut |is_list, value| {
-                has_exact_match |= is_list == in_lists
-                    && canonical_items(value, in_lists, usize::MAX)
-                        .iter()
-                        .any(|item| written.contains(item));
-            });
+        if around != ValueWrapping::NotFound {
+            key_types.for_each_value_of_all_operations(
+                history,
+                AccessDirection::Read,
+                &mut |is_list, value| {
+                    has_exact_match |= is_list == wraps_list_elements
+                        && normalized_elements(value, wraps_list_elements, usize::MAX)
+                            .iter()
+                            .any(|item| written.contains(item));
+                },
+            );
         }
-        if has_exact_match { Wrapping::Bare } else { around }
+        if has_exact_match { ValueWrapping::Bare } else { around }
     }
 
-    /// Detects a wrapper around the written values, for clients whose reads return bare values.
-    fn detect_in_writes(history: &History, objects: &DataTypeGuess<'_>) -> Wrapping {
-        let sample = objects.sample_values(history, ValueSide::Written, false);
+    /// Detects the case in which clients write a wrapped value, such as `{"value":7}`, but read
+    /// back the bare 7.
+    fn detect_in_writes(history: &History, key_types: &DataTypeGuess<'_>) -> ValueWrapping {
+        let sample = key_types.sample_values(history, AccessDirection::Written, false);
         if !sample.iter().any(|value| value.starts_with(['{', '[', '"'])) {
-            return Wrapping::NotFound;
+            return ValueWrapping::NotFound;
         }
         let mut seen: FxHashSet<String> = FxHashSet::default();
-        objects.for_all_values(history, ValueSide::Read, &mut |is_list, value| {
-            seen.extend(canonical_items(value, is_list, usize::MAX));
-        });
+        key_types.for_each_value_of_all_operations(
+            history,
+            AccessDirection::Read,
+            &mut |is_list, value| {
+                seen.extend(normalized_elements(value, is_list, usize::MAX));
+            },
+        );
         let is_seen = |value: &str| seen.contains(&normalize_scalars(value));
         let mut has_exact_match = false;
-        objects.for_all_values(history, ValueSide::Written, &mut |_, value| {
-            has_exact_match |= is_seen(value)
-        });
+        key_types.for_each_value_of_all_operations(
+            history,
+            AccessDirection::Written,
+            &mut |_, value| has_exact_match |= is_seen(value),
+        );
         if has_exact_match {
-            Wrapping::Bare
+            ValueWrapping::Bare
         } else {
-            Wrapping::best_fit(&sample, false, 1, &is_seen)
+            ValueWrapping::from_sample(&sample, false, 1, &is_seen)
         }
     }
 
-    /// Finds the layers whose removal makes the most sample values, and at least `min_matches`,
-    /// satisfy `is_wanted`.
-    pub(super) fn best_fit(
+    /// Infers from `sample` how values are wrapped, such as `{"value":7}` for 7.
+    ///
+    /// Each possible wrapper is stripped from the sample, and scores a match for each result that
+    /// satisfies `is_expected_value`. The wrapper with the most matches wins, if it has at least
+    /// `min_matches`.
+    pub(super) fn from_sample(
         sample: &[String],
-        in_lists: bool,
+        wraps_list_elements: bool,
         min_matches: usize,
-        is_wanted: &dyn Fn(&str) -> bool,
-    ) -> Wrapping {
+        is_expected_value: &dyn Fn(&str) -> bool,
+    ) -> ValueWrapping {
         let mut all: Vec<WrapperLayers> = Vec::new();
-        for layers in sample.iter().flat_map(|value| find_wrappers(value, in_lists, is_wanted)) {
+        for layers in sample
+            .iter()
+            .flat_map(|value| find_wrappers(value, wraps_list_elements, is_expected_value))
+        {
             if !all.contains(&layers) {
                 all.push(layers);
             }
@@ -344,45 +394,55 @@ impl Wrapping {
         let fits = |layers: &WrapperLayers| {
             let inner = sample.iter().map(|value| strip_layers(layers, value));
             let has_one = |value: &String| {
-                canonical_items(value, in_lists, SAMPLE_ELEMENTS).iter().any(|item| is_wanted(item))
+                normalized_elements(value, wraps_list_elements, SAMPLE_ELEMENTS)
+                    .iter()
+                    .any(|item| is_expected_value(item))
             };
             inner.filter(has_one).count()
         };
         let Some(most) = all.iter().map(fits).max().filter(|most| *most >= min_matches) else {
-            return Wrapping::NotFound;
+            return ValueWrapping::NotFound;
         };
         let mut best = all.into_iter().filter(|layers| fits(layers) == most);
-        let Some(first) = best.next() else { return Wrapping::NotFound };
+        let Some(first) = best.next() else { return ValueWrapping::NotFound };
         let leaves_the_same = |other: WrapperLayers| {
             sample.iter().all(|value| {
                 normalize_scalars(&strip_layers(&first, value))
                     == normalize_scalars(&strip_layers(&other, value))
             })
         };
-        if best.all(leaves_the_same) { Wrapping::Found(first) } else { Wrapping::Ambiguous }
+        if best.all(leaves_the_same) {
+            ValueWrapping::Found(first)
+        } else {
+            ValueWrapping::Ambiguous
+        }
     }
 }
 
-/// Returns the value, or up to `count` elements of a list, with numbers in canonical spelling.
-fn canonical_items(value: &str, in_lists: bool, count: usize) -> Vec<String> {
-    if !in_lists {
+/// Returns `value` itself or, if `is_list`, up to `elements_max` of its elements, with numbers in
+/// canonical spelling.
+fn normalized_elements(value: &str, is_list: bool, elements_max: usize) -> Vec<String> {
+    if !is_list {
         return vec![normalize_scalars(value)];
     }
-    let (_, items) = collection_elements(value).unwrap_or_default();
-    items.into_iter().take(count).map(normalize_scalars).collect()
+    let (_, items) = parse_list_or_set(value).unwrap_or_default();
+    items.into_iter().take(elements_max).map(normalize_scalars).collect()
 }
 
-/// Returns the history with the values of one side unwrapped, and a message about the change.
-/// `wrappings` has the wrapper of single values, then that of lists.
-fn strip_wrappers(
+/// Returns a copy of the history with values such as `{"value":7}` unwrapped, and a message that
+/// describes the change.
+///
+/// `side` selects the values read or the values written. `wrappings` holds the wrapper of single
+/// values, then the wrapper of list elements.
+fn unwrap_history_values(
     history: &History,
-    objects: &DataTypeGuess<'_>,
-    side: ValueSide,
-    wrappings: &[Wrapping; 2],
+    key_types: &DataTypeGuess<'_>,
+    side: AccessDirection,
+    wrappings: &[ValueWrapping; 2],
 ) -> (History, String) {
     let wrappings = |is_list: bool| &wrappings[usize::from(is_list)];
     let inner = |is_list: bool, value: &str| match wrappings(is_list) {
-        Wrapping::Found(layers) => strip_layers(layers, value),
+        ValueWrapping::Found(layers) => strip_layers(layers, value),
         _ => value.to_owned(),
     };
     let mut example = None;
@@ -390,9 +450,9 @@ fn strip_wrappers(
     for index in 0..history.operations.len() {
         let mut operation = history.operations[index];
         let (mut is_unclear, mut is_changed) = (false, false);
-        objects.for_each_value(history, &operation, side, &mut |is_list, value| {
+        key_types.for_each_value(history, &operation, side, &mut |is_list, value| {
             let without = inner(is_list, value);
-            is_unclear |= *wrappings(is_list) == Wrapping::Ambiguous;
+            is_unclear |= *wrappings(is_list) == ValueWrapping::Ambiguous;
             is_changed |= without != value;
             // Prefer an example that does not unwrap to null.
             let is_informative = is_unclear || without != value && without != "null";
@@ -406,9 +466,9 @@ fn strip_wrappers(
         if is_unclear {
             let why =
                 "several parts of the result could be the value; record only the value itself";
-            mark_ambiguous(&mut out, index, &mut operation, why);
+            mark_outcome_unknown(&mut out, index, &mut operation, why);
         } else if is_changed {
-            unwrap_operation(&mut out, objects, &mut operation, side, &inner);
+            unwrap_operation(&mut out, key_types, &mut operation, side, &inner);
         }
         out.operations[index] = operation;
     }
@@ -417,28 +477,28 @@ fn strip_wrappers(
 
 fn describe_wrapping(
     operation: &Operation,
-    side: ValueSide,
+    side: AccessDirection,
     value: &str,
     unwrapped: &str,
 ) -> String {
     let (value, unwrapped) =
         (printable(value, SHOWN_CHARS_MAX), printable(unwrapped, SHOWN_CHARS_MAX));
     match side {
-        ValueSide::Read if value == unwrapped => {
+        AccessDirection::Read if value == unwrapped => {
             let line = operation.complete_line().unwrap_or_default();
             format!(
                 "reads return the written value wrapped in a larger structure: line {line} has \
                  {value}"
             )
         }
-        ValueSide::Read => {
+        AccessDirection::Read => {
             let line = operation.complete_line().unwrap_or_default();
             format!(
                 "reads return the written value wrapped in a larger structure: line {line} has \
                  {value}, which may stand for the value {unwrapped}"
             )
         }
-        ValueSide::Written => {
+        AccessDirection::Written => {
             let line = operation.invoke_line();
             format!(
                 "reads return only part of the written value: line {line} writes {value}, which \
@@ -448,16 +508,16 @@ fn describe_wrapping(
     }
 }
 
-/// Replaces the values of one side of an operation by their unwrapped form.
+/// Unwraps in place the values that `operation` read or wrote, as `side` selects.
 fn unwrap_operation(
     history: &mut History,
-    objects: &DataTypeGuess<'_>,
+    key_types: &DataTypeGuess<'_>,
     operation: &mut Operation,
-    side: ValueSide,
+    side: AccessDirection,
     unwrap: &dyn Fn(bool, &str) -> String,
 ) {
     let f = history.function(operation).to_owned();
-    let is_read = side == ValueSide::Read;
+    let is_read = side == AccessDirection::Read;
     let mut changed = |value: ValueId| {
         if value == ValueId::NULL || value == ValueId::NONE {
             return value;
@@ -466,7 +526,7 @@ fn unwrap_operation(
             return rewrite_micro_ops(history, value, |[f, key, value]| {
                 let is_wanted = (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == is_read
                     && value != "null";
-                let is_list = is_read && objects.appended.contains(key);
+                let is_list = is_read && key_types.appended.contains(key);
                 let value = if is_wanted { unwrap(is_list, value) } else { value.to_owned() };
                 format!("[{f},{key},{value}]")
             });
@@ -481,7 +541,7 @@ fn unwrap_operation(
             let (expected, new) = (one(expected), one(new));
             return history.values.intern_pair(expected, new);
         }
-        let is_list = is_read && (f == "drain" || f == "read" && objects.are_sets);
+        let is_list = is_read && (f == "drain" || f == "read" && key_types.are_sets);
         let text = unwrap(is_list, &history.value(value));
         history.values.intern(&text).unwrap_or(value)
     };

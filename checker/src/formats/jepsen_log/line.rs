@@ -32,34 +32,34 @@ pub(super) enum LogLineStyle {
 
 /// The style of a log line and the byte offset at which its operation may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct OperationLocation {
+pub(super) struct LogLineLayout {
     pub(super) style: LogLineStyle,
     offset: usize,
 }
 
 /// Returns whether the text contains the name of a Jepsen logger that prints operations.
-pub(super) fn has_logger(lines: &[u8]) -> bool {
-    LOGGERS.iter().any(|logger| memchr::memmem::find(lines, logger).is_some())
+pub(super) fn mentions_jepsen_logger(text: &[u8]) -> bool {
+    LOGGERS.iter().any(|logger| memchr::memmem::find(text, logger).is_some())
 }
 
 /// Locates the message in a Jepsen log line or `history.txt` row; `None` for any other line.
-pub(super) fn locate_operation(line: &[u8]) -> Option<OperationLocation> {
+pub(super) fn locate_operation(line: &[u8]) -> Option<LogLineLayout> {
     for logger in LOGGERS {
         let Some(begin) = memchr::memmem::find(line, logger).map(|begin| begin + logger.len())
         else {
             continue;
         };
         if line.starts_with(b"{") && line[begin..].starts_with(b"\"") {
-            return Some(OperationLocation { style: LogLineStyle::Json, offset: 0 });
+            return Some(LogLineLayout { style: LogLineStyle::Json, offset: 0 });
         }
         let separator =
             SEPARATORS.iter().position(|separator| line[begin..].starts_with(separator))?;
-        return Some(OperationLocation {
+        return Some(LogLineLayout {
             style: if separator == 0 { LogLineStyle::Porcupine } else { LogLineStyle::Jepsen },
             offset: begin + SEPARATORS[separator].len(),
         });
     }
-    is_history_row(line).then_some(OperationLocation { style: LogLineStyle::Row, offset: 0 })
+    is_history_row(line).then_some(LogLineLayout { style: LogLineStyle::Row, offset: 0 })
 }
 
 /// Returns whether a line starts with a process and an event type.
@@ -74,7 +74,7 @@ fn is_history_row(line: &[u8]) -> bool {
 
 /// Parses the operation on a line. Returns `None` if the message does not start with a process.
 pub(super) fn parse_entry(
-    location: &OperationLocation,
+    location: &LogLineLayout,
     line: &[u8],
     line_number: u64,
     entry_index: u64,

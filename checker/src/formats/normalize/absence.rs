@@ -3,16 +3,17 @@
 
 use rustc_hash::FxHashSet;
 
-use super::{Normalizer, SHOWN_CHARS_MAX, response_term};
+use super::{Normalizer, SHOWN_CHARS_MAX, classify_response_text};
 use crate::escape::printable;
 use crate::formats::interpret::is_acknowledgement;
 use crate::formats::records::json_to_name;
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::history::vocabulary::VocabularyTerm;
+use crate::history::vocabulary::FieldMeaning;
 use crate::model::ModelValue;
 
-/// The name by which `--fields` refers to the result of a delete, whichever field holds it.
+/// The pseudo field name that stands for a delete's result in the `--fields` option, whatever the
+/// file calls that field.
 const RESULT: &str = "result";
 
 /// The meaning of the values that deletes return.
@@ -27,8 +28,9 @@ enum DeleteResultKind {
 }
 
 impl Normalizer<'_> {
-    /// Turns each read or delete that found no key into a read of the absent value.
-    pub(super) fn apply_absence(&mut self) {
+    /// Rewrites each read or delete that got a "key not found" response as a successful read that
+    /// observed the key to be missing.
+    pub(super) fn normalize_not_found_results(&mut self) {
         let written = self.written_values();
         for index in 0..self.history.operations.len() {
             let mut operation = self.history.operations[index];
@@ -37,11 +39,11 @@ impl Normalizer<'_> {
                 continue;
             }
             // For a range or a list of keys, "not found" does not refer to a single key.
-            if self.covers_several_keys(&operation) {
+            if self.is_multi_key_operation(&operation) {
                 continue;
             }
-            if self.reports_missing_key(&operation, &written)
-                && self.set_outcome(&mut operation, Outcome::Ok)
+            if self.is_key_not_found_response(&operation, &written)
+                && self.try_set_ok_or_fail(&mut operation, Outcome::Ok)
             {
                 let origin = if is_read {
                     "a read that found no key"
@@ -57,40 +59,43 @@ impl Normalizer<'_> {
         }
     }
 
-    fn reports_missing_key(
+    fn is_key_not_found_response(
         &mut self,
         operation: &Operation,
-        written: &FxHashSet<(Option<KeyId>, ValueId)>,
+        written_values: &FxHashSet<(Option<KeyId>, ValueId)>,
     ) -> bool {
-        if let Some((VocabularyTerm::Absent, word)) = self.classify_response(operation) {
+        if let Some((FieldMeaning::Absent, word)) = self.classify_status_or_error(operation) {
             // Ambiguous: `fail` says that the operation did not happen, but its error reports an
             // observation.
-            if operation.outcome == Outcome::Fail && !self.is_user_mapped(&word) {
+            if operation.outcome == Outcome::Fail && !self.is_defined_by_fields_option(&word) {
                 self.record_ambiguity(format!("absent={word}"), format!("fail={word}"));
             }
             return true;
         }
-        let found = self.use_field(operation, VocabularyTerm::Found).map(|field| field.json);
+        let found =
+            self.find_field_and_mark_used(operation, FieldMeaning::Found).map(|field| field.json);
         if operation.outcome != Outcome::Ok {
             return false;
         }
         // Some clients return the status instead of the value.
-        let result = operation.observed().filter(|it| !written.contains(&(operation.key, *it)));
+        let result =
+            operation.observed().filter(|it| !written_values.contains(&(operation.key, *it)));
         let text = result.map(|result| self.history.value(result)).unwrap_or_default();
         let is_status = text.starts_with('"')
             && matches!(
-                response_term(&json_to_name(&text), self.context.mapping),
-                Some((VocabularyTerm::Absent, _))
+                classify_response_text(&json_to_name(&text), self.context.mapping),
+                Some((FieldMeaning::Absent, _))
             );
         is_status || matches!(found, Some("false" | "0"))
     }
 
-    /// Turns the result of each successful delete into an observation of the key's previous state.
-    pub(super) fn apply_delete_results(&mut self) {
+    /// Records what the result of each successful delete reveals about the key before the delete.
+    /// For example, `true` shows that the key existed.
+    pub(super) fn interpret_delete_results(&mut self) {
         let is_done = |operation: &Operation| {
             operation.outcome == Outcome::Ok
                 && self.is_delete(operation)
-                && !self.covers_several_keys(operation)
+                && !self.is_multi_key_operation(operation)
         };
         let operations = self.history.operations.iter().enumerate();
         let deletes: Vec<usize> = operations.filter(|(_, it)| is_done(it)).map(|it| it.0).collect();
@@ -98,13 +103,15 @@ impl Normalizer<'_> {
             return;
         }
         let results: Vec<(usize, Option<ValueId>)> =
-            deletes.iter().map(|&index| (index, self.delete_result(index))).collect();
-        let reading = self.classify_delete_results(&results);
+            deletes.iter().map(|&index| (index, self.returned_value_of_delete(index))).collect();
+        let reading = self.infer_delete_result_kind(&results);
         for (index, result) in results {
             let mut operation = self.history.operations[index];
             let text = result.map(|result| self.history.value(result).into_owned());
-            let is_found =
-                self.fields.get(&operation, VocabularyTerm::Found).is_some_and(|it| it.is_set());
+            let is_found = self
+                .fields
+                .find_by_meaning(&operation, FieldMeaning::Found)
+                .is_some_and(|it| it.has_non_default_value());
             let absent = self.absent_value();
             if let Some(text) =
                 text.as_ref().filter(|_| reading != DeleteResultKind::Acknowledgements)
@@ -126,7 +133,7 @@ impl Normalizer<'_> {
                     operation.f = OpFunction::Cas;
                     operation.argument = self.history.values.intern_pair(old, absent);
                     operation.observed = operation.argument;
-                    self.history.annotations_mut().has_conditions = true;
+                    self.history.annotations_mut().has_converted_conditional_write = true;
                 }
                 _ if is_found || (reading == DeleteResultKind::Flags && result.is_some()) => {
                     self.history
@@ -140,12 +147,12 @@ impl Normalizer<'_> {
         }
     }
 
-    /// Returns the result of a delete, unless it is null, a plain `"OK"` or an echo of the
-    /// argument.
-    fn delete_result(&mut self, index: usize) -> Option<ValueId> {
+    /// Returns the value that the delete at `index` returned. Returns `None` if that value says
+    /// nothing about the key: it is null, a plain `"OK"`, or a copy of the argument.
+    fn returned_value_of_delete(&mut self, index: usize) -> Option<ValueId> {
         let operation = self.history.operations[index];
         let field = self
-            .use_field(&operation, VocabularyTerm::Deleted)
+            .find_field_and_mark_used(&operation, FieldMeaning::Deleted)
             .filter(|field| field.json != "null");
         if let Some(field) = field {
             return self.history.values.intern(field.json).ok();
@@ -158,8 +165,8 @@ impl Normalizer<'_> {
                 serde_json::from_str(&text).ok()?;
             let is_result_field = |name: &str| {
                 matches!(
-                    VocabularyTerm::from_field(name),
-                    Some(VocabularyTerm::Deleted | VocabularyTerm::Found)
+                    FieldMeaning::from_field(name),
+                    Some(FieldMeaning::Deleted | FieldMeaning::Found)
                 )
             };
             if let Some((_, flag)) = members.iter().find(|(name, _)| is_result_field(name)) {
@@ -169,19 +176,20 @@ impl Normalizer<'_> {
         (text == "true" || !(is_acknowledgement(&text) || text == "\"\"")).then_some(result)
     }
 
-    fn classify_delete_results(&self, results: &[(usize, Option<ValueId>)]) -> DeleteResultKind {
+    fn infer_delete_result_kind(&self, results: &[(usize, Option<ValueId>)]) -> DeleteResultKind {
         let history = &*self.history;
         let results: Vec<(&Operation, ValueId)> = results
             .iter()
             .filter_map(|&(index, it)| Some((&history.operations[index], it?)))
             .collect();
-        if results.is_empty() || self.context.mapping.name_for_term(VocabularyTerm::Ack).is_some() {
+        if results.is_empty() || self.context.mapping.name_with_meaning(FieldMeaning::Ack).is_some()
+        {
             return DeleteResultKind::Acknowledgements;
         }
         let all =
             |texts: &[&str]| results.iter().all(|(_, it)| texts.contains(&&*history.value(*it)));
-        let is_named = self.context.mapping.name_for_term(VocabularyTerm::Deleted).is_some()
-            || self.fields.get(results[0].0, VocabularyTerm::Deleted).is_some();
+        let is_named = self.context.mapping.name_with_meaning(FieldMeaning::Deleted).is_some()
+            || self.fields.find_by_meaning(results[0].0, FieldMeaning::Deleted).is_some();
         let written = self.written_values();
         let are_written = results.iter().all(|(it, value)| written.contains(&(it.key, *value)));
         let is_scalar =

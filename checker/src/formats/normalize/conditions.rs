@@ -6,37 +6,40 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
 
-use super::{Normalizer, OperationField, SHOWN_CHARS_MAX, is_status_field};
+use super::{Normalizer, OperationField, SHOWN_CHARS_MAX, is_status_or_error_field};
 use crate::escape::printable;
 use crate::formats::interpret::is_acknowledgement;
-use crate::formats::records::{is_read_only, json_to_name};
-use crate::history::annotations::UncheckedField;
+use crate::formats::records::{is_read_only_function, json_to_name};
+use crate::history::annotations::UnsupportedField;
 use crate::history::error::HistoryReadError;
 use crate::history::operation::{
     KeyId, MISMATCH, OpFunction, Operation, Outcome, UNSPECIFIED_ERROR,
 };
 use crate::history::values::ValueId;
-use crate::history::vocabulary::{VocabularyTerm, same_name};
+use crate::history::vocabulary::{FieldMeaning, same_name};
 
-const CONDITIONS: [VocabularyTerm; 5] = [
-    VocabularyTerm::Expected,
-    VocabularyTerm::IfMatch,
-    VocabularyTerm::IfVersion,
-    VocabularyTerm::IfAbsent,
-    VocabularyTerm::IfPresent,
+const CONDITIONS: [FieldMeaning; 5] = [
+    FieldMeaning::Expected,
+    FieldMeaning::IfMatch,
+    FieldMeaning::IfVersion,
+    FieldMeaning::IfAbsent,
+    FieldMeaning::IfPresent,
 ];
 
-/// Facts about the whole history that are needed to interpret its conditions.
-struct ConditionFacts<'a> {
+/// Facts about the whole history that are needed to interpret its conditional writes, such as which
+/// field holds ETags.
+struct ConditionalWriteContext<'a> {
     /// The field in which the store returns ETags or versions.
     tag_field: Option<&'a str>,
     tags: FxHashSet<(Option<KeyId>, Arc<str>)>,
     values: FxHashSet<(Option<KeyId>, ValueId)>,
-    /// Whether some write returns an acknowledgement such as `"OK"`.
-    has_acknowledgements: bool,
-    /// Whether reads too have a blank expected-value field, which shows that null means "no
-    /// condition".
-    is_null_everywhere: bool,
+    /// Whether any write in the history returns a success message such as `"OK"`. If so, a
+    /// conditional write that returns null may have been rejected, as with Redis's `SET NX`, so its
+    /// outcome is unknown.
+    writes_return_ok: bool,
+    /// Whether a write whose expected value is null is unconditional. This is assumed if reads have
+    /// the same null field, because a read cannot be conditional.
+    null_means_no_condition: bool,
 }
 
 /// Returns the field's ETag without HTTP's quotes and `W/` prefix.
@@ -55,56 +58,59 @@ impl<'a> Normalizer<'a> {
     }
 
     /// Returns the operation's first condition, if it has any.
-    fn first_condition(
-        &self,
-        operation: &Operation,
-    ) -> Option<(VocabularyTerm, OperationField<'a>)> {
+    fn first_condition(&self, operation: &Operation) -> Option<(FieldMeaning, OperationField<'a>)> {
         CONDITIONS.into_iter().find_map(|term| {
-            let field = self.fields.get(operation, term)?;
-            let is_flag = matches!(term, VocabularyTerm::IfAbsent | VocabularyTerm::IfPresent);
-            (if is_flag { field.is_set() } else { !is_blank(&field) }).then_some((term, field))
+            let field = self.fields.find_by_meaning(operation, term)?;
+            let is_flag = matches!(term, FieldMeaning::IfAbsent | FieldMeaning::IfPresent);
+            (if is_flag { field.has_non_default_value() } else { !is_blank(&field) })
+                .then_some((term, field))
         })
     }
 
-    /// Reports the condition of a mutation as unchecked, unless the operation failed.
-    pub(super) fn report_unchecked_condition(&mut self, operation: &Operation) {
+    /// Reports that Squall cannot check the condition of this write or delete, if it has one.
+    /// Failed operations are not reported.
+    pub(super) fn report_uncheckable_condition(&mut self, operation: &Operation) {
         if let Some((term, field)) = self.first_condition(operation)
             && operation.outcome != Outcome::Fail
-            && !is_read_only(self.history.function(operation))
+            && !is_read_only_function(self.history.function(operation))
         {
-            self.report_unchecked(operation, field, term);
+            self.report_uncheckable_field(operation, field, term);
         }
     }
 
     pub(super) fn apply_conditions(&mut self) -> Result<(), HistoryReadError> {
-        self.detect_ambiguous_version();
-        if !self.fields.has_any(&CONDITIONS) {
+        self.detect_ambiguous_version_field();
+        if !self.fields.has_any_meaning(&CONDITIONS) {
             return Ok(());
         }
-        let facts = self.collect_condition_facts();
+        let facts = self.analyze_conditional_writes();
         for index in 0..self.history.operations.len() {
             let mut operation = self.history.operations[index];
-            let is_single = !self.covers_several_keys(&operation);
+            let is_single = !self.is_multi_key_operation(&operation);
             if is_single {
-                self.record_returned_tag(&operation, &facts);
+                self.record_returned_etag(&operation, &facts);
             }
             if is_single && self.is_key_mutation(&operation) {
-                self.apply_condition(&mut operation, &facts)?;
+                self.normalize_conditional_write(&mut operation, &facts)?;
                 self.history.operations[index] = operation;
             } else {
-                self.report_unchecked_condition(&operation);
+                self.report_uncheckable_condition(&operation);
             }
         }
         Ok(())
     }
 
-    /// Records an ambiguity if `version` may be a precondition. Usually the store returns it. But
-    /// in stores that count writes from 0 the write requires it, and then some write has 0 or two
-    /// writes have the same version.
-    fn detect_ambiguous_version(&self) {
-        let terms = &self.fields.terms;
-        let has_other = self.fields.has_any(&[VocabularyTerm::IfMatch, VocabularyTerm::IfVersion]);
-        let is_unmapped = |name: &&String| same_name(name, "version") && !self.is_user_mapped(name);
+    /// Detects a field called `version` whose meaning is unclear, and records both interpretations.
+    ///
+    /// Usually the field holds the version that the store returned. But if a write has version 0,
+    /// or two writes of a key have the same version, it may hold the version that the write
+    /// expected.
+    fn detect_ambiguous_version_field(&self) {
+        let terms = &self.fields.meanings;
+        let has_other =
+            self.fields.has_any_meaning(&[FieldMeaning::IfMatch, FieldMeaning::IfVersion]);
+        let is_unmapped =
+            |name: &&String| same_name(name, "version") && !self.is_defined_by_fields_option(name);
         let Some(name) = terms.keys().filter(is_unmapped).min().filter(|_| !has_other) else {
             return;
         };
@@ -112,7 +118,7 @@ impl<'a> Normalizer<'a> {
         let changes =
             operations.iter().filter(|it| self.is_key_mutation(it) && it.outcome == Outcome::Ok);
         let version =
-            |operation: &Operation| self.fields.get_by_name(operation, name).map(|it| it.json);
+            |operation: &Operation| self.fields.find_by_name(operation, name).map(|it| it.json);
         let versions: Vec<_> = changes.map(|change| (change.key, version(change))).collect();
         let mut seen = FxHashSet::default();
         // A delete may restart the count, and a constant is the version of something other than the
@@ -125,35 +131,38 @@ impl<'a> Normalizer<'a> {
         }
     }
 
-    fn collect_condition_facts(&self) -> ConditionFacts<'a> {
+    fn analyze_conditional_writes(&self) -> ConditionalWriteContext<'a> {
         let (fields, operations) = (self.fields, &self.history.operations);
         let required = |operation: &Operation| {
             let field = fields
-                .get(operation, VocabularyTerm::IfMatch)
-                .or(fields.get(operation, VocabularyTerm::IfVersion));
+                .find_by_meaning(operation, FieldMeaning::IfMatch)
+                .or(fields.find_by_meaning(operation, FieldMeaning::IfVersion));
             Some((operation.key, parse_etag(field.filter(|it| !is_blank(it))?)))
         };
         let required: FxHashSet<_> = operations.iter().filter_map(required).collect();
         let tags_in = |name: &str| -> FxHashSet<(Option<KeyId>, Arc<str>)> {
             operations
                 .iter()
-                .filter_map(|it| Some((it.key, self.returned_tag(it, name)?)))
+                .filter_map(|it| Some((it.key, self.returned_etag(it, name)?)))
                 .collect()
         };
         // A store may return several version numbers. The tag is the one that conditions refer to.
         let is_tag = |name: &&str| {
-            matches!(fields.terms.get(*name), Some(VocabularyTerm::Tag | VocabularyTerm::IfVersion))
+            matches!(fields.meanings.get(*name), Some(FieldMeaning::Tag | FieldMeaning::IfVersion))
         };
         let candidates = fields.table.names().filter(is_tag).map(|name| (name, tags_in(name)));
         let score = |(name, tags): &(&str, FxHashSet<_>)| {
             (
-                fields.terms.get(*name) == Some(&VocabularyTerm::Tag) && self.is_user_mapped(name),
+                fields.meanings.get(*name) == Some(&FieldMeaning::Tag)
+                    && self.is_defined_by_fields_option(name),
                 tags.intersection(&required).count(),
             )
         };
         let is_wanted = |it: &(&str, FxHashSet<_>)| {
             !required.is_empty()
-                && (self.is_user_mapped(it.0) || same_name(it.0, "etag") || score(it).1 > 0)
+                && (self.is_defined_by_fields_option(it.0)
+                    || same_name(it.0, "etag")
+                    || score(it).1 > 0)
         };
         let (tag_field, tags) = candidates.filter(is_wanted).max_by_key(score).unzip();
         let is_acknowledged = |operation: &Operation| {
@@ -162,88 +171,102 @@ impl<'a> Normalizer<'a> {
         };
         let reads_null = |operation: &Operation| {
             operation.f == OpFunction::Read
-                && fields.get(operation, VocabularyTerm::Expected).as_ref().is_some_and(is_blank)
+                && fields
+                    .find_by_meaning(operation, FieldMeaning::Expected)
+                    .as_ref()
+                    .is_some_and(is_blank)
         };
-        ConditionFacts {
+        ConditionalWriteContext {
             tag_field,
             tags: tags.unwrap_or_default(),
             values: self.written_values(),
-            has_acknowledgements: operations
+            writes_return_ok: operations
                 .iter()
                 .any(|it| it.f == OpFunction::Write && is_acknowledged(it)),
-            is_null_everywhere: operations.iter().any(reads_null),
+            null_means_no_condition: operations.iter().any(reads_null),
         }
     }
 
-    /// Returns the tag that the store returned in the field `name`. A write that only echoes the
-    /// tag of its own condition has not returned one.
-    fn returned_tag(&self, operation: &Operation, name: &str) -> Option<Arc<str>> {
+    /// Returns the ETag or version that the store returned in the field `field_name`.
+    ///
+    /// Returns `None` if a write merely echoes the ETag of its own condition, such as `If-Match`.
+    fn returned_etag(&self, operation: &Operation, field_name: &str) -> Option<Arc<str>> {
         let has_value = match operation.f {
             OpFunction::Read => operation.observed() != Some(ValueId::NULL),
             OpFunction::Write | OpFunction::Cas => true,
             OpFunction::Other(_) => false,
         };
-        let field = self.fields.get_by_name(operation, name).filter(|field| !is_blank(field))?;
+        let field =
+            self.fields.find_by_name(operation, field_name).filter(|field| !is_blank(field))?;
         let tag =
             Some(parse_etag(field)).filter(|_| has_value && operation.outcome == Outcome::Ok)?;
-        let required = [VocabularyTerm::IfMatch, VocabularyTerm::IfVersion]
-            .map(|it| self.fields.get(operation, it));
+        let required = [FieldMeaning::IfMatch, FieldMeaning::IfVersion]
+            .map(|it| self.fields.find_by_meaning(operation, it));
         let is_echo = required.into_iter().flatten().any(|it| parse_etag(it) == tag);
         (operation.f == OpFunction::Read || !is_echo).then_some(tag)
     }
 
-    fn record_returned_tag(&mut self, operation: &Operation, facts: &ConditionFacts<'_>) {
-        let Some(name) = facts.tag_field else { return };
-        self.mark_applied(name);
-        if let Some(tag) = self.returned_tag(operation, name) {
+    fn record_returned_etag(
+        &mut self,
+        operation: &Operation,
+        context: &ConditionalWriteContext<'_>,
+    ) {
+        let Some(name) = context.tag_field else { return };
+        self.mark_field_used(name);
+        if let Some(tag) = self.returned_etag(operation, name) {
             self.history.annotations_mut().metadata_mut(operation, name).tag = Some(tag);
         }
     }
 
-    fn apply_condition(
+    fn normalize_conditional_write(
         &mut self,
         operation: &mut Operation,
-        facts: &ConditionFacts<'_>,
+        context: &ConditionalWriteContext<'_>,
     ) -> Result<(), HistoryReadError> {
         let absent = self.absent_value();
-        let mut expected = self.expected_value(operation, facts)?;
+        let mut expected = self.value_required_by_condition(operation, context)?;
         let mut is_conditional = expected.is_some();
-        if let Some(field) =
-            self.use_field(operation, VocabularyTerm::IfAbsent).filter(|field| field.is_set())
+        if let Some(field) = self
+            .find_field_and_mark_used(operation, FieldMeaning::IfAbsent)
+            .filter(|field| field.has_non_default_value())
         {
             // `If-None-Match` with an ETag forbids only that one version.
             if same_name(field.name, "if_none_match")
                 && !matches!(field.json, "\"*\"" | "true" | "1")
             {
-                self.report_unchecked(operation, field, VocabularyTerm::IfAbsent);
+                self.report_uncheckable_field(operation, field, FieldMeaning::IfAbsent);
             } else {
                 (expected, is_conditional) = (Some(absent), true);
             }
         }
-        if let Some(field) =
-            self.use_field(operation, VocabularyTerm::IfPresent).filter(|field| field.is_set())
+        if let Some(field) = self
+            .find_field_and_mark_used(operation, FieldMeaning::IfPresent)
+            .filter(|field| field.has_non_default_value())
         {
             self.history.annotations_mut().metadata_mut(operation, field.name).requires_presence =
                 true;
             is_conditional = true;
         }
-        for term in [VocabularyTerm::IfMatch, VocabularyTerm::IfVersion] {
-            if let Some(field) = self.use_field(operation, term).filter(|field| !is_blank(field)) {
-                expected = self.apply_tag_condition(operation, term, field, facts)?.or(expected);
+        for term in [FieldMeaning::IfMatch, FieldMeaning::IfVersion] {
+            if let Some(field) =
+                self.find_field_and_mark_used(operation, term).filter(|field| !is_blank(field))
+            {
+                expected =
+                    self.normalize_etag_condition(operation, term, field, context)?.or(expected);
                 is_conditional = true;
             }
         }
         if !is_conditional {
             return Ok(());
         }
-        self.apply_condition_result(operation, facts);
+        self.set_conditional_write_outcome(operation, context);
         if let Some(expected) = expected.filter(|_| operation.f != OpFunction::Cas) {
             let new = if self.is_delete(operation) { absent } else { operation.argument };
             let origin = if self.is_delete(operation) { "a `delete`" } else { "a write" };
             self.history.annotations_mut().record_origin(operation, origin);
             operation.f = OpFunction::Cas;
             operation.argument = self.history.values.intern_pair(expected, new);
-            self.history.annotations_mut().has_conditions = true;
+            self.history.annotations_mut().has_converted_conditional_write = true;
         }
         if operation.outcome == Outcome::Ok {
             operation.observed = operation.argument;
@@ -251,22 +274,25 @@ impl<'a> Normalizer<'a> {
         Ok(())
     }
 
-    /// Returns the value that a mutation expects. Null may mean an absent key or no condition.
-    fn expected_value(
+    /// Returns the value that a conditional write or delete expects the key to hold, if any.
+    ///
+    /// A null can mean "the key must be absent" or "no condition". If neither the file nor
+    /// `--fields` decides this, both interpretations are recorded.
+    fn value_required_by_condition(
         &mut self,
         operation: &Operation,
-        facts: &ConditionFacts<'_>,
+        context: &ConditionalWriteContext<'_>,
     ) -> Result<Option<ValueId>, HistoryReadError> {
-        let Some(field) = self.use_field(operation, VocabularyTerm::Expected) else {
+        let Some(field) = self.find_field_and_mark_used(operation, FieldMeaning::Expected) else {
             return Ok(None);
         };
         if !is_blank(&field) {
             return self.intern(field.json, operation).map(Some);
         }
         let mapping = self.context.mapping;
-        if mapping.term("null") != Some(VocabularyTerm::Absent) {
-            if mapping.name_for_term(VocabularyTerm::NoCondition).is_some()
-                || facts.is_null_everywhere
+        if mapping.meaning_of("null") != Some(FieldMeaning::Absent) {
+            if mapping.name_with_meaning(FieldMeaning::NoCondition).is_some()
+                || context.null_means_no_condition
             {
                 return Ok(None);
             }
@@ -275,18 +301,19 @@ impl<'a> Normalizer<'a> {
         Ok(Some(self.absent_value()))
     }
 
-    /// Records a condition on the tag, or returns the expected value that the condition is
-    /// equivalent to.
-    fn apply_tag_condition(
+    /// Interprets a condition on a key's ETag or version, such as `If-Match`. Returns the expected
+    /// value if the condition amounts to a compare-and-set. Otherwise stores the condition in the
+    /// history's annotations for the checker.
+    fn normalize_etag_condition(
         &mut self,
         operation: &Operation,
-        term: VocabularyTerm,
+        meaning: FieldMeaning,
         field: OperationField<'_>,
-        facts: &ConditionFacts<'_>,
+        context: &ConditionalWriteContext<'_>,
     ) -> Result<Option<ValueId>, HistoryReadError> {
         let tag = parse_etag(field);
-        let is_known = facts.tags.contains(&(operation.key, tag.clone()));
-        let is_counter = term == VocabularyTerm::IfVersion;
+        let is_known = context.tags.contains(&(operation.key, tag.clone()));
+        let is_counter = meaning == FieldMeaning::IfVersion;
         let value = self.intern(field.json, operation)?;
         let next = tag.parse::<u64>().ok().and_then(|version| version.checked_add(1));
         let is_delete = self.is_delete(operation);
@@ -303,14 +330,14 @@ impl<'a> Normalizer<'a> {
             _ if !is_known
                 && !is_counter
                 && value.integer().is_none()
-                && facts.values.contains(&(operation.key, value)) =>
+                && context.values.contains(&(operation.key, value)) =>
             {
                 return Ok(Some(value));
             }
             _ => {
                 annotations.metadata_mut(operation, field.name).requires_tag = Some(tag);
                 if !is_known && !is_counter && operation.outcome == Outcome::Ok {
-                    annotations.record_unchecked(unchecked_tag_condition(
+                    annotations.record_unsupported_field(explain_unknown_etag(
                         operation,
                         field,
                         next.is_some(),
@@ -321,35 +348,43 @@ impl<'a> Normalizer<'a> {
         Ok(None)
     }
 
-    /// Sets the outcome of a conditional mutation from its response. Only an explicit "condition
-    /// failed" counts as an observation, since a plain `false` may have other causes.
-    fn apply_condition_result(&mut self, operation: &mut Operation, facts: &ConditionFacts<'_>) {
+    /// Sets the outcome of a conditional write or delete from its response. Only an explicit
+    /// "condition failed" is taken as evidence of the key's state, because `false` alone may have
+    /// other causes.
+    fn set_conditional_write_outcome(
+        &mut self,
+        operation: &mut Operation,
+        context: &ConditionalWriteContext<'_>,
+    ) {
         let result = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
         let result = result.filter(|result| *result != operation.argument);
         let text = result.map(|result| self.history.value(result).into_owned());
         let in_result = text.as_deref().filter(|text| text.starts_with('"')).map(json_to_name);
-        let in_result = in_result.and_then(|word| VocabularyTerm::from_response(&word));
+        let in_result = in_result.and_then(|word| FieldMeaning::from_response_text(&word));
         let mut fields = self.fields.table.operation_fields(operation);
         let lacks_status = operation.outcome == Outcome::Ok
             && fields.any(|(name, json)| {
-                json == "null" && is_status_field(name, &self.fields.table, self.context.mapping)
+                json == "null"
+                    && is_status_or_error_field(name, &self.fields.table, self.context.mapping)
             });
         drop(fields);
         // An absent key fails every condition except "if absent".
-        let needs_key =
-            self.fields.get(operation, VocabularyTerm::IfAbsent).is_none_or(|it| !it.is_set());
+        let needs_key = self
+            .fields
+            .find_by_meaning(operation, FieldMeaning::IfAbsent)
+            .is_none_or(|it| !it.has_non_default_value());
         match (
-            self.classify_response(operation).map(|(term, _)| term).or(in_result),
+            self.classify_status_or_error(operation).map(|(term, _)| term).or(in_result),
             text.as_deref(),
         ) {
-            (Some(VocabularyTerm::Mismatch), _) => self.mark_failed(operation, MISMATCH),
-            (Some(VocabularyTerm::Absent), _) if needs_key => {
+            (Some(FieldMeaning::Mismatch), _) => self.mark_failed(operation, MISMATCH),
+            (Some(FieldMeaning::Absent), _) if needs_key => {
                 self.mark_failed(operation, UNSPECIFIED_ERROR)
             }
             (_, Some("false")) => self.mark_failed(operation, UNSPECIFIED_ERROR),
             // Redis answers a refused `SET NX` with nil and a refused `SETNX` with 0. Other stores
             // return the same on success, so the outcome is unknown.
-            (_, Some(text @ ("0" | "null"))) if text == "0" || facts.has_acknowledgements => {
+            (_, Some(text @ ("0" | "null"))) if text == "0" || context.writes_return_ok => {
                 *operation = operation.with_unknown_outcome();
             }
             _ if lacks_status => *operation = operation.with_unknown_outcome(),
@@ -361,14 +396,15 @@ impl<'a> Normalizer<'a> {
     }
 }
 
-/// Describes a successful condition on a tag that no operation returned, which cannot be checked.
-fn unchecked_tag_condition(
+/// Builds the explanation for a conditional write that cannot be checked: it succeeded, but no
+/// operation ever returned the ETag or version that it required.
+fn explain_unknown_etag(
     operation: &Operation,
     field: OperationField<'_>,
-    is_number: bool,
-) -> UncheckedField {
+    is_numeric_version: bool,
+) -> UnsupportedField {
     let name = printable(field.name, SHOWN_CHARS_MAX);
-    let remedy = match is_number {
+    let remedy = match is_numeric_version {
         true => format!(
             "if the version is the number of writes to the key so far, add `--fields \
              if_version={name}`"
@@ -381,10 +417,10 @@ fn unchecked_tag_condition(
         operation.invoke_line(),
         printable(field.json, SHOWN_CHARS_MAX),
     );
-    UncheckedField {
+    UnsupportedField {
         name: field.name.to_owned(),
         reason,
         may_hide_violation: true,
-        may_explain_violation: false,
+        may_cause_false_positive: false,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::Normalizer;
-use super::ranges::BatchAccess;
+use super::ranges::KeyAccessKind;
 use crate::formats::edn::json::json_to_form;
 use crate::formats::records::json_to_name;
 use crate::formats::{HistoryFormat, keys};
@@ -23,7 +23,8 @@ pub(super) fn json_array_items(json: &str) -> Option<Vec<&str>> {
 }
 
 impl Normalizer<'_> {
-    /// Converts a key from JSON text to the name that the file's reader would give it.
+    /// Converts a key from JSON text to its name in the history. The spelling depends on the file
+    /// format, and matches that of the keys of single-key operations.
     pub(super) fn key_name(&self, json: &str) -> String {
         match self.context.format {
             HistoryFormat::Edn | HistoryFormat::PorcupineKv
@@ -35,25 +36,26 @@ impl Normalizer<'_> {
         }
     }
 
-    /// Returns the keys that an operation names, with the values that it read or wrote. Returns
-    /// `None` if the values have no known shape.
-    pub(super) fn key_value_pairs(&self, operation: &Operation) -> Option<KeyValuePairs> {
-        let access = self.key_access(operation).filter(|_| self.is_key_value)?;
-        let is_unanswered = access == BatchAccess::Read && operation.outcome != Outcome::Ok;
+    /// Returns the keys of a multi-key operation, each with the value that was read or written.
+    /// Returns `None` if the operation's JSON is not in a supported layout.
+    pub(super) fn multi_key_entries(&self, operation: &Operation) -> Option<KeyValuePairs> {
+        let access = self.access_kind(operation).filter(|_| self.is_key_value)?;
+        let is_unanswered = access == KeyAccessKind::Read && operation.outcome != Outcome::Ok;
         let value =
-            if access == BatchAccess::Read { operation.observed } else { operation.argument };
+            if access == KeyAccessKind::Read { operation.observed } else { operation.argument };
         let (value, argument) = (self.history.value(value), self.history.value(operation.argument));
-        if self.range_field(operation).is_some() {
-            let has_no_entries = is_unanswered || access == BatchAccess::Delete || value == "null";
+        if self.find_range_bound_field(operation).is_some() {
+            let has_no_entries =
+                is_unanswered || access == KeyAccessKind::Delete || value == "null";
             return if has_no_entries { Some(Vec::new()) } else { self.parse_pairs(&value) };
         }
         let Some(keys) = self.key_list_field(operation).map(|field| field.json).or_else(|| {
-            (access != BatchAccess::Write && operation.key.is_none()).then_some(&*argument)
+            (access != KeyAccessKind::Write && operation.key.is_none()).then_some(&*argument)
         }) else {
-            return self.parse_pairs(&value).filter(|_| access == BatchAccess::Write);
+            return self.parse_pairs(&value).filter(|_| access == KeyAccessKind::Write);
         };
         let keys = json_array_items(keys)?.into_iter().map(|key| self.key_name(key));
-        if is_unanswered || access == BatchAccess::Delete {
+        if is_unanswered || access == KeyAccessKind::Delete {
             return Some(keys.map(|key| (key, "null".to_owned())).collect());
         }
         if value.starts_with('{') {

@@ -4,10 +4,10 @@
 //! not vanish, since stores expire keys lazily and by their own clocks.
 
 use super::{Normalizer, OperationField};
-use crate::formats::records::{is_read_only, json_to_name};
+use crate::formats::records::{is_read_only_function, json_to_name};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::time_mapping::TimeMapping;
-use crate::history::vocabulary::{VocabularyTerm, same_name};
+use crate::history::vocabulary::{FieldMeaning, same_name};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -17,45 +17,48 @@ const UNITS: [(&str, u64); 4] = [("s", SECOND_NS), ("ms", 1_000_000), ("us", 1_0
 /// Longest plausible history. A time unit that would make the history longer is ruled out.
 const HISTORY_NS_MAX: u64 = 24 * 3_600 * SECOND_NS;
 
-/// Field names that mean that a key can vanish at any moment. The other names of [`VocabularyTerm::Lease`]
-/// hold a time on the store's clock, or a lifetime in an unknown unit.
+/// Names of the fields that attach a key to a lease, so that the key may disappear at any time.
+///
+/// Similar fields are omitted on purpose: they hold a deadline on the store's clock, or a lifetime
+/// in an unknown unit.
 const LEASE_FIELDS: [&str; 3] = ["lease", "lease_id", "ephemeral"];
 
 impl<'a> Normalizer<'a> {
-    /// Returns the TTL or lease field of a mutation that may have taken effect.
+    /// Returns the TTL or lease field of a write. Returns `None` for reads, deletes and failed
+    /// operations.
     fn expiry_field(
         &mut self,
         operation: &Operation,
-    ) -> Option<(VocabularyTerm, OperationField<'a>)> {
-        if is_read_only(self.history.function(operation)) || self.is_delete(operation) {
+    ) -> Option<(FieldMeaning, OperationField<'a>)> {
+        if is_read_only_function(self.history.function(operation)) || self.is_delete(operation) {
             return None;
         }
-        let fields = [VocabularyTerm::Lease, VocabularyTerm::TtlMs, VocabularyTerm::Ttl]
-            .map(|it| Some((it, self.use_field(operation, it)?)));
-        let field = fields.into_iter().flatten().rfind(|(_, field)| field.is_set());
+        let fields = [FieldMeaning::Lease, FieldMeaning::TtlMs, FieldMeaning::Ttl]
+            .map(|it| Some((it, self.find_field_and_mark_used(operation, it)?)));
+        let field = fields.into_iter().flatten().rfind(|(_, field)| field.has_non_default_value());
         field.filter(|_| operation.outcome != Outcome::Fail)
     }
 
-    /// Reports the TTL or lease of a mutation as unchecked.
-    pub(super) fn report_unchecked_expiry(&mut self, operation: &Operation) {
+    /// Reports that Squall cannot check the TTL or lease of this write, if it has one.
+    pub(super) fn report_uncheckable_expiry(&mut self, operation: &Operation) {
         if let Some((term, field)) = self.expiry_field(operation) {
-            self.report_unchecked(operation, field, term);
+            self.report_uncheckable_field(operation, field, term);
         }
     }
 
     pub(super) fn apply_expiry(&mut self) {
-        if !self.fields.has_any(&[
-            VocabularyTerm::Lease,
-            VocabularyTerm::Ttl,
-            VocabularyTerm::TtlMs,
+        if !self.fields.has_any_meaning(&[
+            FieldMeaning::Lease,
+            FieldMeaning::Ttl,
+            FieldMeaning::TtlMs,
         ]) {
             return;
         }
         let mut unit_ns = None;
         for index in 0..self.history.operations.len() {
             let operation = self.history.operations[index];
-            if !self.is_key_mutation(&operation) || self.covers_several_keys(&operation) {
-                self.report_unchecked_expiry(&operation);
+            if !self.is_key_mutation(&operation) || self.is_multi_key_operation(&operation) {
+                self.report_uncheckable_expiry(&operation);
                 continue;
             }
             let Some((term, field)) = self.expiry_field(&operation) else { continue };
@@ -63,7 +66,11 @@ impl<'a> Normalizer<'a> {
                 Some(lifetime_ns) if self.history.moments != TimeMapping::Counted => {
                     lifetime_ns / *unit_ns.get_or_insert_with(|| self.time_unit_ns())
                 }
-                _ if term == VocabularyTerm::Lease && self.is_user_mapped(field.name) => 0,
+                _ if term == FieldMeaning::Lease
+                    && self.is_defined_by_fields_option(field.name) =>
+                {
+                    0
+                }
                 _ if LEASE_FIELDS.iter().any(|name| same_name(name, field.name)) => 0,
                 _ => {
                     self.record_ambiguity(
@@ -78,13 +85,15 @@ impl<'a> Normalizer<'a> {
         }
     }
 
-    /// Returns the nanoseconds per tick of the history's clock. If the file names no unit, records
-    /// an ambiguity between the finest and the coarsest plausible unit.
+    /// Returns the unit of the file's timestamps, in nanoseconds: 1,000,000 for milliseconds.
+    ///
+    /// If the unit is unknown, assumes nanoseconds. The coarsest plausible unit is then recorded as
+    /// an alternative.
     fn time_unit_ns(&self) -> u64 {
         if !self.context.ambiguities.lacks_unit {
             return 1;
         }
-        let named = self.context.mapping.name_for_term(VocabularyTerm::Unit);
+        let named = self.context.mapping.name_with_meaning(FieldMeaning::Unit);
         if let Some((_, unit_ns)) = UNITS.iter().find(|(name, _)| Some(*name) == named) {
             return *unit_ns;
         }
@@ -101,14 +110,14 @@ impl<'a> Normalizer<'a> {
 }
 
 /// Parses a TTL field: a number in the field's unit, or a string such as `"30s"`.
-fn parse_ttl_ns(term: VocabularyTerm, field: OperationField<'_>) -> Option<u64> {
+fn parse_ttl_ns(term: FieldMeaning, field: OperationField<'_>) -> Option<u64> {
     let text = json_to_name(field.json);
     let suffixed = |&(name, unit_ns): &(&str, u64)| {
         Some((text.strip_suffix(name)?.parse::<f64>().ok()?, unit_ns))
     };
     let (count, unit_ns) = match term {
-        VocabularyTerm::Ttl => text.parse().ok().zip(Some(SECOND_NS)),
-        VocabularyTerm::TtlMs => text.parse().ok().zip(Some(1_000_000)),
+        FieldMeaning::Ttl => text.parse().ok().zip(Some(SECOND_NS)),
+        FieldMeaning::TtlMs => text.parse().ok().zip(Some(1_000_000)),
         _ => return None,
     }
     .or_else(|| UNITS.iter().find_map(suffixed))?;

@@ -1,17 +1,17 @@
 //! Normalises the functions in a history from another tool. Drops those that the user ignores, and
 //! renames the others to the names that Squall's models use.
 
-use crate::formats::records::{is_known_function, translate_functions};
-use crate::formats::text::FileAmbiguities;
+use crate::formats::records::{is_known_function, translate_function_names};
+use crate::formats::text::ImportAmbiguities;
 use crate::formats::{FieldMapping, HistoryFormat};
 use crate::history::operation::OpFunction;
 use crate::history::{History, pairing};
 
-/// The known functions of a key-value store, besides `read`, `write` and `cas`.
+/// Names of the key-value operations that Squall knows, other than `read`, `write` and `cas`.
 const KEY_VALUE_FUNCTIONS: [&str; 5] = ["get", "put", "delete", "append", "txn"];
 
 /// Removes the operations of ignored functions, and returns the number removed per function.
-pub(in crate::formats) fn drop_ignored(
+pub(in crate::formats) fn drop_ignored_operations(
     history: &mut History,
     mapping: &FieldMapping,
 ) -> Vec<(String, usize)> {
@@ -37,17 +37,17 @@ pub(in crate::formats) fn drop_ignored(
     history
         .doubts
         .retain_mut(|doubt| new_indices[doubt.place].map(|it| doubt.place = it).is_some());
-    drop_unused_names(history);
+    drop_unused_function_names(history);
     dropped
 }
 
-/// Translates the function names that a fast reader left unchanged, including those that first
-/// appear late in the file.
-pub(in crate::formats) fn translate_names(
+/// Replaces another tool's operation names (`f`) with Squall's, unless the parser has already done
+/// so. It runs on the whole history, so it also covers names that first appear late in the file.
+pub(in crate::formats) fn standardize_function_names(
     history: &mut History,
     mapping: &FieldMapping,
     format: HistoryFormat,
-    ambiguities: &FileAmbiguities,
+    ambiguities: &ImportAmbiguities,
 ) {
     let is_done = ambiguities.has_translated_functions
         || matches!(format, HistoryFormat::Binary | HistoryFormat::Etcd);
@@ -60,7 +60,7 @@ pub(in crate::formats) fn translate_names(
     let unused = unused.map(|(function, name)| (!is_used(function)).then_some(name));
     let mut external = function_names(history);
     external.retain(|name| !unused.contains(&Some(name)));
-    if let Some(canonical) = translate_functions(&external, mapping) {
+    if let Some(canonical) = translate_function_names(&external, mapping) {
         let pairs: Vec<(String, String)> =
             external.into_iter().map(str::to_owned).zip(canonical).collect();
         rename_functions(history, &pairs);
@@ -69,7 +69,7 @@ pub(in crate::formats) fn translate_names(
 
 /// Renames `get` and `put` to `read` and `write` in key-value histories. In other models these
 /// names may mean something else.
-pub(in crate::formats) fn rename_get_and_put(history: &mut History) {
+pub(in crate::formats) fn rename_get_put_to_read_write(history: &mut History) {
     if is_key_value_history(history) {
         let pair =
             |(external, canonical): (&str, &str)| (external.to_owned(), canonical.to_owned());
@@ -77,7 +77,8 @@ pub(in crate::formats) fn rename_get_and_put(history: &mut History) {
     }
 }
 
-/// Returns whether all known functions in the history belong to a key-value store.
+/// Returns whether the history has only key-value operations, such as `get` and `put`. Operation
+/// names that Squall does not know are ignored.
 pub(super) fn is_key_value_history(history: &History) -> bool {
     history
         .functions
@@ -94,16 +95,16 @@ fn rename_functions(history: &mut History, pairs: &[(String, String)]) {
         external != canonical && function_names(history).contains(&external.as_str())
     };
     if pairs.iter().any(changes) {
-        rebuild_table(history, pairs);
+        rebuild_function_table(history, pairs);
     }
 }
 
 /// Removes unused names from the function table, because the model is inferred from that table.
-pub(super) fn drop_unused_names(history: &mut History) {
-    rebuild_table(history, &[]);
+pub(super) fn drop_unused_function_names(history: &mut History) {
+    rebuild_function_table(history, &[]);
 }
 
-fn rebuild_table(history: &mut History, pairs: &[(String, String)]) {
+fn rebuild_function_table(history: &mut History, renames: &[(String, String)]) {
     let old: Vec<String> = function_names(history).into_iter().map(str::to_owned).collect();
     history.functions = Default::default();
     let mut new: Vec<Option<OpFunction>> = vec![None; old.len()];
@@ -116,7 +117,7 @@ fn rebuild_table(history: &mut History, pairs: &[(String, String)]) {
             OpFunction::Other(name) => 3 + name.index(),
         };
         history.operations[index].f = *new[slot].get_or_insert_with(|| {
-            let renamed = pairs.iter().find(|(external, _)| *external == old[slot]);
+            let renamed = renames.iter().find(|(external, _)| *external == old[slot]);
             // Cannot overflow in practice: the table gains at most the three built-in names.
             pairing::intern_function(
                 history,

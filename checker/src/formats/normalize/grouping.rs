@@ -10,7 +10,7 @@ use super::{Normalizer, OperationField, format_micro_op};
 use crate::history::error::HistoryReadError;
 use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::history::vocabulary::{VocabularyTerm, same_name};
+use crate::history::vocabulary::{FieldMeaning, same_name};
 use crate::sorting::LightSort as _;
 
 /// A statement that starts or ends a transaction.
@@ -35,10 +35,12 @@ impl<'a> Normalizer<'a> {
         CONTROLS.into_iter().find(|(_, names)| has_name(names)).map(|(control, _)| control)
     }
 
-    /// Replaces all operations by their transactions. Returns false, leaving the operations
-    /// unchanged, if no rows belong together or some row cannot be a micro-operation.
+    /// Merges the rows that share a transaction ID into one `txn` operation each.
+    ///
+    /// Returns `false` and leaves the operations unchanged if there is nothing to merge, or if a
+    /// row cannot be part of a transaction, such as a range read.
     pub(super) fn group_transactions(&mut self) -> Result<bool, HistoryReadError> {
-        if !self.fields.has_any(&[VocabularyTerm::Transaction]) {
+        if !self.fields.has_any_meaning(&[FieldMeaning::Transaction]) {
             return Ok(false);
         }
         let groups = self.group_rows();
@@ -52,11 +54,11 @@ impl<'a> Normalizer<'a> {
         let is_step = |row: &Operation| {
             let is_known =
                 matches!(self.history.function(row), "read" | "write" | "delete" | "append");
-            (is_known && !self.covers_several_keys(row)) || self.control_statement(row).is_some()
+            (is_known && !self.is_multi_key_operation(row)) || self.control_statement(row).is_some()
         };
         if let Some(other) = self.history.operations.iter().find(|row| !is_step(row)).copied() {
             let row = if self.transaction_id(&other).is_some() { other } else { first };
-            self.report_unchecked(&row, field, VocabularyTerm::Transaction);
+            self.report_uncheckable_field(&row, field, FieldMeaning::Transaction);
             return Ok(false);
         }
         let has_commits = groups
@@ -74,7 +76,7 @@ impl<'a> Normalizer<'a> {
     }
 
     fn transaction_id(&self, operation: &Operation) -> Option<OperationField<'a>> {
-        let field = self.fields.get(operation, VocabularyTerm::Transaction);
+        let field = self.fields.find_by_meaning(operation, FieldMeaning::Transaction);
         field.filter(|field| !matches!(field.json, "null" | "\"\"") && !field.json.starts_with('['))
     }
 
@@ -89,7 +91,7 @@ impl<'a> Normalizer<'a> {
                 groups.push(vec![row]);
                 continue;
             };
-            self.mark_applied(field.name);
+            self.mark_field_used(field.name);
             let process = match self.context.ambiguities.lacks_processes {
                 true => String::new(),
                 false => self.history.process_name(row.process).into_owned(),
@@ -112,7 +114,7 @@ impl<'a> Normalizer<'a> {
         groups
     }
 
-    fn transaction_outcome(&self, rows: &[Operation], has_commits: bool) -> Outcome {
+    fn infer_transaction_outcome(&self, rows: &[Operation], file_records_commits: bool) -> Outcome {
         let row_of = |control| rows.iter().find(|row| self.control_statement(row) == Some(control));
         let changes = || {
             rows.iter()
@@ -121,7 +123,9 @@ impl<'a> Normalizer<'a> {
         let outcome = match (row_of(TxnControl::Commit), row_of(TxnControl::Abort)) {
             (Some(commit), _) => commit.outcome,
             (None, Some(_)) => Outcome::Fail,
-            _ if has_commits && self.transaction_id(&rows[0]).is_some() => Outcome::Unknown,
+            _ if file_records_commits && self.transaction_id(&rows[0]).is_some() => {
+                Outcome::Unknown
+            }
             _ if rows.iter().all(|row| row.outcome == Outcome::Ok) => Outcome::Ok,
             _ if rows.iter().all(|row| row.outcome == Outcome::Fail) => Outcome::Fail,
             _ => Outcome::Unknown,
@@ -132,17 +136,18 @@ impl<'a> Normalizer<'a> {
         }
     }
 
-    /// Builds a transaction from its rows; `None` if it has no micro-operations.
+    /// Merges the rows of one transaction into a `txn` operation. Returns `None` if the rows yield
+    /// no reads or writes.
     fn build_transaction(
         &mut self,
         rows: &[Operation],
-        has_commits: bool,
+        file_records_commits: bool,
     ) -> Result<Option<Operation>, HistoryReadError> {
-        let outcome = self.transaction_outcome(rows, has_commits);
+        let outcome = self.infer_transaction_outcome(rows, file_records_commits);
         let (mut invoked, mut completed) = (Vec::new(), Vec::new());
         for row in rows {
-            self.report_unchecked_condition(row);
-            self.report_unchecked_expiry(row);
+            self.report_uncheckable_condition(row);
+            self.report_uncheckable_expiry(row);
             let history = &*self.history;
             let key = history.key(row).unwrap_or_default();
             let (f, value) = match history.function(row) {
@@ -167,7 +172,7 @@ impl<'a> Normalizer<'a> {
             outcome,
             ..rows[0]
         };
-        self.make_transaction(&mut transaction, &invoked, &completed)?;
+        self.convert_to_transaction(&mut transaction, &invoked, &completed)?;
         Ok(Some(transaction))
     }
 }

@@ -13,8 +13,8 @@
 //! | [`unrecognized`] | everything else | a list in the verdict, or a refusal with `--strict` |
 //!
 //! Only names in the [vocabulary](crate::history::vocabulary) or in `--fields` are interpreted. If
-//! a name can mean two things, normalisation records a [`FieldAmbiguity`]. The file is then read
-//! once for each meaning, and the verdict is unknown if the two results differ.
+//! a name can mean two things, normalisation records a [`AlternativeFieldMappings`]. The file is
+//! then read once for each meaning, and the verdict is unknown if the two results differ.
 //!
 //! [`KeyMetadata`]: crate::history::annotations::KeyMetadata
 
@@ -35,111 +35,135 @@ use rustc_hash::FxHashMap;
 
 pub(super) use self::ranges::is_batch_read;
 use super::records::json_to_name;
-use super::text::FileAmbiguities;
+use super::text::ImportAmbiguities;
 use super::{FieldMapping, HistoryFormat};
 use crate::escape::printable;
 use crate::history::History;
-use crate::history::annotations::UncheckedField;
+use crate::history::annotations::UnsupportedField;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::extra_fields::ExtraFields;
-use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome, SmallId};
+use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::pairing;
 use crate::history::values::{DEPTH_MAX, ValueId};
-use crate::history::vocabulary::{VocabularyTerm, response_codes};
+use crate::history::vocabulary::{FieldMeaning, response_codes};
 
 /// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Two alternative `--fields` items that resolve an ambiguous field, the more likely one first.
-pub(super) type FieldAmbiguity = [String; 2];
+/// The two ways to interpret an ambiguous field, each as an argument for `--fields`, such as
+/// `["unit=ns", "unit=ms"]`. The more likely interpretation comes first.
+pub(super) type AlternativeFieldMappings = [String; 2];
 
 /// The inputs of normalisation other than the history.
 #[derive(Clone, Copy)]
-pub(super) struct NormalizeContext<'a> {
+pub(super) struct NormalizeOptions<'a> {
     pub(super) mapping: &'a FieldMapping,
     pub(super) format: HistoryFormat,
-    pub(super) ambiguities: &'a FileAmbiguities,
-    /// The first ambiguity found. Normalisation continues with its more likely meaning.
-    pub(super) first_ambiguity: &'a RefCell<Option<FieldAmbiguity>>,
+    pub(super) ambiguities: &'a ImportAmbiguities,
+    /// Receives the first case in which the file can be interpreted in two ways. Normalisation then
+    /// continues with the more likely interpretation.
+    pub(super) first_ambiguity: &'a RefCell<Option<AlternativeFieldMappings>>,
 }
 
-/// Returns whether [`apply`] has anything to do. Looks only at name tables, not at operations.
-pub(super) fn is_needed(history: &History, mapping: &FieldMapping) -> bool {
-    let table = history.extra_field_table();
+/// Returns whether [`normalize_history`] has anything to do. The test is cheap, because it looks
+/// only at the distinct field, function and error names, not at each operation.
+pub(super) fn needs_normalization(history: &History, mapping: &FieldMapping) -> bool {
+    let table = history.shared_extra_fields();
     let is_applied = |name: &str| {
-        field_term(name, mapping).is_some()
-            || is_status_field(name, &table, mapping)
-            || mapping.is_key(name)
+        meaning_of_field(name, mapping).is_some()
+            || is_status_or_error_field(name, &table, mapping)
+            || mapping.is_key_field(name)
     };
-    !history.is_native()
+    !history.is_recorded_by_squall()
         && (history.extra_field_names().any(is_applied)
-            || history.functions.iter().any(|name| name == "delete" || ranges::is_batch(name))
-            || history.error_kinds.iter().any(|kind| response_term(kind, mapping).is_some()))
+            || history
+                .functions
+                .iter()
+                .any(|name| name == "delete" || ranges::is_multi_key_function(name))
+            || history
+                .error_kinds
+                .iter()
+                .any(|kind| classify_response_text(kind, mapping).is_some()))
 }
 
-/// Applies the meaning of all recognised fields and responses to the history.
+/// Rewrites another tool's history into operations that Squall can check, using its recognised
+/// fields and responses. For example, a write with an expected value becomes a compare-and-set.
 ///
 /// # Errors
-/// Fails if a value is nested too deeply or the ranges cover too many keys.
-pub(super) fn apply(
+/// Fails if a value is nested too deeply, or if range operations cover too many keys.
+pub(super) fn normalize_history(
     history: &mut History,
-    context: NormalizeContext<'_>,
+    context: NormalizeOptions<'_>,
 ) -> Result<(), HistoryReadError> {
-    if !is_needed(history, context.mapping) {
+    if !needs_normalization(history, context.mapping) {
         return Ok(());
     }
-    let table = history.extra_field_table();
-    let term = |name: &str| Some((name.to_owned(), field_term(name, context.mapping)?));
-    let fields = FieldTerms { terms: table.names().filter_map(term).collect(), table };
+    let table = history.shared_extra_fields();
+    let term = |name: &str| Some((name.to_owned(), meaning_of_field(name, context.mapping)?));
+    let fields = RecognizedFields { meanings: table.names().filter_map(term).collect(), table };
     let mut pass = Normalizer {
         is_key_value: functions::is_key_value_history(history),
-        info_times: fields.table.info_times().iter().copied().collect(),
-        may_have_ranges: ranges::may_have_multi_key_operations(history, &fields, context.mapping),
+        info_times: fields.table.info_completion_times().iter().copied().collect(),
+        may_have_ranges: ranges::may_contain_multi_key_operations(
+            history,
+            &fields,
+            context.mapping,
+        ),
         fields: &fields,
         history,
         context,
         lists_may_be_several_keys: false,
     };
-    pass.lists_may_be_several_keys = pass.may_have_ranges && pass.do_key_lists_match_values();
-    pass.apply_absence();
+    pass.lists_may_be_several_keys = pass.may_have_ranges && pass.key_lists_match_value_lists();
+    pass.normalize_not_found_results();
     if !pass.group_transactions()? {
-        pass.apply_delete_results();
+        pass.interpret_delete_results();
         pass.apply_conditions()?;
         pass.apply_expiry();
-        pass.apply_ranges()?;
+        pass.convert_multi_key_operations_to_txns()?;
     }
     pass.finish();
     Ok(())
 }
 
 /// Returns whether an extra field holds the status or the error of its operation.
-fn is_status_field(name: &str, table: &ExtraFields, mapping: &FieldMapping) -> bool {
-    !mapping.ignores(name)
-        && (mapping.is_status(name) || table.status_names.iter().any(|it| it == name))
+fn is_status_or_error_field(
+    field_name: &str,
+    extra_fields: &ExtraFields,
+    mapping: &FieldMapping,
+) -> bool {
+    !mapping.ignores(field_name)
+        && (mapping.is_status_field(field_name)
+            || extra_fields.status_names.iter().any(|it| it == field_name))
 }
 
-fn field_term(name: &str, mapping: &FieldMapping) -> Option<VocabularyTerm> {
-    let named = mapping.term(name).filter(|term| term.is_field());
-    named.or_else(|| VocabularyTerm::from_field(name)).filter(|_| !mapping.ignores(name))
+fn meaning_of_field(name: &str, mapping: &FieldMapping) -> Option<FieldMeaning> {
+    let named = mapping.meaning_of(name).filter(|term| term.is_for_field_name());
+    named.or_else(|| FieldMeaning::from_field(name)).filter(|_| !mapping.ignores(name))
 }
 
-/// Returns the meaning of a status or error text, and the word in the text that carries it.
-fn response_term<'t>(text: &'t str, mapping: &FieldMapping) -> Option<(VocabularyTerm, &'t str)> {
+/// Recognises a status or error text such as "404 Not Found". Returns its meaning, and the word
+/// from which it was recognised.
+fn classify_response_text<'t>(
+    text: &'t str,
+    mapping: &FieldMapping,
+) -> Option<(FieldMeaning, &'t str)> {
     if response_codes(text).any(|word| mapping.maps_to_fail_or_info(word)) {
         return None;
     }
     response_codes(text).find_map(|word| {
         let named = mapping
-            .term(word)
-            .filter(|term| matches!(term, VocabularyTerm::Absent | VocabularyTerm::Mismatch));
-        Some((named.or_else(|| VocabularyTerm::from_response(word))?, word))
+            .meaning_of(word)
+            .filter(|term| matches!(term, FieldMeaning::Absent | FieldMeaning::Mismatch));
+        Some((named.or_else(|| FieldMeaning::from_response_text(word))?, word))
     })
 }
 
-/// The extra fields of a file, and the vocabulary term of each recognised field name.
-struct FieldTerms {
+/// The non-standard fields of a history file, and what each recognised name means. For example, a
+/// field called `ttl` holds a time to live.
+struct RecognizedFields {
     table: Arc<ExtraFields>,
-    terms: FxHashMap<String, VocabularyTerm>,
+    meanings: FxHashMap<String, FieldMeaning>,
 }
 
 /// The name and JSON value of one extra field of an operation.
@@ -150,29 +174,33 @@ struct OperationField<'a> {
 }
 
 impl OperationField<'_> {
-    /// Returns whether the value enables the feature. Many recorders write every field, even if
-    /// unused.
-    fn is_set(self) -> bool {
+    /// Returns whether the value is something other than `null`, `false`, `""`, 0 or -1. Many
+    /// recorders write every field, and fill the unused ones with such a value.
+    fn has_non_default_value(self) -> bool {
         !matches!(self.json, "null" | "false" | "\"\"" | "0" | "\"0\"" | "-1")
     }
 }
 
-impl FieldTerms {
-    fn has_any(&self, terms: &[VocabularyTerm]) -> bool {
-        self.terms.values().any(|term| terms.contains(term))
+impl RecognizedFields {
+    fn has_any_meaning(&self, meanings: &[FieldMeaning]) -> bool {
+        self.meanings.values().any(|term| meanings.contains(term))
     }
 
     /// Returns the operation's field with this meaning, preferring one that is not null.
-    fn get(&self, operation: &Operation, term: VocabularyTerm) -> Option<OperationField<'_>> {
+    fn find_by_meaning(
+        &self,
+        operation: &Operation,
+        meaning: FieldMeaning,
+    ) -> Option<OperationField<'_>> {
         let fields = self
             .table
             .operation_fields(operation)
             .map(|(name, json)| OperationField { name, json });
-        let fields = fields.filter(|field| self.terms.get(field.name) == Some(&term));
+        let fields = fields.filter(|field| self.meanings.get(field.name) == Some(&meaning));
         fields.max_by_key(|field| field.json != "null")
     }
 
-    fn get_by_name(&self, operation: &Operation, name: &str) -> Option<OperationField<'_>> {
+    fn find_by_name(&self, operation: &Operation, name: &str) -> Option<OperationField<'_>> {
         let fields = self
             .table
             .operation_fields(operation)
@@ -184,66 +212,76 @@ impl FieldTerms {
 /// The state of the normalisation of one history.
 struct Normalizer<'a> {
     history: &'a mut History,
-    context: NormalizeContext<'a>,
-    fields: &'a FieldTerms,
+    context: NormalizeOptions<'a>,
+    fields: &'a RecognizedFields,
     /// Whether all known functions in the history belong to a key-value store.
     is_key_value: bool,
-    /// Whether any field or function name may denote a multi-key operation.
+    /// Whether the history may contain range or batch operations, judging by its field and function
+    /// names.
     may_have_ranges: bool,
-    /// Whether a list in the key field may denote several keys rather than one composite key.
+    /// Whether a key such as `["a", "b"]` may mean two keys rather than one composite key.
     lists_may_be_several_keys: bool,
-    /// Completion time of each `info` event, by line number.
+    /// Maps the line number of each `info` (indeterminate) completion to its timestamp.
     info_times: FxHashMap<u64, u64>,
 }
 
 impl<'a> Normalizer<'a> {
-    fn record_ambiguity(&self, likely: String, other: String) {
-        self.context.first_ambiguity.borrow_mut().get_or_insert([likely, other]);
+    fn record_ambiguity(&self, likely_mapping: String, alternative_mapping: String) {
+        self.context
+            .first_ambiguity
+            .borrow_mut()
+            .get_or_insert([likely_mapping, alternative_mapping]);
     }
 
-    /// Returns the operation's field with this meaning, and marks the field as applied.
-    fn use_field(
+    /// Returns the operation's field that has this `meaning`, and records that normalisation has
+    /// interpreted that field.
+    fn find_field_and_mark_used(
         &mut self,
         operation: &Operation,
-        term: VocabularyTerm,
+        meaning: FieldMeaning,
     ) -> Option<OperationField<'a>> {
-        let field = self.fields.get(operation, term)?;
-        self.mark_applied(field.name);
+        let field = self.fields.find_by_meaning(operation, meaning)?;
+        self.mark_field_used(field.name);
         Some(field)
     }
 
-    fn mark_applied(&mut self, name: &str) {
+    fn mark_field_used(&mut self, field_name: &str) {
         let applied = &mut self.history.annotations_mut().applied_fields;
-        if !applied.contains(name) {
-            applied.insert(name.to_owned());
+        if !applied.contains(field_name) {
+            applied.insert(field_name.to_owned());
         }
     }
 
     /// Returns whether `--fields` defines the meaning of this name.
-    fn is_user_mapped(&self, name: &str) -> bool {
-        self.context.mapping.term(name).is_some()
+    fn is_defined_by_fields_option(&self, name: &str) -> bool {
+        self.context.mapping.meaning_of(name).is_some()
     }
 
-    /// Returns the meaning of an operation's status or error, and the word that carries it.
-    fn classify_response(&mut self, operation: &Operation) -> Option<(VocabularyTerm, String)> {
+    /// Classifies an operation's status or error text, for example as "key not found". Returns that
+    /// meaning, and the word in the text from which it was recognised.
+    fn classify_status_or_error(
+        &mut self,
+        operation: &Operation,
+    ) -> Option<(FieldMeaning, String)> {
         let mapping = self.context.mapping;
-        let owned =
-            |text: &str| response_term(text, mapping).map(|(term, it)| (term, it.to_owned()));
+        let owned = |text: &str| {
+            classify_response_text(text, mapping).map(|(term, it)| (term, it.to_owned()))
+        };
         for (name, json) in self.fields.table.operation_fields(operation) {
-            if let Some(answer) = is_status_field(name, &self.fields.table, mapping)
+            if let Some(answer) = is_status_or_error_field(name, &self.fields.table, mapping)
                 .then(|| owned(&json_to_name(json)))
                 .flatten()
             {
-                self.mark_applied(name);
+                self.mark_field_used(name);
                 return Some(answer);
             }
         }
         owned(self.history.error_kind(operation)?)
     }
 
-    /// Sets a definite outcome on an operation. Returns false, and changes nothing, if the time of
-    /// the response is unknown.
-    fn set_outcome(&self, operation: &mut Operation, outcome: Outcome) -> bool {
+    /// Marks an operation as succeeded or failed. Returns `false`, and changes nothing, if its
+    /// completion time is unknown.
+    fn try_set_ok_or_fail(&self, operation: &mut Operation, outcome: Outcome) -> bool {
         if operation.returned_ns == NEVER_NS {
             let time_ns = operation.complete_line().and_then(|line| self.info_times.get(&line));
             let Some(&time_ns) = time_ns else { return false };
@@ -253,10 +291,10 @@ impl<'a> Normalizer<'a> {
         true
     }
 
-    fn mark_failed(&mut self, operation: &mut Operation, kind: &str) {
-        if self.set_outcome(operation, Outcome::Fail) {
+    fn mark_failed(&mut self, operation: &mut Operation, error_kind: &str) {
+        if self.try_set_ok_or_fail(operation, Outcome::Fail) {
             operation.observed = ValueId::NONE;
-            operation.error_kind = pairing::intern_error_kind(self.history, kind);
+            operation.error_kind = pairing::intern_error_kind(self.history, error_kind);
         }
     }
 
@@ -290,40 +328,45 @@ impl<'a> Normalizer<'a> {
                 || self.is_delete(operation))
     }
 
-    /// Turns an operation into a transaction with these invoked and completed micro-operations.
-    fn make_transaction(
+    /// Rewrites `operation` as a `txn` operation. Each micro-operation is JSON text, given once as
+    /// it was invoked and once as it completed, with the result of a read filled in.
+    fn convert_to_transaction(
         &mut self,
         operation: &mut Operation,
-        invoked: &[String],
-        completed: &[String],
+        invoked_micro_ops: &[String],
+        completed_micro_ops: &[String],
     ) -> Result<(), HistoryReadError> {
-        let txn = SmallId::new(self.history.functions.intern("txn"));
+        let txn = SmallNameId::new(self.history.functions.intern("txn"));
         operation.f = txn.map_or(operation.f, OpFunction::Other);
         operation.key = None;
-        operation.argument = self.intern(&format!("[{}]", invoked.join(",")), operation)?;
+        operation.argument =
+            self.intern(&format!("[{}]", invoked_micro_ops.join(",")), operation)?;
         operation.observed = match operation.outcome {
-            Outcome::Ok => self.intern(&format!("[{}]", completed.join(",")), operation)?,
+            Outcome::Ok => {
+                self.intern(&format!("[{}]", completed_micro_ops.join(",")), operation)?
+            }
             Outcome::Fail | Outcome::Unknown => ValueId::NONE,
         };
         Ok(())
     }
 
-    /// Records that an operation has a recognised field whose meaning no checker can apply to it.
-    fn report_unchecked(
+    /// Records that an operation has a field, such as a TTL or a condition, that Squall recognises
+    /// but cannot check on this kind of operation.
+    fn report_uncheckable_field(
         &mut self,
         operation: &Operation,
         field: OperationField<'_>,
-        term: VocabularyTerm,
+        meaning: FieldMeaning,
     ) {
-        let (what, may_forbid, may_excuse) = match term {
-            VocabularyTerm::Ttl | VocabularyTerm::TtlMs | VocabularyTerm::Lease => {
+        let (what, may_forbid, may_excuse) = match meaning {
+            FieldMeaning::Ttl | FieldMeaning::TtlMs | FieldMeaning::Lease => {
                 ("an expiry time", false, true)
             }
-            VocabularyTerm::Transaction => ("a transaction", true, true),
-            VocabularyTerm::RangeEnd | VocabularyTerm::RangeLast | VocabularyTerm::Prefix => {
+            FieldMeaning::Transaction => ("a transaction", true, true),
+            FieldMeaning::RangeEnd | FieldMeaning::RangeLast | FieldMeaning::Prefix => {
                 ("a key range", true, true)
             }
-            VocabularyTerm::Keys => ("a list of keys", true, true),
+            FieldMeaning::Keys => ("a list of keys", true, true),
             _ => ("a condition", true, false),
         };
         let reason = format!(
@@ -334,16 +377,17 @@ impl<'a> Normalizer<'a> {
             printable(self.history.function(operation), SHOWN_CHARS_MAX),
         );
         let name = field.name.to_owned();
-        let field = UncheckedField {
+        let field = UnsupportedField {
             name,
             reason,
             may_hide_violation: may_forbid,
-            may_explain_violation: may_excuse,
+            may_cause_false_positive: may_excuse,
         };
-        self.history.annotations_mut().record_unchecked(field);
+        self.history.annotations_mut().record_unsupported_field(field);
     }
 
-    /// Turns the remaining deletes into writes of the absent value, and prunes the function table.
+    /// Completes normalisation: turns each remaining delete into a write of the value that stands
+    /// for a missing key, and drops the function names that are no longer used.
     fn finish(&mut self) {
         let absent = self.absent_value();
         for index in 0..self.history.operations.len() {
@@ -357,7 +401,7 @@ impl<'a> Normalizer<'a> {
                 }
             }
         }
-        functions::drop_unused_names(self.history);
+        functions::drop_unused_function_names(self.history);
     }
 }
 

@@ -4,22 +4,23 @@
 use crate::formats::FieldMapping;
 use crate::history::History;
 use crate::history::extra_fields::object_fields;
-use crate::history::vocabulary::VocabularyTerm;
+use crate::history::vocabulary::FieldMeaning;
 
-/// Returns whether a name is specific enough to recognise at any depth, unlike `version` or
-/// `limit`.
+/// Returns whether a field name clearly denotes a condition, TTL or key range, even inside a nested
+/// object. Generic names such as `version` or `limit` do not.
 fn is_request_option(name: &str) -> bool {
-    use VocabularyTerm::{Expected, IfAbsent, IfMatch, IfPresent, Lease, RangeEnd, Ttl, TtlMs};
+    use FieldMeaning::{Expected, IfAbsent, IfMatch, IfPresent, Lease, RangeEnd, Ttl, TtlMs};
     matches!(
-        VocabularyTerm::from_field(name),
+        FieldMeaning::from_field(name),
         Some(Expected | IfMatch | IfAbsent | IfPresent | Ttl | TtlMs | Lease | RangeEnd)
     )
 }
 
-/// Replaces each object that contains a request option by its members, as in `headers.If-Match`.
+/// Flattens each nested JSON object that holds a condition, TTL or key range. For example,
+/// `"headers": {"If-Match": 1}` becomes the field `headers.If-Match`.
 pub(in crate::formats) fn flatten_request_options(history: &mut History, mapping: &FieldMapping) {
     let members = |name: &str, json: &str| {
-        (json.starts_with('{') && !mapping.ignores(name) && mapping.term(name).is_none())
+        (json.starts_with('{') && !mapping.ignores(name) && mapping.meaning_of(name).is_none())
             .then_some(())?;
         let members = object_fields(json.as_bytes()).ok()?;
         let member = |inner: &str| format!("{name}.{}", inner.strip_prefix(':').unwrap_or(inner));
@@ -28,8 +29,8 @@ pub(in crate::formats) fn flatten_request_options(history: &mut History, mapping
             members.map(|(inner, value)| (member(inner.as_str()), value.get().to_owned())).collect()
         })
     };
-    let table = history.extra_field_table();
-    if let Some(opened) = table.with_replacements(members) {
+    let table = history.shared_extra_fields();
+    if let Some(opened) = table.with_fields_replaced(members) {
         history.set_extra_fields(opened);
     }
 }

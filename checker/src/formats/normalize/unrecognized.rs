@@ -1,23 +1,24 @@
 //! Reports what normalisation did not understand. The verdict lists it, and `--strict` rejects it.
 
-use super::{SHOWN_CHARS_MAX, is_status_field, response_term};
+use super::{SHOWN_CHARS_MAX, classify_response_text, is_status_or_error_field};
 use crate::escape::printable;
 use crate::formats::FieldMapping;
-use crate::formats::interpret::InterpretationSet;
+use crate::formats::interpret::HistoryInterpretations;
 use crate::formats::records::{is_known_function, json_to_name};
-use crate::formats::text::FileAmbiguities;
+use crate::formats::text::ImportAmbiguities;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::vocabulary::same_name;
 use crate::history::{History, NonClientEvent};
 use crate::model::ModelChoice;
 
-/// Extra fields that the models read directly.
+/// Non-standard event fields that the consistency models use, and that are therefore not reported
+/// as unrecognised.
 const MODEL_FIELDS: [&str; 2] = ["final", "seek_to_beginning"];
 
 /// Maximum number of names listed in one message.
 const LISTED_NAMES_MAX: usize = 20;
 
-fn meaning_error(message: String) -> HistoryReadError {
+fn file_interpretation_error(message: String) -> HistoryReadError {
     HistoryReadError {
         line: 1,
         column: None,
@@ -37,40 +38,48 @@ pub(crate) fn format_name_list(names: &[impl AsRef<str>]) -> String {
     }
 }
 
-/// Returns the extra fields that normalisation did not use and the user did not explicitly ignore.
+/// Returns the names of the file's non-standard fields that Squall did not understand. Fields that
+/// the user asked to ignore are left out.
 pub(in crate::formats) fn ignored_fields(history: &History, mapping: &FieldMapping) -> Vec<String> {
     let is_used = |name: &str| {
         history.annotations().is_some_and(|annotations| annotations.applied_fields.contains(name))
             || mapping.ignores(name)
-            || mapping.term(name).is_some()
+            || mapping.meaning_of(name).is_some()
             || MODEL_FIELDS.iter().any(|known| same_name(known, name))
     };
-    let table = history.extra_field_table();
+    let table = history.shared_extra_fields();
     // Readers interpret a key list or a status such as 404, and also store it as an extra field.
     let is_stored_twice = |name: &str, json: &str| {
-        mapping.is_key(name) && json.starts_with('[')
-            || is_status_field(name, &table, mapping)
+        mapping.is_key_field(name) && json.starts_with('[')
+            || is_status_or_error_field(name, &table, mapping)
                 && (json == "null"
-                    || response_term(&json_to_name(json), &FieldMapping::default()).is_some())
+                    || classify_response_text(&json_to_name(json), &FieldMapping::default())
+                        .is_some())
     };
-    let names =
-        table.first_values().filter(|(name, json)| !is_used(name) && !is_stored_twice(name, json));
-    names.filter(|_| !mapping.is_verbatim()).map(|(name, _)| name.to_owned()).collect()
+    let names = table
+        .first_value_per_field()
+        .filter(|(name, json)| !is_used(name) && !is_stored_twice(name, json));
+    names
+        .filter(|_| !mapping.keeps_operations_verbatim())
+        .map(|(name, _)| name.to_owned())
+        .collect()
 }
 
-/// Checks that the file has every name in `--fields`. `dropped` lists the ignored functions that
-/// the file had.
+/// Checks that every name given in `--fields` occurs in the file. A name may also occur in
+/// `dropped_functions`, the functions whose operations were skipped at the user's request.
 ///
 /// # Errors
 /// Fails at the first name that the file lacks.
-pub(in crate::formats) fn check_mapped_names_exist(
+pub(in crate::formats) fn check_fields_option_names_exist(
     history: &History,
     mapping: &FieldMapping,
-    dropped: &[(String, usize)],
+    dropped_functions: &[(String, usize)],
 ) -> Result<(), HistoryReadError> {
-    let table = history.extra_field_table();
-    for (role, name) in mapping.deferred_items() {
-        if !table.names().any(|it| it == name) && !dropped.iter().any(|(it, _)| it == name) {
+    let table = history.shared_extra_fields();
+    for (role, name) in mapping.fields_to_check_at_eof() {
+        if !table.names().any(|it| it == name)
+            && !dropped_functions.iter().any(|(it, _)| it == name)
+        {
             let name = printable(name, SHOWN_CHARS_MAX);
             let what = if role == "ignore" { "field or function" } else { "field" };
             let others: Vec<&str> = table.names().collect();
@@ -79,7 +88,7 @@ pub(in crate::formats) fn check_mapped_names_exist(
             } else {
                 format!("; other fields in the file: {}", format_name_list(&others))
             };
-            return Err(meaning_error(format!(
+            return Err(file_interpretation_error(format!(
                 "`--fields {role}={name}`: no line has this {what}{others}"
             )));
         }
@@ -91,23 +100,25 @@ pub(in crate::formats) fn check_mapped_names_exist(
 ///
 /// # Errors
 /// Fails if anything in the file is neither understood nor ignored, or if the file is ambiguous.
-pub(in crate::formats) fn enforce_strict(
-    interpretations: &InterpretationSet,
-    ambiguities: &FileAmbiguities,
+pub(in crate::formats) fn enforce_strict_mode(
+    interpretations: &HistoryInterpretations,
+    ambiguities: &ImportAmbiguities,
 ) -> Result<(), HistoryReadError> {
-    match first_strict_objection(interpretations, ambiguities) {
-        Some(doubt) => Err(meaning_error(format!("`--strict` rejects this file: {doubt}"))),
+    match first_strict_mode_error(interpretations, ambiguities) {
+        Some(doubt) => {
+            Err(file_interpretation_error(format!("`--strict` rejects this file: {doubt}")))
+        }
         None => Ok(()),
     }
 }
 
-fn first_strict_objection(
-    interpretations: &InterpretationSet,
-    ambiguities: &FileAmbiguities,
+fn first_strict_mode_error(
+    interpretations: &HistoryInterpretations,
+    ambiguities: &ImportAmbiguities,
 ) -> Option<String> {
     let (history, mapping) = (&interpretations.main.history, &interpretations.fields);
     let ignoring = |names: &[&str]| {
-        mapping.format_option_with(names.iter().map(|name| format!("ignore={name}")))
+        mapping.to_fields_option(names.iter().map(|name| format!("ignore={name}")))
     };
     let fields: Vec<&str> = interpretations.ignored_fields.iter().map(String::as_str).collect();
     if !fields.is_empty() {
@@ -119,14 +130,15 @@ fn first_strict_objection(
     }
     let functions: Vec<&str> =
         history.functions.iter().filter(|name| !is_known_function(name)).collect();
-    if !functions.is_empty() && !mapping.is_verbatim() {
+    if !functions.is_empty() && !mapping.keeps_operations_verbatim() {
         let (names, option) = (format_name_list(&functions), ignoring(&functions));
         return Some(format!(
             "no built-in model supports {names}; supply your own model with `--model-program`, or \
              to skip these operations, type `{option}`"
         ));
     }
-    if let Some(field) = history.annotations().and_then(|annotations| annotations.unchecked.first())
+    if let Some(field) =
+        history.annotations().and_then(|annotations| annotations.unsupported_fields.first())
     {
         return Some(format!(
             "{}; to ignore this field, type `{}`",
@@ -136,14 +148,14 @@ fn first_strict_objection(
     }
     if let Some(word) = &ambiguities.ambiguous_status {
         let [failed, unknown] =
-            ["fail", "info"].map(|ours| mapping.format_option_with([format!("{ours}={word}")]));
+            ["fail", "info"].map(|ours| mapping.to_fields_option([format!("{ours}={word}")]));
         let word = printable(word, SHOWN_CHARS_MAX);
         return Some(format!(
             "the status `{word}` could mean an unknown outcome or a definite failure; type \
              `{unknown}` or `{failed}`"
         ));
     }
-    let stray = history.marks.iter().find(|mark| mark.is_external_operation());
+    let stray = history.marks.iter().find(|mark| mark.is_other_tools_operation());
     let cut = history.cut_line.map(|cut| format!("line {} is truncated", cut.line));
     let skipped = ambiguities.skipped_line.or(stray.map(|NonClientEvent { line, .. }| *line));
     let skipped = skipped.map(|line| format!("line {line} is not part of any operation"));
@@ -151,17 +163,20 @@ fn first_strict_objection(
     // Sets and counters both have `add`.
     let is_model_open = history.functions.iter().eq(["add"])
         && mapping.model().or(ModelChoice::from_header(history)).is_none()
-        && !mapping.is_verbatim();
+        && !mapping.keeps_operations_verbatim();
     let model = is_model_open.then(|| {
         "`add` could be a set or a counter operation; to choose the model, type `--model NAME`"
             .into()
     });
-    cut.or(skipped).or(doubt).or(model).or_else(|| describe_alternative(interpretations))
+    cut.or(skipped).or(doubt).or(model).or_else(|| describe_interpretation_choice(interpretations))
 }
 
-/// Describes how to choose between the main interpretation and the first alternative. An order that
-/// only breaks ties between equal times contradicts nothing, so it is checked and not reported.
-fn describe_alternative(interpretations: &InterpretationSet) -> Option<String> {
+/// Returns a message that tells the user how to choose between two interpretations of an ambiguous
+/// file, or `None` if there is no choice to make.
+///
+/// One alternative is to order events by line number instead of by timestamp. If that only breaks
+/// ties between equal timestamps, it is still checked, but the user is not asked to choose.
+fn describe_interpretation_choice(interpretations: &HistoryInterpretations) -> Option<String> {
     let only_in = |flags: &[&'static str], others: &[&'static str]| -> Vec<&'static str> {
         flags.iter().filter(|flag| !others.contains(flag)).copied().collect()
     };
@@ -170,7 +185,7 @@ fn describe_alternative(interpretations: &InterpretationSet) -> Option<String> {
             only_in(&interpretations.main.flags, &other.flags),
             only_in(&other.flags, &interpretations.main.flags),
         );
-        let is_tie = other.history.moments.only_break_ties()
+        let is_tie = other.history.moments.line_order_only_breaks_ties()
             && two.iter().any(|it| it.starts_with("--order"));
         let are_options = one.iter().chain(&two).all(|flag| flag.starts_with("--"));
         (!is_tie).then(|| match are_options {

@@ -13,16 +13,17 @@ const DENSE_PROCESSES: u64 = 1 << 20;
 /// Tracks the latest operation of each process to detect overlapping operations.
 #[derive(Default)]
 pub(super) struct OverlapChecker {
-    dense: Vec<LastOperation>,
-    /// Never iterated, so the hash order cannot affect results.
-    sparse: FxHashMap<u64, LastOperation>,
+    dense: Vec<ProcessLastOperation>,
+    /// The last operation of each process whose number is too large for `dense`. Never iterated, so
+    /// the hash order cannot affect results.
+    sparse: FxHashMap<u64, ProcessLastOperation>,
     last_invoked_ns: u64,
     /// Whether the lines are not sorted by invocation time, which defers the check to `finish`.
     unordered: bool,
 }
 
 #[derive(Clone, Copy, Default)]
-struct LastOperation {
+struct ProcessLastOperation {
     until_ns: u64,
     /// Line of the operation; 0 if the process has had none.
     line: u32,
@@ -44,14 +45,15 @@ impl OverlapChecker {
         let busy = if process < DENSE_PROCESSES {
             let index = process as usize;
             if index >= self.dense.len() {
-                self.dense.resize(index + 1, LastOperation::default());
+                self.dense.resize(index + 1, ProcessLastOperation::default());
             }
             &mut self.dense[index]
         } else {
             self.sparse.entry(process).or_default()
         };
         let before = *busy;
-        *busy = LastOperation { until_ns: operation.returned_ns, line: operation.invoke_line };
+        *busy =
+            ProcessLastOperation { until_ns: operation.returned_ns, line: operation.invoke_line };
         reject_overlap(history, before, operation)
     }
 
@@ -70,7 +72,8 @@ impl OverlapChecker {
         for two in operations.windows(2) {
             let [before, after] = two else { continue };
             if before.process == after.process {
-                let busy = LastOperation { until_ns: before.returned_ns, line: before.invoke_line };
+                let busy =
+                    ProcessLastOperation { until_ns: before.returned_ns, line: before.invoke_line };
                 reject_overlap(history, busy, after).map_err(|kind| (after.invoke_line(), kind))?;
             }
         }
@@ -80,7 +83,7 @@ impl OverlapChecker {
 
 fn reject_overlap(
     history: &History,
-    previous: LastOperation,
+    previous: ProcessLastOperation,
     operation: &Operation,
 ) -> Result<(), ReadErrorKind> {
     if previous.line == 0 || operation.invoked_ns >= previous.until_ns {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Number;
 use serde_json::value::RawValue;
 
-use crate::history::line::{NameText, ProcessRef};
+use crate::history::line::{ProcessRef, StringOrIntName};
 use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome};
 use crate::history::pairing::TIME_NS_MAX;
 use crate::history::values::ValueId;
@@ -14,36 +14,41 @@ use crate::scanner::{ByteCursor, ByteSpan};
 
 /// An operation line that the fast path has parsed and found well-formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FastRow {
-    /// The operation without its key and line numbers. A `cas` holds its two values in `argument`
-    /// and `observed` until the row is added, because pairs are interned in file order.
+pub(crate) struct FastPathRow {
+    /// The parsed operation, whose key and line numbers are filled in later. For a `cas`,
+    /// `argument` and `observed` temporarily hold its two values. They are interned as a pair when
+    /// the row is added, so that IDs are assigned in file order.
     pub(super) operation: Operation,
     pub(super) key: ByteSpan,
 }
 
-/// An operation line in any spelling, parsed by serde.
+/// One line of the file, as parsed by serde. Used for lines that the faster, hand-written parser
+/// does not accept.
 #[derive(Debug, Deserialize)]
-pub(super) struct SlowRow<'a> {
+pub(super) struct DeserializedRow<'a> {
     #[serde(borrow, rename = "proc")]
     pub(super) process: ProcessRef<'a>,
     #[serde(borrow)]
-    pub(super) f: NameText<'a>,
+    pub(super) f: StringOrIntName<'a>,
     #[serde(borrow, default)]
-    pub(super) key: Option<NameText<'a>>,
-    /// `None` only if the field is missing; `null` is a value.
-    #[serde(borrow, default, deserialize_with = "present")]
+    pub(super) key: Option<StringOrIntName<'a>>,
+    /// The operation's argument as raw JSON, which may be `null`. `None` if the field is missing.
+    #[serde(borrow, default, deserialize_with = "deserialize_keeping_null")]
     pub(super) arg: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "present")]
+    #[serde(borrow, default, deserialize_with = "deserialize_keeping_null")]
     pub(super) res: Option<&'a RawValue>,
     #[serde(rename = "inv")]
     pub(super) invoked_ns: u64,
-    /// `null` means an unknown outcome. A missing field is an error.
-    #[serde(rename = "ret", deserialize_with = "returned")]
+    /// The operation's return time, or `None` if it never returned. The field may be `null` but
+    /// must be present.
+    #[serde(rename = "ret", deserialize_with = "deserialize_return_time")]
     pub(super) returned_ns: Option<u64>,
 }
 
 /// Deserialises `ret`. Some recorders write -1 or the largest integer if the call never returned.
-fn returned<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+fn deserialize_return_time<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<u64>, D::Error> {
     let Some(number) = Option::<Number>::deserialize(deserializer)? else { return Ok(None) };
     if number.as_i64() == Some(-1)
         || [i64::MAX as u64, u64::MAX].map(Some).contains(&number.as_u64())
@@ -59,15 +64,18 @@ fn returned<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D
     time.map(Some)
 }
 
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
+fn deserialize_keeping_null<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }
 
-impl FastRow {
-    /// Parses the line at offset `begin` and returns it with the offset of the next line. Returns
-    /// `None` unless the line is complete and in the canonical spelling.
+impl FastPathRow {
+    /// Parses the line that starts at offset `begin`, and also returns the offset of the next line.
+    /// Returns `None` if the line is cut off, or if its field order or spacing differs from what
+    /// this parser expects.
     #[inline]
-    pub(super) fn parse(chunk: &[u8], begin: usize) -> Option<(FastRow, usize)> {
+    pub(super) fn parse(chunk: &[u8], begin: usize) -> Option<(FastPathRow, usize)> {
         let mut cursor = ByteCursor::new(chunk, begin);
         cursor.eat(b"{\"proc\":")?;
         let process = cursor.parse_u64()?;
@@ -123,25 +131,26 @@ impl FastRow {
             error_kind: None,
             outcome,
         };
-        Some((FastRow { operation, key }, cursor.position()))
+        Some((FastPathRow { operation, key }, cursor.position()))
     }
 }
 
-/// Parses `arg` into the written value and, for a `cas`, the expected value.
+/// Parses a line's `arg` field. Returns the written value and the expected value; the latter is
+/// `ValueId::NONE` except for a `cas`.
 #[inline]
 fn parse_argument(cursor: &mut ByteCursor<'_>, f: OpFunction) -> Option<(ValueId, ValueId)> {
     match cursor.peek()? {
         b'[' if f == OpFunction::Cas => {
             cursor.eat(b"[")?;
-            let expected = ValueId::from_integer(cursor.parse_inline_int()?)?;
+            let expected = ValueId::from_integer(cursor.parse_i64()?)?;
             cursor.eat(b",")?;
-            let new = ValueId::from_integer(cursor.parse_inline_int()?)?;
+            let new = ValueId::from_integer(cursor.parse_i64()?)?;
             cursor.eat(b"]")?;
             Some((new, expected))
         }
         _ if f == OpFunction::Cas => None,
         b'n' => cursor.eat(b"null").map(|()| (ValueId::NULL, ValueId::NONE)),
-        _ => Some((ValueId::from_integer(cursor.parse_inline_int()?)?, ValueId::NONE)),
+        _ => Some((ValueId::from_integer(cursor.parse_i64()?)?, ValueId::NONE)),
     }
 }
 
@@ -153,7 +162,7 @@ fn parse_result(cursor: &mut ByteCursor<'_>, f: OpFunction) -> Option<(ValueId, 
         // For a read, `true` is a value, and only the serde path can intern it.
         b't' if f == OpFunction::Cas => cursor.eat(b"true").map(|()| (ValueId::NULL, Some(true))),
         b'f' if f == OpFunction::Cas => cursor.eat(b"false").map(|()| (ValueId::NULL, Some(false))),
-        _ => Some((ValueId::from_integer(cursor.parse_inline_int()?)?, None)),
+        _ => Some((ValueId::from_integer(cursor.parse_i64()?)?, None)),
     }
 }
 
@@ -168,7 +177,7 @@ mod tests {
     #[test]
     fn fast_path_parses_the_canonical_spelling() {
         let line = b"...{\"proc\":3,\"f\":\"cas\",\"key\":\"17\",\"arg\":[-1,2],\"res\":true,\"inv\":1000,\"ret\":2500}\nrest";
-        let (row, end) = FastRow::parse(line, 3).unwrap();
+        let (row, end) = FastPathRow::parse(line, 3).unwrap();
         assert_eq!(&line[end..], b"rest");
         assert_eq!(row.key.decode_str(line), "17");
         let operation = row.operation;
@@ -196,7 +205,7 @@ mod tests {
             "{\"proc\":3,\"f\":\"read\",\"key\":\"17\",\"arg\":null,\"res\":1,\"inv\":1,\"ret\":2}",
             "",
         ] {
-            assert_eq!(FastRow::parse(line.as_bytes(), 0), None, "{line}");
+            assert_eq!(FastPathRow::parse(line.as_bytes(), 0), None, "{line}");
         }
     }
 }

@@ -6,16 +6,16 @@
 
 use super::record::RawRecord;
 
-/// One `r(…)` or `w(…)` line.
+/// One line of a PolySI history: a read `r(…)` or a write `w(…)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct CallLine {
+struct PolySiLine {
     is_write: bool,
-    /// The key, the value, the session and the transaction.
+    /// The four arguments on the line: key, value, session ID and transaction ID.
     numbers: [i64; 4],
 }
 
-impl CallLine {
-    fn parse(line: &str) -> Option<CallLine> {
+impl PolySiLine {
+    fn parse(line: &str) -> Option<PolySiLine> {
         let line = line.trim();
         let inside = line.get(2..)?.strip_suffix(')')?;
         let is_write = match line.get(..2)? {
@@ -28,19 +28,19 @@ impl CallLine {
         for number in &mut numbers {
             *number = parts.next()?.trim().parse().ok()?;
         }
-        parts.next().is_none().then_some(CallLine { is_write, numbers })
+        parts.next().is_none().then_some(PolySiLine { is_write, numbers })
     }
 }
 
-/// Returns whether all complete lines at the start of a file are `r(…)` or `w(…)` calls.
-pub(super) fn is_call_format(head: &str) -> bool {
+/// Returns whether `head`, the start of a file, consists of PolySI's `r(…)` and `w(…)` lines.
+pub(super) fn is_polysi_format(head: &str) -> bool {
     let is_whole = head.ends_with('\n');
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
     // The last line may be truncated.
     if !is_whole && lines.len() > 1 {
         lines.pop();
     }
-    !lines.is_empty() && lines.into_iter().all(|line| CallLine::parse(line).is_some())
+    !lines.is_empty() && lines.into_iter().all(|line| PolySiLine::parse(line).is_some())
 }
 
 /// Parses a file of calls into one record per transaction.
@@ -50,21 +50,21 @@ pub(super) fn is_call_format(head: &str) -> bool {
 pub(super) fn parse_transactions(text: &str) -> Result<Vec<RawRecord>, (u64, String)> {
     let mut calls = Vec::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let call = CallLine::parse(line)
+        let call = PolySiLine::parse(line)
             .ok_or((number, "expected `r(key,value,session,transaction)` or `w(…)`".to_owned()))?;
         calls.push((number, call));
     }
     let writes_zero = calls.iter().any(|(_, call)| call.is_write && call.numbers[1] == 0);
     let transactions =
         calls.chunk_by(|(_, one), (_, other)| one.numbers[2..] == other.numbers[2..]);
-    let record = |calls: &[(u64, CallLine)]| {
-        let parts = calls.iter().map(|(_, CallLine { is_write, numbers: [key, value, ..] })| {
+    let record = |calls: &[(u64, PolySiLine)]| {
+        let parts = calls.iter().map(|(_, PolySiLine { is_write, numbers: [key, value, ..] })| {
             let is_initial = *value == 0 && !writes_zero;
             let value = if is_initial { "null".to_owned() } else { value.to_string() };
             format!("[\"{}\",{key},{value}]", if *is_write { "w" } else { "r" })
         });
         let parts: Vec<String> = parts.collect();
-        let (line, CallLine { numbers: [_, _, session, _], .. }) = calls[0];
+        let (line, PolySiLine { numbers: [_, _, session, _], .. }) = calls[0];
         let fields = [
             ("type", "\"ok\"".to_owned()),
             ("process", session.to_string()),
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn calls_of_one_transaction_are_one_operation() {
         let text = "w(1,10,0,1)\nr(2,0,0,1)\n\nr(1,10,1,2)\n";
-        assert!(is_call_format(text));
+        assert!(is_polysi_format(text));
         let records = parse_transactions(text).unwrap();
         let values: Vec<_> =
             records.iter().map(|record| (record.line, record.get("value").unwrap())).collect();
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(zero[1].get("value"), Some(r#"[["r",1,0]]"#));
         for other in ["w(1,10,0)\n", "write(1,10,0,1)\n", "w(x,10,0,1)\n", "w(1,2,3,4) ok\n", "\n"]
         {
-            assert!(!is_call_format(other), "{other}");
+            assert!(!is_polysi_format(other), "{other}");
         }
     }
 }

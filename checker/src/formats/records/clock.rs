@@ -7,20 +7,23 @@
 /// A timestamp as parsed from the file, before scaling to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RawTimestamp {
-    /// Billionths of the unit that the file uses.
+    /// A plain number, multiplied by 10^9 to keep its fraction. Its unit (seconds, milliseconds, …)
+    /// is inferred later.
     Number(i128),
-    /// Nanoseconds since 1970, or since midnight where there is no date.
+    /// A date and time, in nanoseconds since 1970. A time of day without a date counts from
+    /// midnight.
     Date(i128),
     /// A placeholder that some recorders write for an operation that never returned.
     Never,
 }
 
-/// Longest integer for the fast path. It stays below the 64-bit maxima, which mean "never".
+/// Longest integer timestamp, in digits, that the fast path parses. `i64::MAX` and `u64::MAX` are
+/// longer and must take the slow path, because other tools write them to mean "never returned".
 const FAST_PATH_DIGITS_MAX: usize = 18;
 
 const BILLION: i128 = 1_000_000_000;
 
-/// Largest supported timestamp, as in the other readers.
+/// Largest supported timestamp, in nanoseconds. The other history formats have the same limit.
 const TIME_NS_MAX: i128 = 1 << 62;
 
 impl RawTimestamp {
@@ -45,12 +48,13 @@ impl RawTimestamp {
 
     /// Returns whether this is `i32::MAX`, `u32::MAX` or JavaScript's largest safe integer. Each
     /// may mean "never", but may also be a real time.
-    pub(super) fn is_possible_sentinel(self) -> bool {
+    pub(super) fn may_mean_never(self) -> bool {
         let largest = [i32::MAX.into(), u32::MAX.into(), (1 << 53) - 1];
         largest.into_iter().any(|largest: i128| self == RawTimestamp::Number(largest * BILLION))
     }
 
-    /// Converts a numeric timestamp to a unit that is `factor` times finer.
+    /// Multiplies a numeric timestamp by `factor`, such as 1,000 to turn milliseconds into
+    /// microseconds. Dates are unchanged.
     pub(super) fn scaled_by(self, factor: i128) -> RawTimestamp {
         match self {
             RawTimestamp::Number(number) => RawTimestamp::Number(number.saturating_mul(factor)),
@@ -223,16 +227,17 @@ pub(super) fn suffix_unit_ns(name: &str) -> Option<i128> {
 
 /// The conversion from a file's numeric timestamps to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TimeScale {
+pub(super) struct TimestampScale {
     /// Nanoseconds per unit; a power of ten.
     unit_ns: i128,
-    /// Offset that is subtracted so that no time is negative.
-    first_ns: i128,
+    /// The file's earliest timestamp if that is negative, otherwise 0. Subtracting it makes all
+    /// times non-negative.
+    origin_ns: i128,
 }
 
-impl TimeScale {
+impl TimestampScale {
     /// Infers the scale from a field's name and its values, given in billionths of the unit.
-    pub(super) fn infer(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> TimeScale {
+    pub(super) fn infer(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> TimestampScale {
         let largest = numbers.clone().max().unwrap_or_default() / BILLION;
         let has_fractions = numbers.clone().any(|number| number % BILLION != 0);
         // Seconds since 1970 have ten digits, milliseconds thirteen.
@@ -255,7 +260,7 @@ impl TimeScale {
             unit_ns /= 10;
         }
         let first = numbers.min().unwrap_or_default();
-        TimeScale { unit_ns, first_ns: (first.saturating_mul(unit_ns) / BILLION).min(0) }
+        TimestampScale { unit_ns, origin_ns: (first.saturating_mul(unit_ns) / BILLION).min(0) }
     }
 
     /// Returns whether the numbers are interpreted as nanoseconds.
@@ -263,9 +268,10 @@ impl TimeScale {
         self.unit_ns == 1
     }
 
-    /// Converts billionths of the file's unit to nanoseconds; `None` if out of range.
-    pub(super) fn to_ns(self, billionths: i128) -> Option<u64> {
-        let time_ns = billionths.checked_mul(self.unit_ns)? / BILLION - self.first_ns;
+    /// Converts a numeric timestamp to nanoseconds, or returns `None` if it is out of range. The
+    /// input is in billionths of the file's time unit, as in [`RawTimestamp::Number`].
+    pub(super) fn to_ns(self, timestamp_billionths: i128) -> Option<u64> {
+        let time_ns = timestamp_billionths.checked_mul(self.unit_ns)? / BILLION - self.origin_ns;
         u64::try_from(time_ns).ok()
     }
 }
@@ -314,7 +320,7 @@ mod tests {
     #[test]
     fn a_negative_time_that_overflows_is_out_of_range() {
         let time = -(10_i128.pow(22)) * BILLION;
-        assert_eq!(TimeScale::infer("time_s", [time, 0].into_iter()).to_ns(time), None);
+        assert_eq!(TimestampScale::infer("time_s", [time, 0].into_iter()).to_ns(time), None);
     }
 
     #[test]
@@ -334,12 +340,12 @@ mod tests {
         }
         assert_ne!(RawTimestamp::parse("9223372036854775806"), Some(RawTimestamp::Never));
         let close = [number("1767225600.000001"), number("1767225600.000002")];
-        let scale = TimeScale::infer("time", close.into_iter());
+        let scale = TimestampScale::infer("time", close.into_iter());
         assert_eq!(scale.to_ns(close[1]).unwrap() - scale.to_ns(close[0]).unwrap(), 1_000);
-        let scale = TimeScale::infer("t_ms", [number("7")].into_iter());
+        let scale = TimestampScale::infer("t_ms", [number("7")].into_iter());
         assert_eq!(scale.to_ns(number("7")), Some(7_000_000));
         let below = [number("-5"), number("3")];
-        let scale = TimeScale::infer("time", below.into_iter());
+        let scale = TimestampScale::infer("time", below.into_iter());
         assert_eq!(below.map(|time| scale.to_ns(time)), [Some(0), Some(8)]);
     }
 }

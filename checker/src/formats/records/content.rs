@@ -9,7 +9,8 @@ use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
 
-/// Generic field names that hold the function or the event type only if their values suggest it.
+/// Field names whose meaning must be inferred from their values. For example, `kind` may hold
+/// function names (`read`) or event types (`invoke`).
 const GENERIC_NAMES: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
 /// Substrings of field names that denote the duration of an operation.
@@ -18,7 +19,8 @@ pub(super) const DURATION_NAMES: [&str; 4] = ["latency", "duration", "elapsed", 
 /// The kind of values that a field holds.
 #[derive(PartialEq)]
 enum FieldContent {
-    /// Event types. `has_invocations` is set if any of them denotes an invocation.
+    /// The field holds event types, such as `invoke`, `ok` or `fail`. `has_invocations` is false if
+    /// it holds only completions.
     EventTypes {
         has_invocations: bool,
     },
@@ -75,17 +77,17 @@ pub(super) fn infer_role(
     let has_begin = || {
         let mut begins = mapping.fields.iter().filter(|(role, _)| *role == FieldRole::Begin);
         sample.iter().any(|record| record.get("inv").or(record.get("call")).is_some())
-            || !mapping.maps_end()
+            || !mapping.has_completion_time_field()
                 && begins.any(|(_, begin)| sample.iter().all(|it| follows(it, begin)))
     };
     if last == "ret" && has_begin() {
         return Some(FieldRole::End);
     }
-    if by_name == Some(FieldRole::Result) && holds_outcomes(name, sample) {
+    if by_name == Some(FieldRole::Result) && is_outcome_field(name, sample) {
         return Some(FieldRole::Outcome);
     }
     // A `code` field need not be a status; it may be an identifier.
-    if normalize_name(last) == "code" && !holds_status_codes(name, sample) {
+    if normalize_name(last) == "code" && !is_status_code_field(name, sample) {
         return None;
     }
     let may_be = matches!(by_name, Some(FieldRole::Type | FieldRole::F | FieldRole::Outcome))
@@ -120,25 +122,25 @@ pub(super) fn infer_role(
     }
 }
 
-/// Returns whether a result field holds outcomes such as `OK`, while another field holds the
-/// values.
-fn holds_outcomes(name: &str, sample: &[RawRecord]) -> bool {
+/// Returns whether the field contains outcomes such as `OK`, rather than the values that operations
+/// returned. It counts as an outcome field only if each record also has a separate value field.
+fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
     let has_value = |record: &RawRecord| {
         record.fields.iter().any(|(other, value)| {
             value != "null"
-                && other != name
+                && other != field_name
                 && FieldRole::from_field_name(other) == Some(FieldRole::Value)
         })
     };
     matches!(
-        FieldContent::classify(name, sample),
+        FieldContent::classify(field_name, sample),
         FieldContent::EventTypes { has_invocations: false }
-    ) && sample.iter().filter(|record| record.get(name).is_some()).all(has_value)
+    ) && sample.iter().filter(|record| record.get(field_name).is_some()).all(has_value)
 }
 
 /// Returns whether all values are integers and at least one is a success code (0 or HTTP 2xx).
-fn holds_status_codes(name: &str, sample: &[RawRecord]) -> bool {
-    let codes = field_values(name, sample);
+fn is_status_code_field(field_name: &str, sample: &[RawRecord]) -> bool {
+    let codes = field_values(field_name, sample);
     let is_success = |code: &String| {
         code == "0" || code.starts_with('2') && EventPhase::from_synonym(code).is_some()
     };
@@ -155,11 +157,13 @@ fn has_few_distinct_values(name: &str, sample: &[RawRecord]) -> bool {
     kinds.len() <= OUTCOMES_MAX && (kinds.len() < values.len() || values.len() < 3)
 }
 
-/// Returns whether two fields with the same role disagree, so that the choice between them matters.
-pub(super) fn fields_conflict(
+/// Returns whether two candidate fields for `role` would give different histories, as two time
+/// fields do if they order events differently. `value_pairs` holds both fields' values, record by
+/// record.
+pub(super) fn candidate_fields_conflict(
     role: FieldRole,
-    pairs: &[(String, String)],
-    first_is_native: bool,
+    value_pairs: &[(String, String)],
+    first_has_squall_name: bool,
 ) -> bool {
     match role {
         FieldRole::Time | FieldRole::Begin | FieldRole::End | FieldRole::Duration => {
@@ -168,7 +172,7 @@ pub(super) fn fields_conflict(
                 _ => None,
             };
             let times: Vec<_> =
-                pairs.iter().filter_map(|(one, other)| time(one).zip(time(other))).collect();
+                value_pairs.iter().filter_map(|(one, other)| time(one).zip(time(other))).collect();
             times.windows(2).any(|two| {
                 let [one, other] = [two[0].0.cmp(&two[1].0), two[0].1.cmp(&two[1].1)];
                 one != other && one.is_ne() && other.is_ne()
@@ -178,16 +182,16 @@ pub(super) fn fields_conflict(
         // process.
         FieldRole::Process | FieldRole::Key => {
             let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
-            pairs.iter().any(|(one, other)| *seen.entry(one).or_insert(other) != other)
+            value_pairs.iter().any(|(one, other)| *seen.entry(one).or_insert(other) != other)
         }
         FieldRole::Type | FieldRole::F | FieldRole::Outcome => {
-            !first_is_native && pairs.iter().any(|(one, other)| one != other)
+            !first_has_squall_name && value_pairs.iter().any(|(one, other)| one != other)
         }
         FieldRole::Value
         | FieldRole::Argument
         | FieldRole::Result
         | FieldRole::Expected
-        | FieldRole::New => pairs.iter().any(|(one, other)| one != other),
+        | FieldRole::New => value_pairs.iter().any(|(one, other)| one != other),
         FieldRole::Index
         | FieldRole::Error
         | FieldRole::Id
@@ -196,8 +200,9 @@ pub(super) fn fields_conflict(
     }
 }
 
-/// Returns whether a field with an unrecognised name plausibly has this role.
-pub(super) fn resembles_role(name: &str, role: FieldRole, sample: &[RawRecord]) -> bool {
+/// Guesses whether a field with an unrecognised name could serve as `role`. For example, a field
+/// that contains dates could be the timestamp.
+pub(super) fn could_field_have_role(name: &str, role: FieldRole, sample: &[RawRecord]) -> bool {
     let plain = normalize_name(name.rsplit('.').next().unwrap_or(name));
     let has = |pieces: &[&str]| pieces.iter().any(|piece| plain.contains(piece));
     match role {

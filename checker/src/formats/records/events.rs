@@ -5,16 +5,16 @@ use rustc_hash::FxHashSet;
 
 use super::clock::{RawTimestamp, suffix_unit_ns};
 use super::failure_hints::FailureHint;
-use super::feed::{PendingFeedLine, is_feed};
+use super::feed::{RawFeedRecord, is_change_feed_record};
 use super::functions::FunctionMap;
 use super::layout::FieldLayout;
 use super::mapping::FieldMapping;
-use super::question::{MappingQuestion, quote_name};
+use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
 use super::source::error_at_line;
-use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, is_no_error};
-use crate::formats::interpret::PossibleFailures;
+use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
+use crate::formats::interpret::PossibleErrorField;
 use crate::formats::normalize::is_batch_read;
 use crate::formats::text::ReadDiagnostics;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
@@ -23,24 +23,26 @@ use crate::history::extra_fields::ExtraFields;
 use crate::history::names::NameTable;
 use crate::history::pairing::NON_CLIENT_PROCESSES;
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
-use crate::history::vocabulary::{VocabularyTerm, reports_absence};
+use crate::history::vocabulary::{FieldMeaning, field_reports_missing_key};
 
-/// Name index that marks a missing field.
-pub(super) const NONE: u32 = u32::MAX;
+/// Stands in for an index into the table of interned names when a record lacks the field.
+pub(super) const NO_NAME: u32 = u32::MAX;
 
-/// One interpreted record. Its `u32` fields index the name table of [`EventCollector`].
+/// An invocation, a completion or both, parsed from one record. The `u32` fields are indices of
+/// strings interned by the [`EventCollector`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordEvent {
     pub(super) line: u64,
     pub(super) index: Option<u64>,
-    /// Time of the event; for a whole operation, its invocation time.
+    /// The event's timestamp. If the record holds both invocation and completion, this is the
+    /// invocation time.
     pub(super) time: Option<RawTimestamp>,
     /// Completion time, if the record is a whole operation.
     pub(super) end: Option<RawTimestamp>,
     pub(super) phase: EventPhase,
     pub(super) process: u32,
     pub(super) id: u32,
-    /// The function; [`NONE`] if the record has none.
+    /// The function; [`NO_NAME`] if the record has none.
     pub(super) f: u32,
     pub(super) key: u32,
     pub(super) node: u32,
@@ -55,21 +57,24 @@ pub(super) struct EventCollector<'a> {
     pub(super) mapping: &'a FieldMapping,
     diagnostics: &'a ReadDiagnostics,
     functions: FunctionMap,
-    /// Whether each line is a whole operation rather than an invocation or a completion.
-    pub(super) has_whole_operations: bool,
-    /// Whether a read without a value returned null, as with an empty table cell.
+    /// Whether each line holds both the invocation and the completion of an operation, rather than
+    /// only one of them.
+    pub(super) is_one_line_per_operation: bool,
+    /// Whether a missing result means that the read returned null, as an empty cell does in a
+    /// table.
     empty_is_null: bool,
     pub(super) events: Vec<RecordEvent>,
     pub(super) names: NameTable,
     pub(super) values: ValueTable,
     pub(super) extra_fields: ExtraFields,
-    pub(super) feed_lines: Vec<PendingFeedLine>,
-    /// Time fields with a coarser unit than the finest one, and their conversion factors.
-    factors: Vec<(FieldRole, i128)>,
+    pub(super) feed_lines: Vec<RawFeedRecord>,
+    /// Multipliers that bring all time fields to the same unit, such as 1,000 for a field in
+    /// milliseconds when another is in microseconds.
+    time_unit_factors: Vec<(FieldRole, i128)>,
     skipped: Option<(u64, u64)>,
     failure_hints: Vec<FailureHint>,
-    /// For each failure hint, the lines that it marks as possibly failed.
-    pub(super) possible_failures: Vec<PossibleFailures>,
+    /// For each field that may report failures, the lines on which its value suggests a failure.
+    pub(super) possible_failures: Vec<PossibleErrorField>,
     /// Number of the current line.
     line: u64,
 }
@@ -83,19 +88,19 @@ impl<'a> EventCollector<'a> {
         empty_is_null: bool,
         failure_hints: Vec<FailureHint>,
     ) -> EventCollector<'a> {
-        let possible_failures = failure_hints.iter().map(|hint| PossibleFailures {
-            failure_option: mapping.format_option_with([hint.mapping_item()]),
-            ignore_option: mapping.format_option_with([format!("ignore={}", hint.name)]),
+        let possible_failures = failure_hints.iter().map(|hint| PossibleErrorField {
+            failure_option: mapping.to_fields_option([hint.to_field_mapping_option()]),
+            ignore_option: mapping.to_fields_option([format!("ignore={}", hint.name)]),
             lines: FxHashSet::default(),
         });
         let factor = |role: FieldRole| {
-            let factor = layout.unit_factor(layout.name(role));
+            let factor = layout.time_scale_factor(layout.field_name_for(role));
             (factor > 1).then_some((role, factor))
         };
         let times = [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration];
         EventCollector {
-            factors: times.into_iter().filter_map(factor).collect(),
-            has_whole_operations: !layout.has(FieldRole::Type),
+            time_unit_factors: times.into_iter().filter_map(factor).collect(),
+            is_one_line_per_operation: !layout.has_role(FieldRole::Type),
             layout,
             mapping,
             diagnostics,
@@ -123,18 +128,19 @@ impl<'a> EventCollector<'a> {
         line: u64,
     ) -> Result<(), HistoryReadError> {
         self.line = line;
-        let record = &*record.flatten_mapped_objects(self.mapping);
-        if is_feed(record, self.mapping) {
-            self.feed_lines.push(PendingFeedLine::new(record, line, &self.layout, self.mapping)?);
+        let record = &*record.flatten_for_mapping(self.mapping);
+        if is_change_feed_record(record, self.mapping) {
+            self.feed_lines.push(RawFeedRecord::new(record, line, &self.layout, self.mapping)?);
             return Ok(());
         }
-        self.layout.adopt_new_fields(record, self.mapping);
+        self.layout.assign_roles_to_new_fields(record, self.mapping);
         let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
         let process = text(FieldRole::Process).map(unquote);
         let f = text(FieldRole::F).map(unquote);
         // A table row without a function is a title or a totals row.
-        let is_other =
-            self.empty_is_null && self.has_whole_operations && self.layout.has(FieldRole::F);
+        let is_other = self.empty_is_null
+            && self.is_one_line_per_operation
+            && self.layout.has_role(FieldRole::F);
         if f.is_none() && (is_other || (process.is_none() && text(FieldRole::Id).is_none())) {
             let count = self.skipped.map_or(0, |(_, count)| count);
             self.skipped = Some((self.skipped.map_or(line, |(first, _)| first), count + 1));
@@ -145,7 +151,7 @@ impl<'a> EventCollector<'a> {
         let f = match f {
             // Normalisation drops the operations of an ignored function.
             Some(f) if is_mark || self.mapping.ignores(&f) => Some(f),
-            Some(f) => Some(self.resolve_function(f, line)?),
+            Some(f) => Some(self.canonical_function_name(f, line)?),
             None => None,
         };
         let phase = if is_mark {
@@ -153,12 +159,15 @@ impl<'a> EventCollector<'a> {
         } else {
             self.classify_phase(record)?
         };
-        let phase = self.definite_outcome(record, f.as_deref(), phase).unwrap_or(phase);
-        let (time, end) = if self.has_whole_operations {
+        let phase = self.infer_outcome_from_response(record, f.as_deref(), phase).unwrap_or(phase);
+        let (time, end) = if self.is_one_line_per_operation {
             (self.parse_time(record, FieldRole::Begin)?, self.completion_time(record)?)
         } else {
-            let role =
-                if self.layout.has(FieldRole::Time) { FieldRole::Time } else { FieldRole::End };
+            let role = if self.layout.has_role(FieldRole::Time) {
+                FieldRole::Time
+            } else {
+                FieldRole::End
+            };
             let own = self.parse_time(record, role)?;
             (if own.is_none() { self.parse_time(record, FieldRole::Begin)? } else { own }, None)
         };
@@ -171,7 +180,7 @@ impl<'a> EventCollector<'a> {
         }
         let (argument, result) = self.intern_argument_and_result(record, f.as_deref(), phase)?;
         if !is_mark {
-            self.store_extra_fields(record, f.as_deref());
+            self.save_unmapped_fields(record, f.as_deref());
         }
         let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
         let index = text(FieldRole::Index).and_then(|index| unquote(index).parse().ok());
@@ -179,7 +188,7 @@ impl<'a> EventCollector<'a> {
         let (id, key, node) = (name(FieldRole::Id), self.layout.key(record), name(FieldRole::Node));
         let error = text(FieldRole::Error).map(str::to_owned);
         let mut intern =
-            |name: Option<String>| name.map_or(NONE, |name| self.names.intern(&name) as u32);
+            |name: Option<String>| name.map_or(NO_NAME, |name| self.names.intern(&name) as u32);
         let step = RecordEvent {
             line,
             index,
@@ -199,16 +208,21 @@ impl<'a> EventCollector<'a> {
         Ok(())
     }
 
-    /// Stores the fields that a [`RecordEvent`] does not hold.
-    fn store_extra_fields(&mut self, record: &RawRecord, f: Option<&str>) {
+    /// Saves the record's fields that a [`RecordEvent`] cannot represent, such as unrecognised
+    /// ones, in `extra_fields`.
+    fn save_unmapped_fields(&mut self, record: &RawRecord, function: Option<&str>) {
         for (name, value) in &record.fields {
-            let is_kept = match self.layout.role(name) {
-                _ if self.mapping.is_verbatim() || self.mapping.term(name).is_some() => true,
+            let is_kept = match self.layout.role_of(name) {
+                _ if self.mapping.keeps_operations_verbatim()
+                    || self.mapping.meaning_of(name).is_some() =>
+                {
+                    true
+                }
                 None => true,
-                Some(FieldRole::Expected) => f != Some("cas"),
+                Some(FieldRole::Expected) => function != Some("cas"),
                 Some(FieldRole::Key) => value.starts_with('['),
                 Some(FieldRole::Outcome) => {
-                    value == "null" || self.is_definite_response(&unquote(value))
+                    value == "null" || self.means_not_found_or_mismatch(&unquote(value))
                 }
                 Some(_) => false,
             };
@@ -218,34 +232,45 @@ impl<'a> EventCollector<'a> {
         }
     }
 
-    /// Returns whether a status or error reports an absent key or a failed condition.
-    fn is_definite_response(&self, word: &str) -> bool {
-        self.mapping.term(word).or_else(|| VocabularyTerm::from_response(word)).is_some()
+    /// Returns whether a status or error text means "key not found" or "condition failed". Either
+    /// is a definite outcome, unlike a timeout.
+    fn means_not_found_or_mismatch(&self, response: &str) -> bool {
+        self.mapping
+            .meaning_of(response)
+            .or_else(|| FieldMeaning::from_response_text(response))
+            .is_some()
     }
 
-    /// For a model program, turns an absent key or a failed condition into a definite outcome. The
-    /// program could not reject an indeterminate operation, since the search may omit it.
-    fn definite_outcome(
+    /// Returns `ok` or `fail` for a completion that looks indeterminate but whose response says
+    /// "key not found" or "condition failed". Returns `None` for any other record.
+    ///
+    /// This applies only when the user supplies the model. If the operation stayed indeterminate,
+    /// the search could omit it, so the model could never reject it.
+    fn infer_outcome_from_response(
         &self,
         record: &RawRecord,
-        f: Option<&str>,
+        function: Option<&str>,
         phase: EventPhase,
     ) -> Option<EventPhase> {
-        if !self.mapping.is_verbatim() || phase != EventPhase::Completed(EventType::Info) {
+        if !self.mapping.keeps_operations_verbatim()
+            || phase != EventPhase::Completed(EventType::Info)
+        {
             return None;
         }
         let word = |role: FieldRole| self.layout.get(record, role).map(unquote);
         let is_info = |word: &String| {
-            self.mapping.phase(word).or_else(|| EventPhase::from_synonym(word)) == Some(phase)
-                && !self.is_definite_response(word)
+            self.mapping.event_phase_of(word).or_else(|| EventPhase::from_synonym(word))
+                == Some(phase)
+                && !self.means_not_found_or_mismatch(word)
         };
         let answers =
             [FieldRole::Type, FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(word);
-        let mut answers = answers.filter(|word| self.mapping.phase(word).is_none());
-        let term = answers
-            .find_map(|it| self.mapping.term(&it).or_else(|| VocabularyTerm::from_response(&it)))?;
-        let is_read =
-            term == VocabularyTerm::Absent && f.is_some_and(|f| RESULT_FUNCTIONS.contains(&f));
+        let mut answers = answers.filter(|word| self.mapping.event_phase_of(word).is_none());
+        let term = answers.find_map(|it| {
+            self.mapping.meaning_of(&it).or_else(|| FieldMeaning::from_response_text(&it))
+        })?;
+        let is_read = term == FieldMeaning::Absent
+            && function.is_some_and(|function| RESULT_FUNCTIONS.contains(&function));
         let kind = if is_read { EventType::Ok } else { EventType::Fail };
         // An explicit `info` type in the file takes precedence over the response.
         word(FieldRole::Type).filter(is_info).is_none().then_some(EventPhase::Completed(kind))
@@ -265,7 +290,11 @@ impl<'a> EventCollector<'a> {
         });
     }
 
-    fn resolve_function(&mut self, name: String, line: u64) -> Result<String, HistoryReadError> {
+    fn canonical_function_name(
+        &mut self,
+        name: String,
+        line: u64,
+    ) -> Result<String, HistoryReadError> {
         if let Some(known) = self.functions.get(&name) {
             return Ok(known.to_owned());
         }
@@ -275,14 +304,15 @@ impl<'a> EventCollector<'a> {
         Ok(self.functions.get(&name).map_or(name, str::to_owned))
     }
 
-    /// Determines a record's phase and outcome from its type, outcome and error fields.
+    /// Determines whether a record is an invocation or a completion, and a completion's outcome.
+    /// Uses the type, outcome and error fields.
     fn classify_phase(&self, record: &RawRecord) -> Result<EventPhase, HistoryReadError> {
         let phase_from = |role: FieldRole| -> Result<Option<EventPhase>, HistoryReadError> {
             let Some(value) = self.layout.get(record, role).filter(|value| *value != "null") else {
                 return Ok(None);
             };
             let word = unquote(value);
-            let mapped = self.mapping.phase(&word);
+            let mapped = self.mapping.event_phase_of(&word);
             if mapped.is_none()
                 && let Some(phase) = EventPhase::from_option_name(&word)
             {
@@ -295,14 +325,14 @@ impl<'a> EventCollector<'a> {
                 self.diagnostics.add_note(format!(
                     "`{word}` in {} was treated as an unknown outcome; if it means that the \
                      operation definitely failed, type `{}`",
-                    quote_name(self.layout.name(role)),
-                    self.mapping.format_option_with([format!("fail={word}")])
+                    quote_name(self.layout.field_name_for(role)),
+                    self.mapping.to_fields_option([format!("fail={word}")])
                 ));
             }
             mapped.or_else(|| EventPhase::from_synonym(&word)).map(Some).ok_or_else(|| {
                 let what = format!(
                     "{} is {}, which could mean either an invocation or a completion",
-                    quote_name(self.layout.name(role)),
+                    quote_name(self.layout.field_name_for(role)),
                     quote_name(&word)
                 );
                 let answer = |event_type: &str, purpose: &str| {
@@ -313,7 +343,8 @@ impl<'a> EventCollector<'a> {
                     answer("ok", "a successful completion"),
                     answer("info", "an unknown outcome"),
                 ];
-                MappingQuestion { problem: what, answers }.into_error(Some(self.line), self.mapping)
+                FieldMappingAmbiguity { problem: what, answers }
+                    .into_error(Some(self.line), self.mapping)
             })
         };
         let phase = phase_from(FieldRole::Type)?;
@@ -322,11 +353,11 @@ impl<'a> EventCollector<'a> {
         }
         let error = || {
             let error = self.layout.get(record, FieldRole::Error).map(unquote);
-            error.filter(|error| !is_no_error(error))
+            error.filter(|error| !means_no_error(error))
         };
         Ok(match (phase_from(FieldRole::Outcome)?, error()) {
             (Some(outcome @ EventPhase::Completed(_)), _) => outcome,
-            (_, Some(error)) => match self.mapping.phase(&error) {
+            (_, Some(error)) => match self.mapping.event_phase_of(&error) {
                 Some(outcome @ EventPhase::Completed(_)) => outcome,
                 _ => EventPhase::Completed(EventType::Info),
             },
@@ -343,7 +374,7 @@ impl<'a> EventCollector<'a> {
         match RawTimestamp::parse(value) {
             Some(RawTimestamp::Never) => Ok(None),
             Some(time) => {
-                let factor = self.factors.iter().find(|(of, _)| *of == role);
+                let factor = self.time_unit_factors.iter().find(|(of, _)| *of == role);
                 Ok(Some(factor.map_or(time, |(_, factor)| time.scaled_by(*factor))))
             }
             None => Err(error_at_line(
@@ -351,7 +382,7 @@ impl<'a> EventCollector<'a> {
                 ReadErrorKind::Row(format!(
                     "{} is {}, which is not a timestamp; use a number, or a date like \
                      `2026-01-31T12:00:00.5Z`",
-                    quote_name(self.layout.name(role)),
+                    quote_name(self.layout.field_name_for(role)),
                     quote_name(value)
                 )),
             )),
@@ -364,11 +395,12 @@ impl<'a> EventCollector<'a> {
         &self,
         record: &RawRecord,
     ) -> Result<Option<RawTimestamp>, HistoryReadError> {
-        let role = if self.layout.has(FieldRole::End) { FieldRole::End } else { FieldRole::Time };
-        if !self.layout.has(role) {
+        let role =
+            if self.layout.has_role(FieldRole::End) { FieldRole::End } else { FieldRole::Time };
+        if !self.layout.has_role(role) {
             return self
                 .layout
-                .has(FieldRole::Duration)
+                .has_role(FieldRole::Duration)
                 .then(|| self.end_from_duration(record))
                 .transpose();
         }
@@ -416,24 +448,24 @@ impl<'a> EventCollector<'a> {
             // A write's result field is not the written value; `false` there means that it was
             // refused.
             _ if f == Some("write") => {
-                (argument.or(value), if self.has_whole_operations { result } else { value })
+                (argument.or(value), if self.is_one_line_per_operation { result } else { value })
             }
             _ if pair.is_some() => (pair.as_deref(), result),
-            _ if self.has_whole_operations && !returns_value => (argument.or(value), result),
+            _ if self.is_one_line_per_operation && !returns_value => (argument.or(value), result),
             _ if is_txn => (argument.or(value), result.or(value)),
             _ if returns_value && result.is_none() => (argument, value),
             _ => (argument.or(value), result.or(value)),
         };
         let is_absent = || {
             let mut answers = [FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(get);
-            answers.any(|answer| self.is_definite_response(&unquote(answer)))
+            answers.any(|answer| self.means_not_found_or_mismatch(&unquote(answer)))
                 || record.fields.iter().any(|(name, value)| {
-                    reports_absence(name, value)
-                        || self.mapping.term(name) == Some(VocabularyTerm::Found)
+                    field_reports_missing_key(name, value)
+                        || self.mapping.meaning_of(name) == Some(FieldMeaning::Found)
                 })
         };
         // A user-supplied model finds the values among the extra fields, so none is required here.
-        let is_verbatim = self.mapping.is_verbatim();
+        let is_verbatim = self.mapping.keeps_operations_verbatim();
         let returned = returned.or_else(|| {
             let needs_none = is_verbatim || self.empty_is_null || is_absent();
             (returns_value && phase != EventPhase::Invoked && needs_none).then_some("null")

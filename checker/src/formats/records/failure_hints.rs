@@ -14,22 +14,25 @@ use super::roles::FieldRole;
 /// Maximum number of failure hints per file.
 const HINTS_MAX: usize = 4;
 
-/// A hypothesis that an unrecognised field reports whether operations failed.
+/// An unrecognised field that looks as if it reports success or failure, such as
+/// `"applied_ok": false`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FailureHint {
     pub(super) name: String,
-    /// Whether a set value means success; otherwise it means an error.
+    /// True if a truthy value in the field means that the operation succeeded; false if it means an
+    /// error.
     pub(super) means_success: bool,
 }
 
 impl FailureHint {
-    /// Returns the `--fields` item that confirms the hypothesis.
-    pub(super) fn mapping_item(&self) -> String {
+    /// Returns the value to pass to `--fields` so that Squall reads this field as the outcome or
+    /// error, such as `outcome=applied_ok`.
+    pub(super) fn to_field_mapping_option(&self) -> String {
         let role = if self.means_success { FieldRole::Outcome } else { FieldRole::Error };
         format!("{}={}", role.option_name(), self.name)
     }
 
-    /// Returns whether the record's operation failed under this hypothesis.
+    /// Returns whether this field's value in `record` suggests that the operation failed.
     pub(super) fn indicates_failure(&self, record: &RawRecord) -> bool {
         self.means_success != is_truthy(record.get(&self.name))
     }
@@ -39,14 +42,14 @@ fn is_truthy(value: Option<&str>) -> bool {
     value.is_some_and(|value| !matches!(value, "null" | "false" | "\"\""))
 }
 
-/// Finds the unrecognised fields in the sample that are true for only some operations, or that hold
-/// a string for only some.
+/// Finds unrecognised fields that may report whether an operation failed: boolean or string fields
+/// that are truthy in some sampled records but not in all.
 pub(super) fn find_failure_hints(
     layout: &FieldLayout,
     mapping: &FieldMapping,
     sample: &[RawRecord],
 ) -> Vec<FailureHint> {
-    if layout.has(FieldRole::Outcome) {
+    if layout.has_role(FieldRole::Outcome) {
         return Vec::new();
     }
     let mut doubts = Vec::new();

@@ -9,32 +9,33 @@ use super::mapping::FieldMapping;
 use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
 use super::source::error_at_line;
-use crate::formats::edn::json::strip_keywords;
+use crate::formats::edn::json::keywords_to_strings;
 use crate::formats::keys::unquote_key;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::feeds::ChangeFeeds;
 
-/// A change feed line whose timestamp is not yet scaled.
-pub(super) struct PendingFeedLine {
+/// A change feed record, kept until the file's time unit is known and its timestamp can be
+/// converted.
+pub(super) struct RawFeedRecord {
     pub(super) line: u64,
     pub(super) time: RawTimestamp,
-    /// The members of the line's JSON object, without the time.
-    members: String,
+    /// The record's fields other than the timestamp, as a JSON object without its braces.
+    fields_json: String,
 }
 
-fn field_role(name: &str, mapping: &FieldMapping) -> Option<FieldRole> {
-    mapping.role(name).or_else(|| FieldRole::from_field_name(name))
+fn role_of_field(field_name: &str, mapping: &FieldMapping) -> Option<FieldRole> {
+    mapping.role(field_name).or_else(|| FieldRole::from_field_name(field_name))
 }
 
 /// Returns whether the record's type is `feed`.
-pub(super) fn is_feed(record: &RawRecord, mapping: &FieldMapping) -> bool {
+pub(super) fn is_change_feed_record(record: &RawRecord, mapping: &FieldMapping) -> bool {
     record.fields.iter().any(|(name, value)| {
         matches!(value.as_str(), "\"feed\"" | "\":feed\"")
-            && field_role(name, mapping) == Some(FieldRole::Type)
+            && role_of_field(name, mapping) == Some(FieldRole::Type)
     })
 }
 
-impl PendingFeedLine {
+impl RawFeedRecord {
     /// # Errors
     /// Fails if the record has no time.
     pub(super) fn new(
@@ -42,7 +43,7 @@ impl PendingFeedLine {
         line: u64,
         layout: &FieldLayout,
         mapping: &FieldMapping,
-    ) -> Result<PendingFeedLine, HistoryReadError> {
+    ) -> Result<RawFeedRecord, HistoryReadError> {
         let (mut time, mut members, mut event) = (None, Vec::new(), Vec::new());
         let member = |name: &str, value: &str| format!("{}:{value}", serde_json::Value::from(name));
         for (name, value) in &record.fields {
@@ -51,11 +52,10 @@ impl PendingFeedLine {
                 event.push(member(inner, value));
                 continue;
             }
-            match field_role(name, mapping) {
+            match role_of_field(name, mapping) {
                 Some(FieldRole::Time | FieldRole::End | FieldRole::Begin) => {
-                    time = time
-                        .or(RawTimestamp::parse(value)
-                            .map(|it| it.scaled_by(layout.unit_factor(name))));
+                    time = time.or(RawTimestamp::parse(value)
+                        .map(|it| it.scaled_by(layout.time_scale_factor(name))));
                 }
                 Some(FieldRole::Process) => members.push(member("process", &as_json_string(value))),
                 Some(
@@ -72,21 +72,21 @@ impl PendingFeedLine {
         let time = time.filter(|time| *time != RawTimestamp::Never).ok_or_else(|| {
             error_at_line(line, ReadErrorKind::Row("a change feed line must have a `time`".into()))
         })?;
-        Ok(PendingFeedLine { line, time, members: members.join(",") })
+        Ok(RawFeedRecord { line, time, fields_json: members.join(",") })
     }
 
     /// Adds the line to a history's feeds, with `time_ns` on that history's time scale.
     ///
     /// # Errors
     /// Fails if the line is not a valid feed line.
-    pub(super) fn add_to(
+    pub(super) fn append_to_feeds(
         &self,
         feeds: &mut ChangeFeeds,
         time_ns: u64,
     ) -> Result<(), HistoryReadError> {
-        let mut json = format!("{{\"time\":{time_ns},{}}}", self.members);
+        let mut json = format!("{{\"time\":{time_ns},{}}}", self.fields_json);
         if json.contains("{\":") || json.contains(":\":") {
-            json = strip_keywords(&json);
+            json = keywords_to_strings(&json);
         }
         let taken = feeds.try_add_line(json.as_bytes(), self.line);
         taken

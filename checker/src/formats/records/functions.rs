@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::mapping::FieldMapping;
-use super::question::{MappingQuestion, quote_name};
-use super::synonyms::{AmbiguousFunction, FunctionMeaning};
+use super::question::{FieldMappingAmbiguity, quote_name};
+use super::synonyms::{FunctionMeaning, OverloadedFunctionName};
 use crate::model::ModelChoice;
 
 /// Each data type, as named in messages, with the functions that identify it.
@@ -23,7 +23,8 @@ const DATA_TYPES: [(&str, &[&str]); 6] = [
 pub(super) struct FunctionMap(BTreeMap<String, String>);
 
 impl FunctionMap {
-    /// Resolves these function names. `returns_lists` says whether a function's results are lists.
+    /// Maps the function names of a file to Squall's. `returns_lists` tells whether the named
+    /// function's results are lists.
     ///
     /// # Errors
     /// Fails if a name is ambiguous or is a number.
@@ -31,17 +32,17 @@ impl FunctionMap {
         names: impl Iterator<Item = String>,
         mapping: &FieldMapping,
         returns_lists: impl Fn(&str) -> bool,
-    ) -> Result<FunctionMap, MappingQuestion> {
+    ) -> Result<FunctionMap, FieldMappingAmbiguity> {
         let mut functions = BTreeMap::new();
-        let mut ambiguous: Vec<(String, &'static AmbiguousFunction)> = Vec::new();
+        let mut ambiguous: Vec<(String, &'static OverloadedFunctionName)> = Vec::new();
         let (mut unknown, mut numbers) = (Vec::new(), Vec::new());
         let chosen_type = mapping.model().map(model_data_type);
         for name in names {
-            if let Some(canonical) = mapping.function(&name) {
+            if let Some(canonical) = mapping.canonical_function(&name) {
                 functions.insert(name, canonical.to_owned());
                 continue;
             }
-            if mapping.is_verbatim() {
+            if mapping.keeps_operations_verbatim() {
                 functions.insert(name.clone(), name);
                 continue;
             }
@@ -58,14 +59,16 @@ impl FunctionMap {
             }
         }
         if !numbers.is_empty() {
-            return Err(numeric_functions_question(&numbers));
+            return Err(question_for_numeric_functions(&numbers));
         }
         // On a queue, `put` means `enqueue` rather than a write.
-        if !mapping.is_verbatim() && functions.values().any(|it| it == "dequeue" || it == "drain") {
+        if !mapping.keeps_operations_verbatim()
+            && functions.values().any(|it| it == "dequeue" || it == "drain")
+        {
             let puts = functions.values_mut().filter(|canonical| *canonical == "put");
             puts.for_each(|canonical| "enqueue".clone_into(canonical));
         }
-        let objects = implied_data_types(functions.values().map(String::as_str));
+        let objects = infer_data_types(functions.values().map(String::as_str));
         let mut unresolved = Vec::new();
         for (name, meanings) in ambiguous {
             let fits: Vec<&str> = meanings
@@ -83,7 +86,7 @@ impl FunctionMap {
         if !unresolved.is_empty() && unknown.is_empty() {
             let reads = functions.iter().filter(|(_, canonical)| *canonical == "read");
             let reads: Vec<&String> = reads.map(|(external, _)| external).collect();
-            return Err(ambiguous_functions_question(
+            return Err(build_function_name_question(
                 &unresolved,
                 &reads,
                 chosen_type,
@@ -105,7 +108,8 @@ impl FunctionMap {
         self.0.iter().any(|(external, canonical)| external != canonical)
     }
 
-    /// Adds functions that first appear after the sampled start of the file.
+    /// Merges in the mappings of `others`. The map is built from the file's first records, so later
+    /// records may bring new function names.
     pub(super) fn extend(&mut self, others: FunctionMap) {
         self.0.extend(others.0);
     }
@@ -113,7 +117,7 @@ impl FunctionMap {
 
 /// Returns the name of a model's data type in [`DATA_TYPES`].
 fn model_data_type(model: ModelChoice) -> &'static str {
-    match model.noun() {
+    match model.object_noun() {
         "register" | "store" => "a register",
         "set" => "a set",
         "counter" => "a counter",
@@ -124,8 +128,9 @@ fn model_data_type(model: ModelChoice) -> &'static str {
     }
 }
 
-impl AmbiguousFunction {
-    /// Returns whether the name has a meaning for the data type that the user chose, if any.
+impl OverloadedFunctionName {
+    /// Returns whether the data type `chosen_type`, such as a queue, has an operation that this
+    /// name could mean. Returns `true` if `chosen_type` is `None`.
     fn applies_to(&self, chosen_type: Option<&str>) -> bool {
         chosen_type.is_none_or(|chosen_type| {
             self.meanings.iter().any(|(object, _)| *object == chosen_type)
@@ -133,21 +138,21 @@ impl AmbiguousFunction {
     }
 }
 
-fn implied_data_types<'a>(functions: impl Iterator<Item = &'a str>) -> Vec<&'static str> {
+fn infer_data_types<'a>(functions: impl Iterator<Item = &'a str>) -> Vec<&'static str> {
     let functions: Vec<&str> = functions.collect();
     let has = |(_, of): &&(&str, &[&str])| of.iter().any(|one| functions.contains(one));
     DATA_TYPES.iter().filter(has).map(|(object, _)| *object).collect()
 }
 
 /// Asks the user what numeric function codes mean, since each program has its own convention.
-fn numeric_functions_question(numbers: &[String]) -> MappingQuestion {
+fn question_for_numeric_functions(numbers: &[String]) -> FieldMappingAmbiguity {
     let names: Vec<String> = numbers.iter().map(|name| quote_name(name)).collect();
     let conventional = ["read", "write", "append"];
     let item = |number: &String| {
         let canonical = number.parse::<usize>().ok().and_then(|number| conventional.get(number));
         format!("{}={number}", canonical.unwrap_or(&"…"))
     };
-    MappingQuestion {
+    FieldMappingAmbiguity {
         problem: format!(
             "the operations are identified only by numbers ({}), so their functions are unknown",
             names.join(" and ")
@@ -159,21 +164,24 @@ fn numeric_functions_question(numbers: &[String]) -> MappingQuestion {
     }
 }
 
-/// Asks the user what ambiguous function names mean. `reads` are the names of reads, which on a
-/// queue remove elements. If `chosen_type` is set, only that data type is proposed.
-fn ambiguous_functions_question(
-    unresolved: &[(String, &'static AmbiguousFunction)],
-    reads: &[&String],
+/// Builds a question that asks the user what the function names in `unresolved` mean. It proposes
+/// one mapping per data type, or only the one for `chosen_type` if that is set.
+///
+/// `read_function_names` are the file's names for reads. They matter because reading from a queue
+/// removes elements.
+fn build_function_name_question(
+    unresolved: &[(String, &'static OverloadedFunctionName)],
+    read_function_names: &[&String],
     chosen_type: Option<&str>,
     returns_lists: impl Fn(&str) -> bool,
-) -> MappingQuestion {
+) -> FieldMappingAmbiguity {
     let names: Vec<String> = unresolved.iter().map(|(name, _)| quote_name(name)).collect();
     let mut answers = Vec::new();
     for (object, _) in DATA_TYPES
         .into_iter()
         .filter(|it| chosen_type.is_none_or(|chosen_type| chosen_type == it.0))
     {
-        let item = |(name, meanings): &(String, &'static AmbiguousFunction)| {
+        let item = |(name, meanings): &(String, &'static OverloadedFunctionName)| {
             let (_, canonical) = meanings.meanings.iter().find(|(of, _)| *of == object)?;
             let canonical =
                 if *canonical == "dequeue" && returns_lists(name) { "drain" } else { canonical };
@@ -181,22 +189,24 @@ fn ambiguous_functions_question(
         };
         if let Some(mut items) = unresolved.iter().map(item).collect::<Option<Vec<String>>>() {
             let mut object = object.to_owned();
-            if object == "a queue" && !reads.is_empty() {
+            if object == "a queue" && !read_function_names.is_empty() {
                 let canonical = |name: &str| if returns_lists(name) { "drain" } else { "dequeue" };
-                items.extend(reads.iter().map(|name| format!("{}={name}", canonical(name))));
+                items.extend(
+                    read_function_names.iter().map(|name| format!("{}={name}", canonical(name))),
+                );
                 object += " (add `--model total-queue` if reads may repeat an element)";
             }
             answers.push((object, items));
         }
     }
     if answers.is_empty() {
-        let item = |(name, _): &(String, &'static AmbiguousFunction)| format!("…={name}");
+        let item = |(name, _): &(String, &'static OverloadedFunctionName)| format!("…={name}");
         answers.push((String::new(), unresolved.iter().map(item).collect()));
     }
     let is_stack =
         unresolved.iter().any(|(name, _)| matches!(name.to_lowercase().as_str(), "push" | "pop"));
     let stack = if is_stack { " (Squall has a model for queues, but none for stacks)" } else { "" };
-    MappingQuestion {
+    FieldMappingAmbiguity {
         problem: format!("the meaning of {} is ambiguous{stack}", names.join(" and ")),
         answers,
     }
@@ -206,7 +216,7 @@ fn ambiguous_functions_question(
 mod tests {
     use super::*;
 
-    fn resolve(names: &[&str]) -> Result<FunctionMap, MappingQuestion> {
+    fn resolve(names: &[&str]) -> Result<FunctionMap, FieldMappingAmbiguity> {
         let names = names.iter().map(|name| (*name).to_owned());
         FunctionMap::resolve(names, &FieldMapping::default(), |name| name == "fetch")
     }

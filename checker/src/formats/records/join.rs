@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::clock::{RawTimestamp, TimeScale, suffix_unit_ns};
-use super::events::{EventCollector, NONE, RecordEvent};
+use super::clock::{RawTimestamp, TimestampScale, suffix_unit_ns};
+use super::events::{EventCollector, NO_NAME, RecordEvent};
 use super::layout::FieldLayout;
-use super::question::{MappingQuestion, quote_name};
+use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::unquote;
 use super::roles::FieldRole;
 use super::source::error_at_line;
@@ -17,12 +17,12 @@ use super::synonyms::EventPhase;
 use crate::formats::text::ReadDiagnostics;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::event::{EventProcess, EventType, HistoryEvent};
-use crate::history::line::{BorrowedEvent, EventValue, NameText, ProcessRef, UNNAMED};
+use crate::history::line::{EventValue, ParsedEventLine, ProcessRef, StringOrIntName, UNNAMED};
 use crate::history::names::NameTable;
 use crate::history::pairing::{EventPairer, NON_CLIENT_PROCESSES, TIME_NS_MAX};
 use crate::history::time_mapping::SYNTHETIC_STEP_NS;
 use crate::history::values::ValueId;
-use crate::history::vocabulary::VocabularyTerm;
+use crate::history::vocabulary::FieldMeaning;
 use crate::history::{History, NonClientEvent};
 use crate::sorting::LightSort as _;
 
@@ -46,14 +46,14 @@ pub(super) fn build_history(
     diagnostics: &ReadDiagnostics,
 ) -> Result<History, HistoryReadError> {
     collector.report_skipped_lines();
-    replace_sentinel_ends(&mut collector.events);
+    clear_placeholder_end_times(&mut collector.events);
     let is_timed = collector.events.iter().any(|step| step.time.is_some() || step.end.is_some());
     if !is_timed && collector.events.iter().all(|step| step.index.is_some()) {
         collector.events.light_sort_by_key(|step| step.index);
     }
-    let times = scale_times(&collector, layout, is_timed, diagnostics)?;
+    let times = event_times_ns(&collector, layout, is_timed, diagnostics)?;
     let mut marks = Vec::new();
-    let joined = if collector.has_whole_operations {
+    let joined = if collector.is_one_line_per_operation {
         (0..collector.events.len())
             .map(|index| EventPair { begin: Some(index), end: Some(index) })
             .collect()
@@ -71,15 +71,15 @@ pub(super) fn build_history(
     };
     let has_begins = joined
         .iter()
-        .all(|joined| joined.begin.is_some_and(|index| has_invocation(&collector, index)));
+        .all(|joined| joined.begin.is_some_and(|index| records_invocation_time(&collector, index)));
     if !is_timed {
-        diagnostics.mark_untimed();
+        diagnostics.record_missing_timestamps();
     }
     let lacks_ends = layout.lacks_completion_times();
     let time_roles = [FieldRole::Time, FieldRole::End, FieldRole::Begin];
     diagnostics.update_ambiguities(|ambiguities| {
-        let role = time_roles.into_iter().find(|role| layout.has(*role));
-        ambiguities.time_field = role.map(|role| layout.name(role).to_owned());
+        let role = time_roles.into_iter().find(|role| layout.has_role(*role));
+        ambiguities.time_field = role.map(|role| layout.field_name_for(role).to_owned());
         ambiguities.lacks_invocations = !has_begins;
         ambiguities.lacks_completions = lacks_ends;
     });
@@ -108,20 +108,20 @@ pub(super) fn build_history(
     history.set_extra_fields(std::mem::take(&mut collector.extra_fields));
     let offset_ns = add_operations(&mut history, &collector, layout, joined, &times)?;
     for (line, [time_ns, _]) in collector.feed_lines.iter().zip(&times[collector.events.len()..]) {
-        line.add_to(&mut history.feeds, time_ns.saturating_add(offset_ns))?;
+        line.append_to_feeds(&mut history.feeds, time_ns.saturating_add(offset_ns))?;
     }
     Ok(history)
 }
 
-/// Treats a sentinel such as `u32::MAX` as "never completed" if it is the largest time in the file.
-fn replace_sentinel_ends(events: &mut [RecordEvent]) {
+/// Marks operations whose end time is a placeholder, such as `u32::MAX`, as never completed. A
+/// value counts as a placeholder only if it is the largest time in the file.
+fn clear_placeholder_end_times(events: &mut [RecordEvent]) {
     let number = |stamp: Option<RawTimestamp>| match stamp {
         Some(RawTimestamp::Number(number)) => Some(number),
         _ => None,
     };
     let last = events.iter().filter_map(|step| number(step.end).max(number(step.time))).max();
-    let Some(last) = last.map(RawTimestamp::Number).filter(|last| last.is_possible_sentinel())
-    else {
+    let Some(last) = last.map(RawTimestamp::Number).filter(|last| last.may_mean_never()) else {
         return;
     };
     for step in events.iter_mut().filter(|step| step.end == Some(last)) {
@@ -129,24 +129,25 @@ fn replace_sentinel_ends(events: &mut [RecordEvent]) {
     }
 }
 
-/// Returns whether an event is an invocation line, or a whole operation with an invocation time.
-fn has_invocation(collector: &EventCollector<'_>, index: usize) -> bool {
-    !collector.has_whole_operations || collector.events[index].time.is_some()
+/// Returns whether the event at `index` says when its operation was invoked. This is false only in
+/// a file with one line per operation, for a line without a start time.
+fn records_invocation_time(collector: &EventCollector<'_>, index: usize) -> bool {
+    !collector.is_one_line_per_operation || collector.events[index].time.is_some()
 }
 
-/// Returns the start and end of each event in nanoseconds, followed by the times of the feed lines.
-/// `u64::MAX` marks an operation that never completed.
-fn scale_times(
+/// Returns the `[start, end]` of each event in nanoseconds. The times of the file's change feed
+/// lines follow those of the events. An end of `u64::MAX` means that the operation never completed.
+fn event_times_ns(
     collector: &EventCollector<'_>,
     layout: &FieldLayout,
-    is_timed: bool,
+    has_timestamps: bool,
     diagnostics: &ReadDiagnostics,
 ) -> Result<Vec<[u64; 2]>, HistoryReadError> {
-    if !is_timed && !collector.feed_lines.is_empty() && !collector.events.is_empty() {
+    if !has_timestamps && !collector.feed_lines.is_empty() && !collector.events.is_empty() {
         let message = "a change feed can be checked only against operations that have timestamps";
         return Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
     }
-    if !is_timed && collector.feed_lines.is_empty() {
+    if !has_timestamps && collector.feed_lines.is_empty() {
         return Ok((0..collector.events.len() as u64)
             .map(|index| [index * SYNTHETIC_STEP_NS; 2])
             .collect());
@@ -168,7 +169,7 @@ fn scale_times(
             "some timestamps are numbers and others are dates; use one format for all of them";
         return Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
     }
-    let scale = TimeScale::infer(layout.finest_time_field(), numbers());
+    let scale = TimestampScale::infer(layout.finest_time_field(), numbers());
     let is_plain =
         numbers().next().is_some() && suffix_unit_ns(layout.finest_time_field()).is_none();
     diagnostics.update_ambiguities(|ambiguities| {
@@ -192,7 +193,8 @@ fn scale_times(
             || error_at_line(line, ReadErrorKind::Row("the timestamp is too large".into()));
         let (begin, end) = (ns(time).ok_or_else(too_large)?, ns(end).ok_or_else(too_large)?);
         // A line without a time keeps its position in the file.
-        let begin_ns = begin.unwrap_or(if collector.has_whole_operations { 0 } else { latest_ns });
+        let begin_ns =
+            begin.unwrap_or(if collector.is_one_line_per_operation { 0 } else { latest_ns });
         latest_ns = latest_ns.max(begin_ns);
         Ok([begin_ns, end.unwrap_or(begin_ns)])
     });
@@ -226,13 +228,13 @@ fn pair_events(
             .names
             .get(step.process as usize)
             .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name));
-        let who = if step.id == NONE {
+        let who = if step.id == NO_NAME {
             (step.process, fallback_pairing_key(step))
         } else {
-            (NONE, step.id)
+            (NO_NAME, step.id)
         };
         match (step.phase, pending.remove(&who)) {
-            _ if is_actor => marks.push(non_client_event(collector, step, times[index][0])),
+            _ if is_actor => marks.push(to_non_client_event(collector, step, times[index][0])),
             (EventPhase::Invoked, None) => {
                 pending.insert(who, operations.len());
                 operations.push(EventPair { begin: Some(index), end: None });
@@ -248,7 +250,7 @@ fn pair_events(
                 operations.push(EventPair { begin: None, end: Some(index) });
             }
             (EventPhase::Completed(EventType::Info), None) => {
-                marks.push(non_client_event(collector, step, times[index][0]))
+                marks.push(to_non_client_event(collector, step, times[index][0]))
             }
             (_, None) if !invokers.contains(&step.process) => {}
             (_, None) => {
@@ -264,9 +266,10 @@ fn pair_events(
     Ok(operations)
 }
 
-/// Returns the function by which to pair an event that has no process; otherwise `NONE`.
-fn fallback_pairing_key(step: &RecordEvent) -> u32 {
-    if step.process == NONE { step.f } else { NONE }
+/// Returns the ID of the event's function if the event has no process, and `NONE` otherwise.
+/// Without a process, the function is used to match a completion to its invocation.
+fn fallback_pairing_key(event: &RecordEvent) -> u32 {
+    if event.process == NO_NAME { event.f } else { NO_NAME }
 }
 
 fn overlapping_invocation_error(
@@ -287,56 +290,57 @@ fn overlapping_invocation_error(
              field identifies the process"
         ),
     };
-    let item = if step.process == NONE { "process=…" } else { "id=…" };
+    let item = if step.process == NO_NAME { "process=…" } else { "id=…" };
     let answers = vec![(
         "an ID or process field that tells the two operations apart".to_owned(),
         vec![item.to_owned()],
     )];
-    MappingQuestion { problem: what, answers }.into_error(Some(step.line), collector.mapping)
+    FieldMappingAmbiguity { problem: what, answers }.into_error(Some(step.line), collector.mapping)
 }
 
-fn non_client_event(
+fn to_non_client_event(
     collector: &EventCollector<'_>,
-    step: &RecordEvent,
+    record: &RecordEvent,
     time: u64,
 ) -> NonClientEvent {
     let name = |index: u32| collector.names.get(index as usize).unwrap_or_default().to_owned();
-    let value = if step.result == ValueId::NONE { step.argument } else { step.result };
+    let value = if record.result == ValueId::NONE { record.argument } else { record.result };
     let event = HistoryEvent {
-        index: step.index.unwrap_or_default(),
+        index: record.index.unwrap_or_default(),
         time,
         kind: EventType::Info,
-        process: EventProcess::Named(name(step.process)),
-        f: name(step.f),
+        process: EventProcess::Named(name(record.process)),
+        f: name(record.f),
         key: None,
         value: serde_json::from_str(&collector.values.text(value)).unwrap_or_default(),
         node: None,
         error: None,
         extra: serde_json::Map::new(),
     };
-    NonClientEvent { line: step.line, event }
+    NonClientEvent { line: record.line, event }
 }
 
 /// Generates invocation times for operations that lack one. They precede all times in the file and
 /// keep each client's order.
-struct SyntheticInvocations {
+struct InvocationTimeGenerator {
     counts: FxHashMap<u32, u64>,
-    /// Offset added to the file's times to make room for the generated ones.
+    /// Offset added to every time in the file, so that the generated invocation times, which start
+    /// at 0, come first.
     offset_ns: u64,
 }
 
-impl SyntheticInvocations {
-    fn new(collector: &EventCollector<'_>, joined: &[EventPair]) -> SyntheticInvocations {
+impl InvocationTimeGenerator {
+    fn new(collector: &EventCollector<'_>, pairs: &[EventPair]) -> InvocationTimeGenerator {
         let mut counts: FxHashMap<u32, u64> = FxHashMap::default();
-        for operation in joined {
+        for operation in pairs {
             if let Some(end) = operation.end
-                && operation.begin.is_none_or(|begin| !has_invocation(collector, begin))
+                && operation.begin.is_none_or(|begin| !records_invocation_time(collector, begin))
             {
                 *counts.entry(collector.events[end].process).or_default() += 1;
             }
         }
         let first_ns = counts.values().max().copied().unwrap_or_default();
-        SyntheticInvocations { counts: FxHashMap::default(), offset_ns: first_ns }
+        InvocationTimeGenerator { counts: FxHashMap::default(), offset_ns: first_ns }
     }
 
     fn next_time_ns(&mut self, process: u32) -> u64 {
@@ -380,14 +384,20 @@ impl<'a> ProcessAllocator<'a> {
         }
     }
 
-    fn allocate(&mut self, name: u32, begin_ns: u64, end_ns: u64, may_overlap: bool) -> u64 {
-        let lanes = self.lanes.entry(name).or_default();
+    fn allocate_process(
+        &mut self,
+        client_name_id: u32,
+        begin_ns: u64,
+        end_ns: u64,
+        may_overlap: bool,
+    ) -> u64 {
+        let lanes = self.lanes.entry(client_name_id).or_default();
         let free = lanes.iter_mut().find(|(_, until)| may_overlap || *until <= begin_ns);
-        if let Some((number, until)) = free.filter(|_| name != NONE) {
+        if let Some((number, until)) = free.filter(|_| client_name_id != NO_NAME) {
             *until = end_ns;
             return *number;
         }
-        let text = self.names.get(name as usize);
+        let text = self.names.get(client_name_id as usize);
         let own = text.and_then(|text| text.parse().ok());
         let number = match own.filter(|_| lanes.is_empty() && self.numbers_are_names) {
             Some(number) => number,
@@ -404,36 +414,39 @@ impl<'a> ProcessAllocator<'a> {
     }
 }
 
-/// Adds the operations to the history, with the same validation as for native lines. Returns the
-/// offset that was added to the file's times.
+/// Adds the paired events to `history` as operations, validating them like lines in Squall's own
+/// format.
+///
+/// Returns the offset in nanoseconds that was added to every time in the file. The offset makes
+/// room for generated invocation times.
 fn add_operations(
     history: &mut History,
     collector: &EventCollector<'_>,
     layout: &FieldLayout,
-    mut joined: Vec<EventPair>,
+    mut pairs: Vec<EventPair>,
     times: &[[u64; 2]],
 ) -> Result<u64, HistoryReadError> {
-    let begin_ns =
-        |joined: &EventPair| joined.begin.or(joined.end).map_or(0, |index| times[index][0]);
-    joined.light_sort_by_key(begin_ns);
-    let mut pairing = EventPairer::for_raw_values();
+    let begin_ns = |pairs: &EventPair| pairs.begin.or(pairs.end).map_or(0, |index| times[index][0]);
+    pairs.light_sort_by_key(begin_ns);
+    let mut pairing = EventPairer::allowing_write_value_mismatch();
     let mut processes = ProcessAllocator::new(collector);
-    let mut synthetic = SyntheticInvocations::new(collector, &joined);
+    let mut synthetic = InvocationTimeGenerator::new(collector, &pairs);
     let first_ns = synthetic.offset_ns;
     let shift = |time_ns: u64| time_ns.saturating_add(first_ns);
-    for (number, operation) in (0..).zip(&joined) {
+    for (number, operation) in (0..).zip(&pairs) {
         let Some(first) = operation.begin.or(operation.end) else { continue };
         let step = &collector.events[first];
         let is_whole = operation.begin == operation.end || operation.begin.is_none();
-        let is_dated = operation.begin.is_some_and(|index| has_invocation(collector, index));
+        let is_dated =
+            operation.begin.is_some_and(|index| records_invocation_time(collector, index));
         let begin =
             if is_dated { shift(times[first][0]) } else { synthetic.next_time_ns(step.process) };
-        let mut add_line = |line: &BorrowedEvent<'_>, number_of_line: u64| {
+        let mut add_line = |line: &ParsedEventLine<'_>, number_of_line: u64| {
             let taken = pairing.add_event(history, number, line, number_of_line);
-            taken.map_err(|kind| client_error(kind, number, collector, step))
+            taken.map_err(|kind| error_with_process_name(kind, number, collector, step))
         };
         add_line(
-            &native_line(collector, step, (number, begin), EventType::Invoke, None),
+            &to_history_event(collector, step, (number, begin), EventType::Invoke, None),
             step.line,
         )?;
         let mut end_ns = u64::MAX;
@@ -448,10 +461,13 @@ fn add_operations(
             let has_end = (begin..=TIME_NS_MAX).contains(&returned);
             let time = if kind == EventType::Info && !has_end { begin } else { returned };
             end_ns = if kind == EventType::Info { u64::MAX } else { returned };
-            add_line(&native_line(collector, end, (number, time), kind, Some(step)), end.line)?;
+            add_line(
+                &to_history_event(collector, end, (number, time), kind, Some(step)),
+                end.line,
+            )?;
         }
         let may_overlap = !is_dated || layout.lacks_completion_times();
-        let process = processes.allocate(step.process, begin, end_ns, may_overlap);
+        let process = processes.allocate_process(step.process, begin, end_ns, may_overlap);
         if let Some(operation) = history.operations.last_mut() {
             operation.process = process;
         }
@@ -462,54 +478,56 @@ fn add_operations(
 }
 
 /// Builds an error that refers to the process by its name in the file.
-fn client_error(
+fn error_with_process_name(
     kind: ReadErrorKind,
-    number: u64,
+    process: u64,
     collector: &EventCollector<'_>,
-    step: &RecordEvent,
+    event: &RecordEvent,
 ) -> HistoryReadError {
-    let name = collector.names.get(step.process as usize).unwrap_or("without a name");
+    let name = collector.names.get(event.process as usize).unwrap_or("without a name");
     let text = kind
         .to_string()
-        .replace(&format!("process {number} "), &format!("process {} ", quote_name(name)));
-    error_at_line(step.line, ReadErrorKind::OfClient(text))
+        .replace(&format!("process {process} "), &format!("process {} ", quote_name(name)));
+    error_at_line(event.line, ReadErrorKind::OfClient(text))
 }
 
-/// Converts an invocation or completion to a native event line. For a completion, `begun` is its
-/// invocation.
-fn native_line<'s>(
+/// Converts an invocation or completion to an event in Squall's own history format. For a
+/// completion, `invocation` is the event that it completes.
+fn to_history_event<'s>(
     collector: &'s EventCollector<'_>,
-    step: &'s RecordEvent,
+    event: &'s RecordEvent,
     (process, time): (u64, u64),
     kind: EventType,
-    begun: Option<&'s RecordEvent>,
-) -> BorrowedEvent<'s> {
+    invocation: Option<&'s RecordEvent>,
+) -> ParsedEventLine<'s> {
     let name = |index: u32| collector.names.get(index as usize);
-    let text = |index: u32| name(index).map(|name| NameText(Cow::Borrowed(name)));
-    let f = name(step.f).or_else(|| begun.and_then(|begun| name(begun.f))).unwrap_or(UNNAMED);
+    let text = |index: u32| name(index).map(|name| StringOrIntName(Cow::Borrowed(name)));
+    let f = name(event.f)
+        .or_else(|| invocation.and_then(|invocation| name(invocation.f)))
+        .unwrap_or(UNNAMED);
     let is_done = |value: ValueId| matches!(&*collector.values.text(value), "true" | "false");
     let (value, kind) = match (kind, f) {
-        (EventType::Invoke, _) => (step.argument, kind),
+        (EventType::Invoke, _) => (event.argument, kind),
         // The success flag of a `cas` is not a register value.
-        (EventType::Ok, "cas") if step.result == ValueId::NONE || is_done(step.result) => {
+        (EventType::Ok, "cas") if event.result == ValueId::NONE || is_done(event.result) => {
             let was_refused =
-                step.result != ValueId::NONE && &*collector.values.text(step.result) == "false";
-            let argument = begun.map_or(step.argument, |begun| begun.argument);
+                event.result != ValueId::NONE && &*collector.values.text(event.result) == "false";
+            let argument = invocation.map_or(event.argument, |invocation| invocation.argument);
             (argument, if was_refused { EventType::Fail } else { kind })
         }
-        _ => (step.result, kind),
+        _ => (event.result, kind),
     };
-    BorrowedEvent {
+    ParsedEventLine {
         time,
         kind,
         process: ProcessRef::Client(process),
-        f: NameText(Cow::Borrowed(f)),
-        key: text(step.key),
+        f: StringOrIntName(Cow::Borrowed(f)),
+        key: text(event.key),
         value: (value != ValueId::NONE).then_some(EventValue::Known(value)),
-        node: text(step.node),
-        error: name(step.error).filter(|error| match kind {
+        node: text(event.node),
+        error: name(event.error).filter(|error| match kind {
             EventType::Invoke => false,
-            EventType::Ok => VocabularyTerm::from_response(&unquote(error)).is_some(),
+            EventType::Ok => FieldMeaning::from_response_text(&unquote(error)).is_some(),
             EventType::Fail | EventType::Info => true,
         }),
     }

@@ -6,14 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::suffix_unit_ns;
-use super::content::{DURATION_NAMES, fields_conflict, infer_role, resembles_role};
+use super::content::{
+    DURATION_NAMES, candidate_fields_conflict, could_field_have_role, infer_role,
+};
 use super::mapping::FieldMapping;
 use super::proposal::{MappingProposal, field_values, requires_argument};
-use super::question::{MappingQuestion, quote_name};
+use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::EventPhase;
-use crate::history::vocabulary::VocabularyTerm;
+use crate::history::vocabulary::FieldMeaning;
 use crate::sorting::LightSort as _;
 
 /// The role of each field in a file.
@@ -22,8 +24,10 @@ pub(super) struct FieldLayout {
     fields: Vec<(FieldRole, String)>,
     /// Fields without a known role, or that duplicate another field.
     pub(super) ignored: Vec<String>,
-    /// Fields of the [vocabulary](crate::history::vocabulary), which normalisation reads.
-    terms: Vec<String>,
+    /// Names of the fields that change an operation's meaning, such as `if_match`, which makes a
+    /// write conditional. Normalisation interprets them after the file is read (see
+    /// [`vocabulary`](crate::history::vocabulary)).
+    modifier_fields: Vec<String>,
 }
 
 /// Field names of Squall's native one-operation-per-line format.
@@ -37,7 +41,7 @@ impl FieldLayout {
     pub(super) fn infer(
         sample: &[RawRecord],
         mapping: &FieldMapping,
-    ) -> Result<FieldLayout, MappingQuestion> {
+    ) -> Result<FieldLayout, FieldMappingAmbiguity> {
         let mut names: Vec<&str> = Vec::new();
         for (name, _) in sample.iter().flat_map(|record| &record.fields) {
             if !names.contains(&name.as_str()) {
@@ -57,13 +61,12 @@ impl FieldLayout {
                 role.option_name(),
                 all.join(", ")
             );
-            return Err(MappingQuestion { problem: what, answers: Vec::new() });
+            return Err(FieldMappingAmbiguity { problem: what, answers: Vec::new() });
         }
         // A `txn` field that holds a list is not a transaction ID, and may be the value.
         let is_term = |name: &str| {
             let mut values = sample.iter().filter_map(|record| record.get(name));
-            VocabularyTerm::from_field(name).is_some()
-                && !values.any(|value| value.starts_with('['))
+            FieldMeaning::from_field(name).is_some() && !values.any(|value| value.starts_with('['))
         };
         let mut layout = FieldLayout::default();
         for name in names {
@@ -72,8 +75,8 @@ impl FieldLayout {
                     .filter(|role| mapping.fields.iter().all(|(mapping, _)| mapping != role))
             });
             match role {
-                None if mapping.term(name).is_some() || is_term(name) => {
-                    layout.terms.push(name.to_owned());
+                None if mapping.meaning_of(name).is_some() || is_term(name) => {
+                    layout.modifier_fields.push(name.to_owned());
                 }
                 Some(FieldRole::Ignore) | None => layout.ignored.push(name.to_owned()),
                 Some(role) => layout.fields.push((role, name.to_owned())),
@@ -82,20 +85,26 @@ impl FieldLayout {
         layout.resolve_duplicate_roles(sample, mapping)?;
         layout.drop_unusable_id_field(sample);
         layout.require_essential_roles(sample, mapping)?;
-        layout.resolve_duration_field(mapping)?;
+        layout.detect_duration_field(mapping)?;
         Ok(layout)
     }
 
     /// Assigns roles to fields that first appear after the sample, such as the first `error`.
-    pub(super) fn adopt_new_fields(&mut self, record: &RawRecord, mapping: &FieldMapping) {
+    pub(super) fn assign_roles_to_new_fields(
+        &mut self,
+        record: &RawRecord,
+        mapping: &FieldMapping,
+    ) {
         for (name, value) in &record.fields {
-            if self.role(name).is_some() || self.ignored.contains(name) || self.terms.contains(name)
+            if self.role_of(name).is_some()
+                || self.ignored.contains(name)
+                || self.modifier_fields.contains(name)
             {
                 continue;
             }
             let is_outcome = || {
                 mapping
-                    .phase(&unquote(value))
+                    .event_phase_of(&unquote(value))
                     .or(EventPhase::from_synonym(&unquote(value)))
                     .is_some()
             };
@@ -117,13 +126,14 @@ impl FieldLayout {
         }
     }
 
-    pub(super) fn role(&self, name: &str) -> Option<FieldRole> {
-        self.fields.iter().find(|(_, field)| field == name).map(|(role, _)| *role)
+    pub(super) fn role_of(&self, field_name: &str) -> Option<FieldRole> {
+        self.fields.iter().find(|(_, field)| field == field_name).map(|(role, _)| *role)
     }
 
-    /// Returns the factor that converts a time field's unit to the finest unit in the file.
-    pub(super) fn unit_factor(&self, name: &str) -> i128 {
-        suffix_unit_ns(name)
+    /// Returns the factor that converts a time field's values to the finest unit in the file. For
+    /// example, it is 1000 for `start_ms` if the file also has `duration_us`.
+    pub(super) fn time_scale_factor(&self, field_name: &str) -> i128 {
+        suffix_unit_ns(field_name)
             .zip(suffix_unit_ns(self.finest_time_field()))
             .map_or(1, |(own, finest)| (own / finest).max(1))
     }
@@ -161,7 +171,7 @@ impl FieldLayout {
     }
 
     /// Returns whether any field has this role.
-    pub(super) fn has(&self, role: FieldRole) -> bool {
+    pub(super) fn has_role(&self, role: FieldRole) -> bool {
         self.fields.iter().any(|(field_role, _)| *field_role == role)
     }
 
@@ -174,30 +184,36 @@ impl FieldLayout {
     }
 
     /// Returns the name of the first field with this role, or `""` if there is none.
-    pub(super) fn name(&self, role: FieldRole) -> &str {
+    pub(super) fn field_name_for(&self, role: FieldRole) -> &str {
         self.fields.iter().find(|(field_role, _)| *field_role == role).map_or("", |(_, name)| name)
     }
 
     /// Returns whether each line is an operation with an invocation time but no completion time.
     pub(super) fn lacks_completion_times(&self) -> bool {
-        self.has(FieldRole::Begin)
+        self.has_role(FieldRole::Begin)
             && ![FieldRole::End, FieldRole::Time, FieldRole::Duration, FieldRole::Type]
                 .into_iter()
-                .any(|role| self.has(role))
+                .any(|role| self.has_role(role))
     }
 
-    /// Returns the time field with the finest unit suffix. All times are converted to its unit.
+    /// Returns the name of the time field with the finest unit, such as `end_us` rather than
+    /// `start_ms`. All times are converted to that unit.
     pub(super) fn finest_time_field(&self) -> &str {
         let roles =
             [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration].into_iter();
-        let names = roles.filter(|role| self.has(*role)).map(|role| self.name(role));
+        let names = roles.filter(|role| self.has_role(*role)).map(|role| self.field_name_for(role));
         names.min_by_key(|name| suffix_unit_ns(name).unwrap_or(i128::MAX)).unwrap_or_default()
     }
 
-    /// Adopts a duration field if completion times are missing, or asks the user unless both units
-    /// are known. A duration often has another unit than the start, and too early an end causes
-    /// false positives.
-    fn resolve_duration_field(&mut self, mapping: &FieldMapping) -> Result<(), MappingQuestion> {
+    /// Looks for a duration field from which to compute completion times, if the file has none.
+    ///
+    /// The field is used only if its name and that of the start time both state a unit, as
+    /// `latency_ms` does. Otherwise this returns a question for the user: the two units often
+    /// differ, and a completion time that is too early causes false positives.
+    fn detect_duration_field(
+        &mut self,
+        mapping: &FieldMapping,
+    ) -> Result<(), FieldMappingAmbiguity> {
         let is_duration = |name: &String| {
             mapping.role(name).is_none()
                 && DURATION_NAMES.iter().any(|span| normalize_name(name).contains(span))
@@ -207,13 +223,13 @@ impl FieldLayout {
         else {
             return Ok(());
         };
-        let (name, begin) = (self.ignored.remove(index), self.name(FieldRole::Begin));
+        let (name, begin) = (self.ignored.remove(index), self.field_name_for(FieldRole::Begin));
         if suffix_unit_ns(&name).and(suffix_unit_ns(begin)).is_some() {
             self.fields.push((FieldRole::Duration, name));
             return Ok(());
         }
         let unit = format!("a duration in the same unit as {}", quote_name(begin));
-        Err(MappingQuestion {
+        Err(FieldMappingAmbiguity {
             problem: format!(
                 "{} looks like {}",
                 quote_name(&name),
@@ -226,8 +242,8 @@ impl FieldLayout {
         })
     }
 
-    /// Returns whether every field has the name that Squall's native format uses.
-    pub(super) fn is_native(&self) -> bool {
+    /// Returns whether every field has the same name as in Squall's own history format.
+    pub(super) fn uses_squall_field_names(&self) -> bool {
         let known = ["time", "type", "process", "f", "key", "value", "index", "error"];
         let is_own =
             |name: &str, role: FieldRole| role.option_name() == name && known.contains(&name);
@@ -238,12 +254,15 @@ impl FieldLayout {
         })
     }
 
-    /// Keeps one field per role, unless the fields never occur together or form a composite key.
+    /// Resolves cases in which several fields have the same role, such as two time fields.
+    ///
+    /// All are kept if they never occur in the same record, or if they form a composite key.
+    /// Otherwise only the first is kept, or the user is asked if their values disagree.
     fn resolve_duplicate_roles(
         &mut self,
         sample: &[RawRecord],
         mapping: &FieldMapping,
-    ) -> Result<(), MappingQuestion> {
+    ) -> Result<(), FieldMappingAmbiguity> {
         let is_native = |name: &str, role: FieldRole| {
             name == role.option_name() || NATIVE_NAMES.contains(&name)
         };
@@ -270,8 +289,8 @@ impl FieldLayout {
                     .all(|name| mapping.role(name) == Some(FieldRole::Key));
             if pairs.is_empty() || is_part {
                 settled.push((role, name));
-            } else if !is_left_to_model(role, mapping)
-                && fields_conflict(role, &pairs, is_native(&first, role))
+            } else if !is_left_to_custom_model(role, mapping)
+                && candidate_fields_conflict(role, &pairs, is_native(&first, role))
             {
                 let item = |name: &str| format!("{}={name}", role.option_name());
                 let answer = |name: &str| (String::new(), vec![item(name)]);
@@ -282,7 +301,7 @@ impl FieldLayout {
                         vec![item(&first), item(&name)],
                     ));
                 }
-                return Err(MappingQuestion {
+                return Err(FieldMappingAmbiguity {
                     problem: format!(
                         "{} and {} both look like {}",
                         quote_name(&first),
@@ -299,8 +318,8 @@ impl FieldLayout {
         Ok(())
     }
 
-    /// Ignores an ID field that cannot pair lines, because all IDs are unique or one occurs more
-    /// than twice.
+    /// Ignores the ID field if it cannot be used to pair invocations with completions. That is the
+    /// case if every ID in the sample is unique, or if one occurs more than twice.
     fn drop_unusable_id_field(&mut self, sample: &[RawRecord]) {
         let Some((_, name)) = self.fields.iter().find(|(role, _)| *role == FieldRole::Id).cloned()
         else {
@@ -316,50 +335,51 @@ impl FieldLayout {
         }
     }
 
-    /// Asks the user about an essential role that is missing, or that an unrecognised field may
-    /// have. The proposed option also includes guesses for the other fields.
+    /// Checks that the fields needed to read an operation, such as its function, have been
+    /// identified. If one is missing or may be among the unrecognised fields, returns a question
+    /// for the user that suggests a complete `--fields` option.
     fn require_essential_roles(
         &self,
         sample: &[RawRecord],
         mapping: &FieldMapping,
-    ) -> Result<(), MappingQuestion> {
+    ) -> Result<(), FieldMappingAmbiguity> {
         let is_txn = |record: &RawRecord| {
             self.get(record, FieldRole::Value).is_some_and(|value| value.starts_with("[["))
         };
         let unrecognized = self.ignored.iter().filter(|name| mapping.role(name).is_none());
         let unrecognized: Vec<String> = unrecognized.cloned().collect();
-        let lacks_function = !self.has(FieldRole::F) && !sample.iter().any(is_txn);
-        let outcomes = field_values(self.name(FieldRole::Outcome), sample);
-        let outcomes_are_known = outcomes
-            .iter()
-            .all(|word| mapping.phase(word).or_else(|| EventPhase::from_synonym(word)).is_some());
+        let lacks_function = !self.has_role(FieldRole::F) && !sample.iter().any(is_txn);
+        let outcomes = field_values(self.field_name_for(FieldRole::Outcome), sample);
+        let outcomes_are_known = outcomes.iter().all(|word| {
+            mapping.event_phase_of(word).or_else(|| EventPhase::from_synonym(word)).is_some()
+        });
         let type_is_known = || {
             let first =
                 sample.first().and_then(|record| self.get(record, FieldRole::Type)).map(unquote);
             first.is_none_or(|word| {
-                mapping.phase(&word).or_else(|| EventPhase::from_synonym(&word)).is_some()
+                mapping.event_phase_of(&word).or_else(|| EventPhase::from_synonym(&word)).is_some()
             })
         };
         if unrecognized.is_empty() && !lacks_function && type_is_known() && outcomes_are_known {
             return Ok(());
         }
-        let proposal = MappingProposal::guess(self, unrecognized, sample, mapping);
+        let proposal = MappingProposal::from_sample(self, unrecognized, sample, mapping);
         // An increasing number could be anything, so a time or function guess also needs a fitting
         // name.
         let matters = |(role, name): &(FieldRole, String)| {
-            !is_left_to_model(*role, mapping)
+            !is_left_to_custom_model(*role, mapping)
                 && (!matches!(role, FieldRole::Time | FieldRole::F)
-                    || resembles_role(name, *role, sample))
+                    || could_field_have_role(name, *role, sample))
         };
         let values = [FieldRole::Value, FieldRole::Argument, FieldRole::Result];
-        let has = |role: FieldRole| self.has(role) || proposal.field(role).is_some();
+        let has = |role: FieldRole| self.has_role(role) || proposal.field(role).is_some();
         let has_value = values.into_iter().any(has);
         let needs_value = |record: &RawRecord| {
             requires_argument(&self.get(record, FieldRole::F).map(unquote).unwrap_or_default())
         };
         let lacks_value = !has_value
-            && !mapping.is_verbatim()
-            && !self.has(FieldRole::New)
+            && !mapping.keeps_operations_verbatim()
+            && !self.has_role(FieldRole::New)
             && sample.iter().any(needs_value);
         if !lacks_function
             && !lacks_value
@@ -368,7 +388,7 @@ impl FieldLayout {
         {
             return Ok(());
         }
-        let mut items = proposal.items();
+        let mut items = proposal.to_fields_option_args();
         let looks = proposal
             .fields
             .iter()
@@ -413,13 +433,14 @@ impl FieldLayout {
             };
             answers.push((purpose.to_owned(), ignored.collect()));
         }
-        Err(MappingQuestion { problem: what, answers })
+        Err(FieldMappingAmbiguity { problem: what, answers })
     }
 }
 
-/// Returns whether a value role is left to the user's model program, which finds values by itself.
-fn is_left_to_model(role: FieldRole, mapping: &FieldMapping) -> bool {
-    mapping.is_verbatim()
+/// Returns whether the user supplies the model and `role` is an operation's value, such as its
+/// argument or result. Such a model reads these fields itself, so Squall need not identify them.
+fn is_left_to_custom_model(role: FieldRole, mapping: &FieldMapping) -> bool {
+    mapping.keeps_operations_verbatim()
         && matches!(
             role,
             FieldRole::Value

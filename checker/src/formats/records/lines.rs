@@ -42,12 +42,16 @@ impl LineConsumer for JsonRecordReader<'_, '_> {
 
     fn parse(chunk: &[u8], begin: usize) -> Option<(RawRecord, usize)> {
         let end = begin + memchr::memchr(b'\n', &chunk[begin..])? + 1;
-        // The line number is not known yet; `consume_rows` supplies it.
+        // The line number is not known yet; `consume_parsed_lines` supplies it.
         let record = RawRecord::from_json(strip_line_ending(&chunk[begin..end]), 0).ok()?;
         Some((record, end))
     }
 
-    fn consume_rows(&mut self, _: &[u8], rows: &[RawRecord]) -> Result<(), HistoryReadError> {
+    fn consume_parsed_lines(
+        &mut self,
+        _: &[u8],
+        rows: &[RawRecord],
+    ) -> Result<(), HistoryReadError> {
         for record in rows {
             self.n_lines += 1;
             self.collector.add_record(record, self.n_lines)?;

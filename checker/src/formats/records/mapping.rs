@@ -10,7 +10,7 @@ use crate::escape::printable;
 use crate::formats::operation_lines::ROW_FIELDS;
 use crate::formats::rename::FieldRenames;
 use crate::history::line::EVENT_FIELDS;
-use crate::history::vocabulary::VocabularyTerm;
+use crate::history::vocabulary::FieldMeaning;
 use crate::model::ModelChoice;
 
 /// Maximum length of a name from the file when it is quoted in a message.
@@ -25,13 +25,14 @@ pub struct FieldMapping {
     pub(super) fields: Vec<(FieldRole, String)>,
     pub(super) types: Vec<(&'static str, String)>,
     pub(super) functions: Vec<(&'static str, String)>,
-    terms: Vec<(VocabularyTerm, String)>,
+    terms: Vec<(FieldMeaning, String)>,
     model: Option<ModelChoice>,
     is_verbatim: bool,
     is_strict: bool,
 }
 
-/// Functions that no model has, but that normalisation translates.
+/// Function names that `--fields` accepts in addition to those of the models. These operations are
+/// rewritten into other ones when the history is read.
 const NORMALISED_FUNCTIONS: [&str; 3] = ["scan", "commit", "abort"];
 
 /// The roles of the fields in Squall's own event format.
@@ -53,10 +54,11 @@ const EVENT_TYPES: [&str; 4] = ["invoke", "ok", "fail", "info"];
 impl FieldMapping {
     /// Returns whether the mapping has no items.
     pub fn is_empty(&self) -> bool {
-        self.items().is_empty()
+        self.to_option_items().is_empty()
     }
 
-    /// Sets the model that the user chose, so that no name is interpreted in conflict with it.
+    /// Sets the model that the user chose. Names in the file are then interpreted only in ways that
+    /// fit this model.
     #[must_use]
     pub fn for_model(self, model: ModelChoice) -> FieldMapping {
         FieldMapping { model: Some(model), ..self }
@@ -67,39 +69,44 @@ impl FieldMapping {
         self.model
     }
 
-    /// Leaves interpretation to a user-supplied model. Functions keep their names, responses are
-    /// not interpreted, and [`History::extra_fields`](crate::history::History::extra_fields) holds
-    /// JSON fields and table columns under their original names.
+    /// Turns off the interpretation of operations, leaving it to a user-supplied model.
+    ///
+    /// Function names and responses stay as written in the file. JSON fields and table columns are
+    /// available under their original names in
+    /// [`History::extra_fields`](crate::history::History::extra_fields).
     #[must_use]
     pub fn verbatim(self) -> FieldMapping {
         FieldMapping { is_verbatim: true, ..self }
     }
 
-    /// Makes reading fail if the file is ambiguous, or has anything that is neither understood nor
-    /// explicitly ignored.
+    /// Turns on strict mode, in which reading fails if the file is ambiguous. It also fails on any
+    /// content that Squall does not understand, unless the mapping says to ignore it.
     #[must_use]
     pub fn strict(self) -> FieldMapping {
         FieldMapping { is_strict: true, ..self }
     }
 
-    pub(crate) fn is_verbatim(&self) -> bool {
+    pub(crate) fn keeps_operations_verbatim(&self) -> bool {
         self.is_verbatim
     }
 
-    pub(crate) fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict_mode(&self) -> bool {
         self.is_strict
     }
 
-    /// Returns whether the mapping assigns a core role, such as time or process, to any field.
-    pub(in crate::formats) fn maps_core_fields(&self) -> bool {
+    /// Returns whether the mapping assigns a role, such as time or process, to any field. The roles
+    /// `Ignore` and `Expected` do not count.
+    pub(in crate::formats) fn assigns_field_roles(&self) -> bool {
         self.fields.iter().any(|(role, _)| !matches!(role, FieldRole::Ignore | FieldRole::Expected))
     }
 
-    /// Returns whether the mapping prevents the fast readers from reading the file unchanged.
-    pub(in crate::formats) fn needs_general_reader(&self) -> bool {
+    /// Returns whether the mapping changes how lines are parsed, for example by renaming a field or
+    /// function. The fast readers, which expect Squall's own names, then cannot read the file as it
+    /// is.
+    pub(in crate::formats) fn rules_out_fast_readers(&self) -> bool {
         let hides_a_column =
             |name: &str| EVENT_FIELDS.contains(&name) || ROW_FIELDS.contains(&name);
-        self.maps_core_fields()
+        self.assigns_field_roles()
             || !(self.types.is_empty() && self.functions.is_empty())
             || self.fields.iter().any(|(_, name)| hides_a_column(name))
             || self.field_names().any(|name| name.contains('.'))
@@ -107,7 +114,7 @@ impl FieldMapping {
 
     /// Returns the field renames that turn the file into Squall's event format; `None` if the
     /// mapping needs more than renaming, or renames nothing.
-    pub(in crate::formats) fn renames(&self) -> Option<FieldRenames> {
+    pub(in crate::formats) fn to_field_renames(&self) -> Option<FieldRenames> {
         let mut renames = FieldRenames::default();
         for (role, name) in &self.fields {
             match role {
@@ -120,15 +127,17 @@ impl FieldMapping {
                 _ => return None,
             }
         }
-        renames.nested =
+        renames.paths_to_hoist =
             self.field_names().filter(|name| name.contains('.')).map(str::to_owned).collect();
         let only_renames = self.types.is_empty() && self.functions.is_empty();
-        (only_renames && !(renames.names.is_empty() && renames.nested.is_empty()))
+        (only_renames && !(renames.names.is_empty() && renames.paths_to_hoist.is_empty()))
             .then_some(renames)
     }
 
-    /// Returns the part of the mapping that still applies after the core fields were renamed.
-    pub(in crate::formats) fn without_core_fields(&self) -> FieldMapping {
+    /// Returns a copy that no longer assigns roles, such as time or process, to fields. It is for
+    /// input in which those fields have already been renamed. `Ignore` and `Expected` entries are
+    /// kept.
+    pub(in crate::formats) fn without_field_roles(&self) -> FieldMapping {
         let mut rest = self.clone();
         rest.fields.retain(|(role, _)| matches!(role, FieldRole::Ignore | FieldRole::Expected));
         rest
@@ -136,24 +145,25 @@ impl FieldMapping {
 
     /// Returns every field name that the mapping mentions.
     pub(super) fn field_names(&self) -> impl Iterator<Item = &str> {
-        let terms = self.terms.iter().filter(|(term, _)| term.is_field());
+        let terms = self.terms.iter().filter(|(term, _)| term.is_for_field_name());
         self.fields
             .iter()
             .map(|(_, name)| name.as_str())
             .chain(terms.map(|(_, name)| name.as_str()))
     }
 
-    /// Returns the vocabulary term that the user assigned to a field name or response.
-    pub(in crate::formats) fn term(&self, name: &str) -> Option<VocabularyTerm> {
+    /// Returns the meaning that the user assigned to a field name or response in the file, such as
+    /// "holds the expected value" or "the key is absent".
+    pub(in crate::formats) fn meaning_of(&self, name: &str) -> Option<FieldMeaning> {
         let given = self.terms.iter().find(|(_, external)| external == name).map(|(term, _)| *term);
-        given.or((self.role(name) == Some(FieldRole::Expected)).then_some(VocabularyTerm::Expected))
+        given.or((self.role(name) == Some(FieldRole::Expected)).then_some(FieldMeaning::Expected))
     }
 
-    /// Returns the field name or response that the user assigned to a term.
-    pub(in crate::formats) fn name_for_term(&self, term: VocabularyTerm) -> Option<&str> {
+    /// Returns the field name or response in the file to which the user assigned `meaning`.
+    pub(in crate::formats) fn name_with_meaning(&self, meaning: FieldMeaning) -> Option<&str> {
         self.terms
             .iter()
-            .find(|(canonical, _)| *canonical == term)
+            .find(|(canonical, _)| *canonical == meaning)
             .map(|(_, external)| external.as_str())
     }
 
@@ -165,28 +175,30 @@ impl FieldMapping {
     }
 
     /// Returns whether a field holds the status or the error of an operation.
-    pub(in crate::formats) fn is_status(&self, name: &str) -> bool {
+    pub(in crate::formats) fn is_status_field(&self, name: &str) -> bool {
         matches!(
             self.role(name).or_else(|| FieldRole::from_field_name(name)),
             Some(FieldRole::Outcome | FieldRole::Error)
         )
     }
 
-    /// Returns whether a field holds the key, by the mapping or by its name.
-    pub(in crate::formats) fn is_key(&self, name: &str) -> bool {
+    /// Returns whether the field `name` holds the operation's key. If the mapping does not mention
+    /// the field, this is guessed from its name.
+    pub(in crate::formats) fn is_key_field(&self, name: &str) -> bool {
         self.role(name).or_else(|| FieldRole::from_field_name(name)) == Some(FieldRole::Key)
     }
 
-    /// Returns the `(role, name)` items whose names may first appear anywhere in the file, and so
-    /// can be validated only after reading all of it.
-    pub(in crate::formats) fn deferred_items(&self) -> Vec<(&'static str, &str)> {
+    /// Returns the mapped fields that need not occur in the first lines of the file, such as
+    /// ignored ones, as `(role, field name)`. Such a field can be reported as missing only after
+    /// the whole file is read.
+    pub(in crate::formats) fn fields_to_check_at_eof(&self) -> Vec<(&'static str, &str)> {
         let fields = self
             .fields
             .iter()
             .filter(|(role, _)| matches!(role, FieldRole::Ignore | FieldRole::Expected));
-        let terms = self.terms.iter().filter(|(term, _)| term.is_field());
-        let terms = terms
-            .filter(|(term, _)| !matches!(term, VocabularyTerm::Deleted | VocabularyTerm::Ack));
+        let terms = self.terms.iter().filter(|(term, _)| term.is_for_field_name());
+        let terms =
+            terms.filter(|(term, _)| !matches!(term, FieldMeaning::Deleted | FieldMeaning::Ack));
         let fields = fields.map(|(role, name)| (role.option_name(), name.as_str()));
         fields.chain(terms.map(|(term, name)| (term.option_name(), name.as_str()))).collect()
     }
@@ -196,47 +208,47 @@ impl FieldMapping {
         self.role(name) == Some(FieldRole::Ignore)
     }
 
-    /// Merges two mappings. If both mention a name, `more` wins.
+    /// Merges two mappings. If both mention a name, `other` wins.
     #[must_use]
-    pub fn and(mut self, more: FieldMapping) -> FieldMapping {
-        self.fields.retain(|(_, name)| more.role(name).is_none());
-        self.types.retain(|(_, word)| more.phase(word).is_none());
-        self.functions.retain(|(_, word)| more.function(word).is_none());
-        self.terms.retain(|(_, name)| more.term(name).is_none() && !more.ignores(name));
-        self.terms.extend(more.terms);
-        self.model = more.model.or(self.model);
-        self.is_verbatim |= more.is_verbatim;
-        self.is_strict |= more.is_strict;
-        self.fields.extend(more.fields);
-        self.types.extend(more.types);
-        self.functions.extend(more.functions);
+    pub fn merge(mut self, other: FieldMapping) -> FieldMapping {
+        self.fields.retain(|(_, name)| other.role(name).is_none());
+        self.types.retain(|(_, word)| other.event_phase_of(word).is_none());
+        self.functions.retain(|(_, word)| other.canonical_function(word).is_none());
+        self.terms.retain(|(_, name)| other.meaning_of(name).is_none() && !other.ignores(name));
+        self.terms.extend(other.terms);
+        self.model = other.model.or(self.model);
+        self.is_verbatim |= other.is_verbatim;
+        self.is_strict |= other.is_strict;
+        self.fields.extend(other.fields);
+        self.types.extend(other.types);
+        self.functions.extend(other.functions);
         self
     }
 
     /// Formats a shell-quoted `--fields` option with this mapping plus more `OURS=THEIRS` items.
-    pub(crate) fn format_option_with(&self, items: impl IntoIterator<Item = String>) -> String {
-        let mut all = self.items();
-        all.extend(items);
+    pub(crate) fn to_fields_option(&self, extra_items: impl IntoIterator<Item = String>) -> String {
+        let mut all = self.to_option_items();
+        all.extend(extra_items);
         format_fields_option(&all)
     }
 
     /// Parses a single item that Squall generated. An invalid item gives an empty mapping.
-    pub(in crate::formats) fn from_item(item: &str) -> FieldMapping {
+    pub(in crate::formats) fn from_option_item(item: &str) -> FieldMapping {
         FieldMapping::parse(std::iter::once(item)).unwrap_or_default()
     }
 
     /// Returns whether the mapping has a `time=` item.
-    pub(in crate::formats) fn maps_time(&self) -> bool {
+    pub(in crate::formats) fn has_time_field(&self) -> bool {
         self.fields.iter().any(|(role, _)| *role == FieldRole::Time)
     }
 
     /// Returns whether the mapping names the field of the invocation time.
-    pub(in crate::formats) fn maps_begin(&self) -> bool {
+    pub(in crate::formats) fn has_invocation_time_field(&self) -> bool {
         self.fields.iter().any(|(role, _)| *role == FieldRole::Begin)
     }
 
     /// Returns whether the mapping names the field of the completion time.
-    pub(in crate::formats) fn maps_end(&self) -> bool {
+    pub(in crate::formats) fn has_completion_time_field(&self) -> bool {
         self.fields.iter().any(|(role, _)| *role == FieldRole::End)
     }
 
@@ -245,25 +257,27 @@ impl FieldMapping {
         self.fields.iter().find(|(_, external)| external == field).map(|(role, _)| *role)
     }
 
-    /// Returns the event phase that the user assigned to a type or status value.
-    pub(super) fn phase(&self, word: &str) -> Option<EventPhase> {
-        if matches!(self.term(word), Some(VocabularyTerm::Absent | VocabularyTerm::Mismatch)) {
+    /// Returns the event phase, such as invocation or successful completion, that the user mapped
+    /// `status` to. `status` is a value of the file's type or status field.
+    pub(super) fn event_phase_of(&self, status: &str) -> Option<EventPhase> {
+        if matches!(self.meaning_of(status), Some(FieldMeaning::Absent | FieldMeaning::Mismatch)) {
             return EventPhase::from_option_name("info");
         }
-        let (canonical, _) = self.types.iter().find(|(_, external)| external == word)?;
+        let (canonical, _) = self.types.iter().find(|(_, external)| external == status)?;
         EventPhase::from_option_name(canonical)
     }
 
-    /// Returns the Squall function that the user assigned to a function name.
-    pub(super) fn function(&self, word: &str) -> Option<&'static str> {
+    /// Returns the Squall function that the user mapped the file's function `name` to, such as
+    /// `write` for `put`.
+    pub(super) fn canonical_function(&self, name: &str) -> Option<&'static str> {
         self.functions
             .iter()
-            .find(|(_, external)| external == word)
+            .find(|(_, external)| external == name)
             .map(|(canonical, _)| *canonical)
     }
 
     /// Returns all items in `OURS=THEIRS` form.
-    pub(in crate::formats) fn items(&self) -> Vec<String> {
+    pub(in crate::formats) fn to_option_items(&self) -> Vec<String> {
         let fields = self.fields.iter().map(|(role, external)| (role.option_name(), external));
         let words = self
             .types
@@ -309,8 +323,8 @@ impl FieldMapping {
                 FUNCTIONS.into_iter().chain(NORMALISED_FUNCTIONS).find(|known| *known == canonical)
             {
                 names.functions.push((known, external.to_owned()));
-            } else if let Some(term) = VocabularyTerm::from_option_name(canonical) {
-                if term == VocabularyTerm::Unit && !["ns", "us", "ms", "s"].contains(&external) {
+            } else if let Some(term) = FieldMeaning::from_option_name(canonical) {
+                if term == FieldMeaning::Unit && !["ns", "us", "ms", "s"].contains(&external) {
                     return Err(format!("`{shown}` has an unknown time unit: use ns, us, ms or s"));
                 }
                 names.terms.push((term, external.to_owned()));
@@ -348,8 +362,11 @@ mod tests {
         let names: FieldMapping = "time=t_ns, process=worker,write=set,ok=done".parse().unwrap();
         assert_eq!(names.role("t_ns"), Some(FieldRole::Time));
         assert_eq!(names.role("set"), None);
-        assert_eq!(names.function("set"), Some("write"));
-        assert_eq!(names.items(), ["time=t_ns", "process=worker", "ok=done", "write=set"]);
+        assert_eq!(names.canonical_function("set"), Some("write"));
+        assert_eq!(
+            names.to_option_items(),
+            ["time=t_ns", "process=worker", "ok=done", "write=set"]
+        );
         for (text, expected) in [
             ("time", "not a `role=name` pair"),
             ("time=", "is incomplete"),

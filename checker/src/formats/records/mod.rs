@@ -52,7 +52,7 @@ use self::possible_key::find_possible_key;
 use self::record::{RawRecord, unquote};
 use self::roles::FieldRole;
 pub(super) use self::source::RecordSyntax;
-use super::interpret::PossibleKeyField;
+use super::interpret::SuspectedKeyField;
 use super::normalize::is_batch_read;
 use super::rename::FieldRenames;
 use super::text::{ByteSource, ReadDiagnostics};
@@ -67,13 +67,17 @@ pub(crate) fn is_known_function(name: &str) -> bool {
     synonyms::FUNCTIONS.contains(&name)
 }
 
-/// Returns whether a function only observes its object.
-pub(super) fn is_read_only(name: &str) -> bool {
+/// Returns whether `name` is a function that does not modify data, such as `read` or `contains`.
+pub(super) fn is_read_only_function(name: &str) -> bool {
     matches!(name, "read" | "get" | "contains" | "poll") || is_batch_read(name)
 }
 
-/// Maps the function names that a fast reader found to Squall's names; `None` if one is ambiguous.
-pub(super) fn translate_functions(names: &[&str], mapping: &FieldMapping) -> Option<Vec<String>> {
+/// Translates the operation names in a file to Squall's function names. Returns `None` if a name is
+/// ambiguous.
+pub(super) fn translate_function_names(
+    names: &[&str],
+    mapping: &FieldMapping,
+) -> Option<Vec<String>> {
     let functions =
         FunctionMap::resolve(names.iter().map(|&name| name.to_owned()), mapping, |_| false).ok()?;
     Some(names.iter().map(|name| functions.get(name).unwrap_or(name).to_owned()).collect())
@@ -91,28 +95,31 @@ pub(super) struct RecordSample {
 }
 
 impl RecordSample {
-    /// Parses the records in `head`, which may end in the middle of a record.
-    pub(super) fn from_head(
+    /// Parses the records in `prefix`, the first bytes of a file. The last record may be cut off.
+    pub(super) fn from_file_prefix(
         syntax: RecordSyntax,
-        head: &[u8],
+        prefix: &[u8],
         mapping: &FieldMapping,
     ) -> RecordSample {
         let mut records = Vec::new();
         let mut collect = |record: RawRecord| {
-            records.push(record.flatten_mapped_objects(mapping).into_owned());
+            records.push(record.flatten_for_mapping(mapping).into_owned());
             Ok(())
         };
         // Errors are ignored here; they are reported when the whole file is read.
-        let source = Box::new(Cursor::new(head.to_vec()));
+        let source = Box::new(Cursor::new(prefix.to_vec()));
         drop(syntax.for_each_record(source, &ReadDiagnostics::default(), &mut collect));
-        records.retain(|record| !is_non_client_record(record) && !feed::is_feed(record, mapping));
+        records.retain(|record| {
+            !is_non_client_record(record) && !feed::is_change_feed_record(record, mapping)
+        });
         RecordSample { syntax, records }
     }
 
-    /// Returns whether a fast reader understands every name and timestamp in the sample.
-    pub(super) fn suits_fast_reader(&self, mapping: &FieldMapping) -> bool {
+    /// Returns whether a fast, format-specific reader can parse the file. It must understand every
+    /// field name, function name and timestamp in the sample.
+    pub(super) fn can_use_fast_reader(&self, mapping: &FieldMapping) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
-        if self.needs_fast_reader() {
+        if self.is_empty_or_from_etcd() {
             return true;
         }
         let lists_keys =
@@ -122,21 +129,27 @@ impl RecordSample {
         }
         match self.syntax {
             RecordSyntax::Table(_) | RecordSyntax::Logfmt | RecordSyntax::Calls => false,
-            RecordSyntax::Json | RecordSyntax::Edn if self.has_possible_key(mapping) => false,
-            RecordSyntax::Json if has("inv") => {
-                self.records.iter().all(is_native_row) && self.has_native_functions(mapping)
+            RecordSyntax::Json | RecordSyntax::Edn
+                if self.has_unrecognized_key_like_field(mapping) =>
+            {
+                false
             }
-            _ => self.has_native_events(mapping) && self.has_native_functions(mapping),
+            RecordSyntax::Json if has("inv") => {
+                self.records.iter().all(is_standard_operation_line)
+                    && self.has_squall_function_names(mapping)
+            }
+            _ => self.has_squall_event_format(mapping) && self.has_squall_function_names(mapping),
         }
     }
 
-    /// Returns whether the general reader cannot handle the file: it has no records, or comes from
-    /// etcd's tests.
-    pub(super) fn needs_fast_reader(&self) -> bool {
+    /// Returns whether the sample is empty or comes from etcd's tests. Such a file needs a
+    /// format-specific reader, because its layout cannot be inferred.
+    pub(super) fn is_empty_or_from_etcd(&self) -> bool {
         self.records.is_empty() || self.records.iter().any(|it| it.get("Input.Type").is_some())
     }
 
-    /// Returns whether every old name occurs and no new name collides with another field.
+    /// Returns whether the fields can be renamed as in `renames`: each old name occurs in the
+    /// sample, and no new name collides with another field.
     pub(super) fn can_apply_renames(&self, renames: &FieldRenames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
         let is_renamed = |name: &str| renames.names.iter().any(|(old, _)| old == name);
@@ -152,15 +165,15 @@ impl RecordSample {
         })
     }
 
-    fn has_possible_key(&self, mapping: &FieldMapping) -> bool {
-        !self.has_tuples()
+    fn has_unrecognized_key_like_field(&self, mapping: &FieldMapping) -> bool {
+        !self.may_have_key_value_tuples()
             && FieldLayout::infer(&self.records, mapping)
                 .is_ok_and(|layout| find_possible_key(&layout, mapping, &self.records).is_some())
     }
 
-    /// Returns whether values may be `[key value]` tuples, as in Jepsen's independent-key
-    /// histories.
-    fn has_tuples(&self) -> bool {
+    /// Returns whether the `value` fields may hold `[key value]` pairs, as written by
+    /// `jepsen.independent`.
+    fn may_have_key_value_tuples(&self) -> bool {
         let is_pair = |record: &RawRecord| {
             record.get("f").map(unquote).is_some_and(|f| f != "cas")
                 && record.get("value").is_some_and(|value| value.starts_with('['))
@@ -168,7 +181,7 @@ impl RecordSample {
         self.syntax == RecordSyntax::Edn && self.records.iter().any(is_pair)
     }
 
-    fn has_native_events(&self, mapping: &FieldMapping) -> bool {
+    fn has_squall_event_format(&self, mapping: &FieldMapping) -> bool {
         let is_known = |record: &RawRecord| {
             record.get("value").is_none_or(|value| !value.starts_with("[["))
                 && record.fields.iter().all(|(name, _)| EVENT_FIELDS.contains(&name.as_str()))
@@ -183,7 +196,7 @@ impl RecordSample {
         // In EDN without processes, completions are matched to invocations by function.
         let may_be_nameless = self.syntax == RecordSyntax::Edn;
         let is_native = |record: &RawRecord| {
-            is_native_event(record) && (may_be_nameless || record.get("process").is_some())
+            has_squall_time_and_type(record) && (may_be_nameless || record.get("process").is_some())
         };
         // Only the general reader can combine the two values of a `cas` from separate fields.
         let has_pairs = |layout: &FieldLayout| {
@@ -192,15 +205,15 @@ impl RecordSample {
             conditional.all(|record| record.get("f").map(unquote).as_deref() != Some("cas"))
         };
         FieldLayout::infer(&self.records, mapping)
-            .is_ok_and(|layout| layout.is_native() && has_pairs(&layout))
+            .is_ok_and(|layout| layout.uses_squall_field_names() && has_pairs(&layout))
             && self.records.iter().all(is_native)
             && self.records.iter().any(begins)
-            && !self.has_reused_processes()
+            && !self.reuses_process_after_info()
     }
 
-    /// Returns whether a process number is used again after an indeterminate operation, which
-    /// Squall's own format forbids.
-    fn has_reused_processes(&self) -> bool {
+    /// Returns whether a process invokes another operation after one that ended in `info`. Squall's
+    /// own format forbids this.
+    fn reuses_process_after_info(&self) -> bool {
         let mut open = BTreeSet::new();
         let mut retired = BTreeSet::new();
         self.records.iter().any(|record| {
@@ -220,7 +233,7 @@ impl RecordSample {
         })
     }
 
-    fn has_native_functions(&self, mapping: &FieldMapping) -> bool {
+    fn has_squall_function_names(&self, mapping: &FieldMapping) -> bool {
         let names: BTreeSet<String> =
             self.records.iter().filter_map(|record| record.get("f")).map(unquote).collect();
         let names = names.into_iter().filter(|name| !mapping.ignores(name));
@@ -239,8 +252,9 @@ fn is_non_client_record(record: &RawRecord) -> bool {
         .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name.as_str()))
 }
 
-/// Returns whether a record spells its time and type as Squall's event format does, valid or not.
-fn is_native_event(record: &RawRecord) -> bool {
+/// Returns whether a record's `time` and `type` fields use the syntax of Squall's own history
+/// format. Its other fields are not examined.
+fn has_squall_time_and_type(record: &RawRecord) -> bool {
     // A string that is not a timestamp goes to the general reader, whose error names the field.
     let is_time = |value: &str| {
         matches!(value, "null" | "-1")
@@ -252,7 +266,7 @@ fn is_native_event(record: &RawRecord) -> bool {
     record.get("time").is_none_or(is_time) && record.get("type").is_none_or(is_type)
 }
 
-fn is_native_row(record: &RawRecord) -> bool {
+fn is_standard_operation_line(record: &RawRecord) -> bool {
     let is_time = |value: &str| {
         matches!(value, "null" | "-1")
             || value.parse::<u64>().is_ok()
@@ -271,7 +285,7 @@ fn resolve_functions(
     records: &[RawRecord],
     layout: &FieldLayout,
     mapping: &FieldMapping,
-) -> Result<FunctionMap, question::MappingQuestion> {
+) -> Result<FunctionMap, question::FieldMappingAmbiguity> {
     let name = |record: &RawRecord| {
         layout.get(record, FieldRole::F).filter(|name| *name != "null").map(unquote)
     };
@@ -287,10 +301,12 @@ fn resolve_functions(
     FunctionMap::resolve(names.into_iter(), mapping, returns_lists)
 }
 
-/// Reads a whole file, with the layout inferred from `sample`.
+/// Reads a whole history file. The meaning of each field is inferred from `sample`, the file's
+/// first records.
 ///
 /// # Errors
-/// Reports the malformed line, or the `--fields` option that would resolve an ambiguity.
+/// Fails if a line is malformed or the file is ambiguous. The error names the line, or the
+/// `--fields` option that resolves the ambiguity.
 pub(super) fn read(
     source: ByteSource<'_>,
     sample: &RecordSample,
@@ -300,14 +316,14 @@ pub(super) fn read(
 ) -> Result<History, HistoryReadError> {
     let mut layout = FieldLayout::infer(&sample.records, mapping)
         .map_err(|question| question.into_error(None, mapping))?;
-    if !sample.has_tuples()
-        && !mapping.is_verbatim()
+    if !sample.may_have_key_value_tuples()
+        && !mapping.keeps_operations_verbatim()
         && let Some(name) = find_possible_key(&layout, mapping, &sample.records)
     {
         let others = layout.names(FieldRole::Key).map(str::to_owned).collect();
         layout.add_key_field(&name);
         diagnostics.update_ambiguities(|ambiguities| {
-            ambiguities.possible_key = Some(PossibleKeyField { name, key_fields: others })
+            ambiguities.possible_key = Some(SuspectedKeyField { name, key_fields: others })
         });
     }
     let functions = resolve_functions(&sample.records, &layout, mapping)
@@ -337,9 +353,9 @@ pub(super) fn read(
         collector.layout.names(FieldRole::Outcome).map(str::to_owned).collect();
     let doubted = std::mem::take(&mut collector.possible_failures);
     diagnostics.update_ambiguities(|ambiguities| {
-        ambiguities.possible_failures = doubted;
+        ambiguities.suspected_failure_fields = doubted;
         ambiguities.has_translated_functions = true;
-        ambiguities.lacks_processes = !layout.has(FieldRole::Process);
+        ambiguities.lacks_processes = !layout.has_role(FieldRole::Process);
     });
     join::build_history(collector, &layout, lines, diagnostics)
 }

@@ -9,15 +9,18 @@ use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::EventPhase;
 
-/// Substrings of field names that describe the request, the client or the log line, not the key.
+/// Words that mark a field as metadata about the request, client or log line. A field whose name
+/// contains one is never suggested as the key.
 const METADATA_NAMES: [&str; 20] = [
     "latency", "duration", "elapsed", "attempt", "retry", "retries", "version", "revision", "seq",
     "offset", "level", "logger", "message", "comment", "trace", "span", "region", "zone",
     "address", "port",
 ];
 
-/// Returns the field that may be the key or part of it. Every invocation must have the field, a
-/// completion must repeat or omit it, and some operations must share a value.
+/// Returns an unrecognised field that looks like the operations' key, or like part of it.
+///
+/// Such a field is present in every invocation, and its values repeat across operations. A
+/// completion either omits it or has the same value as its invocation.
 pub(super) fn find_possible_key(
     layout: &FieldLayout,
     mapping: &FieldMapping,
@@ -31,15 +34,17 @@ pub(super) fn find_possible_key(
     }
     let mut unrecognized = layout.ignored.iter().filter(|name| mapping.role(name).is_none());
     unrecognized
-        .find(|name| may_be_key(name, layout, sample) && splits_keys(name, layout, sample))
+        .find(|name| {
+            may_be_key_field(name, layout, sample) && differs_for_same_key(name, layout, sample)
+        })
         .cloned()
 }
 
-/// Returns whether operations on the same key have different values in this field.
-fn splits_keys(name: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
+/// Returns whether two records in `sample` have the same key but different values in `field`.
+fn differs_for_same_key(field: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
     let mut seen: BTreeMap<String, &str> = BTreeMap::new();
     sample.iter().any(|record| {
-        let Some(value) = record.get(name) else { return false };
+        let Some(value) = record.get(field) else { return false };
         let key = layout.key(record).unwrap_or_default();
         *seen.entry(key).or_insert(value) != value
     })
@@ -51,7 +56,7 @@ pub(super) fn is_metadata_name(name: &str) -> bool {
     METADATA_NAMES.iter().any(|other| plain.contains(other))
 }
 
-fn may_be_key(name: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
+fn may_be_key_field(name: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
     if is_metadata_name(name) {
         return false;
     }
@@ -62,7 +67,7 @@ fn may_be_key(name: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
         let process = layout.get(record, FieldRole::Process).unwrap_or_default();
         let Some(value) = record.get(name).filter(|value| *value != "null") else {
             // A completion may omit the value that its invocation had.
-            if last_values.contains_key(process) && layout.has(FieldRole::Type) {
+            if last_values.contains_key(process) && layout.has_role(FieldRole::Type) {
                 continue;
             }
             return false;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::RawTimestamp;
-use super::content::resembles_role;
+use super::content::could_field_have_role;
 use super::layout::FieldLayout;
 use super::mapping::FieldMapping;
 use super::record::{RawRecord, unquote};
@@ -18,7 +18,8 @@ use crate::sorting::LightSort as _;
 /// Maximum number of distinct values in an event type field.
 const EVENT_TYPES_MAX: usize = 6;
 
-/// Guessed `--fields` items that the user must confirm.
+/// A guessed mapping from a file's field names and event types to Squall's. The user must confirm
+/// it by passing it as `--fields`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MappingProposal {
     pub(super) fields: Vec<(FieldRole, String)>,
@@ -27,10 +28,11 @@ pub(super) struct MappingProposal {
 }
 
 impl MappingProposal {
-    /// Guesses which of the roles missing from the layout the `unassigned` fields have.
-    pub(super) fn guess(
+    /// Guesses what each of `unrecognised_fields` means (process, time, value and so on) from its
+    /// values in `sample`. Meanings that `layout` already assigns to a field are not guessed.
+    pub(super) fn from_sample(
         layout: &FieldLayout,
-        unassigned: Vec<String>,
+        unrecognised_fields: Vec<String>,
         sample: &[RawRecord],
         mapping: &FieldMapping,
     ) -> MappingProposal {
@@ -38,19 +40,19 @@ impl MappingProposal {
             layout,
             sample,
             mapping,
-            unassigned,
+            unassigned: unrecognised_fields,
             proposal: MappingProposal::default(),
         };
         guesser.guess_begin_and_end();
         guesser.guess_event_types();
-        guesser.guess_function(RoleGuesser::holds_known_functions);
+        guesser.guess_function_field(RoleGuesser::has_only_known_function_names);
         guesser.guess_argument_and_result();
         guesser.guess_value();
-        guesser.guess_function(RoleGuesser::behaves_like_function);
+        guesser.guess_function_field(RoleGuesser::looks_like_function_field);
         guesser.guess_process();
         guesser.guess_time();
         guesser.guess_outcomes();
-        guesser.guess_remaining_value();
+        guesser.guess_value_field_by_elimination();
         guesser.proposal
     }
 
@@ -59,8 +61,8 @@ impl MappingProposal {
         self.fields.iter().find(|(of, _)| *of == role).map(|(_, name)| name.as_str())
     }
 
-    /// Returns the guesses as `OURS=THEIRS` items.
-    pub(super) fn items(&self) -> Vec<String> {
+    /// Formats each guess as an item of the `--fields` option, such as `process=thread`.
+    pub(super) fn to_fields_option_args(&self) -> Vec<String> {
         let fields =
             self.fields.iter().map(|(role, name)| format!("{}={name}", role.option_name()));
         fields
@@ -82,25 +84,27 @@ struct RoleGuesser<'s> {
 }
 
 impl RoleGuesser<'_> {
-    fn has(&self, role: FieldRole) -> bool {
-        self.layout.has(role) || self.proposal.field(role).is_some()
+    fn has_field_for(&self, role: FieldRole) -> bool {
+        self.layout.has_role(role) || self.proposal.field(role).is_some()
     }
 
-    fn get<'r>(&self, record: &'r RawRecord, role: FieldRole) -> Option<&'r str> {
+    fn value_for_role<'r>(&self, record: &'r RawRecord, role: FieldRole) -> Option<&'r str> {
         let own = self.layout.get(record, role).filter(|value| *value != "null");
         own.or_else(|| non_empty_value(record, self.proposal.field(role)?))
     }
 
-    /// Proposes a field for `role` if it alone fits, using the field names to break ties.
-    fn propose_unique(
+    /// Proposes the unassigned field that satisfies `is_candidate` for `role`, and returns its
+    /// name. If several do, their names break the tie. Returns `None` unless exactly one field
+    /// remains.
+    fn propose_field(
         &mut self,
         role: FieldRole,
-        fits: impl Fn(&Self, &str) -> bool,
+        is_candidate: impl Fn(&Self, &str) -> bool,
     ) -> Option<String> {
         let mut fitting: Vec<&String> =
-            self.unassigned.iter().filter(|name| fits(self, name)).collect();
+            self.unassigned.iter().filter(|name| is_candidate(self, name)).collect();
         if fitting.len() > 1 {
-            fitting.retain(|name| resembles_role(name, role, self.sample));
+            fitting.retain(|name| could_field_have_role(name, role, self.sample));
         }
         let [name] = fitting[..] else { return None };
         let name = name.clone();
@@ -109,11 +113,12 @@ impl RoleGuesser<'_> {
         Some(name)
     }
 
-    /// Proposes two time fields as invocation and completion, choosing the closest pair.
+    /// Guesses which two timestamp fields hold the invocation and completion times. If several
+    /// pairs are possible, it picks the pair that gives the shortest operations.
     fn guess_begin_and_end(&mut self) {
         if [FieldRole::Type, FieldRole::Time, FieldRole::Begin, FieldRole::End]
             .into_iter()
-            .any(|role| self.has(role))
+            .any(|role| self.has_field_for(role))
         {
             return;
         }
@@ -139,45 +144,47 @@ impl RoleGuesser<'_> {
         }
     }
 
-    /// Proposes the event type field and its values, from lines that pair up as invocation and
-    /// completion.
+    /// Guesses which field tells invocations from completions (Jepsen's `:type`), and what its
+    /// values mean. It looks for a field by which the lines pair up.
     fn guess_event_types(&mut self) {
-        if [FieldRole::Begin, FieldRole::End].into_iter().any(|role| self.has(role)) {
+        if [FieldRole::Begin, FieldRole::End].into_iter().any(|role| self.has_field_for(role)) {
             return;
         }
-        let name = if self.layout.has(FieldRole::Type) {
-            let name = self.layout.name(FieldRole::Type).to_owned();
+        let name = if self.layout.has_role(FieldRole::Type) {
+            let name = self.layout.field_name_for(FieldRole::Type).to_owned();
             let first = field_values(&name, self.sample).into_iter().next();
-            let is_known = first.is_none_or(|word| self.phase(&word).is_some());
-            Some(name).filter(|name| !is_known && self.pairing_score(name).is_some())
+            let is_known = first.is_none_or(|word| self.parse_event_phase(&word).is_some());
+            Some(name).filter(|name| !is_known && self.score_as_event_type_field(name).is_some())
         } else {
             // The more fields two lines share, the more likely they belong to the same operation.
-            let alike = |name: &String| Some((self.pairing_score(name)?, name.clone()));
+            let alike = |name: &String| Some((self.score_as_event_type_field(name)?, name.clone()));
             let mut found: Vec<(usize, String)> =
                 self.unassigned.iter().filter_map(alike).collect();
             found.sort();
             let last = found.pop().filter(|(most, _)| found.last().is_none_or(|one| one.0 < *most));
-            last.and_then(|(_, name)| {
-                self.propose_unique(FieldRole::Type, |_, other| other == name)
-            })
+            last.and_then(|(_, name)| self.propose_field(FieldRole::Type, |_, other| other == name))
         };
         let Some(name) = name else { return };
         let values = field_values(&name, self.sample);
         let begin = &values[0];
-        if self.phase(begin) != Some(EventPhase::Invoked) {
+        if self.parse_event_phase(begin) != Some(EventPhase::Invoked) {
             self.proposal.event_types.push(("invoke", begin.clone()));
         }
-        let ends: BTreeSet<&String> =
-            values.iter().filter(|word| *word != begin && self.phase(word).is_none()).collect();
+        let ends: BTreeSet<&String> = values
+            .iter()
+            .filter(|word| *word != begin && self.parse_event_phase(word).is_none())
+            .collect();
         if let [end] = ends.into_iter().collect::<Vec<_>>()[..] {
             self.proposal.event_types.push(("ok", end.clone()));
         }
     }
 
-    /// Pairs the lines, assuming that the first value of field `name` marks invocations and all
-    /// others mark completions. Returns how many other fields agree within every pair, or `None` if
-    /// pairing fails.
-    fn pairing_score(&self, name: &str) -> Option<usize> {
+    /// Returns how well field `name` works as Jepsen's `:type`, or `None` if it does not work.
+    ///
+    /// The value on the first line is assumed to mean "invocation", and any other value
+    /// "completion". The lines must then pair up. The score counts the other fields on which the
+    /// two lines of every pair agree.
+    fn score_as_event_type_field(&self, name: &str) -> Option<usize> {
         let values = field_values(name, self.sample);
         let kinds: BTreeSet<&String> = values.iter().collect();
         if values.len() < self.sample.len() || !(2..=EVENT_TYPES_MAX).contains(&kinds.len()) {
@@ -187,7 +194,7 @@ impl RoleGuesser<'_> {
         let alike = |by: Option<&String>| {
             let process = |record: &RawRecord| match by {
                 Some(other) => record.get(other).map(str::to_owned),
-                None => self.get(record, FieldRole::Process).map(str::to_owned),
+                None => self.value_for_role(record, FieldRole::Process).map(str::to_owned),
             };
             let mut pending: BTreeMap<Option<String>, &RawRecord> = BTreeMap::new();
             let mut pairs: Vec<[&RawRecord; 2]> = Vec::new();
@@ -202,7 +209,7 @@ impl RoleGuesser<'_> {
             }
             let is_same = |role: FieldRole| {
                 pairs.iter().all(|[begin, end]| {
-                    let both = self.get(begin, role).zip(self.get(end, role));
+                    let both = self.value_for_role(begin, role).zip(self.value_for_role(end, role));
                     both.is_none_or(|(begin, end)| begin == end)
                 })
             };
@@ -216,33 +223,39 @@ impl RoleGuesser<'_> {
             (pairs.len() > 1 && [FieldRole::F, FieldRole::Key].into_iter().all(is_same))
                 .then(|| others.iter().filter(is_alike).count())
         };
-        let by_others =
-            others.iter().filter(|_| !self.has(FieldRole::Process)).map(|other| Some(*other));
+        let by_others = others
+            .iter()
+            .filter(|_| !self.has_field_for(FieldRole::Process))
+            .map(|other| Some(*other));
         std::iter::once(None).chain(by_others).filter_map(alike).max()
     }
 
-    fn phase(&self, word: &str) -> Option<EventPhase> {
-        self.mapping.phase(word).or_else(|| EventPhase::from_synonym(word))
+    fn parse_event_phase(&self, event_type: &str) -> Option<EventPhase> {
+        self.mapping.event_phase_of(event_type).or_else(|| EventPhase::from_synonym(event_type))
     }
 
-    /// Proposes event types for unrecognised outcome values. The most frequent becomes `ok` unless
-    /// success is already known; the rest become `info`, which cannot cause a false positive.
+    /// Guesses what the unrecognised values of the outcome field mean. If no value is known to mean
+    /// success, the most frequent one is mapped to `ok`. The others are mapped to `info` (unknown
+    /// outcome), which cannot cause a false positive.
     fn guess_outcomes(&mut self) {
         let has_outcome = |record: &RawRecord| {
             let kind = self.layout.get(record, FieldRole::Type).map(unquote);
-            matches!(kind.and_then(|kind| self.phase(&kind)), Some(EventPhase::Completed(_)))
+            matches!(
+                kind.and_then(|kind| self.parse_event_phase(&kind)),
+                Some(EventPhase::Completed(_))
+            )
         };
-        if !self.layout.has(FieldRole::Outcome) || self.sample.iter().any(has_outcome) {
+        if !self.layout.has_role(FieldRole::Outcome) || self.sample.iter().any(has_outcome) {
             return;
         }
-        let values = field_values(self.layout.name(FieldRole::Outcome), self.sample);
+        let values = field_values(self.layout.field_name_for(FieldRole::Outcome), self.sample);
         let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
         values.iter().for_each(|word| *counts.entry(word).or_default() += 1);
         let is_known = counts
             .keys()
-            .any(|word| self.phase(word) == Some(EventPhase::Completed(EventType::Ok)));
+            .any(|word| self.parse_event_phase(word) == Some(EventPhase::Completed(EventType::Ok)));
         let mut unknown: Vec<(&String, usize)> =
-            counts.into_iter().filter(|(word, _)| self.phase(word).is_none()).collect();
+            counts.into_iter().filter(|(word, _)| self.parse_event_phase(word).is_none()).collect();
         unknown.light_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         for (rank, (word, _)) in unknown.into_iter().enumerate() {
             let canonical = if rank == 0 && !is_known { "ok" } else { "info" };
@@ -252,19 +265,21 @@ impl RoleGuesser<'_> {
 
     /// Returns whether a record is an invocation. Without a type field, every record is one.
     fn is_invocation(&self, record: &RawRecord) -> bool {
-        let Some(word) = self.get(record, FieldRole::Type).map(unquote) else { return true };
+        let Some(word) = self.value_for_role(record, FieldRole::Type).map(unquote) else {
+            return true;
+        };
         let mut proposed = self.proposal.event_types.iter();
         proposed.any(|(canonical, external)| *canonical == "invoke" && *external == word)
-            || self.phase(&word) == Some(EventPhase::Invoked)
+            || self.parse_event_phase(&word) == Some(EventPhase::Invoked)
     }
 
-    /// Proposes as the value a field that only some invocations have, and that some completions
-    /// have.
+    /// Guesses which field holds an operation's value. Such a field is set when a write is invoked
+    /// but not when a read is, and it is set in some completions.
     fn guess_value(&mut self) {
         let has_value = [FieldRole::Value, FieldRole::Argument, FieldRole::Result]
             .into_iter()
-            .any(|role| self.has(role));
-        if has_value || self.needs_no_values() {
+            .any(|role| self.has_field_for(role));
+        if has_value || self.no_operation_takes_a_value() {
             return;
         }
         let is_value = |this: &Self, name: &str| {
@@ -274,18 +289,18 @@ impl RoleGuesser<'_> {
                 let given = records.clone().any(|record| non_empty_value(record, name).is_some());
                 given && (!wanted || records.any(|record| non_empty_value(record, name).is_none()))
             };
-            is_given(true) && (!this.has(FieldRole::Type) || is_given(false))
+            is_given(true) && (!this.has_field_for(FieldRole::Type) || is_given(false))
         };
-        self.propose_unique(FieldRole::Value, is_value);
+        self.propose_field(FieldRole::Value, is_value);
     }
 
-    /// Proposes a field that only writes have as the argument, and one that only reads have as the
-    /// result.
+    /// Guesses which fields hold an operation's argument and its result. The argument field is set
+    /// only in writes, and the result field only in reads.
     fn guess_argument_and_result(&mut self) {
         let roles = [FieldRole::Type, FieldRole::Value, FieldRole::Argument, FieldRole::Result];
-        if !self.has(FieldRole::F)
-            || roles.into_iter().any(|role| self.has(role))
-            || self.needs_no_values()
+        if !self.has_field_for(FieldRole::F)
+            || roles.into_iter().any(|role| self.has_field_for(role))
+            || self.no_operation_takes_a_value()
         {
             return;
         }
@@ -294,36 +309,42 @@ impl RoleGuesser<'_> {
                 this.sample.iter().filter(|record| non_empty_value(record, name).is_some());
             given.clone().next().is_some()
                 && given.all(|record| {
-                    let word = this.get(record, FieldRole::F).map(unquote).unwrap_or_default();
-                    matches!(FunctionMeaning::from_name(&word), FunctionMeaning::Known(canonical) if RESULT_FUNCTIONS.contains(&canonical) == in_reads)
+                    let word =
+                        this.value_for_role(record, FieldRole::F).map(unquote).unwrap_or_default();
+                    matches!(
+                        FunctionMeaning::from_name(&word),
+                        FunctionMeaning::Known(canonical)
+                            if RESULT_FUNCTIONS.contains(&canonical) == in_reads
+                    )
                 })
         };
-        self.propose_unique(FieldRole::Argument, |this, name| is_only_in(this, name, false));
-        self.propose_unique(FieldRole::Result, |this, name| is_only_in(this, name, true));
+        self.propose_field(FieldRole::Argument, |this, name| is_only_in(this, name, false));
+        self.propose_field(FieldRole::Result, |this, name| is_only_in(this, name, true));
     }
 
-    fn guess_function(&mut self, fits: fn(&Self, &str) -> bool) {
-        if !self.has(FieldRole::F) {
-            self.propose_unique(FieldRole::F, fits);
+    fn guess_function_field(&mut self, is_candidate: fn(&Self, &str) -> bool) {
+        if !self.has_field_for(FieldRole::F) {
+            self.propose_field(FieldRole::F, is_candidate);
         }
     }
 
     /// Returns whether all values of a field are function names that Squall knows.
-    fn holds_known_functions(&self, name: &str) -> bool {
-        let values = field_values(name, self.sample);
+    fn has_only_known_function_names(&self, field: &str) -> bool {
+        let values = field_values(field, self.sample);
         let is_known =
             |word: &String| !matches!(FunctionMeaning::from_name(word), FunctionMeaning::Unknown);
         !values.is_empty() && values.iter().all(is_known)
     }
 
-    /// Returns whether this field alone determines if an invocation has a value, as a function
-    /// would.
-    fn behaves_like_function(&self, name: &str) -> bool {
+    /// Returns whether field `name` looks like the operation's function (`:f`): some of its values
+    /// always come with an argument, like `write`, and the others never do, like `read`.
+    fn looks_like_function_field(&self, name: &str) -> bool {
         let mut has_argument_by_name: BTreeMap<String, bool> = BTreeMap::new();
         for record in self.sample.iter().filter(|record| self.is_invocation(record)) {
             let Some(word) = non_empty_value(record, name).map(unquote) else { return false };
             let roles = [FieldRole::Value, FieldRole::Argument];
-            let has_argument = roles.into_iter().any(|role| self.get(record, role).is_some());
+            let has_argument =
+                roles.into_iter().any(|role| self.value_for_role(record, role).is_some());
             if word.parse::<f64>().is_ok()
                 || *has_argument_by_name.entry(word).or_insert(has_argument) != has_argument
             {
@@ -335,9 +356,10 @@ impl RoleGuesser<'_> {
     }
 
     /// Returns whether no sampled operation takes a value, as with locks.
-    fn needs_no_values(&self) -> bool {
+    fn no_operation_takes_a_value(&self) -> bool {
         let is_bare = |record: &RawRecord| {
-            let function = self.get(record, FieldRole::F).map(unquote).unwrap_or_default();
+            let function =
+                self.value_for_role(record, FieldRole::F).map(unquote).unwrap_or_default();
             matches!(
                 FunctionMeaning::from_name(&function),
                 FunctionMeaning::Known("acquire" | "release" | "generate")
@@ -346,23 +368,25 @@ impl RoleGuesser<'_> {
         self.sample.iter().all(is_bare)
     }
 
-    /// Proposes the only remaining non-empty field as the value, if operations need one.
-    fn guess_remaining_value(&mut self) {
+    /// Guesses the value field as a last resort: if only one non-empty field is still unexplained,
+    /// it must hold the value. Applies only if the sample has operations that need an argument.
+    fn guess_value_field_by_elimination(&mut self) {
         let roles = [FieldRole::Value, FieldRole::Argument, FieldRole::Result];
-        let has_value = roles.into_iter().any(|role| self.has(role));
-        let function =
-            |record: &RawRecord| self.get(record, FieldRole::F).map(unquote).unwrap_or_default();
+        let has_value = roles.into_iter().any(|role| self.has_field_for(role));
+        let function = |record: &RawRecord| {
+            self.value_for_role(record, FieldRole::F).map(unquote).unwrap_or_default()
+        };
         if !has_value && self.sample.iter().any(|record| requires_argument(&function(record))) {
-            self.propose_unique(FieldRole::Value, |this, name| {
+            self.propose_field(FieldRole::Value, |this, name| {
                 this.sample.iter().any(|record| non_empty_value(record, name).is_some())
             });
         }
     }
 
-    /// Proposes the process field: by its name, or because invocations and completions alternate
-    /// for each of its values.
+    /// Guesses which field identifies the process. If no field name suggests it, looks for a field
+    /// that behaves like a process ID: each ID has an invocation, then a completion, and so on.
     fn guess_process(&mut self) {
-        if self.has(FieldRole::Process) || self.has(FieldRole::Id) {
+        if self.has_field_for(FieldRole::Process) || self.has_field_for(FieldRole::Id) {
             return;
         }
         let alternates = |this: &Self, name: &str| {
@@ -375,20 +399,21 @@ impl RoleGuesser<'_> {
                     pending.remove(value)
                 }
             });
-            fits && this.has(FieldRole::Type)
+            fits && this.has_field_for(FieldRole::Type)
         };
         let is_named =
-            |this: &Self, name: &str| resembles_role(name, FieldRole::Process, this.sample);
-        if self.propose_unique(FieldRole::Process, is_named).is_none() {
-            self.propose_unique(FieldRole::Process, alternates);
+            |this: &Self, name: &str| could_field_have_role(name, FieldRole::Process, this.sample);
+        if self.propose_field(FieldRole::Process, is_named).is_none() {
+            self.propose_field(FieldRole::Process, alternates);
         }
     }
 
-    /// Proposes as the time a field whose values never decrease and are mostly distinct.
+    /// Guesses which field holds the time. Its values must never decrease, and most must be
+    /// distinct.
     fn guess_time(&mut self) {
         if [FieldRole::Time, FieldRole::Begin, FieldRole::End]
             .into_iter()
-            .any(|role| self.has(role))
+            .any(|role| self.has_field_for(role))
         {
             return;
         }
@@ -397,11 +422,11 @@ impl RoleGuesser<'_> {
                 times.is_sorted() && times.iter().collect::<BTreeSet<_>>().len() > times.len() / 2
             })
         };
-        self.propose_unique(FieldRole::Time, is_time);
+        self.propose_field(FieldRole::Time, is_time);
     }
 }
 
-/// Returns whether operations of this function cannot be checked without their argument.
+/// Returns whether `function` needs an argument to be checked, as `write` and `cas` do.
 pub(super) fn requires_argument(function: &str) -> bool {
     let meaning = FunctionMeaning::from_name(function);
     matches!(meaning, FunctionMeaning::Known("write" | "put" | "cas" | "append" | "enqueue"))
@@ -416,7 +441,8 @@ pub(super) fn field_values(name: &str, sample: &[RawRecord]) -> Vec<String> {
     sample.iter().filter_map(|record| non_empty_value(record, name)).map(unquote).collect()
 }
 
-/// Returns a field's timestamps if the sample has several and all are numbers or all are dates.
+/// Parses field `name` of every record as a timestamp. Returns `None` if a value is not a
+/// timestamp, if numbers and dates are mixed, or if there are fewer than two records.
 fn field_timestamps(name: &str, sample: &[RawRecord]) -> Option<Vec<i128>> {
     let time = |record: &RawRecord| match RawTimestamp::parse(record.get(name)?)? {
         RawTimestamp::Number(time) => Some((false, time)),

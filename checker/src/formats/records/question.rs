@@ -10,18 +10,19 @@ const SHOWN_CHARS_MAX: usize = 40;
 
 /// An ambiguity about the names in a file that only the user can resolve.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MappingQuestion {
+pub(super) struct FieldMappingAmbiguity {
     /// Description of the ambiguity, in lower case and without a full stop.
     pub(super) problem: String,
     /// The possible answers, each a description and its `--fields` items.
     pub(super) answers: Vec<(String, Vec<String>)>,
 }
 
-impl MappingQuestion {
-    /// Converts the question to an error. The suggested options keep the user's existing items.
+impl FieldMappingAmbiguity {
+    /// Converts the question to an error that suggests a `--fields` option for each answer. Each
+    /// suggestion includes the user's current `mapping`.
     pub(super) fn into_error(self, line: Option<u64>, mapping: &FieldMapping) -> HistoryReadError {
         let answers = self.answers.into_iter().map(|(purpose, items)| {
-            let mut all = mapping.items();
+            let mut all = mapping.to_option_items();
             all.extend(items);
             let purpose = if purpose.is_empty() { purpose } else { format!("for {purpose}, ") };
             format!("{purpose}type `{}`", format_fields_option(&all))
@@ -72,7 +73,7 @@ mod tests {
         );
         let mapping = "process=worker".parse().unwrap();
         let answers = vec![(String::new(), vec!["time=zeit".to_owned()])];
-        let error = MappingQuestion { problem: "`zeit` may be a time".into(), answers }
+        let error = FieldMappingAmbiguity { problem: "`zeit` may be a time".into(), answers }
             .into_error(None, &mapping);
         assert_eq!(
             error.to_string(),

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde_json::value::RawValue;
 
 use super::mapping::FieldMapping;
-use super::roles::{FieldRole, envelope_role, normalize_name};
+use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
 use crate::formats::edn::EdnForm;
 use crate::formats::edn::json::form_to_json;
 use crate::formats::keys::key_to_name;
@@ -17,8 +17,8 @@ use crate::history::extra_fields::object_fields;
 pub(super) struct RawRecord {
     /// Line number, starting at 1.
     pub(super) line: u64,
-    /// Field names and their values as JSON text, in file order. Members of a flattened envelope
-    /// object are prefixed with its name, as in `data.op`.
+    /// Field names and their values as JSON text, in file order. Fields of a wrapper object such as
+    /// `"data": {"op": …}` get dotted names: `data.op`.
     pub(super) fields: Vec<(String, String)>,
 }
 
@@ -33,7 +33,7 @@ const PORCUPINE_EVENT_FIELDS: [&str; 4] = ["clientid", "kind", "value", "id"];
 
 /// Rewrites a Porcupine event's kind to `call` or `return`, and renames its value to `Input` or
 /// `Output`.
-fn rewrite_porcupine_event(fields: &mut [(String, &RawValue)]) {
+fn normalize_porcupine_event(fields: &mut [(String, &RawValue)]) {
     let position =
         |wanted: &str| fields.iter().position(|(name, _)| normalize_name(name) == wanted);
     let [Some(_), Some(kind), Some(value), Some(_)] = PORCUPINE_EVENT_FIELDS.map(position) else {
@@ -55,7 +55,7 @@ impl RawRecord {
     pub(super) fn from_json(text: &[u8], line: u64) -> Result<RawRecord, serde_json::Error> {
         let mut fields = parse_fields(text)?;
         if fields.len() == PORCUPINE_EVENT_FIELDS.len() {
-            rewrite_porcupine_event(&mut fields);
+            normalize_porcupine_event(&mut fields);
         }
         let mut record = RawRecord { line, fields: Vec::with_capacity(fields.len()) };
         for (name, value) in fields {
@@ -92,11 +92,12 @@ impl RawRecord {
         Some(record)
     }
 
-    /// Adds a field. An envelope object such as `data` is flattened into its members.
+    /// Adds a field. A known wrapper object, such as `"data": {"op": …}`, is added as its inner
+    /// fields instead: `data.op`.
     fn push_field(&mut self, name: String, value: &str, depth: usize) {
         if value.starts_with('{')
             && depth < 2
-            && envelope_role(&name).is_some()
+            && value_role_in_wrapper(&name).is_some()
             && let Ok(inner) = parse_fields(value.as_bytes())
             && inner.iter().any(|(inner, _)| FieldRole::from_field_name(inner).is_some())
         {
@@ -109,9 +110,9 @@ impl RawRecord {
         self.fields.push((name, value.to_owned()));
     }
 
-    /// Returns the record with each object flattened whose members the mapping names, as in
-    /// `data.step`.
-    pub(super) fn flatten_mapped_objects(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
+    /// Flattens the nested objects that `mapping` refers to. For example, if it mentions
+    /// `data.step`, the object `data` is replaced by its fields, with dotted names.
+    pub(super) fn flatten_for_mapping(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
         let mut record = Cow::Borrowed(self);
         for path in mapping.field_names() {
             for (dot, _) in path.match_indices('.') {

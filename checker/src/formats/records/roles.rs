@@ -25,7 +25,7 @@ pub(super) enum FieldRole {
     /// The operation's argument, in files with a separate result field.
     Argument,
     Result,
-    /// The expected value of a compare-and-set; `New` is its new value.
+    /// The value that a compare-and-set expects to find.
     Expected,
     New,
     Ignore,
@@ -235,8 +235,10 @@ const KNOWN_FIELD_NAMES: [(FieldRole, &[&str]); 17] = [
     (FieldRole::New, &["newvalue", "new"]),
 ];
 
-/// Names of envelope objects that contain a record's fields, with the role of a value inside each.
-const ENVELOPES: [(&str, Option<FieldRole>); 17] = [
+/// Common names of JSON objects that wrap an operation's fields, as in `{"data": {"op": …}}`. The
+/// role says what a nested `value` field means: `request.value` is the argument, and
+/// `response.value` is the result. It is `None` if the name implies neither.
+const WRAPPER_OBJECTS: [(&str, Option<FieldRole>); 17] = [
     ("data", None),
     ("op", None),
     ("operation", None),
@@ -273,13 +275,13 @@ impl FieldRole {
         let (envelope, inner) = name.rsplit_once('.').unwrap_or(("", name));
         let plain = normalize_name(inner);
         // The body of a request is the argument, and the body of a response is the result.
-        if let Some(Some(side)) = envelope_role(envelope)
+        if let Some(Some(side)) = value_role_in_wrapper(envelope)
             && matches!(plain.as_str(), "body" | "payload" | "content" | "data")
         {
             return Some(side);
         }
         let role = KNOWN_FIELD_NAMES.iter().find(|(_, names)| names.contains(&plain.as_str()))?.0;
-        let side = envelope_role(envelope).flatten();
+        let side = value_role_in_wrapper(envelope).flatten();
         Some(if role == FieldRole::Value { side.unwrap_or(role) } else { role })
     }
 
@@ -309,11 +311,12 @@ impl FieldRole {
     }
 }
 
-/// Returns `None` unless `name` is an envelope object. The inner option is the role of a value in
-/// it.
-pub(super) fn envelope_role(name: &str) -> Option<Option<FieldRole>> {
+/// Returns what a `value` field means inside the object `name`. For example, `request` gives
+/// `Some(Some(Argument))`, and `data`, which implies no role, gives `Some(None)`. Returns `None` if
+/// `name` is not in [`WRAPPER_OBJECTS`].
+pub(super) fn value_role_in_wrapper(name: &str) -> Option<Option<FieldRole>> {
     let plain = normalize_name(name.rsplit('.').next().unwrap_or(name));
-    ENVELOPES.iter().find(|(envelope, _)| *envelope == plain).map(|(_, side)| *side)
+    WRAPPER_OBJECTS.iter().find(|(envelope, _)| *envelope == plain).map(|(_, side)| *side)
 }
 
 /// Lowercases a name and drops its separators, so that `startTime` and `START-TIME` compare equal.

@@ -25,21 +25,22 @@ pub(in crate::formats) enum RecordSyntax {
     Table(TableFormat),
     /// Lines such as `time=1 op=write value=5`.
     Logfmt,
-    /// Lines such as `w(1,10,0,1)`.
+    /// The text format of PolySI and Plume, with lines such as `w(1,10,0,1)`.
     Calls,
 }
 
 impl RecordSyntax {
-    /// Detects the syntax of a file that is neither JSON nor EDN from its first bytes.
-    pub(in crate::formats) fn detect(head: &[u8], has_mapping: bool) -> Option<RecordSyntax> {
+    /// Detects the syntax of a file from its first bytes, `head`. Call it only after ruling out
+    /// JSON and EDN.
+    pub(in crate::formats) fn detect(head: &[u8], has_fields_option: bool) -> Option<RecordSyntax> {
         let text = String::from_utf8_lossy(head);
-        if calls::is_call_format(&text) {
+        if calls::is_polysi_format(&text) {
             return Some(RecordSyntax::Calls);
         }
         if logfmt::is_logfmt(&text) {
             return Some(RecordSyntax::Logfmt);
         }
-        TableFormat::detect(&text, has_mapping).map(RecordSyntax::Table)
+        TableFormat::detect(&text, has_fields_option).map(RecordSyntax::Table)
     }
 
     /// Calls `visit` with each record, and returns the number of lines.

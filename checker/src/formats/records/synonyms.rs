@@ -2,19 +2,21 @@
 
 use super::roles::normalize_name;
 use crate::history::event::EventType;
-use crate::history::vocabulary::VocabularyTerm;
+use crate::history::vocabulary::FieldMeaning;
 
 /// Whether a record invokes or completes its operation, and with which outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EventPhase {
     Invoked,
-    /// A completion whose outcome is given by other fields.
+    /// The operation completed, but the event type does not say whether it succeeded. Other fields,
+    /// such as an error field, do.
     Returned,
     Completed(EventType),
 }
 
-/// Synonyms for each phase, in lower case and without separators. An error does not say whether the
-/// operation took effect, so it is an unknown outcome.
+/// Names that other tools use for each event type, in lower case and without separators. Words such
+/// as `error` count as an unknown outcome, because they do not say whether the operation took
+/// effect.
 const PHASE_SYNONYMS: [(EventPhase, &[&str]); 5] = [
     (
         EventPhase::Invoked,
@@ -86,13 +88,13 @@ const PHASE_SYNONYMS: [(EventPhase, &[&str]); 5] = [
 /// Returns whether a status could mean either a definite failure or an unknown outcome.
 pub(super) fn is_ambiguous_status(word: &str) -> bool {
     matches!(normalize_name(word).as_str(), "error" | "false")
-        || http_status_class(word) == Some(4) && VocabularyTerm::from_response(word).is_none()
+        || http_status_class(word) == Some(4) && FieldMeaning::from_response_text(word).is_none()
 }
 
 /// Returns whether the value of an error field means that there was no error.
-pub(super) fn is_no_error(word: &str) -> bool {
+pub(super) fn means_no_error(error_value: &str) -> bool {
     matches!(
-        normalize_name(word).as_str(),
+        normalize_name(error_value).as_str(),
         "" | "null" | "false" | "nil" | "none" | "ok" | "success" | "0"
     )
 }
@@ -113,7 +115,7 @@ impl EventPhase {
             return Some(EventPhase::Completed(kind));
         }
         // Normalisation decides later for which operations such a response is definite.
-        if VocabularyTerm::from_response(word).is_some() {
+        if FieldMeaning::from_response_text(word).is_some() {
             return Some(EventPhase::Completed(EventType::Info));
         }
         let plain = normalize_name(word);
@@ -169,7 +171,8 @@ pub(super) const FUNCTIONS: [&str; 30] = [
     "upsert",
 ];
 
-/// Functions that are invoked for their result.
+/// Functions, such as `read`, for which a record's value is what the operation returned, not its
+/// argument.
 pub(super) const RESULT_FUNCTIONS: [&str; 8] =
     ["read", "get", "dequeue", "drain", "generate", "poll", "contains", "txn"];
 
@@ -193,51 +196,66 @@ const FUNCTION_SYNONYMS: [(&str, &[&str]); 13] = [
     ("transfer", &["transfermoney"]),
 ];
 
-/// A function name whose meaning depends on the data type, with a `(data type, function)` pair for
-/// each meaning.
-pub(super) struct AmbiguousFunction {
+/// A function name that means different operations for different data types. `meanings` lists them
+/// as `(data type, Squall's function name)` pairs.
+pub(super) struct OverloadedFunctionName {
     pub(super) name: &'static str,
     pub(super) meanings: &'static [(&'static str, &'static str)],
 }
 
-const AMBIGUOUS_FUNCTIONS: [AmbiguousFunction; 16] = [
-    AmbiguousFunction { name: "push", meanings: &[("a queue", "enqueue")] },
-    AmbiguousFunction { name: "pop", meanings: &[("a queue", "dequeue")] },
-    AmbiguousFunction {
+const AMBIGUOUS_FUNCTIONS: [OverloadedFunctionName; 16] = [
+    OverloadedFunctionName { name: "push", meanings: &[("a queue", "enqueue")] },
+    OverloadedFunctionName { name: "pop", meanings: &[("a queue", "dequeue")] },
+    OverloadedFunctionName {
         name: "publish",
         meanings: &[("a queue", "enqueue"), ("a log with offsets", "send")],
     },
-    AmbiguousFunction {
+    OverloadedFunctionName {
         name: "produce",
         meanings: &[("a queue", "enqueue"), ("a log with offsets", "send")],
     },
-    AmbiguousFunction {
+    OverloadedFunctionName {
         name: "fetch",
         meanings: &[("a queue", "dequeue"), ("a register", "read")],
     },
-    AmbiguousFunction {
+    OverloadedFunctionName {
         name: "consume",
         meanings: &[("a queue", "dequeue"), ("a log with offsets", "poll")],
     },
-    AmbiguousFunction {
+    OverloadedFunctionName {
         name: "deliver",
         meanings: &[("a queue", "dequeue"), ("a log with offsets", "poll")],
     },
-    AmbiguousFunction {
+    OverloadedFunctionName {
         name: "receive",
         meanings: &[("a queue", "dequeue"), ("a log with offsets", "poll")],
     },
-    AmbiguousFunction { name: "take", meanings: &[("a queue", "dequeue"), ("a lock", "acquire")] },
-    AmbiguousFunction { name: "offer", meanings: &[("a queue", "enqueue")] },
-    AmbiguousFunction { name: "insert", meanings: &[("a set", "add"), ("a register", "write")] },
-    AmbiguousFunction { name: "del", meanings: &[("a register", "delete"), ("a set", "remove")] },
-    AmbiguousFunction { name: "erase", meanings: &[("a register", "delete"), ("a set", "remove")] },
-    AmbiguousFunction {
+    OverloadedFunctionName {
+        name: "take",
+        meanings: &[("a queue", "dequeue"), ("a lock", "acquire")],
+    },
+    OverloadedFunctionName { name: "offer", meanings: &[("a queue", "enqueue")] },
+    OverloadedFunctionName {
+        name: "insert",
+        meanings: &[("a set", "add"), ("a register", "write")],
+    },
+    OverloadedFunctionName {
+        name: "del",
+        meanings: &[("a register", "delete"), ("a set", "remove")],
+    },
+    OverloadedFunctionName {
+        name: "erase",
+        meanings: &[("a register", "delete"), ("a set", "remove")],
+    },
+    OverloadedFunctionName {
         name: "update",
         meanings: &[("a register", "write"), ("a counter", "add")],
     },
-    AmbiguousFunction { name: "swap", meanings: &[("a register", "cas")] },
-    AmbiguousFunction { name: "subtract", meanings: &[("a counter", "dec"), ("a set", "remove")] },
+    OverloadedFunctionName { name: "swap", meanings: &[("a register", "cas")] },
+    OverloadedFunctionName {
+        name: "subtract",
+        meanings: &[("a counter", "dec"), ("a set", "remove")],
+    },
 ];
 
 /// The result of looking up a function name.
@@ -245,7 +263,7 @@ pub(super) enum FunctionMeaning {
     /// The name denotes exactly this function.
     Known(&'static str),
     /// The meaning depends on the data type.
-    Ambiguous(&'static AmbiguousFunction),
+    Ambiguous(&'static OverloadedFunctionName),
     Unknown,
 }
 

@@ -26,9 +26,9 @@ const COLUMNS_MIN: usize = 3;
 const HEADER_SEARCH_LINES: usize = 20;
 
 impl TableFormat {
-    /// Detects a table at the start of a file. Without recognised column names, it is accepted only
-    /// if the user gave a mapping or a column holds function names.
-    pub(super) fn detect(head: &str, has_mapping: bool) -> Option<TableFormat> {
+    /// Detects a table in `head`, the start of a file. If the column names are not recognised,
+    /// further evidence is needed: the user passed `--fields`, or some column holds function names.
+    pub(super) fn detect(head: &str, has_fields_option: bool) -> Option<TableFormat> {
         ['\t', ',', ';', '|', ' '].into_iter().find_map(|separator| {
             let rows = (1_u64..).zip(head.lines()).filter(|(_, line)| !is_decoration(line));
             let rows: Vec<(u64, Vec<String>)> = rows
@@ -54,7 +54,7 @@ impl TableFormat {
                 if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };
             let is_table = match separator {
                 ' ' => !is_header && has_function_column(&rows),
-                _ => has_mapping || has_function_column(&rows),
+                _ => has_fields_option || has_function_column(&rows),
             };
             is_table.then_some(TableFormat { separator, names, header })
         })

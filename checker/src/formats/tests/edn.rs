@@ -7,7 +7,7 @@ use super::{describe_operations, import, read_error};
 use crate::formats::edn::json::{form_to_json, json_to_form, parse_single_form};
 use crate::formats::export::{ExportOptions, write_edn};
 use crate::formats::{
-    EdnValue, HistoryFormat, IndependentKeys, ReadOptions, read, read_interpretations,
+    EdnValue, HistoryFormat, IndependentKeyMode, ReadOptions, read, read_interpretations,
 };
 use crate::history::History;
 use crate::history::operation::Outcome;
@@ -218,7 +218,7 @@ fn tuples_are_detected_and_the_assumption_is_reported() {
     assert_eq!(describe_operations(&guessed), ["1 cas - [0,3] [0,3] Ok"]);
     assert_snapshot!(guessed.notes.join("\n"), @"assuming that values are not `[key value]` tuples, so all operations act on one object; \
          pass `--independent yes` if they are tuples");
-    let options = ReadOptions { independent: IndependentKeys::No, ..ReadOptions::default() };
+    let options = ReadOptions { independent: IndependentKeyMode::No, ..ReadOptions::default() };
     let import =
         read("{:process 2 :type :invoke :f :write :value [17 4]}".as_bytes(), &options).unwrap();
     assert_eq!(

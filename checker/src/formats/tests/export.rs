@@ -9,7 +9,7 @@ use super::{describe_operations, import};
 use crate::formats::edn::EdnForm;
 use crate::formats::edn::json::parse_single_form;
 use crate::formats::export::{ExportOptions, write_edn};
-use crate::formats::{EdnValue, IndependentKeys, ReadOptions, read};
+use crate::formats::{EdnValue, IndependentKeyMode, ReadOptions, read};
 use crate::history::History;
 
 fn export_edn(history: &History, options: &ExportOptions) -> String {
@@ -144,9 +144,9 @@ fn random_histories_round_trip_through_edn() {
         let text = export_edn(&history, &ExportOptions::default());
         let options = ReadOptions {
             independent: if history.keys.is_empty() {
-                IndependentKeys::No
+                IndependentKeyMode::No
             } else {
-                IndependentKeys::Yes
+                IndependentKeyMode::Yes
             },
             ..ReadOptions::default()
         };

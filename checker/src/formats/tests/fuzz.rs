@@ -5,7 +5,9 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::formats::export::{ExportOptions, write_edn};
-use crate::formats::{ChunkOptions, EdnValue, HistoryFormat, IndependentKeys, ReadOptions, read};
+use crate::formats::{
+    ChunkOptions, EdnValue, HistoryFormat, IndependentKeyMode, ReadOptions, read,
+};
 use crate::history::testing::rounds;
 
 /// Reads `bytes` as every format and with format detection. Asserts that each error names an
@@ -15,7 +17,7 @@ fn read_in_all_formats(bytes: &[u8]) -> Vec<(Option<HistoryFormat>, usize)> {
     let lines = bytes.iter().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64 + 1;
     let guessed = std::iter::once(None);
     for format in guessed.chain(HistoryFormat::ALL.map(Some)) {
-        for independent in [IndependentKeys::Yes, IndependentKeys::No] {
+        for independent in [IndependentKeyMode::Yes, IndependentKeyMode::No] {
             let options = ReadOptions {
                 format,
                 independent,

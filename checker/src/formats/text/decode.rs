@@ -25,12 +25,16 @@ const BASE_ALLOWANCE_BYTES: u64 = 64 << 20;
 /// comments compress further, and a small file of them would keep a reader busy for minutes.
 const EXPANSION_MAX: u64 = 200;
 
-/// Base allowance for a gzip stream inside another. Such a stream hardly compresses again unless it
-/// is a long series of empty archives, each of which is slow to open.
-const INNER_ALLOWANCE_BYTES: u64 = 1 << 20;
+/// For a gzip file inside another gzip file: the number of bytes that the outer one may always
+/// decompress to. Beyond that, [`INNER_EXPANSION_MAX`] applies.
+///
+/// Gzipped data hardly compresses a second time. The exception is a long series of empty archives,
+/// which would be slow to read.
+const NESTED_GZIP_BASE_BYTES: u64 = 1 << 20;
 const INNER_EXPANSION_MAX: u64 = 20;
 
-/// Maximum run of white space in a gzip file. Empty lines are the slowest input to read.
+/// Maximum number of consecutive white-space bytes that a gzip file may decompress to. Empty lines
+/// are the slowest input to read, so they have their own limit.
 const BLANK_BYTES_MAX: usize = 4 << 20;
 
 /// Wraps the source in the decoders that are needed to yield plain UTF-8.
@@ -48,12 +52,13 @@ pub(super) fn decode_to_utf8<'a>(
             let count = Arc::new(AtomicU64::new(0));
             let outer = packed_bytes.clone();
             let packed_bytes = packed_bytes.get_or_insert_with(|| count.clone()).clone();
-            let packed = CountingReader { source: text.into_source(), count, outer };
+            let packed =
+                CountingReader { source: text.into_source(), count, outermost_count: outer };
             Box::new(GzipReader {
                 source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
                 compressed_bytes: packed_bytes,
                 decompressed_bytes: 0,
-                blank_bytes: 0,
+                consecutive_blank_bytes: 0,
                 diagnostics: diagnostics.clone(),
                 ended: false,
             })
@@ -91,9 +96,9 @@ impl<S: Read> Read for CrToLfReader<S> {
     }
 }
 
-fn expansion_limit_error(factor: u64) -> io::Error {
+fn decompression_limit_error(max_ratio: u64) -> io::Error {
     io::Error::other(format!(
-        "the gzip file expands to more than {factor} times its size, which exceeds the \
+        "the gzip file expands to more than {max_ratio} times its size, which exceeds the \
          decompression limit; if it really is a history, type `gzip -dc FILE | squall check -`"
     ))
 }
@@ -102,17 +107,17 @@ fn expansion_limit_error(factor: u64) -> io::Error {
 struct CountingReader<S> {
     source: S,
     count: Arc<AtomicU64>,
-    /// Byte count of the outermost gzip stream, if this stream is nested in it.
-    outer: Option<Arc<AtomicU64>>,
+    /// For a gzip stream inside another one: the compressed bytes read from the file itself so far.
+    outermost_count: Option<Arc<AtomicU64>>,
 }
 
 impl<S: Read> Read for CountingReader<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.source.read(buffer)?;
         let total = self.count.fetch_add(count as u64, Ordering::Relaxed);
-        let outer = self.outer.as_ref().map(|outer| outer.load(Ordering::Relaxed));
-        if outer.is_some_and(|outer| total > INNER_ALLOWANCE_BYTES + INNER_EXPANSION_MAX * outer) {
-            return Err(expansion_limit_error(INNER_EXPANSION_MAX));
+        let outer = self.outermost_count.as_ref().map(|outer| outer.load(Ordering::Relaxed));
+        if outer.is_some_and(|outer| total > NESTED_GZIP_BASE_BYTES + INNER_EXPANSION_MAX * outer) {
+            return Err(decompression_limit_error(INNER_EXPANSION_MAX));
         }
         Ok(count)
     }
@@ -123,8 +128,8 @@ struct GzipReader<S> {
     source: MultiGzDecoder<S>,
     compressed_bytes: Arc<AtomicU64>,
     decompressed_bytes: u64,
-    /// Total size of the latest consecutive reads that returned only white space.
-    blank_bytes: usize,
+    /// Number of white-space bytes decompressed in a row. Only reads that are entirely blank count.
+    consecutive_blank_bytes: usize,
     diagnostics: ReadDiagnostics,
     ended: bool,
 }
@@ -149,8 +154,9 @@ impl<S: io::BufRead> Read for GzipReader<S> {
                 // In UTF-16, each white space byte comes with a zero byte.
                 let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
                 let is_blank = buffer[..count].iter().all(is_blank);
-                self.blank_bytes = if is_blank { self.blank_bytes + count } else { 0 };
-                if self.blank_bytes > BLANK_BYTES_MAX {
+                self.consecutive_blank_bytes =
+                    if is_blank { self.consecutive_blank_bytes + count } else { 0 };
+                if self.consecutive_blank_bytes > BLANK_BYTES_MAX {
                     return Err(io::Error::other(format!(
                         "the gzip file expands to more than {} MiB of consecutive whitespace",
                         BLANK_BYTES_MAX >> 20
@@ -159,7 +165,7 @@ impl<S: io::BufRead> Read for GzipReader<S> {
                 self.decompressed_bytes += count as u64;
                 let packed_bytes = self.compressed_bytes.load(Ordering::Relaxed);
                 if self.decompressed_bytes > BASE_ALLOWANCE_BYTES + EXPANSION_MAX * packed_bytes {
-                    return Err(expansion_limit_error(EXPANSION_MAX));
+                    return Err(decompression_limit_error(EXPANSION_MAX));
                 }
                 Ok(count)
             }

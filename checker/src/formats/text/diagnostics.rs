@@ -2,27 +2,29 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::formats::interpret::{PossibleFailures, PossibleKeyField};
+use crate::formats::interpret::{PossibleErrorField, SuspectedKeyField};
 use crate::history::error::HistoryReadError;
 use crate::history::time_mapping::TimeMapping;
 use crate::history::{History, TruncatedLine};
 
-/// A handle to the diagnostics of one file, shared by its stream adapters and its reader. The
-/// contents are complete once the reader has finished.
+/// Collects the notes and errors that arise while one file is read.
+///
+/// The decoders and the parser each hold a clone. The contents are complete once the parser has
+/// finished.
 #[derive(Debug, Clone, Default)]
 pub(in crate::formats) struct ReadDiagnostics(Arc<Mutex<DiagnosticsState>>);
 
 /// Missing or ambiguous information in a file from another tool.
 #[derive(Debug, Default)]
-pub(in crate::formats) struct FileAmbiguities {
+pub(in crate::formats) struct ImportAmbiguities {
     /// Whether some operations have no invocation time.
     pub(in crate::formats) lacks_invocations: bool,
     /// Whether no operation has a completion time.
     pub(in crate::formats) lacks_completions: bool,
     /// Name of the field that holds the timestamps.
     pub(in crate::formats) time_field: Option<String>,
-    /// An unrecognised field that may be the key or part of it.
-    pub(in crate::formats) possible_key: Option<PossibleKeyField>,
+    /// A field with an unknown name, such as `sku`, that may be all or part of the operations' key.
+    pub(in crate::formats) possible_key: Option<SuspectedKeyField>,
     /// Whether the timestamps are plain numbers of unknown unit.
     pub(in crate::formats) lacks_unit: bool,
     /// Whether the file has no process field.
@@ -31,10 +33,11 @@ pub(in crate::formats) struct FileAmbiguities {
     pub(in crate::formats) ambiguous_status: Option<String>,
     /// The first line that was skipped because it is not an operation.
     pub(in crate::formats) skipped_line: Option<u64>,
-    /// Whether the reader has translated the names of the functions.
+    /// Whether the reader has already mapped the file's operation names to Squall's, so that this
+    /// is not done twice.
     pub(in crate::formats) has_translated_functions: bool,
-    /// Operations that an unrecognised field marks as possibly failed.
-    pub(in crate::formats) possible_failures: Vec<PossibleFailures>,
+    /// Fields with unknown names that may mean that some `ok` operations actually failed.
+    pub(in crate::formats) suspected_failure_fields: Vec<PossibleErrorField>,
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +47,7 @@ struct DiagnosticsState {
     fatal_error: Option<HistoryReadError>,
     /// Whether the times are synthetic, with one microsecond between consecutive events.
     is_untimed: bool,
-    ambiguities: FileAmbiguities,
+    ambiguities: ImportAmbiguities,
 }
 
 impl ReadDiagnostics {
@@ -63,34 +66,38 @@ impl ReadDiagnostics {
     }
 
     /// Records that the file has no timestamps.
-    pub(in crate::formats) fn mark_untimed(&self) {
+    pub(in crate::formats) fn record_missing_timestamps(&self) {
         self.lock_state().is_untimed = true;
     }
 
-    pub(in crate::formats) fn update_ambiguities(&self, change: impl FnOnce(&mut FileAmbiguities)) {
+    pub(in crate::formats) fn update_ambiguities(
+        &self,
+        change: impl FnOnce(&mut ImportAmbiguities),
+    ) {
         change(&mut self.lock_state().ambiguities);
     }
 
-    /// Removes and returns the recorded ambiguities, for use in interpreting the history.
-    pub(in crate::formats) fn take_ambiguities(&self) -> FileAmbiguities {
+    /// Returns what was found to be missing or unclear in the file, and clears that record.
+    pub(in crate::formats) fn take_ambiguities(&self) -> ImportAmbiguities {
         std::mem::take(&mut self.lock_state().ambiguities)
     }
 
-    /// Rejects the file with this error, whatever its reader returns. The first such error wins.
-    pub(in crate::formats) fn reject(&self, error: HistoryReadError) {
+    /// Makes reading the file fail with `error`, even if the parser succeeds. Only the first error
+    /// is kept.
+    pub(in crate::formats) fn set_fatal_error(&self, error: HistoryReadError) {
         self.lock_state().fatal_error.get_or_insert(error);
     }
 
     /// Combines the reader's result with the diagnostics, and returns the history and its notes.
-    pub(in crate::formats) fn finish(
+    pub(in crate::formats) fn finish_history(
         &self,
-        read: Result<History, HistoryReadError>,
+        parse_result: Result<History, HistoryReadError>,
     ) -> Result<(History, Vec<String>), HistoryReadError> {
         let state = std::mem::take(&mut *self.lock_state());
         if let Some(refusal) = state.fatal_error {
             return Err(refusal);
         }
-        let mut history = read?;
+        let mut history = parse_result?;
         if state.is_untimed {
             history.moments = TimeMapping::Counted;
         }

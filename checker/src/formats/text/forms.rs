@@ -6,22 +6,24 @@
 
 use std::io::{self, Read};
 
-use super::{ReadDiagnostics, read_more};
+use super::{ReadDiagnostics, read_next_chunk};
 use crate::formats::edn::reader::{EdnItem, EdnReader};
 use crate::history::TruncatedLine;
 use crate::history::read::LINE_BYTES_MAX;
 use crate::scanner::json_string_len;
 
-/// A reader of EDN that ends after the last complete form.
-pub(super) struct CompleteFormsReader<S> {
+/// A reader that passes EDN through, but drops the last form if the file ends in the middle of it.
+pub(super) struct TruncatedEdnFilter<S> {
     source: S,
     diagnostics: ReadDiagnostics,
     input: Vec<u8>,
-    /// Offsets in `input`: bytes passed on, end of the last complete form, and bytes scanned.
+    /// Number of bytes of `input` that have been passed on to the caller.
     consumed: usize,
+    /// Offset in `input` of the end of the last complete form.
     complete: usize,
+    /// Number of bytes of `input` that have been scanned.
     scanned: usize,
-    /// Line number at offset `complete`.
+    /// Number of the line on which the last complete form ends.
     line: u64,
     ended: bool,
     depth: usize,
@@ -30,9 +32,9 @@ pub(super) struct CompleteFormsReader<S> {
     is_passthrough: bool,
 }
 
-impl<S: Read> CompleteFormsReader<S> {
-    pub(super) fn new(source: S, diagnostics: &ReadDiagnostics) -> CompleteFormsReader<S> {
-        CompleteFormsReader {
+impl<S: Read> TruncatedEdnFilter<S> {
+    pub(super) fn new(source: S, diagnostics: &ReadDiagnostics) -> TruncatedEdnFilter<S> {
+        TruncatedEdnFilter {
             source,
             diagnostics: diagnostics.clone(),
             input: Vec::new(),
@@ -52,7 +54,7 @@ impl<S: Read> CompleteFormsReader<S> {
         self.complete -= self.consumed;
         self.scanned -= self.consumed;
         self.consumed = 0;
-        self.ended = !read_more(&mut self.source, &mut self.input)?;
+        self.ended = !read_next_chunk(&mut self.source, &mut self.input)?;
         if !self.is_passthrough {
             self.scan_forms();
         }
@@ -63,7 +65,7 @@ impl<S: Read> CompleteFormsReader<S> {
             self.complete = self.input.len();
             self.scanned = self.complete;
         } else if self.ended {
-            self.handle_tail();
+            self.handle_trailing_bytes();
         }
         Ok(())
     }
@@ -120,7 +122,7 @@ impl<S: Read> CompleteFormsReader<S> {
     }
 
     /// Handles the bytes after the last complete form of the file.
-    fn handle_tail(&mut self) {
+    fn handle_trailing_bytes(&mut self) {
         let rest = &self.input[self.complete..];
         let mut reader = EdnReader::new(rest, 1);
         match reader.read_item(None, 0) {
@@ -152,7 +154,7 @@ impl<S: Read> CompleteFormsReader<S> {
     }
 }
 
-impl<S: Read> Read for CompleteFormsReader<S> {
+impl<S: Read> Read for TruncatedEdnFilter<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.consumed == self.complete && !self.ended {
             self.fill()?;
@@ -169,7 +171,9 @@ fn is_comment(bytes: &[u8]) -> bool {
     matches!(bytes, [b'#', b' ' | b'\t' | b'!', ..] | [b'/', b'/', ..] | [b'`', b'`', b'`', ..])
 }
 
-/// Returns the length of a non-EDN comment without its newline; `None` if there is no complete one.
+/// Returns the length of the comment line, such as `# recorded on staging`, at the start of
+/// `bytes`, without the newline. Returns `None` if there is no such comment or its newline is
+/// missing.
 fn comment_length(bytes: &[u8]) -> Option<usize> {
     is_comment(bytes).then(|| memchr::memchr(b'\n', bytes)).flatten()
 }

@@ -13,8 +13,8 @@ mod wrapper;
 
 use std::io::{self, Cursor, Read};
 
-pub(super) use self::diagnostics::{FileAmbiguities, ReadDiagnostics};
-use self::forms::CompleteFormsReader;
+pub(super) use self::diagnostics::{ImportAmbiguities, ReadDiagnostics};
+use self::forms::TruncatedEdnFilter;
 pub(super) use self::numbered::strip_line_numbers;
 use self::objects::JsonLinesAdapter;
 pub(super) use self::objects::{float_to_integer, has_log_prefix};
@@ -30,7 +30,7 @@ const READ_BYTES: std::ops::RangeInclusive<usize> = (8 << 10)..=(256 << 10);
 
 /// Appends more bytes from `source` to `input`, doubling the read size. Returns `false` at end of
 /// file.
-fn read_more(source: &mut impl Read, input: &mut Vec<u8>) -> io::Result<bool> {
+fn read_next_chunk(source: &mut impl Read, input: &mut Vec<u8>) -> io::Result<bool> {
     let begin = input.len();
     // Read at least as much as is buffered, so that a long form is not moved and rescanned many
     // times.
@@ -74,7 +74,7 @@ impl<'a> PeekedSource<'a> {
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn into_raw_json_lines(
+    pub(super) fn into_json_lines_without_adding_times(
         self,
         diagnostics: &ReadDiagnostics,
     ) -> io::Result<PeekedSource<'a>> {
@@ -83,7 +83,7 @@ impl<'a> PeekedSource<'a> {
         ))
     }
 
-    /// Reformats JSON as one object per line.
+    /// Reformats JSON as one object per line, and adds timestamps if the events have none.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
@@ -94,15 +94,15 @@ impl<'a> PeekedSource<'a> {
         PeekedSource::peek(Box::new(JsonLinesAdapter::new(self.into_source(), diagnostics)))
     }
 
-    /// Drops the last EDN form if it is truncated.
+    /// Returns this source without its last EDN form if the file ends in the middle of that form.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn into_complete_forms(
+    pub(super) fn drop_truncated_last_edn_form(
         self,
         diagnostics: &ReadDiagnostics,
     ) -> io::Result<PeekedSource<'a>> {
-        PeekedSource::peek(Box::new(CompleteFormsReader::new(self.into_source(), diagnostics)))
+        PeekedSource::peek(Box::new(TruncatedEdnFilter::new(self.into_source(), diagnostics)))
     }
 
     /// Buffers the first bytes of a source without decoding it.

@@ -13,7 +13,7 @@ pub(in crate::formats) fn strip_line_numbers(head: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(head).ok()?;
     let mut last: Option<u64> = None;
     for line in text.lines().take(SAMPLE_LINES).filter(|line| !line.trim().is_empty()) {
-        let line = line.trim_start_matches(is_before_number);
+        let line = line.trim_start_matches(is_line_number_prefix_char);
         let end = line.find(|c: char| !c.is_ascii_digit())?;
         let number: u64 = line[..end].parse().ok()?;
         let is_apart = line[end..].starts_with(['\t', ':', ' ', '.', ')', ']', '|']);
@@ -31,11 +31,11 @@ pub(in crate::formats) fn strip_line_numbers(head: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns whether a character may precede a line number, as in `#1` or `line 1`.
-fn is_before_number(c: char) -> bool {
+fn is_line_number_prefix_char(c: char) -> bool {
     matches!(c, ' ' | '\t' | '#' | '[' | '(' | 'l' | 'i' | 'n' | 'e' | 'L')
 }
 
-/// The position of the next byte relative to the line number.
+/// The part of a numbered line, such as `#12: text`, that is being read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LineNumberState {
     Prefix,
@@ -59,7 +59,7 @@ impl<S> LineNumberStripper<S> {
                 self.state = LineNumberState::Prefix;
                 return true;
             }
-            (LineNumberState::Prefix, _) if is_before_number(char::from(byte)) => {
+            (LineNumberState::Prefix, _) if is_line_number_prefix_char(char::from(byte)) => {
                 LineNumberState::Prefix
             }
             (LineNumberState::Prefix | LineNumberState::Number, b'0'..=b'9') => {
@@ -102,7 +102,7 @@ impl<'a> PeekedSource<'a> {
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(in crate::formats) fn into_unnumbered(self) -> io::Result<PeekedSource<'a>> {
+    pub(in crate::formats) fn without_line_numbers(self) -> io::Result<PeekedSource<'a>> {
         PeekedSource::peek(Box::new(LineNumberStripper {
             source: self.into_source(),
             state: LineNumberState::Prefix,

@@ -19,11 +19,11 @@ use std::io::{self, Read};
 use serde::de::IgnoredAny;
 
 pub(in crate::formats) use self::lines::has_log_prefix;
-use self::lines::{NonObjectText, classify_text, measure_plain_lines};
+use self::lines::{NonObjectText, classify_non_object_text, measure_json_lines_prefix};
 pub(in crate::formats) use self::numbers::float_to_integer;
 use self::scan::{ObjectScanStatus, ObjectScanner};
 use self::untimed::TimestampInserter;
-use super::{ReadDiagnostics, read_more};
+use super::{ReadDiagnostics, read_next_chunk};
 use crate::escape::printable;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
@@ -31,23 +31,24 @@ use crate::history::read::LINE_BYTES_MAX;
 /// Number of output bytes to buffer before returning them.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Smallest caller's buffer that is filled directly, bypassing the input buffer.
+/// Minimum size of the caller's buffer for reading straight into it. Smaller reads are copied
+/// through the adapter's own buffer.
 const DIRECT_BYTES_MIN: usize = if cfg!(test) { 1 } else { 16 << 10 };
 
 /// Maximum length of an excerpt from the file in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Reformatted lines that wait to be read.
-struct OutputLines {
+/// A buffer of reformatted JSON lines that the caller has not read yet.
+struct OutputLineBuffer {
     text: Vec<u8>,
     consumed: usize,
     /// Number of the next output line.
     line: u64,
-    /// Whether some object was emitted on a later line than in the file.
-    has_moved: bool,
+    /// Whether any object has a higher line number in the output than in the input file.
+    has_shifted_lines: bool,
 }
 
-impl OutputLines {
+impl OutputLineBuffer {
     /// Appends blank lines until the next output line is `line`.
     fn pad_to_line(&mut self, line: u64) {
         while self.line < line {
@@ -56,10 +57,11 @@ impl OutputLines {
         }
     }
 
-    /// Appends `text` at its original line number, or as soon after it as possible.
+    /// Appends `text` as output line number `line`, padding with blank lines to get there. If the
+    /// output is already past that line, appends it at the current line.
     fn write_at_line(&mut self, text: &[u8], line: u64, with_newline: bool) {
         self.pad_to_line(line);
-        self.has_moved |= self.line > line;
+        self.has_shifted_lines |= self.line > line;
         self.text.extend_from_slice(text);
         if with_newline {
             self.text.push(b'\n');
@@ -88,23 +90,24 @@ pub(super) struct JsonLinesAdapter<S> {
     input: Vec<u8>,
     offset: usize,
     ended: bool,
-    /// Number of bytes from `offset` on that can be passed through unchanged.
-    plain_bytes: usize,
-    out: OutputLines,
+    /// Number of input bytes, starting at `offset`, that need no reformatting.
+    verbatim_bytes: usize,
+    out: OutputLineBuffer,
     /// Line number at `offset`, starting at 1.
     line: u64,
     /// Whether only white space precedes `offset` on its line.
     is_line_start: bool,
     in_array: bool,
-    /// Whether some object had a prefix. The file is then a log, and lines without an object are
-    /// skipped.
+    /// Whether the file is a log, which is assumed once a line has text such as a timestamp before
+    /// its JSON object. In a log, lines without an object are skipped.
     is_log: bool,
     n_skipped_lines: u64,
-    /// Whether one-object lines may be passed through without being scanned.
-    may_be_plain: bool,
-    /// Whether the file has had only one-object lines since its first object.
-    was_plain: bool,
-    /// Whether the rest of the input is passed on unchanged, for the reader to reject.
+    /// Whether lines that contain exactly one object may be copied without being parsed.
+    is_fast_path_enabled: bool,
+    /// Whether every line since the first object has held exactly one object.
+    has_one_object_per_line: bool,
+    /// Whether reformatting has been abandoned. The remaining input is copied unchanged, so that
+    /// the history parser reports the error.
     is_passthrough: bool,
     scan: ObjectScanner,
     time_inserter: Option<TimestampInserter>,
@@ -121,15 +124,20 @@ impl<S: Read> JsonLinesAdapter<S> {
             input: Vec::new(),
             offset: 0,
             ended: false,
-            plain_bytes: 0,
-            out: OutputLines { text: Vec::new(), consumed: 0, line: 1, has_moved: false },
+            verbatim_bytes: 0,
+            out: OutputLineBuffer {
+                text: Vec::new(),
+                consumed: 0,
+                line: 1,
+                has_shifted_lines: false,
+            },
             line: 1,
             is_line_start: true,
             in_array: false,
             is_log: false,
             n_skipped_lines: 0,
-            may_be_plain: true,
-            was_plain: true,
+            is_fast_path_enabled: true,
+            has_one_object_per_line: true,
             is_passthrough: false,
             scan: ObjectScanner::default(),
             time_inserter: None,
@@ -148,17 +156,18 @@ impl<S: Read> JsonLinesAdapter<S> {
     fn fill(&mut self) -> io::Result<()> {
         self.input.drain(..self.offset);
         self.offset = 0;
-        self.ended = !read_more(&mut self.source, &mut self.input)?;
+        self.ended = !read_next_chunk(&mut self.source, &mut self.input)?;
         Ok(())
     }
 
-    /// Reads one-object lines directly into the caller's buffer, to avoid a copy. Returns their
-    /// length, or 0 if the fast path does not apply or the input has ended.
-    fn read_plain_lines(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    /// Fast path for input that already has one object per line: reads straight into `buffer`, to
+    /// avoid a copy. Returns the number of bytes, or 0 if the input needs reformatting or has
+    /// ended.
+    fn read_lines_without_reformatting(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let kept = self.input.len() - self.offset;
         let is_plain = self.begun
-            && self.was_plain
-            && self.may_be_plain
+            && self.has_one_object_per_line
+            && self.is_fast_path_enabled
             && self.is_line_start
             && self.out.line == self.line
             && !(self.in_array || self.is_passthrough || self.ended);
@@ -173,9 +182,9 @@ impl<S: Read> JsonLinesAdapter<S> {
         };
         buffer[..kept].copy_from_slice(&self.input[self.offset..]);
         self.ended = count == 0;
-        let (bytes, lines, has_floats) = measure_plain_lines(&buffer[..kept + count]);
-        self.was_plain = bytes > 0;
-        self.may_be_plain = !has_floats;
+        let (bytes, lines, has_floats) = measure_json_lines_prefix(&buffer[..kept + count]);
+        self.has_one_object_per_line = bytes > 0;
+        self.is_fast_path_enabled = !has_floats;
         self.line += lines;
         self.out.line += lines;
         // Keep the remainder, to be scanned again once its line is complete.
@@ -191,17 +200,17 @@ impl<S: Read> JsonLinesAdapter<S> {
     fn process_next(&mut self) -> bool {
         let Some(&byte) = self.input.get(self.offset) else { return false };
         if self.is_passthrough {
-            self.plain_bytes = self.input.len() - self.offset;
+            self.verbatim_bytes = self.input.len() - self.offset;
             return true;
         }
-        if self.may_be_plain && self.is_line_start && !self.in_array && self.begun {
-            let (bytes, lines, has_floats) = measure_plain_lines(&self.input[self.offset..]);
-            self.may_be_plain = !has_floats;
+        if self.is_fast_path_enabled && self.is_line_start && !self.in_array && self.begun {
+            let (bytes, lines, has_floats) = measure_json_lines_prefix(&self.input[self.offset..]);
+            self.is_fast_path_enabled = !has_floats;
             if bytes > 0 {
                 // Discard any partial scan made before the line was complete.
                 self.scan = ObjectScanner::default();
                 self.out.pad_to_line(self.line);
-                self.plain_bytes = bytes;
+                self.verbatim_bytes = bytes;
                 self.line += lines;
                 self.out.line += lines;
                 return true;
@@ -237,12 +246,12 @@ impl<S: Read> JsonLinesAdapter<S> {
             }
             return self.is_passthrough;
         };
-        match classify_text(&rest[..length], self.is_line_start) {
-            NonObjectText::Array => {
+        match classify_non_object_text(&rest[..length], self.is_line_start) {
+            NonObjectText::ArrayStart => {
                 self.in_array = true;
                 self.offset += 1;
             }
-            NonObjectText::Colour(bytes) => self.offset += bytes,
+            NonObjectText::Invisible(bytes) => self.offset += bytes,
             NonObjectText::Comment => {
                 self.diagnostics.add_note("comments were ignored");
                 self.offset += length;
@@ -279,12 +288,12 @@ impl<S: Read> JsonLinesAdapter<S> {
     /// Processes the object that starts at `offset`. Returns `false` if more input is needed.
     fn process_object(&mut self) -> bool {
         let rest = &self.input[self.offset..];
-        match self.scan.resume(rest) {
+        match self.scan.continue_scan(rest) {
             ObjectScanStatus::Unfinished if !self.ended && rest.len() <= LINE_BYTES_MAX => {
                 return false;
             }
             ObjectScanStatus::Unfinished => {
-                self.process_unterminated();
+                self.process_unterminated_object();
                 return true;
             }
             ObjectScanStatus::Complete => {}
@@ -302,7 +311,7 @@ impl<S: Read> JsonLinesAdapter<S> {
                 self.time_inserter =
                     TimestampInserter::from_first_object(&object, &self.diagnostics);
             }
-            self.may_be_plain =
+            self.is_fast_path_enabled =
                 self.time_inserter.is_none() && !scan.has_floats && !scan.has_colours;
         }
         self.begun = true;
@@ -324,7 +333,7 @@ impl<S: Read> JsonLinesAdapter<S> {
     }
 
     /// Handles an object that is cut off by the end of the file, or that is never closed.
-    fn process_unterminated(&mut self) {
+    fn process_unterminated_object(&mut self) {
         let scan = std::mem::take(&mut self.scan);
         let rest = self.input[self.offset..].trim_ascii_end();
         let is_cut = serde_json::from_slice::<IgnoredAny>(rest)
@@ -341,7 +350,8 @@ impl<S: Read> JsonLinesAdapter<S> {
         self.out.write_at_line(&fragment, self.line, false);
     }
 
-    /// Passes on the current line unchanged, so that the reader reports its malformed object.
+    /// Copies the current line to the output unchanged. Used for a malformed object, so that the
+    /// history parser reports the syntax error.
     fn pass_line_through(&mut self) {
         let rest = &self.input[self.offset..];
         let length = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
@@ -352,7 +362,7 @@ impl<S: Read> JsonLinesAdapter<S> {
 
     /// Rejects the file with a JSON error at the current line.
     fn reject(&mut self, message: String) {
-        self.diagnostics.reject(HistoryReadError {
+        self.diagnostics.set_fatal_error(HistoryReadError {
             line: self.line,
             column: None,
             operation: None,
@@ -361,10 +371,11 @@ impl<S: Read> JsonLinesAdapter<S> {
         self.is_passthrough = true;
     }
 
-    /// Pads the output and adds the notes that are known only at end of file.
+    /// Finishes at end of file: adds blank lines so that the output has as many lines as the input,
+    /// and reports notes such as the number of skipped lines.
     fn finish(&mut self) {
         self.out.pad_to_line(self.line);
-        if std::mem::take(&mut self.out.has_moved) {
+        if std::mem::take(&mut self.out.has_shifted_lines) {
             self.diagnostics.add_note(
                 "some lines contain several operations; reported line numbers count each \
                      operation as a separate line",
@@ -393,18 +404,18 @@ impl<S: Read> Read for JsonLinesAdapter<S> {
             if written > 0 {
                 return Ok(written);
             }
-            if self.plain_bytes > 0 {
-                let count = buffer.len().min(self.plain_bytes);
+            if self.verbatim_bytes > 0 {
+                let count = buffer.len().min(self.verbatim_bytes);
                 buffer[..count].copy_from_slice(&self.input[self.offset..][..count]);
                 self.offset += count;
-                self.plain_bytes -= count;
+                self.verbatim_bytes -= count;
                 return Ok(count);
             }
-            let count = self.read_plain_lines(buffer)?;
+            let count = self.read_lines_without_reformatting(buffer)?;
             if count > 0 {
                 return Ok(count);
             }
-            while self.out.text.len() < WRITE_BYTES && self.plain_bytes == 0 {
+            while self.out.text.len() < WRITE_BYTES && self.verbatim_bytes == 0 {
                 if self.process_next() {
                     continue;
                 }

@@ -22,7 +22,7 @@ impl PeekedSource<'_> {
         self,
         diagnostics: &ReadDiagnostics,
     ) -> io::Result<Self> {
-        if !is_wrapper_object(&self.head) {
+        if !is_object_wrapping_array(&self.head) {
             return Ok(self);
         }
         let mut all = Vec::new();
@@ -49,8 +49,8 @@ impl PeekedSource<'_> {
 }
 
 /// Returns whether the file appears to be a single object that contains an array of objects.
-fn is_wrapper_object(head: &[u8]) -> bool {
-    let text = head.trim_ascii_start();
+fn is_object_wrapping_array(file_start: &[u8]) -> bool {
+    let text = file_start.trim_ascii_start();
     if !text.starts_with(b"{") {
         return false;
     }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::history::History;
 use crate::history::names::NameTable;
-use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallId};
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallNameId};
 use crate::history::values::InternedValue;
 
 /// Writes `history` to `out` in the binary format.
@@ -104,7 +104,7 @@ fn write_row(out: &mut Vec<u8>, operation: &Operation) {
         outcome,
     } = *operation;
     // Zero encodes `None`.
-    let encode_id = |id: Option<SmallId>| id.map_or(0, |id| id.index() as u16 + 1);
+    let encode_id = |id: Option<SmallNameId>| id.map_or(0, |id| id.index() as u16 + 1);
     let outcome = match outcome {
         Outcome::Ok => 0_u8,
         Outcome::Fail => 1,

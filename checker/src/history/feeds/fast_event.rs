@@ -1,6 +1,6 @@
 //! Parses single-event feed lines in the recorder's layout, bypassing serde.
 
-use super::{ChangeFeeds, FeedItem, FeedPayload, FeedValue, clamp_line};
+use super::{ChangeFeeds, FeedItem, FeedPayload, FeedValue, clamp_line_number};
 use crate::scanner::{ByteCursor, ByteSpan};
 
 /// A feed event, with its strings as spans into the parsed buffer.
@@ -11,8 +11,8 @@ pub(in crate::history) struct FastFeedEvent {
     key: ByteSpan,
     value: FastFeedValue,
     revision: Option<i64>,
-    /// Whether the event came as the only element of `events`, rather than as `event`.
-    is_message: bool,
+    /// True if the line has the form `"events":[{…}]`, false for `"event":{…}`.
+    is_in_events_array: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -24,8 +24,8 @@ enum FastFeedValue {
 impl FastFeedEvent {
     /// Parses the line at offset `start` and returns it with the offset of the next line. Returns
     /// `None` unless it is a complete event line in the expected layout.
-    pub(in crate::history) fn parse(piece: &[u8], start: usize) -> Option<(FastFeedEvent, usize)> {
-        let mut cursor = ByteCursor::new(piece, start);
+    pub(in crate::history) fn parse(bytes: &[u8], start: usize) -> Option<(FastFeedEvent, usize)> {
+        let mut cursor = ByteCursor::new(bytes, start);
         cursor.eat(b"{\"")?;
         if cursor.eat(b"index\":").is_some() {
             cursor.parse_u64()?;
@@ -43,10 +43,10 @@ impl FastFeedEvent {
         cursor.eat(b"key\":\"")?;
         let key = cursor.parse_str()?;
         // The recorder writes `revision` first, while the manual's examples have `value` first.
-        let mut revision = parse_revision_field(&mut cursor)?;
+        let mut revision = parse_optional_revision(&mut cursor)?;
         let value = parse_value_field(&mut cursor)?;
         if revision.is_none() {
-            revision = parse_revision_field(&mut cursor)?;
+            revision = parse_optional_revision(&mut cursor)?;
         }
         if is_message {
             cursor.eat(b"}]}\n")?
@@ -54,24 +54,31 @@ impl FastFeedEvent {
             cursor.eat(b"}}\n")?
         }
         Some((
-            FastFeedEvent { time_ns, process, key, value, revision, is_message },
+            FastFeedEvent {
+                time_ns,
+                process,
+                key,
+                value,
+                revision,
+                is_in_events_array: is_message,
+            },
             cursor.position(),
         ))
     }
 
-    /// Adds the event to `feeds` as line `line`. `piece` is the parsed buffer, and `utf8` is the
-    /// same buffer if it is known to be valid UTF-8.
+    /// Adds the event to `feeds`. `bytes` is the buffer that the event was parsed from, and
+    /// `bytes_as_str` is the same buffer if it is known to be valid UTF-8.
     #[inline]
     pub(in crate::history) fn add_to(
         &self,
         feeds: &mut ChangeFeeds,
-        (piece, utf8): (&[u8], Option<&str>),
-        line: u64,
+        (bytes, bytes_as_str): (&[u8], Option<&str>),
+        line_number: u64,
     ) {
         let read = |span: ByteSpan| {
-            utf8.map_or_else(|| span.decode_str(piece), |text| span.slice_str(text))
+            bytes_as_str.map_or_else(|| span.decode_str(bytes), |text| span.slice_str(text))
         };
-        let subscription = feeds.current_subscription(read(self.process), line);
+        let subscription = feeds.current_subscription(read(self.process), line_number);
         let key = feeds.keys.intern(read(self.key)) as u32;
         let value = match self.value {
             FastFeedValue::Inline(value) => value,
@@ -80,15 +87,15 @@ impl FastFeedEvent {
         feeds.openings[subscription].items.push(FeedItem {
             time_ns: self.time_ns,
             revision: self.revision,
-            line: clamp_line(line),
-            what: FeedPayload::Event { key, value, place: self.is_message.then_some(0) },
+            line: clamp_line_number(line_number),
+            what: FeedPayload::Event { key, value, place: self.is_in_events_array.then_some(0) },
         });
     }
 }
 
 /// Parses an optional `revision` field. Returns `Some(None)` if the field does not come next.
 #[inline]
-fn parse_revision_field(cursor: &mut ByteCursor<'_>) -> Option<Option<i64>> {
+fn parse_optional_revision(cursor: &mut ByteCursor<'_>) -> Option<Option<i64>> {
     if cursor.eat(b",\"revision\":").is_none() {
         return Some(None);
     }
@@ -98,7 +105,7 @@ fn parse_revision_field(cursor: &mut ByteCursor<'_>) -> Option<Option<i64>> {
 #[inline]
 fn parse_value_field(cursor: &mut ByteCursor<'_>) -> Option<FastFeedValue> {
     if cursor.eat(b",\"value\":").is_none() {
-        return Some(FastFeedValue::Inline(FeedValue::UNSTATED));
+        return Some(FastFeedValue::Inline(FeedValue::UNSPECIFIED));
     }
     let start = cursor.position();
     // Stores that keep strings send numbers in quotes.

@@ -34,7 +34,8 @@ impl ChangeFeeds {
                 FeedFilter::Prefix(prefix) => (None, Some(prefix)),
             };
             let request = json!({
-                "f": "watch", "key": key, "prefix": prefix, "from": subscription.from, "node": subscription.node,
+                "f": "watch", "key": key, "prefix": prefix, "from": subscription.from,
+                "node": subscription.node,
             });
             push_line(subscription.line, 0, request);
         }
@@ -73,7 +74,7 @@ impl ChangeFeeds {
         let FeedPayload::Event { key, value, .. } = item.what else { return Value::Null };
         let mut event = json!({ "key": self.keys.get(key as usize), "revision": item.revision });
         event["value"] = match value {
-            super::FeedValue::UNSTATED => return event,
+            super::FeedValue::UNSPECIFIED => return event,
             super::FeedValue::Null => Value::Null,
             super::FeedValue::Integer(integer) => integer.into(),
             text => self.display_value(text).into(),

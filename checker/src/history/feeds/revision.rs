@@ -45,65 +45,75 @@ impl<'de> Deserialize<'de> for FeedRevision {
     }
 }
 
-/// The `bookmark` field of a feed line: `{"revision":20}`, or just the number.
+/// The `bookmark` field of a feed line, which says that all changes up to a revision were sent.
+/// Written as `{"revision":20}`, or just the number.
 #[derive(Debug)]
-pub(super) struct BookmarkField {
+pub(super) struct RawFeedBookmark {
     pub(super) revision: i64,
 }
 
-impl<'de> Deserialize<'de> for BookmarkField {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<BookmarkField, D::Error> {
+impl<'de> Deserialize<'de> for RawFeedBookmark {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RawFeedBookmark, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
-        enum BookmarkForm {
+        enum RevisionOrObject {
             Alone(FeedRevision),
             Named { revision: FeedRevision },
         }
-        let (BookmarkForm::Alone(revision) | BookmarkForm::Named { revision }) =
-            BookmarkForm::deserialize(deserializer)?;
-        Ok(BookmarkField { revision: revision.0 })
+        let (RevisionOrObject::Alone(revision) | RevisionOrObject::Named { revision }) =
+            RevisionOrObject::deserialize(deserializer)?;
+        Ok(RawFeedBookmark { revision: revision.0 })
     }
 }
 
-/// The `opened` field of a feed line: `{"revision":14}`, or a bare confirmation.
+/// The `opened` field of a feed line, which says that the store accepted the subscription. It may
+/// give the store's current revision, as in `{"revision":14}`.
 #[derive(Debug, Default)]
-pub(super) struct OpenedField {
+pub(super) struct RawSubscriptionOpened {
     pub(super) revision: Option<i64>,
 }
 
 /// The `closed` field: `{"why":"…","compacted":15,"waited_ms":5000}`, or just a reason.
 #[derive(Debug, Default)]
-pub(super) struct ClosedField {
+pub(super) struct RawSubscriptionClosed {
     pub(super) why: String,
     pub(super) compacted: Option<i64>,
     pub(super) waited_ms: Option<u64>,
 }
 
-/// The recognised members of an `opened` or `closed` field. All others are ignored.
+/// The JSON object in a feed line's `opened` or `closed` field. Unknown keys are ignored.
 #[derive(Default)]
-struct StatusFields {
+struct RawSubscriptionStatus {
     why: String,
     revision: Option<i64>,
     compacted: Option<i64>,
     waited_ms: Option<u64>,
 }
 
-impl<'de> Deserialize<'de> for StatusFields {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<StatusFields, D::Error> {
+impl<'de> Deserialize<'de> for RawSubscriptionStatus {
+    fn deserialize<D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<RawSubscriptionStatus, D::Error> {
         struct StatusVisitor;
         impl<'de> Visitor<'de> for StatusVisitor {
-            type Value = StatusFields;
+            type Value = RawSubscriptionStatus;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string or an object")
             }
-            fn visit_str<E: Error>(self, why: &str) -> Result<StatusFields, E> {
-                Ok(StatusFields { why: why.to_owned(), ..StatusFields::default() })
+            fn visit_str<E: Error>(self, why: &str) -> Result<RawSubscriptionStatus, E> {
+                Ok(RawSubscriptionStatus {
+                    why: why.to_owned(),
+                    ..RawSubscriptionStatus::default()
+                })
             }
-            fn visit_bool<E: Error>(self, _: bool) -> Result<StatusFields, E> {
-                Ok(StatusFields::default())
+            fn visit_bool<E: Error>(self, _: bool) -> Result<RawSubscriptionStatus, E> {
+                Ok(RawSubscriptionStatus::default())
             }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<StatusFields, A::Error> {
-                let mut fields = StatusFields::default();
+            fn visit_map<A: MapAccess<'de>>(
+                self,
+                mut map: A,
+            ) -> Result<RawSubscriptionStatus, A::Error> {
+                let mut fields = RawSubscriptionStatus::default();
                 while let Some(name) = map.next_key::<String>()? {
                     match name.as_str() {
                         "revision" => {
@@ -126,17 +136,21 @@ impl<'de> Deserialize<'de> for StatusFields {
     }
 }
 
-impl<'de> Deserialize<'de> for OpenedField {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<OpenedField, D::Error> {
-        StatusFields::deserialize(deserializer)
-            .map(|StatusFields { revision, .. }| OpenedField { revision })
+impl<'de> Deserialize<'de> for RawSubscriptionOpened {
+    fn deserialize<D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<RawSubscriptionOpened, D::Error> {
+        RawSubscriptionStatus::deserialize(deserializer)
+            .map(|RawSubscriptionStatus { revision, .. }| RawSubscriptionOpened { revision })
     }
 }
 
-impl<'de> Deserialize<'de> for ClosedField {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ClosedField, D::Error> {
-        let StatusFields { why, compacted, waited_ms, .. } =
-            StatusFields::deserialize(deserializer)?;
-        Ok(ClosedField { why, compacted, waited_ms })
+impl<'de> Deserialize<'de> for RawSubscriptionClosed {
+    fn deserialize<D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<RawSubscriptionClosed, D::Error> {
+        let RawSubscriptionStatus { why, compacted, waited_ms, .. } =
+            RawSubscriptionStatus::deserialize(deserializer)?;
+        Ok(RawSubscriptionClosed { why, compacted, waited_ms })
     }
 }

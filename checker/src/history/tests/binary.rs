@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::chunking::{describe_result, random_native_lines};
-use crate::check::{AvailableTraces, CheckOptions, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
 use crate::formats::{HistoryFormat, ReadOptions, detect, read, read_interpretations};
 use crate::history::History;
 use crate::history::binary::{self, write_binary};
@@ -122,7 +122,7 @@ fn corrupt_bytes_with_valid_checksums_are_rejected_or_checkable() {
                 assert!(import.history.operations.len() <= bytes.len() / 60);
                 // Every ID in the history must resolve, so neither call may panic.
                 describe_result(Ok(import.history.clone()));
-                crate::check::check_history(&import.history, AvailableTraces::Missing);
+                crate::check::check_history(&import.history, NodeTraceAvailability::Missing);
             }
         }
     }
@@ -135,8 +135,11 @@ fn try_read_and_check(bytes: &[u8]) -> bool {
         return false;
     };
     let check_options = CheckOptions { model: None, options: Options::default() };
-    let result =
-        check_interpretations(&parsed.interpretations, AvailableTraces::Missing, &check_options);
+    let result = check_interpretations(
+        &parsed.interpretations,
+        NodeTraceAvailability::Missing,
+        &check_options,
+    );
     if let Some(witness) = result.witness {
         assert!(!witness.text().is_empty() && !witness.history_lines().is_empty());
     }

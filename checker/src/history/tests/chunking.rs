@@ -22,7 +22,7 @@ impl<L: LineConsumer> LineConsumer for SerdeOnlyReader<L> {
         None
     }
 
-    fn consume_rows(&mut self, _: &[u8], rows: &[()]) -> Result<(), HistoryReadError> {
+    fn consume_parsed_lines(&mut self, _: &[u8], rows: &[()]) -> Result<(), HistoryReadError> {
         assert!(rows.is_empty());
         Ok(())
     }

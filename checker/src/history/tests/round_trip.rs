@@ -9,7 +9,7 @@ use crate::history::event::{EventProcess, EventType, HistoryEvent};
 use crate::history::mark::HistoryHeader;
 use crate::history::operation::Outcome;
 use crate::history::write::{
-    LineError, LineValue, OperationLine, write_event, write_header, write_operation,
+    LineError, OperationLine, OperationLineValue, write_event, write_header, write_operation,
 };
 
 /// Generates text with quotes, line breaks, terminal escapes, invisible and non-Latin characters.
@@ -45,8 +45,11 @@ fn operations_come_back_as_they_were_written() {
             hostile_text(&mut rng),
         );
         let number = rng.random_range(-1_000_000_000_000_000_000..1_000_000_000_000_000_000);
-        let value =
-            [LineValue::Null, LineValue::Number(number), LineValue::Text(&text_value)][round % 3];
+        let value = [
+            OperationLineValue::Null,
+            OperationLineValue::Number(number),
+            OperationLineValue::Text(&text_value),
+        ][round % 3];
         let f = ["read", "write", "cas", "a \"function\""][rng.random_range(0..4)];
         let (invoked_ns, process) = (rng.random_range(0..1 << 60), rng.random());
         let invoke = OperationLine {
@@ -92,11 +95,11 @@ fn operations_come_back_as_they_were_written() {
         );
         assert_eq!(history.error_kind(&operation), Some(&*kind));
         let expected = match value {
-            LineValue::Null => Value::Null,
-            LineValue::Number(number) => json!(number),
-            LineValue::Text(text) => json!(text),
-            LineValue::Pair(expected, new) => json!([expected, new]),
-            LineValue::List(items) => json!(items),
+            OperationLineValue::Null => Value::Null,
+            OperationLineValue::Number(number) => json!(number),
+            OperationLineValue::Text(text) => json!(text),
+            OperationLineValue::Pair(expected, new) => json!([expected, new]),
+            OperationLineValue::List(items) => json!(items),
         };
         assert_eq!(
             serde_json::from_str::<Value>(&history.value(operation.argument)).unwrap(),

@@ -1,7 +1,7 @@
 //! Tests the reader on valid and truncated history files.
 
 use crate::history::event::EventType;
-use crate::history::mark::{EndReason, HarnessFinding, InjectionStage};
+use crate::history::mark::{EndReason, HarnessObservation, InjectionStage};
 use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
 use crate::history::{History, TruncatedLine};
@@ -80,7 +80,7 @@ fn keeps_all_fields_of_non_client_events_and_parses_them() {
     assert_eq!(fault.finding(), None);
     assert_eq!(
         end.finding(),
-        Some(HarnessFinding::End { reason: EndReason::Complete, detail: None })
+        Some(HarnessObservation::End { reason: EndReason::Complete, detail: None })
     );
     assert_eq!(end.fault_stage(), None);
 }

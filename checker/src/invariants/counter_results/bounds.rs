@@ -4,13 +4,15 @@ use super::super::WitnessOperation;
 use super::super::object::TimedOperation;
 use super::CounterAddition;
 
-/// Running totals of the additions that were invoked, and of those that completed, by each time.
+/// Bounds a counter's value at any time, using running totals of the amounts of invoked additions
+/// and of completed additions.
 pub(super) struct CounterBounds {
     invoked: AmountPrefixSums,
     completed: AmountPrefixSums,
 }
 
-/// Prefix sums over time: `(time_ns, [sum of negative amounts, sum of positive amounts])`.
+/// Running totals of the amounts added to a counter, sorted by time. Each entry is `(time_ns, [sum
+/// of negative amounts, sum of positive amounts])`.
 struct AmountPrefixSums(Vec<(i64, [i128; 2])>);
 
 impl CounterBounds {
@@ -21,9 +23,14 @@ impl CounterBounds {
         CounterBounds { invoked: sums(|op| op.start_ns), completed: sums(|op| op.end_ns) }
     }
 
-    /// Returns whether the addition's result can be the counter's value after it (or before it, if
-    /// `after` is false). An addition without a result always passes.
-    pub(super) fn allows_result(&self, addition: &CounterAddition<'_>, after: bool) -> bool {
+    /// Returns whether `addition` returned a value that the counter could have had, or no value at
+    /// all. `returns_new_value` says whether additions return the value after the addition rather
+    /// than before it.
+    pub(super) fn is_result_possible(
+        &self,
+        addition: &CounterAddition<'_>,
+        returns_new_value: bool,
+    ) -> bool {
         let Some(number) = addition.returned else { return true };
         let own = i128::from(addition.amount);
         let op = &addition.op;
@@ -36,7 +43,7 @@ impl CounterBounds {
         } else {
             more -= own
         };
-        let held = i128::from(number) - certain - if after { own } else { 0 };
+        let held = i128::from(number) - certain - if returns_new_value { own } else { 0 };
         (less..=more).contains(&held)
     }
 }
@@ -54,7 +61,9 @@ impl AmountPrefixSums {
         AmountPrefixSums(sums)
     }
 
-    /// Returns the sums of the amounts before `time_ns`, or up to and including it if `inclusive`.
+    /// Returns `[sum of negative amounts, sum of positive
+    /// amounts]` for the additions before `time_ns`. If `inclusive`, those at exactly `time_ns`
+    /// count too.
     fn sums_until(&self, time_ns: i64, inclusive: bool) -> [i128; 2] {
         let count =
             self.0.partition_point(
@@ -66,9 +75,13 @@ impl AmountPrefixSums {
     }
 }
 
-/// Returns witnesses for all other additions invoked by the time both of `pair` completed. Those
-/// that lie wholly before the pair are merged into one sum, as are those wholly between the two.
-pub(super) fn other_addition_witnesses(
+/// Returns the other additions that may have affected the results of the two operations in `pair`,
+/// for display in a witness. These are all additions that were invoked before both operations had
+/// completed.
+///
+/// To keep the witness short, additions that finished before the pair began are shown as one sum.
+/// So are those that ran entirely between the two.
+pub(super) fn additions_affecting(
     additions: &[CounterAddition<'_>],
     pair: [&TimedOperation<'_>; 2],
 ) -> Vec<WitnessOperation> {
@@ -88,6 +101,7 @@ pub(super) fn other_addition_witnesses(
             witnesses.push(WitnessOperation::new(op.index));
         }
     }
-    witnesses.extend([before, between].into_iter().filter_map(WitnessOperation::from_additions));
+    witnesses
+        .extend([before, between].into_iter().filter_map(WitnessOperation::from_counter_additions));
     witnesses
 }

@@ -10,26 +10,28 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::messages::{LogMessageIndex, OffsetEntry};
+use super::messages::{LogMessageIndex, MessageAtOffset};
 use super::operations::{LogMessage, LogMicroOp, LogOperation, ParsedLog, PartitionId};
 use super::{LogCheckResult, SEEK_TO_BEGINNING, build_violation};
 use crate::invariants::object::TimedOperation;
 
-/// Which parts of the log consumers may have read, beyond the messages that they reported.
+/// Records how much of the log the consumers read, or may have read. This decides whether a message
+/// that no poll returned is lost, or was just never reached.
 #[derive(Default)]
-pub(super) struct ConsumerCoverage<'a> {
-    /// Invocation and completion times of the polls with unknown results, by the key that they may
-    /// have read. `None` stands for any key.
+pub(super) struct PollCoverage<'a> {
+    /// The (invocation, completion) times of the polls whose result is unknown, grouped by the key
+    /// that they may have read. Polls that may have read any key are under `None`.
     pub(super) unknown_polls: FxHashMap<Option<PartitionId>, Vec<(i64, i64)>>,
-    /// For each key, the last read from the beginning.
-    pub(super) started: FxHashMap<PartitionId, ReadFromBeginning<'a>>,
-    /// For each key, the last read from the beginning that ended with an empty poll.
-    pub(super) finished: FxHashMap<PartitionId, ReadFromBeginning<'a>>,
+    /// For each key, the most recent attempt by a consumer to read the log from its beginning.
+    pub(super) latest_scans: FxHashMap<PartitionId, ScanFromLogStart<'a>>,
+    /// For each key, the latest consumer scan that started at the beginning of the log and reached
+    /// its end, as shown by an empty poll.
+    pub(super) latest_complete_scans: FxHashMap<PartitionId, ScanFromLogStart<'a>>,
 }
 
-/// A series of polls that started at the beginning of the log.
+/// One consumer's pass over the log from its beginning: an `assign` and the polls after it.
 #[derive(Clone, Copy)]
-pub(super) struct ReadFromBeginning<'a> {
+pub(super) struct ScanFromLogStart<'a> {
     pub(super) assign: TimedOperation<'a>,
     pub(super) last_poll: TimedOperation<'a>,
 }
@@ -40,9 +42,9 @@ struct ConsumerState<'a> {
     keys: FxHashSet<PartitionId>,
     is_from_beginning: bool,
     positions: FxHashMap<PartitionId, ConsumerPosition>,
-    /// The last poll with an unknown result.
+    /// The consumer's most recent poll whose result is unknown, for example after a timeout.
     unknown_poll: Option<TimedOperation<'a>>,
-    /// The last successful poll, and whether it shows that the consumer reached the end of the log.
+    /// The most recent successful poll. The flag is true if that poll reached the end of the log.
     last_poll: Option<(TimedOperation<'a>, bool)>,
 }
 
@@ -50,7 +52,8 @@ struct ConsumerState<'a> {
 struct ConsumerPosition {
     /// The last successfully polled offset, and the index of that poll.
     last: Option<(u64, usize)>,
-    /// The offsets that aborted polls have returned since `last`.
+    /// The offsets that the consumer has polled in aborted transactions since its last successful
+    /// poll.
     aborted: FxHashSet<u64>,
 }
 
@@ -61,19 +64,19 @@ struct ConsumerPosition {
 pub(super) fn check_consumers<'a>(
     log: &ParsedLog<'a>,
     messages: &LogMessageIndex<'_>,
-) -> LogCheckResult<ConsumerCoverage<'a>> {
+) -> LogCheckResult<PollCoverage<'a>> {
     // If clients use transactions, a standalone poll may be a transaction too.
     let has_transactions = log.operations.iter().any(|parsed| parsed.op.f == "txn");
     let mut consumers: FxHashMap<u64, ConsumerState<'a>> = FxHashMap::default();
-    let mut coverage = ConsumerCoverage::default();
+    let mut coverage = PollCoverage::default();
     for parsed in &log.operations {
         let op = parsed.op;
         if matches!(op.f, "assign" | "subscribe" | "crash") && !op.is_failed() {
             if let Some(consumer) = consumers.remove(&op.process()) {
-                coverage.record_read_from_beginning(&consumer);
+                coverage.record_scan_from_log_start(&consumer);
             }
             if op.f == "assign" && op.is_ok() {
-                consumers.insert(op.process(), ConsumerState::from_assign(parsed));
+                consumers.insert(op.process(), ConsumerState::from_assign_operation(parsed));
             }
         }
         for micro_op in &parsed.micro_ops {
@@ -81,7 +84,7 @@ pub(super) fn check_consumers<'a>(
             let consumer = consumers.get_mut(&op.process());
             match (records, consumer) {
                 (None, _) if op.is_failed() && !has_transactions => {}
-                (None, consumer) if !op.is_ok() => coverage.record_unknown_poll(op, consumer),
+                (None, consumer) if !op.is_ok() => coverage.record_indeterminate_poll(op, consumer),
                 (None, _) => {}
                 (Some(records), Some(consumer)) if !op.is_ok() => {
                     consumer.record_aborted_poll(records)
@@ -91,17 +94,18 @@ pub(super) fn check_consumers<'a>(
                     consumer.check_poll(log, messages, op, records)?
                 }
                 (Some(records), None) => {
-                    ConsumerState::unassigned(op).check_poll(log, messages, op, records)?;
+                    ConsumerState::with_unknown_position(op)
+                        .check_poll(log, messages, op, records)?;
                 }
             }
         }
     }
-    consumers.values().for_each(|consumer| coverage.record_read_from_beginning(consumer));
+    consumers.values().for_each(|consumer| coverage.record_scan_from_log_start(consumer));
     Ok(coverage)
 }
 
-impl<'a> ConsumerCoverage<'a> {
-    fn record_unknown_poll(
+impl<'a> PollCoverage<'a> {
+    fn record_indeterminate_poll(
         &mut self,
         poll: TimedOperation<'a>,
         consumer: Option<&mut ConsumerState<'a>>,
@@ -118,15 +122,15 @@ impl<'a> ConsumerCoverage<'a> {
         }
     }
 
-    fn record_read_from_beginning(&mut self, consumer: &ConsumerState<'a>) {
+    fn record_scan_from_log_start(&mut self, consumer: &ConsumerState<'a>) {
         let last = consumer.last_poll.or(consumer.unknown_poll.map(|poll| (poll, false)));
         let Some((last_poll, is_finished)) = last.filter(|_| consumer.is_from_beginning) else {
             return;
         };
-        let read = ReadFromBeginning { assign: consumer.assign, last_poll };
-        let order = |read: &ReadFromBeginning<'_>| (read.assign.start_ns, read.assign.index);
-        let finished = is_finished.then_some(&mut self.finished);
-        for reads in [&mut self.started].into_iter().chain(finished) {
+        let read = ScanFromLogStart { assign: consumer.assign, last_poll };
+        let order = |read: &ScanFromLogStart<'_>| (read.assign.start_ns, read.assign.index);
+        let finished = is_finished.then_some(&mut self.latest_complete_scans);
+        for reads in [&mut self.latest_scans].into_iter().chain(finished) {
             for &key in &consumer.keys {
                 let latest = reads.entry(key).or_insert(read);
                 if order(latest) < order(&read) {
@@ -138,18 +142,19 @@ impl<'a> ConsumerCoverage<'a> {
 }
 
 impl<'a> ConsumerState<'a> {
-    fn from_assign(assign: &LogOperation<'a>) -> ConsumerState<'a> {
+    fn from_assign_operation(assign: &LogOperation<'a>) -> ConsumerState<'a> {
         ConsumerState {
             keys: assign.keys.iter().copied().collect(),
             is_from_beginning: assign.op.has_flag(SEEK_TO_BEGINNING),
-            ..ConsumerState::unassigned(assign.op)
+            ..ConsumerState::with_unknown_position(assign.op)
         }
     }
 
-    /// Creates a consumer whose position before the operation `first` is unknown.
-    fn unassigned(first: TimedOperation<'a>) -> ConsumerState<'a> {
+    /// Creates the state of a consumer with no known keys or offsets. It is tracked from the
+    /// operation `first_op` on.
+    fn with_unknown_position(first_op: TimedOperation<'a>) -> ConsumerState<'a> {
         ConsumerState {
-            assign: first,
+            assign: first_op,
             keys: FxHashSet::default(),
             is_from_beginning: false,
             positions: FxHashMap::default(),
@@ -180,23 +185,23 @@ impl<'a> ConsumerState<'a> {
                 ..ConsumerPosition::default()
             };
             let position = self.positions.insert(key, next).unwrap_or_default();
-            self.check_next_offset(log, messages, &position, (key, offset), poll.index)?;
+            self.check_polled_offset_is_next(log, messages, &position, (key, offset), poll.index)?;
         }
         self.last_poll = Some((poll, records.is_empty() && self.unknown_poll.is_none()));
         Ok(())
     }
 
-    fn check_next_offset(
+    fn check_polled_offset_is_next(
         &self,
         log: &ParsedLog<'_>,
         messages: &LogMessageIndex<'_>,
         position: &ConsumerPosition,
         (key, offset): (PartitionId, u64),
-        poll: usize,
+        poll_index: usize,
     ) -> LogCheckResult<()> {
         let (expected, previous_poll) = match position.last {
             Some((last, previous_poll)) if offset <= last => {
-                let operations = self.witness_indices(None, previous_poll, poll);
+                let operations = self.witness_indices(None, previous_poll, poll_index);
                 let label = format!("after offset {last}");
                 return Err(build_violation(
                     log.history,
@@ -204,7 +209,8 @@ impl<'a> ConsumerState<'a> {
                     &operations,
                     label,
                     |phrases| {
-                        let (consumer, key) = (phrases.process(poll), log.display_key(key));
+                        let (consumer, key) =
+                            (phrases.format_process(poll_index), log.display_key(key));
                         format!(
                             "{consumer} polled offset {offset} of {key} after it had already polled \
                          offset {last}"
@@ -220,7 +226,7 @@ impl<'a> ConsumerState<'a> {
             return Ok(());
         }
         let unknown_poll = self.unknown_poll.filter(|unknown| unknown.index > previous_poll);
-        let is_skipped = |(offset, slot): &(u64, &OffsetEntry)| {
+        let is_skipped = |(offset, slot): &(u64, &MessageAtOffset)| {
             !position.aborted.contains(offset)
                 && unknown_poll
                     .is_none_or(|unknown| unknown.end_ns < messages.earliest_send_ns(slot))
@@ -235,7 +241,7 @@ impl<'a> ConsumerState<'a> {
                 ("lost a message", "as the first message after seeking to the beginning".to_owned())
             }
         };
-        let operations = self.witness_indices(Some(slot.source), previous_poll, poll);
+        let operations = self.witness_indices(Some(slot.source), previous_poll, poll_index);
         Err(build_violation(
             log.history,
             summary,
@@ -244,7 +250,7 @@ impl<'a> ConsumerState<'a> {
             |phrases| {
                 format!(
                     "{} polled offset {offset} of {} {from}, skipping message {} at offset {skipped}",
-                    phrases.process(poll),
+                    phrases.format_process(poll_index),
                     log.display_key(key),
                     log.display_message(slot.message)
                 )
@@ -252,8 +258,11 @@ impl<'a> ConsumerState<'a> {
         ))
     }
 
-    /// Returns the operations that prove a skip or rewind. The `assign` is omitted if both offsets
-    /// come from the same poll.
+    /// Returns the indices of the operations that show a consumer skipping a message or moving
+    /// backwards.
+    ///
+    /// These are the two polls and, if given, the `source` operation that saw the skipped message.
+    /// If the polls differ, the consumer's `assign` is included too.
     fn witness_indices(
         &self,
         source: Option<usize>,

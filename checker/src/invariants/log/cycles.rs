@@ -52,10 +52,10 @@ pub(super) fn check_wr_cycles(
         let edge = |(index, (_, message)): (usize, &(usize, LogMessage))| {
             format!(
                 "{} polled message {} from {}, which {} sent",
-                phrases.process(operations[index]),
+                phrases.format_process(operations[index]),
                 log.display_message(*message),
                 log.display_key(message.key),
-                phrases.process(operations[(index + 1) % operations.len()])
+                phrases.format_process(operations[(index + 1) % operations.len()])
             )
         };
         let edges: Vec<String> = cycle.iter().enumerate().take(EDGES_SHOWN_MAX).map(edge).collect();

@@ -12,7 +12,7 @@
 use rustc_hash::FxHashMap;
 
 use super::build_violation;
-use super::consumers::{ConsumerCoverage, ReadFromBeginning};
+use super::consumers::{PollCoverage, ScanFromLogStart};
 use super::messages::LogMessageIndex;
 use super::operations::{LogMessage, ParsedLog, PartitionId};
 use crate::invariants::object::TimedOperation;
@@ -49,7 +49,7 @@ pub(super) fn unpolled_messages<'a>(
 pub(super) fn check_lost_messages(
     log: &ParsedLog<'_>,
     messages: &LogMessageIndex<'_>,
-    coverage: &ConsumerCoverage<'_>,
+    coverage: &PollCoverage<'_>,
 ) -> InvariantResult {
     let unpolled = unpolled_messages(log, messages);
     if unpolled.is_empty() {
@@ -58,10 +58,11 @@ pub(super) fn check_lost_messages(
     let total = pluralise(unpolled.len(), "acknowledged message");
     let sends = log.operations.iter().filter(|parsed| parsed.acknowledged_sends().next().is_some());
     let last_ack_ns = sends.map(|parsed| parsed.op.end_ns).max().unwrap_or(i64::MIN);
-    let is_final = |read: &&ReadFromBeginning<'_>| read.assign.start_ns > last_ack_ns;
-    let lost = find_gap_violation(log, messages, coverage).or_else(|| {
+    let is_final = |read: &&ScanFromLogStart<'_>| read.assign.start_ns > last_ack_ns;
+    let lost = find_skipped_message(log, messages, coverage).or_else(|| {
         unpolled.iter().find_map(|unpolled| {
-            let read = coverage.finished.get(&unpolled.message.key).filter(is_final)?;
+            let read =
+                coverage.latest_complete_scans.get(&unpolled.message.key).filter(is_final)?;
             Some(final_read_violation(log, unpolled, read))
         })
     });
@@ -70,11 +71,13 @@ pub(super) fn check_lost_messages(
         return Ok(Some(*lost));
     }
     for UnpolledMessage { send, message, .. } in &unpolled {
-        let is_later = |read: &&ReadFromBeginning<'_>| read.assign.start_ns > send.end_ns;
-        let (read, advice) = if let Some(read) = coverage.started.get(&message.key).filter(is_final)
+        let is_later = |read: &&ScanFromLogStart<'_>| read.assign.start_ns > send.end_ns;
+        let (read, advice) = if let Some(read) =
+            coverage.latest_scans.get(&message.key).filter(is_final)
         {
             (read, "keep polling until a poll returns no messages")
-        } else if let Some(read) = coverage.finished.get(&message.key).filter(is_later) {
+        } else if let Some(read) = coverage.latest_complete_scans.get(&message.key).filter(is_later)
+        {
             (read, "read from the beginning again after the last send")
         } else {
             continue;
@@ -83,7 +86,7 @@ pub(super) fn check_lost_messages(
             "the history has {total} that no consumer polled, and the consumer that started from \
              the beginning on line {} did not reach message {} in {}; to distinguish lost \
              messages from delayed ones, {advice}",
-            read.assign.invoke_line(),
+            read.assign.invoke_line_number(),
             log.display_message(*message),
             log.display_key(message.key)
         ));
@@ -94,7 +97,7 @@ pub(super) fn check_lost_messages(
 fn final_read_violation(
     log: &ParsedLog<'_>,
     UnpolledMessage { send, message, offset }: &UnpolledMessage<'_>,
-    ReadFromBeginning { assign, last_poll }: &ReadFromBeginning<'_>,
+    ScanFromLogStart { assign, last_poll }: &ScanFromLogStart<'_>,
 ) -> Box<InvariantViolation> {
     let (value, key) = (log.display_message(*message), log.display_key(message.key));
     let offset = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
@@ -109,20 +112,20 @@ fn final_read_violation(
                 "{} sent message {value} to {key}{offset}, but the message is missing: after the last \
              send, {} polled from the beginning until a poll returned nothing, and never received \
              it",
-                phrases.process(send.index),
-                phrases.process(assign.index)
+                phrases.format_process(send.index),
+                phrases.format_process(assign.index)
             )
         },
     )
 }
 
 /// Finds the first unpolled message that lies between two polled messages of the same key.
-fn find_gap_violation(
+fn find_skipped_message(
     log: &ParsedLog<'_>,
     messages: &LogMessageIndex<'_>,
-    coverage: &ConsumerCoverage<'_>,
+    coverage: &PollCoverage<'_>,
 ) -> Option<Box<InvariantViolation>> {
-    let unknown_polls = UnknownPollIntervals::new(coverage);
+    let unknown_polls = IndeterminatePollIntervals::new(coverage);
     let mut previous: Option<(PartitionId, u64)> = None;
     for (&(key, after), slot) in &messages.by_offset {
         let Some(polled_ns) = slot.polled_ns else { continue };
@@ -131,7 +134,7 @@ fn find_gap_violation(
         };
         let lost = messages.in_range(key, before + 1..after).find(|(_, slot)| {
             !slot.is_polled
-                && !unknown_polls.any_overlaps(key, messages.earliest_send_ns(slot), polled_ns)
+                && !unknown_polls.has_poll_during(key, messages.earliest_send_ns(slot), polled_ns)
         });
         let Some((offset, lost)) = lost else { continue };
         let poll_of = |offset: u64| {
@@ -153,7 +156,7 @@ fn find_gap_violation(
                 format!(
                     "{} sent message {} to {} at offset {offset}, but no consumer received it, \
                  although offsets {before} and {after} were both polled",
-                    phrases.process(lost.source),
+                    phrases.format_process(lost.source),
                     log.display_message(lost.message),
                     log.display_key(key)
                 )
@@ -163,12 +166,14 @@ fn find_gap_violation(
     None
 }
 
-/// Intervals of the polls with unknown results, by key and sorted by invocation time. Each end time
-/// is the running maximum, for binary search.
-struct UnknownPollIntervals(FxHashMap<Option<PartitionId>, Vec<(i64, i64)>>);
+/// The time intervals of the polls whose result is unknown, grouped by key.
+///
+/// The (start, end) pairs are sorted by start, and each end is raised to the maximum of the ends
+/// before it. A binary search can then test for an overlap.
+struct IndeterminatePollIntervals(FxHashMap<Option<PartitionId>, Vec<(i64, i64)>>);
 
-impl UnknownPollIntervals {
-    fn new(coverage: &ConsumerCoverage<'_>) -> UnknownPollIntervals {
+impl IndeterminatePollIntervals {
+    fn new(coverage: &PollCoverage<'_>) -> IndeterminatePollIntervals {
         let mut by_key = coverage.unknown_polls.clone();
         for polls in by_key.values_mut() {
             polls.sort_unstable();
@@ -176,12 +181,12 @@ impl UnknownPollIntervals {
                 polls[index].1 = polls[index].1.max(polls[index - 1].1);
             }
         }
-        UnknownPollIntervals(by_key)
+        IndeterminatePollIntervals(by_key)
     }
 
     /// Returns whether a poll that may have read `key` overlaps the interval from `from_ns` to
     /// `to_ns`.
-    fn any_overlaps(&self, key: PartitionId, from_ns: i64, to_ns: i64) -> bool {
+    fn has_poll_during(&self, key: PartitionId, from_ns: i64, to_ns: i64) -> bool {
         [Some(key), None].iter().filter_map(|key| self.0.get(key)).any(|polls| {
             let begun = polls.partition_point(|(invoked_ns, _)| *invoked_ns <= to_ns);
             begun > 0 && polls[begun - 1].1 >= from_ns

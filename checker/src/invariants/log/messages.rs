@@ -13,7 +13,8 @@ use crate::invariants::object::TimedOperation;
 
 /// The sends, offsets and polls recorded for one message.
 pub(super) struct LogMessageInfo<'a> {
-    /// The earliest send that did not fail, or else the first failed send.
+    /// The operation that sent the message. If there are several, this is the earliest one that did
+    /// not fail, or the first one if all failed.
     pub(super) sender: TimedOperation<'a>,
     /// Number of sends of the message that did not fail.
     pub(super) n_sends: usize,
@@ -26,7 +27,7 @@ pub(super) struct LogMessageInfo<'a> {
 }
 
 /// The message at one offset of a key.
-pub(super) struct OffsetEntry {
+pub(super) struct MessageAtOffset {
     pub(super) message: LogMessage,
     /// Index of the first operation that saw the message at this offset.
     pub(super) source: usize,
@@ -38,9 +39,9 @@ pub(super) struct OffsetEntry {
 
 /// All messages of a log, indexed by message and by offset.
 pub(super) struct LogMessageIndex<'a> {
-    /// Includes every message in `by_offset`.
+    /// The sends and polls of each message. Every message in `by_offset` has an entry.
     pub(super) by_message: FxHashMap<LogMessage, LogMessageInfo<'a>>,
-    pub(super) by_offset: BTreeMap<(PartitionId, u64), OffsetEntry>,
+    pub(super) by_offset: BTreeMap<(PartitionId, u64), MessageAtOffset>,
 }
 
 impl<'a> LogMessageIndex<'a> {
@@ -91,14 +92,14 @@ impl<'a> LogMessageIndex<'a> {
         &self,
         key: PartitionId,
         offsets: Range<u64>,
-    ) -> impl Iterator<Item = (u64, &OffsetEntry)> {
+    ) -> impl Iterator<Item = (u64, &MessageAtOffset)> {
         let slots = self.by_offset.range((key, offsets.start)..(key, offsets.end));
         slots.map(|((_, offset), slot)| (*offset, slot))
     }
 
     /// Returns the earliest time at which this message can have entered the log.
-    pub(super) fn earliest_send_ns(&self, slot: &OffsetEntry) -> i64 {
-        self.by_message[&slot.message].sender.start_ns
+    pub(super) fn earliest_send_ns(&self, entry: &MessageAtOffset) -> i64 {
+        self.by_message[&entry.message].sender.start_ns
     }
 
     fn record_send(&mut self, sender: TimedOperation<'a>, message: LogMessage) {
@@ -139,7 +140,7 @@ impl<'a> LogMessageIndex<'a> {
                     let (value, key) = (log.display_message(message), log.display_key(message.key));
                     format!(
                         "{} polled message {value} from {key}, {why}",
-                        phrases.process(poll.index)
+                        phrases.format_process(poll.index)
                     )
                 },
             ));
@@ -175,8 +176,8 @@ impl<'a> LogMessageIndex<'a> {
                     |phrases| {
                         format!(
                             "{} and {} saw different messages at offset {offset} of {}: {other} and {}",
-                            phrases.process(source),
-                            phrases.process(op.index),
+                            phrases.format_process(source),
+                            phrases.format_process(op.index),
                             key(),
                             value()
                         )
@@ -184,7 +185,7 @@ impl<'a> LogMessageIndex<'a> {
                 ));
             }
             Entry::Vacant(slot) => {
-                slot.insert(OffsetEntry {
+                slot.insert(MessageAtOffset {
                     message,
                     source: op.index,
                     polled_ns: None,
@@ -213,7 +214,7 @@ impl<'a> LogMessageIndex<'a> {
                 format!(
                     "{} saw message {} at offset {offset} of {}, but the same message is also at \
                  offset {other}",
-                    phrases.process(op.index),
+                    phrases.format_process(op.index),
                     value(),
                     key()
                 )
@@ -245,7 +246,7 @@ pub(super) fn check_producers(log: &ParsedLog<'_>) -> LogCheckResult<()> {
                         format!(
                             "{} sent message {} to {} and got offset {higher}, then sent message {} \
                          and got the lower offset {offset}",
-                            phrases.process(send),
+                            phrases.format_process(send),
                             log.display_message(earlier),
                             log.display_key(message.key),
                             log.display_message(message)

@@ -76,7 +76,7 @@ impl<'a> ParsedLog<'a> {
         let mut parser = LogOperationParser::default();
         let operations = object
             .ops_including_failed()
-            .map(|op| parser.parse_operation(op).ok_or_else(|| op.bad_value_reason()));
+            .map(|op| parser.parse_operation(op).ok_or_else(|| op.describe_invalid_value()));
         let operations = operations.collect::<Result<_, _>>()?;
         Ok(ParsedLog { history: object.history, operations, parser })
     }
@@ -110,7 +110,8 @@ pub(crate) fn is_log_transaction(json: &str) -> bool {
 #[derive(Default)]
 struct LogOperationParser {
     keys: NameTable,
-    /// The first spelling seen for each key.
+    /// Each key's text as it first appeared in the history. A key can appear both as `1` and as
+    /// `"1"`.
     key_spellings: Vec<String>,
     values: NameTable,
 }
@@ -168,8 +169,10 @@ impl LogOperationParser {
         keys.into_iter().map(|key| self.intern_key(key.get())).collect()
     }
 
-    /// Parses the messages that an invocation sends. A pair may be the message itself or, in a file
-    /// with one line per operation, `[offset, message]`; both readings count as sent.
+    /// Parses the messages that an invocation sends.
+    ///
+    /// A value `[a, b]` yields two messages, `[a, b]` and `b`. Either may be meant, because a file
+    /// with one line per operation writes a send as `[offset, message]`.
     fn parse_sends(&mut self, json: &str) -> Vec<LogMessage> {
         let micro_ops: Vec<Vec<&RawValue>> = serde_json::from_str(json).unwrap_or_default();
         let mut sends = Vec::new();

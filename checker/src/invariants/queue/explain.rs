@@ -1,27 +1,27 @@
 //! Builds the explanations and witnesses of queue violations.
 
 use super::super::object::ObjectHistory;
-use super::super::violation::{OperationPhrases, display_value, pluralise};
+use super::super::violation::{OperationFormatter, display_value, pluralise};
 use super::super::{InvariantViolation, WitnessOperation};
-use super::flow::{ElementMove, QueueFlow};
-use super::order::ElementTransit;
+use super::flow::{EnqueueOrDequeue, QueueOperations};
+use super::order::EnqueueDequeuePair;
 
 /// Maximum number of lost elements that a witness lists.
 const LISTED_MAX: usize = 5;
 
-/// Builds the violation for the last of `dequeues`, which completed when only `enqueues` had been
-/// invoked.
+/// Builds the violation for an element that was dequeued more often than it was enqueued. The last
+/// of `dequeues` is the offending one, and `enqueues` are those invoked before it completed.
 pub(super) fn excess_dequeue_violation(
     object: &ObjectHistory<'_>,
-    flow: &QueueFlow,
-    enqueues: &[ElementMove],
-    dequeues: &[ElementMove],
+    queue: &QueueOperations,
+    enqueues: &[EnqueueOrDequeue],
+    dequeues: &[EnqueueOrDequeue],
 ) -> InvariantViolation {
     let last = dequeues[dequeues.len() - 1];
-    let value = &flow.elements[last.element as usize];
+    let value = &queue.elements[last.element as usize];
     let name = display_value(value);
-    let failed = object.find_failed("enqueue", value).map(|enqueue| enqueue.index);
-    let later = flow
+    let failed = object.find_failed_op("enqueue", value).map(|enqueue| enqueue.index);
+    let later = queue
         .enqueues
         .iter()
         .find(|enqueue| enqueue.element == last.element)
@@ -31,10 +31,10 @@ pub(super) fn excess_dequeue_violation(
         enqueues.iter().chain(dequeues).map(|one| one.index).chain(related).collect();
     indices.sort_unstable();
     indices.dedup();
-    let phrases = OperationPhrases::new(object.history, &indices);
+    let phrases = OperationFormatter::new(object.history, &indices);
     let dequeued = format!(
         "{} dequeued {name} at {}",
-        phrases.process(last.index),
+        phrases.format_process(last.index),
         phrases.completed_at(last.index)
     );
     let (summary, why, label) = match (enqueues.len(), failed, later) {
@@ -42,7 +42,7 @@ pub(super) fn excess_dequeue_violation(
             "returned an element whose enqueue had failed",
             format!(
                 ", although the enqueue of that element by {} had failed",
-                phrases.process(failed)
+                phrases.format_process(failed)
             ),
             format!("enqueue {name} had failed"),
         ),
@@ -50,8 +50,8 @@ pub(super) fn excess_dequeue_violation(
             "returned an element before it was enqueued",
             format!(
                 ", before {} began to enqueue it at {}",
-                phrases.process(later),
-                phrases.invoked_at(later)
+                phrases.format_process(later),
+                phrases.format_invocation_time(later)
             ),
             "enqueued only later".to_owned(),
         ),
@@ -73,7 +73,7 @@ pub(super) fn excess_dequeue_violation(
     };
     let witness_at = |index: usize| {
         let n_taken = dequeues.iter().filter(|out| out.index == index).count();
-        queue_witness(object, index, &vec![value.to_string(); n_taken])
+        to_witness_operation(object, index, &vec![value.to_string(); n_taken])
     };
     InvariantViolation {
         summary,
@@ -84,30 +84,38 @@ pub(super) fn excess_dequeue_violation(
     }
 }
 
-/// Builds the violation for `overtaker`, which was enqueued after `element` but dequeued before it.
+/// Builds the violation for two elements that were dequeued in the opposite order to their
+/// enqueues.
 pub(super) fn fifo_violation(
     object: &ObjectHistory<'_>,
-    flow: &QueueFlow,
-    element: ElementTransit,
-    overtaker: ElementTransit,
+    queue: &QueueOperations,
+    enqueued_first: EnqueueDequeuePair,
+    enqueued_second: EnqueueDequeuePair,
 ) -> InvariantViolation {
-    let name =
-        |transit: ElementTransit| display_value(&flow.elements[transit.enqueue.element as usize]);
-    let indices = [element.enqueue, overtaker.enqueue, overtaker.dequeue, element.dequeue]
-        .map(|step| step.index);
-    let phrases = OperationPhrases::new(object.history, &indices);
+    let name = |transit: EnqueueDequeuePair| {
+        display_value(&queue.elements[transit.enqueue.element as usize])
+    };
+    let indices = [
+        enqueued_first.enqueue,
+        enqueued_second.enqueue,
+        enqueued_second.dequeue,
+        enqueued_first.dequeue,
+    ]
+    .map(|step| step.index);
+    let phrases = OperationFormatter::new(object.history, &indices);
     let [(old, new), (in_first, in_second), (out_first, out_second)] = [
-        (name(element), name(overtaker)),
-        (phrases.completed_at(indices[0]), phrases.invoked_at(indices[1])),
-        (phrases.completed_at(indices[2]), phrases.invoked_at(indices[3])),
+        (name(enqueued_first), name(enqueued_second)),
+        (phrases.completed_at(indices[0]), phrases.format_invocation_time(indices[1])),
+        (phrases.completed_at(indices[2]), phrases.format_invocation_time(indices[3])),
     ];
-    let items =
-        |transit: ElementTransit| [flow.elements[transit.enqueue.element as usize].to_string()];
+    let items = |transit: EnqueueDequeuePair| {
+        [queue.elements[transit.enqueue.element as usize].to_string()]
+    };
     let witnesses = vec![
         WitnessOperation::new(indices[0]),
         WitnessOperation::new(indices[1]),
-        queue_witness(object, indices[2], &items(overtaker)),
-        queue_witness(object, indices[3], &items(element)),
+        to_witness_operation(object, indices[2], &items(enqueued_second)),
+        to_witness_operation(object, indices[3], &items(enqueued_first)),
     ];
     InvariantViolation {
         summary: "returned elements out of FIFO order",
@@ -122,37 +130,37 @@ pub(super) fn fifo_violation(
     }
 }
 
-/// Builds the violation for lost elements. `missing` holds the enqueues of all elements that were
-/// never dequeued, which are more than indeterminate dequeues can explain.
+/// Builds the violation for lost elements. `missing` holds the enqueues that were never dequeued.
+/// They must outnumber the indeterminate dequeues, each of which could explain one of them.
 pub(super) fn lost_element_violation(
     object: &ObjectHistory<'_>,
-    flow: &QueueFlow,
-    missing: &[ElementMove],
+    queue_ops: &QueueOperations,
+    missing: &[EnqueueOrDequeue],
 ) -> InvariantViolation {
     // An indeterminate dequeue may have removed any of the missing elements, so proving a loss
     // takes one more element than there are such dequeues.
-    let listed = &missing[..missing.len().min(flow.n_unknown_dequeues + 1).min(LISTED_MAX)];
-    let drain = flow.last_drain.as_ref().map(|drain| drain.index);
+    let listed = &missing[..missing.len().min(queue_ops.n_unknown_dequeues + 1).min(LISTED_MAX)];
+    let drain = queue_ops.last_drain.as_ref().map(|drain| drain.index);
     let indices: Vec<usize> = listed.iter().map(|enqueue| enqueue.index).chain(drain).collect();
     let last_dequeue =
-        if drain.is_none() { last_dequeue_witnesses(flow, &indices) } else { Vec::new() };
-    let phrases = OperationPhrases::new(object.history, &indices);
+        if drain.is_none() { last_dequeue_evidence(queue_ops, &indices) } else { Vec::new() };
+    let phrases = OperationFormatter::new(object.history, &indices);
     let before = drain.map(|drain| {
         format!(
             " before {} began to drain the queue at {}",
-            phrases.process(drain),
-            phrases.invoked_at(drain)
+            phrases.format_process(drain),
+            phrases.format_invocation_time(drain)
         )
     });
     let before = before.unwrap_or_default();
     let first = listed[0];
-    let name = display_value(&flow.elements[first.element as usize]);
+    let name = display_value(&queue_ops.elements[first.element as usize]);
     let others = missing.len() - 1;
     let mut notes = Vec::new();
-    let explanation = if flow.n_unknown_dequeues > 0 {
+    let explanation = if queue_ops.n_unknown_dequeues > 0 {
         notes.push(format!(
             "dequeues with an unknown outcome can account for at most {} of the missing elements",
-            flow.n_unknown_dequeues
+            queue_ops.n_unknown_dequeues
         ));
         format!(
             "{} had been enqueued{before}, but never left the queue",
@@ -164,7 +172,7 @@ pub(super) fn lost_element_violation(
                 .then(|| format!("the queue also lost {}", pluralise(others, "other element"))),
         );
         let before = drain.map(|_| format!(",{before}")).unwrap_or_default();
-        let (by, ended) = (phrases.process(first.index), phrases.completed_at(first.index));
+        let (by, ended) = (phrases.format_process(first.index), phrases.completed_at(first.index));
         format!(
             "{by} finished enqueuing {name} at {ended}{before}, but that element was never \
              dequeued"
@@ -183,34 +191,35 @@ pub(super) fn lost_element_violation(
         witnesses: indices
             .iter()
             .chain(&last_dequeue)
-            .map(|&index| queue_witness(object, index, &[]))
+            .map(|&index| to_witness_operation(object, index, &[]))
             .collect(),
         failing_operation: (drain.unwrap_or(first.index), format!("{name} is missing")),
     }
 }
 
-/// Returns witnesses that the queue was consumed: the last dequeue and every operation on its
-/// element, except those already in `lost`.
-fn last_dequeue_witnesses(flow: &QueueFlow, lost: &[usize]) -> Vec<usize> {
-    let Some(dequeue) = flow.last_dequeue else { return Vec::new() };
-    let moves = flow.enqueues.iter().chain(&flow.dequeues);
+/// Returns the operations which show that consumers were still emptying the queue: the last
+/// dequeue, and all operations on the element that it returned. Indices in `excluded` are left out.
+fn last_dequeue_evidence(queue: &QueueOperations, excluded: &[usize]) -> Vec<usize> {
+    let Some(dequeue) = queue.last_dequeue else { return Vec::new() };
+    let moves = queue.enqueues.iter().chain(&queue.dequeues);
     let element_moves = moves.filter(|step| Some(step.element) == dequeue.element);
     let mut indices: Vec<usize> =
         element_moves.map(|step| step.index).chain([dequeue.index]).collect();
-    indices.retain(|index| !lost.contains(index));
+    indices.retain(|index| !excluded.contains(index));
     indices.sort_unstable();
     indices.dedup();
     indices
 }
 
-/// Creates a witness that shows only `elements` for a drain, and the full result otherwise.
-fn queue_witness(
+/// Returns the operation at `op_index` for display in a witness. For a drain, only `shown_elements`
+/// appear instead of its full result.
+fn to_witness_operation(
     object: &ObjectHistory<'_>,
-    index: usize,
-    elements: &[String],
+    op_index: usize,
+    shown_elements: &[String],
 ) -> WitnessOperation {
-    match object.history.function(&object.history.operations[index]) {
-        "drain" => WitnessOperation::with_items(index, elements),
-        _ => WitnessOperation::new(index),
+    match object.history.function(&object.history.operations[op_index]) {
+        "drain" => WitnessOperation::with_result_excerpt(op_index, shown_elements),
+        _ => WitnessOperation::new(op_index),
     }
 }

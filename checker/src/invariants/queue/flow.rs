@@ -5,7 +5,7 @@ use rustc_hash::FxHashMap;
 use super::super::object::{ObjectHistory, TimedOperation};
 use crate::model::ModelValue;
 
-/// The result of a Jepsen drain whose elements are recorded as separate dequeues.
+/// Results that Jepsen records for a drain when it logs each drained element as a separate dequeue.
 const EXHAUSTED: [&str; 2] = [":exhausted", "exhausted"];
 
 /// Returns whether an error or result says that the queue was empty.
@@ -14,10 +14,10 @@ fn indicates_empty(text: &str) -> bool {
     ["empty", "exhausted"].into_iter().any(|word| text.contains(word))
 }
 
-/// The enqueue or dequeue of one element.
+/// An operation that added one element to the queue or removed one from it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ElementMove {
-    /// Index into [`QueueFlow::elements`].
+pub(super) struct EnqueueOrDequeue {
+    /// Index into [`QueueOperations::elements`].
     pub(super) element: u32,
     pub(super) start_ns: i64,
     pub(super) end_ns: i64,
@@ -27,13 +27,13 @@ pub(super) struct ElementMove {
 
 /// All enqueues and dequeues of one queue.
 #[derive(Default)]
-pub(super) struct QueueFlow {
+pub(super) struct QueueOperations {
     /// The distinct elements.
     pub(super) elements: Vec<ModelValue>,
-    /// Sorted by element, then by invocation time.
-    pub(super) enqueues: Vec<ElementMove>,
-    /// Sorted by element, then by completion time.
-    pub(super) dequeues: Vec<ElementMove>,
+    /// All enqueues, sorted by element and then by invocation time.
+    pub(super) enqueues: Vec<EnqueueOrDequeue>,
+    /// All dequeues, sorted by element and then by completion time.
+    pub(super) dequeues: Vec<EnqueueOrDequeue>,
     /// Number of indeterminate dequeues, each of which may have removed one element.
     pub(super) n_unknown_dequeues: usize,
     /// Whether an indeterminate drain may have removed any number of elements.
@@ -42,7 +42,8 @@ pub(super) struct QueueFlow {
     pub(super) last_drain: Option<SuccessfulDrain>,
     /// The last-invoked dequeue that succeeded or found the queue empty.
     pub(super) last_dequeue: Option<DefiniteDequeue>,
-    /// Line of a drain that does not list the elements that it removed.
+    /// Line number in the history of a drain whose result is null, so that the elements it removed
+    /// are not recorded there.
     pub(super) unlisted_drain_line: Option<u64>,
 }
 
@@ -60,18 +61,18 @@ pub(super) struct SuccessfulDrain {
     pub(super) start_ns: i64,
 }
 
-impl QueueFlow {
+impl QueueOperations {
     /// Collects the enqueues, dequeues and drains of `object`.
     ///
     /// # Errors
     /// Returns the reason for an unknown verdict if a value is not valid for a queue.
-    pub(super) fn from_object(object: &ObjectHistory<'_>) -> Result<QueueFlow, String> {
-        let mut flow = QueueFlow::default();
+    pub(super) fn from_object(object: &ObjectHistory<'_>) -> Result<QueueOperations, String> {
+        let mut flow = QueueOperations::default();
         let mut ids: FxHashMap<ModelValue, u32> = FxHashMap::default();
         for op in object.non_failed_ops() {
             let mut to_move = |element: ModelValue| {
                 let next = ids.len() as u32;
-                ElementMove {
+                EnqueueOrDequeue {
                     element: *ids.entry(element).or_insert(next),
                     start_ns: op.start_ns,
                     end_ns: op.end_ns,
@@ -81,7 +82,7 @@ impl QueueFlow {
             match (op.f, op.is_ok()) {
                 // An empty queue returns null, so a null element would be ambiguous.
                 ("enqueue", _) if op.argument() == ModelValue::Null => {
-                    return Err(op.bad_value_reason());
+                    return Err(op.describe_invalid_value());
                 }
                 ("enqueue", _) => flow.enqueues.push(to_move(op.argument())),
                 ("dequeue", true) => {
@@ -130,7 +131,7 @@ impl QueueFlow {
         }
         let result = drain.result();
         if result == ModelValue::Null {
-            self.unlisted_drain_line = Some(drain.result_line());
+            self.unlisted_drain_line = Some(drain.result_line_number());
         }
         let is_exhausted = |text: String| EXHAUSTED.contains(&text.as_str());
         match result.members() {
@@ -138,23 +139,31 @@ impl QueueFlow {
             None if result == ModelValue::Null || result.text().is_some_and(is_exhausted) => {
                 Ok(Vec::new())
             }
-            None => Err(drain.bad_value_reason()),
+            None => Err(drain.describe_invalid_value()),
         }
     }
 
-    /// Returns the enqueues and dequeues of each element in turn.
-    pub(super) fn by_element(&self) -> impl Iterator<Item = (&[ElementMove], &[ElementMove])> {
+    /// Yields `(enqueues, dequeues)` for each distinct element.
+    pub(super) fn enqueues_and_dequeues_by_element(
+        &self,
+    ) -> impl Iterator<Item = (&[EnqueueOrDequeue], &[EnqueueOrDequeue])> {
         let (mut enqueues, mut dequeues) = (&self.enqueues[..], &self.dequeues[..]);
         let elements = 0..self.elements.len() as u32;
         elements.map(move |element| {
-            (split_off_element(&mut enqueues, element), split_off_element(&mut dequeues, element))
+            (
+                take_leading_ops_on_element(&mut enqueues, element),
+                take_leading_ops_on_element(&mut dequeues, element),
+            )
         })
     }
 }
 
-/// Splits the leading moves of `element` off `moves` and returns them.
-fn split_off_element<'a>(moves: &mut &'a [ElementMove], element: u32) -> &'a [ElementMove] {
-    let (own, rest) = moves.split_at(moves.iter().take_while(|one| one.element == element).count());
-    *moves = rest;
+/// Removes the leading operations on `element` from `ops` and returns them.
+fn take_leading_ops_on_element<'a>(
+    ops: &mut &'a [EnqueueOrDequeue],
+    element: u32,
+) -> &'a [EnqueueOrDequeue] {
+    let (own, rest) = ops.split_at(ops.iter().take_while(|one| one.element == element).count());
+    *ops = rest;
     own
 }

@@ -23,7 +23,7 @@ mod explain;
 mod flow;
 mod order;
 
-use self::flow::{ElementMove, QueueFlow};
+use self::flow::{EnqueueOrDequeue, QueueOperations};
 use super::object::{ObjectHistory, TimedOperation};
 use super::{InvariantResult, InvariantRule};
 use crate::model::ModelValue;
@@ -70,29 +70,30 @@ fn is_drain_or_nonempty_dequeue(op: &TimedOperation<'_>) -> bool {
 }
 
 fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> InvariantResult {
-    let flow = QueueFlow::from_object(object)?;
-    if let Some((enqueues, dequeues)) = first_excess_dequeue(&flow, guarantee) {
-        return Ok(Some(explain::excess_dequeue_violation(object, &flow, enqueues, dequeues)));
+    let queue = QueueOperations::from_object(object)?;
+    if let Some((enqueues, dequeues)) = first_excess_dequeue(&queue, guarantee) {
+        return Ok(Some(explain::excess_dequeue_violation(object, &queue, enqueues, dequeues)));
     }
     if guarantee == QueueGuarantee::Ordered
-        && let Some((element, overtaker)) = order::find_fifo_violation(&flow)
+        && let Some((element, overtaker)) = order::find_fifo_violation(&queue)
     {
-        return Ok(Some(explain::fifo_violation(object, &flow, element, overtaker)));
+        return Ok(Some(explain::fifo_violation(object, &queue, element, overtaker)));
     }
-    let due_until_ns = match (&flow.last_drain, guarantee, flow.last_dequeue) {
+    let due_until_ns = match (&queue.last_drain, guarantee, queue.last_dequeue) {
         (Some(drain), ..) => drain.start_ns,
-        (None, QueueGuarantee::Total, Some(dequeue)) if flow.dequeues.is_empty() => {
+        (None, QueueGuarantee::Total, Some(dequeue)) if queue.dequeues.is_empty() => {
             dequeue.start_ns
         }
         (None, QueueGuarantee::Total, Some(_)) => i64::MAX,
         _ => return Ok(None),
     };
-    let missing = |(enqueues, dequeues)| unmatched_enqueues(enqueues, dequeues, due_until_ns);
-    let mut missing: Vec<ElementMove> = flow.by_element().flat_map(missing).collect();
-    if flow.has_unknown_drain || missing.len() <= flow.n_unknown_dequeues {
+    let missing = |(enqueues, dequeues)| enqueues_without_dequeue(enqueues, dequeues, due_until_ns);
+    let mut missing: Vec<EnqueueOrDequeue> =
+        queue.enqueues_and_dequeues_by_element().flat_map(missing).collect();
+    if queue.has_unknown_drain || missing.len() <= queue.n_unknown_dequeues {
         return Ok(None);
     }
-    if let Some(line) = flow.unlisted_drain_line {
+    if let Some(line) = queue.unlisted_drain_line {
         return Err(format!(
             "`drain` on line {line} does not list the elements that it removed, so it is unknown \
              whether {} elements that no other operation returned were drained or lost",
@@ -100,37 +101,40 @@ fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> Invaria
         ));
     }
     missing.light_sort_by_key(|enqueue| (enqueue.end_ns, enqueue.index));
-    Ok(Some(explain::lost_element_violation(object, &flow, &missing)))
+    Ok(Some(explain::lost_element_violation(object, &queue, &missing)))
 }
 
-/// Finds the first element to be dequeued more often than it was enqueued. Returns its enqueues
-/// invoked by then, and its dequeues up to the excess one.
+/// Finds the earliest dequeue that returned an element more often than it had been enqueued.
+/// Returns that element's enqueues and dequeues so far; the last dequeue is the offending one.
 fn first_excess_dequeue(
-    flow: &QueueFlow,
+    queue: &QueueOperations,
     guarantee: QueueGuarantee,
-) -> Option<(&[ElementMove], &[ElementMove])> {
-    let excess = |(enqueues, dequeues): (&'_ [ElementMove], &'_ [ElementMove])| {
+) -> Option<(&[EnqueueOrDequeue], &[EnqueueOrDequeue])> {
+    let excess = |(enqueues, dequeues): (&'_ [EnqueueOrDequeue], &'_ [EnqueueOrDequeue])| {
         let checked =
             if guarantee == QueueGuarantee::Total { dequeues.len().min(1) } else { dequeues.len() };
         (0..checked).find(|&nth| {
             enqueues.get(nth).is_none_or(|enqueue| enqueue.start_ns > dequeues[nth].end_ns)
         })
     };
-    let found = flow.by_element().filter_map(|(enqueues, dequeues)| {
+    let found = queue.enqueues_and_dequeues_by_element().filter_map(|(enqueues, dequeues)| {
         excess((enqueues, dequeues)).map(|nth| (&enqueues[..nth], &dequeues[..=nth]))
     });
     found.min_by_key(|(_, dequeues)| dequeues.last().map(|last| (last.end_ns, last.index)))
 }
 
-/// Returns the fewest enqueues of one element that completed before `due_until_ns` and match no
-/// dequeue. Later enqueues can match fewer dequeues, so they are matched first.
-fn unmatched_enqueues(
-    enqueues: &[ElementMove],
-    dequeues: &[ElementMove],
-    due_until_ns: i64,
-) -> Vec<ElementMove> {
+/// Returns the enqueues of one element that no dequeue accounts for. Enqueues that completed at or
+/// after `cutoff_ns` are ignored.
+///
+/// Enqueues are paired with dequeues from last to first, because a later enqueue has fewer possible
+/// partners.
+fn enqueues_without_dequeue(
+    enqueues: &[EnqueueOrDequeue],
+    dequeues: &[EnqueueOrDequeue],
+    cutoff_ns: i64,
+) -> Vec<EnqueueOrDequeue> {
     let mut dequeues = dequeues.iter().rev().peekable();
-    let due = enqueues.iter().rev().filter(|enqueue| enqueue.end_ns < due_until_ns);
+    let due = enqueues.iter().rev().filter(|enqueue| enqueue.end_ns < cutoff_ns);
     due.filter(|enqueue| dequeues.next_if(|out| out.end_ns >= enqueue.start_ns).is_none())
         .copied()
         .collect()
@@ -138,6 +142,9 @@ fn unmatched_enqueues(
 
 /// Counts the elements that were dequeued more often than they were enqueued.
 fn count_duplicates(object: &ObjectHistory<'_>) -> usize {
-    let flow = QueueFlow::from_object(object).unwrap_or_default();
-    flow.by_element().filter(|(enqueues, dequeues)| dequeues.len() > enqueues.len()).count()
+    let queue = QueueOperations::from_object(object).unwrap_or_default();
+    queue
+        .enqueues_and_dequeues_by_element()
+        .filter(|(enqueues, dequeues)| dequeues.len() > enqueues.len())
+        .count()
 }

@@ -5,31 +5,38 @@
 //! Sezgin and Vafeiadis, "Aspect-oriented linearizability proofs", 2013). Elements removed by the
 //! same drain are not compared.
 
-use super::flow::{ElementMove, QueueFlow};
+use super::flow::{EnqueueOrDequeue, QueueOperations};
 use crate::sorting::LightSort as _;
 
 /// The enqueue and the dequeue of one element.
 #[derive(Clone, Copy)]
-pub(super) struct ElementTransit {
-    pub(super) enqueue: ElementMove,
-    pub(super) dequeue: ElementMove,
+pub(super) struct EnqueueDequeuePair {
+    pub(super) enqueue: EnqueueOrDequeue,
+    pub(super) dequeue: EnqueueOrDequeue,
 }
 
-/// Returns an element and a later one that overtook it, if there is such a pair.
-pub(super) fn find_fifo_violation(flow: &QueueFlow) -> Option<(ElementTransit, ElementTransit)> {
+/// Finds two elements that were dequeued out of order. The first one returned was enqueued first
+/// but dequeued last.
+pub(super) fn find_fifo_violation(
+    queue: &QueueOperations,
+) -> Option<(EnqueueDequeuePair, EnqueueDequeuePair)> {
     // Skip elements enqueued twice: it is unknown which copy was dequeued.
     let transits =
-        flow.by_element().filter_map(|(enqueues, dequeues)| match (enqueues, dequeues) {
-            ([enqueue], [dequeue]) => Some(ElementTransit { enqueue: *enqueue, dequeue: *dequeue }),
-            _ => None,
+        queue.enqueues_and_dequeues_by_element().filter_map(|(enqueues, dequeues)| {
+            match (enqueues, dequeues) {
+                ([enqueue], [dequeue]) => {
+                    Some(EnqueueDequeuePair { enqueue: *enqueue, dequeue: *dequeue })
+                }
+                _ => None,
+            }
         });
-    let mut by_end: Vec<ElementTransit> = transits.collect();
+    let mut by_end: Vec<EnqueueDequeuePair> = transits.collect();
     let mut by_start = by_end.clone();
     by_end.light_sort_by_key(|transit| (transit.enqueue.end_ns, transit.enqueue.index));
     by_start.light_sort_by_key(|transit| (transit.enqueue.start_ns, transit.enqueue.index));
     let mut earlier = by_end.into_iter().peekable();
     // Among the elements enqueued earlier, the one that was dequeued last.
-    let mut last: Option<ElementTransit> = None;
+    let mut last: Option<EnqueueDequeuePair> = None;
     for transit in by_start {
         while let Some(before) = earlier.next_if(|it| it.enqueue.end_ns < transit.enqueue.start_ns)
         {

@@ -68,7 +68,7 @@ fn two_clients_never_hold_a_lock_at_once() {
     assert_lock_verdict("1 acquire 0 1\n 2 acquire 3 4", Verdict::Valid);
     let both = format!("{HELD} 2 acquire 2 4\n 2 release 6 7");
     let result = check_with_model(&lock_history(&both, None), Lock);
-    let finding = result.decisive_finding().expect("it is broken");
+    let finding = result.most_severe_finding().expect("it is broken");
     assert_eq!(finding.message, "the lock was held by two clients at once");
     assert_eq!(
         finding.evidence[0],

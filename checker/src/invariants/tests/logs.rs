@@ -1,6 +1,6 @@
 //! Tests the checker of Kafka-style logs with one case per anomaly.
 
-use crate::check::{AvailableTraces, check_history};
+use crate::check::{NodeTraceAvailability, check_history};
 use crate::formats::{ReadOptions, read};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
@@ -20,8 +20,9 @@ fn check_log(operations: &[(u64, &str, &str, &str, &str)]) -> (Verdict, String) 
     }
     let history = read(lines.as_bytes(), &ReadOptions::default()).unwrap().history;
     assert_eq!(ModelChoice::infer(&history), ModelChoice::Log);
-    let result = check_history(&history, AvailableTraces::Missing);
-    let evidence = result.decisive_finding().and_then(|finding| finding.evidence.first().cloned());
+    let result = check_history(&history, NodeTraceAvailability::Missing);
+    let evidence =
+        result.most_severe_finding().and_then(|finding| finding.evidence.first().cloned());
     (result.verdict, evidence.unwrap_or_default())
 }
 
@@ -96,8 +97,8 @@ fn verdict_message(operations: &[(u64, &str, &str, &str, &str, &str)]) -> String
         }
     }
     let history = read(edn.as_bytes(), &ReadOptions::default()).unwrap().history;
-    let result = check_history(&history, AvailableTraces::Missing);
-    format!("{}: {}", result.verdict, result.decisive_finding().unwrap().message)
+    let result = check_history(&history, NodeTraceAvailability::Missing);
+    format!("{}: {}", result.verdict, result.most_severe_finding().unwrap().message)
 }
 
 #[test]

@@ -18,7 +18,7 @@ mod queues;
 mod records;
 mod sets;
 
-use crate::check::{AvailableTraces, CheckOptions, CheckResult, check_history_with};
+use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_history_with};
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
 use crate::history::operation::Outcome;
@@ -73,13 +73,13 @@ fn static_function_name(name: &str) -> &'static str {
 
 fn check_with_model(history: &History, model: ModelChoice) -> CheckResult {
     let check_options = CheckOptions { model: Some(model), options: Options::default() };
-    check_history_with(history, AvailableTraces::Missing, &check_options)
+    check_history_with(history, NodeTraceAvailability::Missing, &check_options)
 }
 
 /// Checks `rows` and formats the verdict with the message and evidence of the decisive finding.
 fn describe_verdict(model: ModelChoice, rows: &str) -> String {
     let result = check_with_model(&history_from_rows(rows), model);
-    let finding = result.decisive_finding().unwrap();
+    let finding = result.most_severe_finding().unwrap();
     let evidence: String = finding.evidence.iter().map(|line| format!("\n  {line}")).collect();
     format!("{}: {}{evidence}", result.verdict, finding.message)
 }
@@ -142,10 +142,10 @@ fn every_key_is_an_object_of_its_own() {
     operations[3].observed = Some("7".to_owned());
     let result = check_with_model(&history_from_specs(&operations), ModelChoice::UniqueIds);
     assert_eq!(
-        result.decisive_finding().unwrap().message,
+        result.most_severe_finding().unwrap().message,
         "id generator `b` returned the same id twice"
     );
-    assert_eq!(result.decisive_finding().unwrap().rule, "unique-ids");
+    assert_eq!(result.most_severe_finding().unwrap().rule, "unique-ids");
     let verdicts: Vec<Verdict> =
         result.examination.objects.iter().map(ObjectResult::verdict).collect();
     assert_eq!(verdicts, [Verdict::Valid, Verdict::Invalid]);

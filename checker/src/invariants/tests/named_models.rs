@@ -1,6 +1,6 @@
 //! Tests that files from other tools can be checked with no option other than `--model`.
 
-use crate::check::{AvailableTraces, CheckOptions, check_interpretations};
+use crate::check::{CheckOptions, NodeTraceAvailability, check_interpretations};
 use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
 use crate::linearizability::Options;
 use crate::model::ModelChoice;
@@ -21,7 +21,7 @@ fn verdict_or_error(model: Option<&str>, operations: &[(&str, &str, &str)]) -> S
             let check_options = CheckOptions { model, options: Options::default() };
             let result = check_interpretations(
                 &file.interpretations,
-                AvailableTraces::Missing,
+                NodeTraceAvailability::Missing,
                 &check_options,
             );
             result.verdict.to_string()

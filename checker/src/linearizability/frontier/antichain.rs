@@ -7,11 +7,11 @@ use super::counts::UsageCounts;
 /// allocation for reuse.
 pub(super) struct Antichain<S> {
     entries: Vec<AntichainEntry<S>>,
-    /// Hash buckets, chained through `entries`. Each holds the generation in which it was set, and
-    /// its first entry.
+    /// Hash buckets, each as (generation, index of its first entry in `entries`). A bucket from an
+    /// earlier generation counts as empty.
     heads: Vec<(u32, u32)>,
     generation: u32,
-    /// Number of dominance comparisons since the last `take_comparisons`.
+    /// Number of dominance comparisons since the last `take_comparison_count`.
     comparisons: u64,
 }
 
@@ -38,27 +38,39 @@ impl<S: SlotSet> Antichain<S> {
         }
     }
 
-    /// Inserts `new` and returns its index, or `None` if an existing configuration dominates it.
-    pub(super) fn insert(&mut self, new: Configuration<S>, counts: &UsageCounts) -> Option<usize> {
-        let hash = new.group_hash();
-        let mut at = self.head(hash);
+    /// Inserts `candidate` and returns its index. Returns `None` instead if a configuration in the
+    /// set dominates it, which makes it redundant.
+    pub(super) fn insert(
+        &mut self,
+        candidate: Configuration<S>,
+        counts: &UsageCounts,
+    ) -> Option<usize> {
+        let hash = candidate.bucket_hash();
+        let mut at = self.first_in_bucket(hash);
         while at != END {
             let entry = &mut self.entries[at as usize];
             at = entry.next;
-            if entry.is_dominated || entry.hash != hash || !entry.configuration.is_same_group(&new)
+            if entry.is_dominated
+                || entry.hash != hash
+                || !entry.configuration.is_comparable_with(&candidate)
             {
                 continue;
             }
             self.comparisons += 1;
-            if new.is_dominated_by(&entry.configuration, counts) {
+            if candidate.is_dominated_by(&entry.configuration, counts) {
                 return None;
             }
-            if entry.configuration.is_dominated_by(&new, counts) {
+            if entry.configuration.is_dominated_by(&candidate, counts) {
                 entry.is_dominated = true;
             }
         }
-        let next = self.head(hash);
-        self.entries.push(AntichainEntry { configuration: new, hash, next, is_dominated: false });
+        let next = self.first_in_bucket(hash);
+        self.entries.push(AntichainEntry {
+            configuration: candidate,
+            hash,
+            next,
+            is_dominated: false,
+        });
         self.set_head(hash, self.entries.len() as u32 - 1);
         if self.entries.len() > 2 * self.heads.len() {
             self.grow();
@@ -71,7 +83,7 @@ impl<S: SlotSet> Antichain<S> {
         (hash >> 32) as usize & (self.heads.len() - 1)
     }
 
-    fn head(&self, hash: u64) -> u32 {
+    fn first_in_bucket(&self, hash: u64) -> u32 {
         let (generation, head) = self.heads[self.bucket(hash)];
         if generation == self.generation { head } else { END }
     }
@@ -86,7 +98,7 @@ impl<S: SlotSet> Antichain<S> {
         self.generation = 1;
         for index in 0..self.entries.len() {
             let hash = self.entries[index].hash;
-            self.entries[index].next = self.head(hash);
+            self.entries[index].next = self.first_in_bucket(hash);
             self.set_head(hash, index as u32);
         }
     }
@@ -97,9 +109,10 @@ impl<S: SlotSet> Antichain<S> {
         (!entry.is_dominated).then_some(&entry.configuration)
     }
 
-    /// Sets the trail step that led to the configuration at `index`.
-    pub(super) fn set_trail(&mut self, index: usize, trail: u32) {
-        self.entries[index].configuration.trail = trail;
+    /// Records the last write or compare-and-set that led to the configuration at `index`.
+    /// `step_index` is its position in the trail, the log from which the linearization is rebuilt.
+    pub(super) fn set_last_step(&mut self, index: usize, step_index: u32) {
+        self.entries[index].configuration.last_step = step_index;
     }
 
     /// Returns the approximate memory use in bytes.
@@ -111,7 +124,7 @@ impl<S: SlotSet> Antichain<S> {
         self.entries.len() * each + self.heads.len() * size_of::<(u32, u32)>()
     }
 
-    pub(super) fn take_comparisons(&mut self) -> u64 {
+    pub(super) fn take_comparison_count(&mut self) -> u64 {
         std::mem::take(&mut self.comparisons)
     }
 

@@ -61,35 +61,42 @@ impl SlotSet for Box<[u64]> {
     }
 }
 
-/// One possible state at a point of the sweep. Future steps depend only on the value and the sets.
+/// One possible state of the search: the register's value, and which pending operations have
+/// already taken effect.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Configuration<S> {
     /// The register's current value, as a dense id.
     pub(super) value: u32,
-    /// Event of the last visible write. Pending writes invoked earlier may have taken effect
-    /// unobserved just before it.
+    /// Number of the event at which the latest write was linearized. A pending write that began
+    /// before this event needs no step of its own: it can be ordered just before the latest write,
+    /// which overwrites it.
     pub(super) written_at: u32,
-    /// Pending writes that have taken effect visibly.
-    pub(super) used: S,
+    /// The pending writes that have taken effect in a step of their own. This excludes those that
+    /// are merely assumed to have been overwritten before anything read them.
+    pub(super) applied_writes: S,
     /// Pending compare-and-sets that have taken effect.
-    pub(super) replaced: S,
+    pub(super) applied_cas: S,
     /// Pending reads and failed compare-and-sets that have observed a matching value.
-    pub(super) served: S,
-    /// Id of the list in [`UsageCounts`] that records how many indeterminate operations of each
-    /// class took effect visibly.
+    pub(super) satisfied_reads: S,
+    /// Id of the list in [`UsageCounts`] that says how many indeterminate operations of each class
+    /// this configuration has linearized.
     pub(super) counts: u32,
-    /// Index of the last trail step that led to this configuration.
-    pub(super) trail: u32,
+    /// The last write or compare-and-set that led to this configuration, as an index into the
+    /// trail. The trail is the log from which the linearization is rebuilt.
+    pub(super) last_step: u32,
 }
 
 impl<S: SlotSet> Configuration<S> {
-    /// Returns whether `other` allows every continuation that `self` does: it has used no more and
-    /// served no less. Usage of indeterminate operations that is not being compared only breaks
-    /// ties.
+    /// Returns whether `self` is redundant, because `other` can continue in every way that `self`
+    /// can.
+    ///
+    /// For that, `other` must have satisfied every read that `self` has, and must not have applied
+    /// any write that `self` has not. `counts` decides how their use of indeterminate operations is
+    /// compared. If they are otherwise equal, the one that has used fewer in total wins.
     pub(super) fn is_dominated_by(&self, other: &Configuration<S>, counts: &UsageCounts) -> bool {
         if other.written_at < self.written_at
-            || !other.used.is_subset(&self.used)
-            || !self.served.is_subset(&other.served)
+            || !other.applied_writes.is_subset(&self.applied_writes)
+            || !self.satisfied_reads.is_subset(&other.satisfied_reads)
         {
             return false;
         }
@@ -97,29 +104,30 @@ impl<S: SlotSet> Configuration<S> {
             return true;
         }
         let alike = other.written_at == self.written_at
-            && other.used == self.used
-            && other.served == self.served;
-        counts.uses_no_more_than(other.counts, self.counts)
-            && (!alike || counts.total(other.counts) <= counts.total(self.counts))
+            && other.applied_writes == self.applied_writes
+            && other.satisfied_reads == self.satisfied_reads;
+        counts.is_usage_at_most(other.counts, self.counts)
+            && (!alike || counts.total_used(other.counts) <= counts.total_used(self.counts))
     }
 
-    /// Returns whether both have the same value and applied compare-and-sets, which dominance
-    /// requires.
-    pub(super) fn is_same_group(&self, other: &Configuration<S>) -> bool {
-        self.value == other.value && self.replaced == other.replaced
+    /// Returns whether one configuration could dominate the other: both must have the same register
+    /// value and the same compare-and-sets applied.
+    pub(super) fn is_comparable_with(&self, other: &Configuration<S>) -> bool {
+        self.value == other.value && self.applied_cas == other.applied_cas
     }
 
-    /// Hashes the fields that `is_same_group` compares.
-    pub(super) fn group_hash(&self) -> u64 {
+    /// Hashes the register value and the applied compare-and-sets, so that configurations that
+    /// could dominate each other share a bucket.
+    pub(super) fn bucket_hash(&self) -> u64 {
         let mut hasher = FxHasher::default();
         hasher.write_u32(self.value);
-        self.replaced.words().iter().for_each(|word| hasher.write_u64(*word));
+        self.applied_cas.words().iter().for_each(|word| hasher.write_u64(*word));
         hasher.finish()
     }
 
     /// Returns an upper bound on the memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         // The sets may be on the heap. Counting inline ones twice is harmless.
-        size_of::<Self>() + 3 * size_of_val(self.used.words())
+        size_of::<Self>() + 3 * size_of_val(self.applied_writes.words())
     }
 }

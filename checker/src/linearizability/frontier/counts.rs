@@ -5,21 +5,23 @@ use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 
-use super::comparison::UsageComparison;
+use super::comparison::DominanceStrictness;
 
-/// Pairs of class and non-zero count, sorted by class.
-type CountList = Rc<[(u32, u32)]>;
+/// The number of indeterminate operations used from each class, as (class, count) pairs sorted by
+/// class. Zero counts are omitted.
+type UsageCountList = Rc<[(u32, u32)]>;
 
-/// The interned count lists, the number of operations available per class, and the comparison
-/// settings.
+/// Tracks how many indeterminate operations of each class the configurations have used. A class is
+/// a set of operations with the same effect. Each distinct list of counts is stored once and
+/// referred to by id.
 pub(super) struct UsageCounts {
-    lists: Vec<CountList>,
+    lists: Vec<UsageCountList>,
     totals: Vec<u32>,
     /// Id of each list. Never iterated, because its order is arbitrary.
-    ids: FxHashMap<CountList, u32>,
-    /// Number of operations of each class invoked so far.
+    ids: FxHashMap<UsageCountList, u32>,
+    /// For each class of indeterminate operations, the number that have been invoked so far.
     pub(super) available: Vec<u32>,
-    comparison: UsageComparison,
+    comparison: DominanceStrictness,
     compares_totals: bool,
     compares_classes: bool,
     len_after_gc: usize,
@@ -32,15 +34,15 @@ pub(super) const EMPTY_LIST: u32 = 0;
 const GC_LISTS_MIN: usize = 1 << 12;
 
 impl UsageCounts {
-    pub(super) fn new(comparison: UsageComparison) -> UsageCounts {
+    pub(super) fn new(strictness: DominanceStrictness) -> UsageCounts {
         let mut counts = UsageCounts {
             lists: Vec::new(),
             totals: Vec::new(),
             ids: FxHashMap::default(),
-            available: vec![0; comparison.classes.len()],
+            available: vec![0; strictness.classes.len()],
             compares_totals: false,
-            compares_classes: comparison.classes.contains(&true),
-            comparison,
+            compares_classes: strictness.classes.contains(&true),
+            comparison: strictness,
             len_after_gc: 0,
         };
         counts.intern(&[]);
@@ -52,7 +54,7 @@ impl UsageCounts {
             return id;
         }
         let id = self.lists.len() as u32;
-        let list: CountList = list.into();
+        let list: UsageCountList = list.into();
         self.totals.push(list.iter().map(|(_, count)| count).sum());
         self.lists.push(Rc::clone(&list));
         self.ids.insert(list, id);
@@ -64,11 +66,12 @@ impl UsageCounts {
         list.binary_search_by_key(&class, |(class, _)| *class).map_or(0, |index| list[index].1)
     }
 
-    pub(super) fn total(&self, list: u32) -> u32 {
-        self.totals[list as usize]
+    pub(super) fn total_used(&self, list_id: u32) -> u32 {
+        self.totals[list_id as usize]
     }
 
-    /// Returns the id of `list` with the count of `class` increased by one.
+    /// Counts one more used operation of `class`. Takes the id of a list of counts, and returns the
+    /// id of the updated list.
     pub(super) fn increment(&mut self, list: u32, class: u32) -> u32 {
         let mut longer = self.lists[list as usize].to_vec();
         match longer.binary_search_by_key(&class, |(class, _)| *class) {
@@ -78,48 +81,53 @@ impl UsageCounts {
         self.intern(&longer)
     }
 
-    /// Returns the id of `list` restricted to the classes for which `matters` is true.
-    pub(super) fn retain_classes(&mut self, list: u32, matters: impl Fn(u32) -> bool) -> u32 {
-        if self.lists[list as usize].iter().all(|(class, _)| matters(*class)) {
-            return list;
+    /// Removes from a list of counts the operation classes that `keep` rejects, and returns the id
+    /// of the resulting list.
+    pub(super) fn retain_classes(&mut self, list_id: u32, keep: impl Fn(u32) -> bool) -> u32 {
+        if self.lists[list_id as usize].iter().all(|(class, _)| keep(*class)) {
+            return list_id;
         }
-        let shorter: Vec<(u32, u32)> = self.lists[list as usize]
+        let shorter: Vec<(u32, u32)> = self.lists[list_id as usize]
             .iter()
             .copied()
-            .filter(|(class, _)| matters(*class))
+            .filter(|(class, _)| keep(*class))
             .collect();
         self.intern(&shorter)
     }
 
-    /// Returns whether list `one` uses no more than list `other`, in the counts being compared.
-    pub(super) fn uses_no_more_than(&self, one: u32, other: u32) -> bool {
-        if self.compares_totals && self.total(one) > self.total(other) {
+    /// Returns whether the counts in list `list_id` are at most those in list `other_id`. Depending
+    /// on the current [`DominanceStrictness`], this compares the totals, the counts of some
+    /// classes, or nothing.
+    pub(super) fn is_usage_at_most(&self, list_id: u32, other_id: u32) -> bool {
+        if self.compares_totals && self.total_used(list_id) > self.total_used(other_id) {
             return false;
         }
-        let mut used = self.lists[one as usize].iter();
+        let mut used = self.lists[list_id as usize].iter();
         !self.compares_classes
             || used.all(|&(class, count)| {
-                !self.is_compared(class) || count <= self.count(other, class)
+                !self.compares_count_of_class(class) || count <= self.count(other_id, class)
             })
     }
 
-    /// Updates the comparison settings for the sweep's current `event`.
-    pub(super) fn advance_to(&mut self, event: u32) {
-        self.compares_totals = self.comparison.compares_totals_at(event);
+    /// Moves on to event number `event` of the sweep. The event determines whether configurations
+    /// are compared by the total number of indeterminate operations that they have used.
+    pub(super) fn set_current_event(&mut self, event: u32) {
+        self.compares_totals = self.comparison.compares_totals_at_event(event);
     }
 
-    /// Returns whether the usage count of `class` is always compared.
-    pub(super) fn is_compared(&self, class: u32) -> bool {
+    /// Returns whether dominance compares how many indeterminate operations of `class` were used.
+    pub(super) fn compares_count_of_class(&self, class: u32) -> bool {
         self.comparison.classes[class as usize]
     }
 
     /// Estimates the memory use in bytes. Each list is referenced by both the table and the map.
-    pub(super) fn bytes(&self) -> usize {
-        self.lists.len() * 4 * size_of::<CountList>()
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.lists.len() * 4 * size_of::<UsageCountList>()
             + self.lists.len() * self.lists.last().map_or(0, |list| size_of_val(&**list))
     }
 
-    /// Returns whether at least half of the lists may be garbage.
+    /// Returns whether the number of interned lists has more than doubled since the last garbage
+    /// collection.
     pub(super) fn needs_gc(&self) -> bool {
         self.lists.len() > 2 * self.len_after_gc + GC_LISTS_MIN
     }

@@ -10,90 +10,97 @@ use crate::history::values::ValueId;
 
 /// A register operation with its effect and real-time interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) struct RegisterItem {
+pub(in super::super) struct SweepOperation {
     pub(in super::super) effect: RegisterEffect,
     pub(in super::super) invoked_ns: i64,
-    /// [`OperationTimes::NEVER`] if the operation is indeterminate.
+    /// Time of the return, or [`OperationTimes::NEVER`] if the operation is indeterminate.
     pub(in super::super) returned_ns: i64,
-    /// Index in the history, or `None` for a synthetic operation.
-    pub(in super::super) index: Option<u32>,
+    /// Index of the operation in the history, or `None` if it does not come from the history.
+    pub(in super::super) history_index: Option<u32>,
 }
 
-impl RegisterItem {
-    pub(in super::super) fn from_history(history: &History, index: u32) -> RegisterItem {
+impl SweepOperation {
+    pub(in super::super) fn from_history(history: &History, index: u32) -> SweepOperation {
         let times = OperationTimes::new(history);
         let operation = RegisterOpRef::new(index);
-        RegisterItem {
+        SweepOperation {
             effect: RegisterEffect::from_op_ref(history, operation),
             invoked_ns: times.invoked_ns(operation),
             returned_ns: times.returned_ns(operation),
-            index: Some(index),
+            history_index: Some(index),
         }
     }
 }
 
-/// A [`RegisterEffect`] whose values are dense ids.
+/// A [`RegisterEffect`] with its values replaced by small consecutive ids, which can index arrays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) enum DenseEffect {
+pub(super) enum CompactRegisterEffect {
     Observed(u32),
     ObservedOther(u32),
     Wrote(u32),
     Replaced(u32, u32),
 }
 
-impl DenseEffect {
-    /// Returns the value written, or `None` if the register is unchanged.
-    pub(super) fn written(self) -> Option<u32> {
+impl CompactRegisterEffect {
+    /// Returns the id of the value that a write or compare-and-set stores; `None` for an operation
+    /// that only observes the register.
+    pub(super) fn written_value(self) -> Option<u32> {
         match self {
-            DenseEffect::Wrote(value) | DenseEffect::Replaced(_, value) => Some(value),
+            CompactRegisterEffect::Wrote(value) | CompactRegisterEffect::Replaced(_, value) => {
+                Some(value)
+            }
             _ => None,
         }
     }
 
-    /// Returns whether this is a read or failed compare-and-set that is consistent with `value`.
+    /// Returns whether this is a read or a failed compare-and-set whose result is consistent with
+    /// the register holding `value`.
     pub(super) fn can_observe(self, value: u32) -> bool {
         match self {
-            DenseEffect::Observed(seen) => seen == value,
-            DenseEffect::ObservedOther(expected) => expected != value,
+            CompactRegisterEffect::Observed(seen) => seen == value,
+            CompactRegisterEffect::ObservedOther(expected) => expected != value,
             _ => false,
         }
     }
 }
 
-/// Indeterminate operations that differ only in their invocation time.
-pub(super) struct IndeterminateClass {
-    pub(super) effect: DenseEffect,
+/// A group of indeterminate operations with the same effect, such as all timed-out writes of 3.
+/// They differ only in their invocation time.
+pub(super) struct IndeterminateOpClass {
+    pub(super) effect: CompactRegisterEffect,
     /// Item indices, in invocation order.
     pub(super) members: Vec<u32>,
 }
 
-/// An invocation or return, as (time, is a return, item index).
+/// An invocation or a return. The fields are its time, `true` for a return, and the index of its
+/// operation in `RegisterProblem::items`.
 pub(super) type SweepEvent = (i64, bool, u32);
 
 /// One register's operations, prepared for the frontier search.
 pub(in super::super) struct RegisterProblem {
-    pub(in super::super) items: Vec<RegisterItem>,
-    pub(super) effects: Vec<DenseEffect>,
+    pub(in super::super) items: Vec<SweepOperation>,
+    pub(super) effects: Vec<CompactRegisterEffect>,
     pub(super) initial: u32,
     pub(super) n_values: usize,
     pub(super) events: Vec<SweepEvent>,
-    pub(super) classes: Vec<IndeterminateClass>,
+    pub(super) classes: Vec<IndeterminateOpClass>,
     /// Class index of each indeterminate item.
     pub(super) class_of: FxHashMap<u32, u32>,
     /// Maximum number of concurrent operations, not counting indeterminate ones.
-    pub(super) width: usize,
+    pub(super) max_concurrency: usize,
 }
 
 impl RegisterProblem {
-    /// Prepares `items` for a register that starts with `initial`. Items without an effect are
-    /// dropped. Values that no operation reads or expects are indistinguishable, and share one id.
+    /// Prepares `operations` for a register that starts with `initial`. Operations without an
+    /// effect are dropped. Values that no operation reads or expects are indistinguishable, and
+    /// share one id.
     pub(in super::super) fn new(
-        items: impl IntoIterator<Item = RegisterItem>,
+        operations: impl IntoIterator<Item = SweepOperation>,
         initial: ValueId,
     ) -> RegisterProblem {
-        let items: Vec<RegisterItem> = items.into_iter().collect();
+        let operations: Vec<SweepOperation> = operations.into_iter().collect();
         let mut dense: FxHashMap<ValueId, u32> = FxHashMap::from_iter([(initial, 0)]);
-        for item in &items {
+        for item in &operations {
             if let RegisterEffect::Observed(value)
             | RegisterEffect::ObservedOther(value)
             | RegisterEffect::Replaced(value, _) = item.effect
@@ -111,17 +118,19 @@ impl RegisterProblem {
             events: Vec::new(),
             classes: Vec::new(),
             class_of: FxHashMap::default(),
-            width: 0,
+            max_concurrency: 0,
         };
-        for item in items {
+        for item in operations {
             let number = |value: ValueId| dense.get(&value).copied().unwrap_or(anonymous);
             let effect = match item.effect {
                 RegisterEffect::NoEffect | RegisterEffect::Unsupported => continue,
-                RegisterEffect::Observed(value) => DenseEffect::Observed(number(value)),
-                RegisterEffect::ObservedOther(value) => DenseEffect::ObservedOther(number(value)),
-                RegisterEffect::Wrote(value) => DenseEffect::Wrote(number(value)),
+                RegisterEffect::Observed(value) => CompactRegisterEffect::Observed(number(value)),
+                RegisterEffect::ObservedOther(value) => {
+                    CompactRegisterEffect::ObservedOther(number(value))
+                }
+                RegisterEffect::Wrote(value) => CompactRegisterEffect::Wrote(number(value)),
                 RegisterEffect::Replaced(expected, new) => {
-                    DenseEffect::Replaced(number(expected), number(new))
+                    CompactRegisterEffect::Replaced(number(expected), number(new))
                 }
             };
             let index = register.items.len() as u32;
@@ -134,12 +143,12 @@ impl RegisterProblem {
         }
         register.n_values = dense.len() + 1;
         register.events.sort_unstable();
-        register.group_indeterminate();
+        register.group_indeterminate_by_effect();
         register
     }
 
-    fn group_indeterminate(&mut self) {
-        let mut by_effect: FxHashMap<DenseEffect, u32> = FxHashMap::default();
+    fn group_indeterminate_by_effect(&mut self) {
+        let mut by_effect: FxHashMap<CompactRegisterEffect, u32> = FxHashMap::default();
         let (mut n_pending, mut width) = (0_usize, 0);
         for &(_, is_return, item) in &self.events {
             if self.items[item as usize].returned_ns != OperationTimes::NEVER {
@@ -150,17 +159,17 @@ impl RegisterProblem {
             let effect = self.effects[item as usize];
             let class = *by_effect.entry(effect).or_insert(self.classes.len() as u32);
             if class as usize == self.classes.len() {
-                self.classes.push(IndeterminateClass { effect, members: Vec::new() });
+                self.classes.push(IndeterminateOpClass { effect, members: Vec::new() });
             }
             self.classes[class as usize].members.push(item);
             self.class_of.insert(item, class);
         }
-        self.width = width;
+        self.max_concurrency = width;
     }
 
-    /// Returns the 1-based event numbers of each item's invocation and return. A missing return is
-    /// `u32::MAX`.
-    pub(super) fn event_numbers(&self) -> (Vec<u32>, Vec<u32>) {
+    /// Returns two lists, indexed by operation: the event number of its invocation, and that of its
+    /// return. Events are numbered from 1. An operation that never returns gets `u32::MAX`.
+    pub(super) fn event_numbers_by_operation(&self) -> (Vec<u32>, Vec<u32>) {
         let mut invoked = vec![0; self.items.len()];
         let mut returned = vec![u32::MAX; self.items.len()];
         for (number, &(_, is_return, item)) in (1..).zip(&self.events) {

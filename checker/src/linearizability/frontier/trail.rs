@@ -1,29 +1,30 @@
 //! Records the changes that led to each configuration, and rebuilds a full linearization from them.
 
-use super::{DenseEffect, RegisterProblem};
+use super::{CompactRegisterEffect, RegisterProblem};
 
-/// One change of the register, with a link to the previous step.
+/// One change of the register's value, linked to the change before it.
 #[derive(Debug, Clone, Copy)]
-struct TrailStep {
+struct RecordedChange {
     previous: u32,
-    source: ChangeSource,
+    source: RegisterWriter,
     event: u32,
 }
 
-/// The operation that made a change to the register.
+/// Identifies the operation that changed the register's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ChangeSource {
-    /// The register item with this index.
+pub(super) enum RegisterWriter {
+    /// The operation with this index in the register's list of operations.
     Item(u32),
-    /// Some member of this class of indeterminate operations. The member is chosen only when the
-    /// order is rebuilt.
+    /// One of the interchangeable indeterminate operations in this class. Which one is decided only
+    /// when the linearization is rebuilt.
     Class(u32),
 }
 
-/// Arena of the steps that led to the live configurations, plus uncollected garbage. Common
-/// prefixes are shared.
-pub(super) struct ChangeTrail {
-    steps: Vec<TrailStep>,
+/// Records the sequence of register changes that led to each configuration. Each step links to its
+/// predecessor, so configurations share common prefixes. Unreachable steps stay until garbage
+/// collection.
+pub(super) struct RegisterChangeLog {
+    steps: Vec<RecordedChange>,
     len_after_gc: usize,
 }
 
@@ -33,21 +34,22 @@ pub(super) const START: u32 = u32::MAX;
 /// Minimum number of new steps that justifies a garbage collection.
 const GC_STEPS_MIN: usize = 1 << 16;
 
-impl ChangeTrail {
-    pub(super) fn new() -> ChangeTrail {
-        ChangeTrail { steps: Vec::new(), len_after_gc: 0 }
+impl RegisterChangeLog {
+    pub(super) fn new() -> RegisterChangeLog {
+        RegisterChangeLog { steps: Vec::new(), len_after_gc: 0 }
     }
 
-    pub(super) fn push(&mut self, previous: u32, source: ChangeSource, event: u32) -> u32 {
-        self.steps.push(TrailStep { previous, source, event });
+    pub(super) fn push(&mut self, previous: u32, source: RegisterWriter, event_number: u32) -> u32 {
+        self.steps.push(RecordedChange { previous, source, event: event_number });
         self.steps.len() as u32 - 1
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.steps.capacity() * size_of::<TrailStep>()
+        self.steps.capacity() * size_of::<RecordedChange>()
     }
 
-    /// Returns whether at least half of the steps may be garbage.
+    /// Returns whether garbage collection is due, because the log has more than doubled since the
+    /// last collection.
     pub(super) fn needs_gc(&self) -> bool {
         self.steps.len() > 2 * self.len_after_gc + GC_STEPS_MIN
     }
@@ -80,10 +82,11 @@ impl ChangeTrail {
         }
     }
 
-    /// Returns the changes that led to `trail`, oldest first, each with its event number.
-    fn changes(&self, trail: u32) -> Vec<(ChangeSource, u32)> {
+    /// Returns the changes of the register up to and including `last_step`, oldest first. Each is
+    /// the writer and the number of the event at which it took effect.
+    fn changes_up_to(&self, last_step: u32) -> Vec<(RegisterWriter, u32)> {
         let mut changes = Vec::new();
-        let mut at = trail;
+        let mut at = last_step;
         while at != START {
             let step = self.steps[at as usize];
             changes.push((step.source, step.event));
@@ -93,12 +96,19 @@ impl ChangeTrail {
         changes
     }
 
-    /// Rebuilds a linearization, as operation indices. A change is placed at its event, a read
-    /// after the first change within its interval that writes its value, and an absorbed write
-    /// directly before a visible one.
-    pub(super) fn linearization(&self, trail: u32, register: &RegisterProblem) -> Vec<u32> {
-        let changes = self.changes(trail);
-        let (invoked, returned) = register.event_numbers();
+    /// Builds a full linearization, as operation indices, from the register changes up to
+    /// `last_step`.
+    ///
+    /// The recorded writes and compare-and-sets keep their order, and the other operations are
+    /// inserted between them. A read follows the first change within its interval that writes its
+    /// value. A write that nothing observed goes directly before a write that overwrites it.
+    pub(super) fn build_linearization(
+        &self,
+        last_step: u32,
+        register: &RegisterProblem,
+    ) -> Vec<u32> {
+        let changes = self.changes_up_to(last_step);
+        let (invoked, returned) = register.event_numbers_by_operation();
         let mut members: Vec<_> =
             register.classes.iter().map(|class| class.members.iter()).collect();
         let mut changed = vec![false; register.items.len()];
@@ -109,14 +119,15 @@ impl ChangeTrail {
         let mut is_write = Vec::new();
         for (number, &(source, event)) in changes.iter().enumerate() {
             let item = match source {
-                ChangeSource::Item(item) => item,
-                ChangeSource::Class(class) => *members[class as usize]
+                RegisterWriter::Item(item) => item,
+                RegisterWriter::Class(class) => *members[class as usize]
                     .next()
-                    .expect("no more of a class were used than there were"),
+                    .expect("the search uses no more operations than a class has"),
             };
             changed[item as usize] = true;
-            values.extend(register.effects[item as usize].written());
-            is_write.push(matches!(register.effects[item as usize], DenseEffect::Wrote(_)));
+            values.extend(register.effects[item as usize].written_value());
+            is_write
+                .push(matches!(register.effects[item as usize], CompactRegisterEffect::Wrote(_)));
             order.push((number + 1, false, 0, item));
             debug_assert!(
                 invoked[item as usize] <= event,
@@ -130,13 +141,13 @@ impl ChangeTrail {
             let mut numbers =
                 (changes_before(invoked[item])..=changes.len()).take_while(|&number| last(number));
             let (number, before_next) = match register.effects[item] {
-                DenseEffect::Observed(value) => {
+                CompactRegisterEffect::Observed(value) => {
                     (numbers.find(|&number| values[number] == value), false)
                 }
-                DenseEffect::ObservedOther(value) => {
+                CompactRegisterEffect::ObservedOther(value) => {
                     (numbers.find(|&number| values[number] != value), false)
                 }
-                DenseEffect::Wrote(_) if returned[item] != u32::MAX => {
+                CompactRegisterEffect::Wrote(_) if returned[item] != u32::MAX => {
                     let visible = |&number: &usize| {
                         number < changes.len()
                             && is_write[number]
@@ -146,10 +157,13 @@ impl ChangeTrail {
                 }
                 _ => continue,
             };
-            let number = number.expect("the search served every operation that returned");
+            let number = number.expect("the search linearized every completed operation");
             order.push((number, before_next, 1 + invoked[item], item as u32));
         }
         order.sort_unstable();
-        order.into_iter().filter_map(|(.., item)| register.items[item as usize].index).collect()
+        order
+            .into_iter()
+            .filter_map(|(.., item)| register.items[item as usize].history_index)
+            .collect()
     }
 }

@@ -1,22 +1,29 @@
 //! Tracks the register values that would let a pending operation make progress in one
 //! configuration.
 
-/// A set of dense value ids that can be cleared in constant time.
-pub(super) struct UsefulValues {
-    /// For each value, the generation in which it was last inserted.
+/// The register values that would let a pending operation take effect, as a set of value ids that
+/// can be cleared in constant time.
+pub(super) struct AwaitedRegisterValues {
+    /// For each value, the `generation` at which it was last inserted. The set holds only the
+    /// values of the current generation, so incrementing `generation` clears it.
     generations: Vec<u32>,
     generation: u32,
-    /// Whether every value other than the current one is useful, as for a failed compare-and-set.
-    pub(super) any_other: bool,
+    /// Whether any change of the register's value would help, because a failed compare-and-set is
+    /// waiting for a mismatch.
+    pub(super) needs_any_change: bool,
 }
 
-impl UsefulValues {
-    pub(super) fn new(n_values: usize) -> UsefulValues {
-        UsefulValues { generations: vec![0; n_values], generation: 0, any_other: false }
+impl AwaitedRegisterValues {
+    pub(super) fn new(n_values: usize) -> AwaitedRegisterValues {
+        AwaitedRegisterValues {
+            generations: vec![0; n_values],
+            generation: 0,
+            needs_any_change: false,
+        }
     }
 
     pub(super) fn clear(&mut self) {
-        self.any_other = false;
+        self.needs_any_change = false;
         self.generation = self.generation.checked_add(1).unwrap_or_else(|| {
             self.generations.fill(0);
             1
@@ -30,13 +37,14 @@ impl UsefulValues {
         is_new
     }
 
-    /// Returns whether `value` itself was inserted, ignoring `any_other`.
+    /// Returns whether `value` is in the set. Ignores `needs_any_change`.
     pub(super) fn contains(&self, value: u32) -> bool {
         self.generations[value as usize] == self.generation
     }
 
-    /// Returns whether changing the register from `current` to `value` is useful.
-    pub(super) fn is_useful_change(&self, value: u32, current: u32) -> bool {
-        value != current && (self.any_other || self.contains(value))
+    /// Returns whether changing the register from `current_value` to `new_value` could let a
+    /// pending operation take effect.
+    pub(super) fn could_unblock_operation(&self, new_value: u32, current_value: u32) -> bool {
+        new_value != current_value && (self.needs_any_change || self.contains(new_value))
     }
 }

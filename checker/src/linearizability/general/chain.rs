@@ -23,15 +23,15 @@ use crate::model::ModelValue;
 
 /// An operation's index and real-time interval.
 #[derive(Clone, Copy)]
-struct OperationSpan {
+struct OperationInterval {
     index: u32,
     invoked_ns: i64,
-    /// [`NEVER`] if the operation need not take effect.
+    /// Completion time, or [`NEVER`] for an indeterminate operation, which need not take effect.
     returned_ns: i64,
 }
 
-struct SizedRead {
-    span: OperationSpan,
+struct TimedSetRead {
+    span: OperationInterval,
     /// Number of elements that the read returned.
     size: usize,
 }
@@ -40,44 +40,45 @@ struct SizedRead {
 pub(super) struct GrowOnlySet<'a> {
     history: &'a History,
     /// The adds of each element, in invocation order.
-    adds: Vec<Vec<OperationSpan>>,
+    adds: Vec<Vec<OperationInterval>>,
     by_integer: IntegerIdMap,
     by_text: FxHashMap<Cow<'a, str>, u32>,
     /// Reads, sorted by result size and then by invocation.
-    reads: Vec<SizedRead>,
+    reads: Vec<TimedSetRead>,
 }
 
 /// The shortest prefix of a set's history that is not linearizable.
-pub(super) struct RefutedSetPrefix {
-    /// A linearization of the operations that returned before `stuck`.
+pub(super) struct SetCounterexample {
+    /// A linearization of the operations that returned before `failing_op`.
     pub(super) prefix: Vec<usize>,
-    /// The operation whose return ends the refuted prefix.
-    pub(super) stuck: u32,
-    /// The counterexample's operations, including all adds of the elements involved.
+    /// Index of the first operation at whose return the history is no longer linearizable.
+    pub(super) failing_op: u32,
+    /// History indices of the operations that show the violation. They include every add of the
+    /// elements in `values`.
     pub(super) indices: Vec<u32>,
     /// The elements involved in the counterexample.
     pub(super) values: Vec<ModelValue>,
 }
 
-/// The operations and elements that refute a prefix of a set's history.
-struct SetConflict {
-    spans: Vec<OperationSpan>,
+/// The operations and elements which show that a set's history is not linearizable.
+struct SetViolationEvidence {
+    spans: Vec<OperationInterval>,
     values: Vec<ModelValue>,
 }
 
-/// The interval from `low` to `high` in which an element's add or a read must take effect.
+/// The time interval, from `low` to `high`, in which an add or a read must be linearized.
 #[derive(Clone, Copy)]
-struct EffectInterval {
+struct LinearizationWindow {
     low: i64,
     high: i64,
-    /// The operation invoked at `low`. `high_span` is the one that returns at `high`.
-    low_span: OperationSpan,
-    high_span: OperationSpan,
+    /// The operation whose invocation time is the lower bound `low`.
+    low_span: OperationInterval,
+    high_span: OperationInterval,
 }
 
-impl EffectInterval {
-    fn from_span(span: OperationSpan) -> EffectInterval {
-        EffectInterval {
+impl LinearizationWindow {
+    fn from_span(span: OperationInterval) -> LinearizationWindow {
+        LinearizationWindow {
             low: span.invoked_ns,
             high: span.returned_ns,
             low_span: span,
@@ -86,38 +87,42 @@ impl EffectInterval {
     }
 }
 
-/// An element's constraints within one prefix of the history.
-struct ElementConstraint {
-    interval: EffectInterval,
-    /// The first level whose reads contain the element.
+/// Constraints on the add of one set element: when it may take effect, and whether it has to. They
+/// apply to the prefix of the history being checked.
+struct ElementAddConstraint {
+    interval: LinearizationWindow,
+    /// Position of the smallest read result that contains the element, among the distinct results
+    /// sorted by size.
     level: usize,
     is_required: bool,
 }
 
 /// Per-element state for scanning read results. Kept small, since each read may list every element.
 #[derive(Clone, Copy)]
-struct ElementMark {
-    /// Index of the last read that contained the element.
+struct ElementOccurrence {
+    /// Index of the most recently scanned read whose result contains this element.
     found_in: u32,
-    /// The element's level, or [`UNSEEN`] or [`ABSENT`].
+    /// Position of the smallest read result that contains the element, among the distinct results
+    /// sorted by size. May also be [`UNSEEN`] or [`ABSENT`].
     level: u32,
 }
 
-/// Level of an element that no read has returned. `ABSENT` is for one with no add invoked yet.
+/// Value of `ElementOccurrence::level` for an element that no read has returned.
 const UNSEEN: u32 = u32::MAX;
 const ABSENT: u32 = u32::MAX - 1;
 
 /// The reads that returned the same result, and the size of that result.
-struct ReadLevel {
+struct ReadsWithSameResult {
     size: usize,
-    reads: Vec<OperationSpan>,
+    reads: Vec<OperationInterval>,
 }
 
-/// An entry of the chain: an element's add, or a read with its level.
+/// One step in the linearization of a set: the add of an element, or a read. A read carries the
+/// position of its result among the distinct results sorted by size.
 #[derive(Clone, Copy)]
-enum ChainEntry {
+enum SetLinearizationStep {
     Element(u32),
-    Read(OperationSpan, usize),
+    Read(OperationInterval, usize),
 }
 
 impl<'a> GrowOnlySet<'a> {
@@ -138,13 +143,13 @@ impl<'a> GrowOnlySet<'a> {
         for (_, index) in order {
             let operation = &history.operations[index as usize];
             let (invoked_ns, returned_ns) = interval(history, operation);
-            let span = OperationSpan { index, invoked_ns, returned_ns };
+            let span = OperationInterval { index, invoked_ns, returned_ns };
             match operation.f {
                 // Failed operations and unanswered reads constrain nothing.
                 _ if operation.outcome == Outcome::Fail => {}
                 OpFunction::Read if operation.outcome == Outcome::Ok => {
-                    let size = elements::count_elements(&chain.read_result(index))?;
-                    chain.reads.push(SizedRead { span, size });
+                    let size = elements::count_elements(&chain.result_json_of_read(index))?;
+                    chain.reads.push(TimedSetRead { span, size });
                 }
                 OpFunction::Read => {}
                 OpFunction::Other(_) if history.function(operation) == "add" => {
@@ -158,7 +163,7 @@ impl<'a> GrowOnlySet<'a> {
         Some(chain)
     }
 
-    fn record_add(&mut self, operation: &Operation, span: OperationSpan) {
+    fn record_add(&mut self, operation: &Operation, span: OperationInterval) {
         let next = self.adds.len() as u32;
         let element = match operation.argument.integer() {
             Some(integer) => match self.by_integer.get(integer) {
@@ -176,26 +181,27 @@ impl<'a> GrowOnlySet<'a> {
         self.adds[element as usize].push(span);
     }
 
-    /// Returns the id of an element that is not a small integer, assigning `next` if it is new.
-    fn intern_json(&mut self, json: Cow<'a, str>, next: u32) -> u32 {
+    /// Returns the id of the set element with this JSON text, assigning `next_id` if the element is
+    /// new. Small integers do not go through this function.
+    fn intern_json(&mut self, json: Cow<'a, str>, next_id: u32) -> u32 {
         match JsonElement::from_json(&json) {
             JsonElement::Integer(integer) if self.by_integer.get(integer) == elements::NONE => {
-                self.by_integer.insert(integer, next, self.adds.len());
-                next
+                self.by_integer.insert(integer, next_id, self.adds.len());
+                next_id
             }
             JsonElement::Integer(integer) => self.by_integer.get(integer),
-            JsonElement::Text(_) => *self.by_text.entry(json).or_insert(next),
+            JsonElement::Text(_) => *self.by_text.entry(json).or_insert(next_id),
         }
     }
 
     /// Returns the result of the read at `index`, as JSON text.
-    fn read_result(&self, index: u32) -> Cow<'a, str> {
+    fn result_json_of_read(&self, index: u32) -> Cow<'a, str> {
         let seen = self.history.operations[index as usize].observed();
         seen.map_or(Cow::Borrowed("null"), |seen| self.history.value(seen))
     }
 
-    fn element_id(&self, item: JsonElement<'_>) -> Option<u32> {
-        match item {
+    fn find_element_id(&self, json: JsonElement<'_>) -> Option<u32> {
+        match json {
             JsonElement::Integer(integer) => {
                 Some(self.by_integer.get(integer)).filter(|&element| element != elements::NONE)
             }
@@ -208,10 +214,11 @@ impl<'a> GrowOnlySet<'a> {
         ModelValue::from_id(self.history, self.history.operations[first].argument)
     }
 
-    /// Returns a linearization, or else the shortest refuted prefix. Bisection works because every
-    /// extension of a refuted prefix is refuted.
-    pub(super) fn linearize(&self) -> Result<Vec<usize>, RefutedSetPrefix> {
-        let mut conflict = match self.linearize_until(NEVER - 1) {
+    /// Returns a linearization of the set's history. If there is none, returns the shortest
+    /// non-linearizable prefix. Binary search finds that prefix, because a non-linearizable history
+    /// stays so when it is extended.
+    pub(super) fn linearize(&self) -> Result<Vec<usize>, SetCounterexample> {
+        let mut conflict = match self.linearize_prefix(NEVER - 1) {
             Ok(order) => return Ok(order),
             Err(conflict) => conflict,
         };
@@ -223,11 +230,11 @@ impl<'a> GrowOnlySet<'a> {
             .collect();
         returns.sort_unstable();
         returns.dedup();
-        let stuck = |conflict: &SetConflict| {
+        let stuck = |conflict: &SetViolationEvidence| {
             let required = conflict.spans.iter().filter(|span| span.returned_ns != NEVER);
             required.map(|span| (span.returned_ns, span.index)).max().unwrap_or_default()
         };
-        let end = |conflict: &SetConflict| {
+        let end = |conflict: &SetViolationEvidence| {
             returns.partition_point(|&returned_ns| returned_ns < stuck(conflict).0)
         };
         // The first `allowed` returns are linearizable; the first `high + 1` are not.
@@ -238,7 +245,7 @@ impl<'a> GrowOnlySet<'a> {
             // There is usually a single violation, so first try the prefix just before it.
             let count = if is_first { high } else { allowed + (high - allowed).div_ceil(2) };
             is_first = false;
-            match self.linearize_until(returns[count - 1]) {
+            match self.linearize_prefix(returns[count - 1]) {
                 Ok(order) => (allowed, prefix) = (count, order),
                 Err(earlier) => {
                     high = end(&earlier);
@@ -250,23 +257,23 @@ impl<'a> GrowOnlySet<'a> {
         let mut indices: Vec<u32> = conflict.spans.iter().map(|span| span.index).collect();
         indices.sort_unstable();
         indices.dedup();
-        Err(RefutedSetPrefix { prefix, stuck, indices, values: conflict.values })
+        Err(SetCounterexample { prefix, failing_op: stuck, indices, values: conflict.values })
     }
 
-    /// Linearizes the operations that returned by `until_ns`, treating those pending then as
-    /// optional.
-    fn linearize_until(&self, until_ns: i64) -> Result<Vec<usize>, SetConflict> {
+    /// Linearizes the history up to `until_ns`. An operation that is still pending at that time may
+    /// or may not take effect.
+    fn linearize_prefix(&self, until_ns: i64) -> Result<Vec<usize>, SetViolationEvidence> {
         // An operation that returns later need not have taken effect yet.
-        let truncate = |span: &OperationSpan| {
+        let truncate = |span: &OperationInterval| {
             let returned_ns = if span.returned_ns <= until_ns { span.returned_ns } else { NEVER };
-            (span.invoked_ns <= until_ns).then_some(OperationSpan { returned_ns, ..*span })
+            (span.invoked_ns <= until_ns).then_some(OperationInterval { returned_ns, ..*span })
         };
-        let mut elements: Vec<Option<ElementConstraint>> = Vec::with_capacity(self.adds.len());
+        let mut elements: Vec<Option<ElementAddConstraint>> = Vec::with_capacity(self.adds.len());
         for adds in &self.adds {
-            let mut element: Option<ElementConstraint> = None;
+            let mut element: Option<ElementAddConstraint> = None;
             for add in adds.iter().filter_map(truncate) {
-                let element = element.get_or_insert(ElementConstraint {
-                    interval: EffectInterval::from_span(add),
+                let element = element.get_or_insert(ElementAddConstraint {
+                    interval: LinearizationWindow::from_span(add),
                     level: usize::MAX,
                     is_required: false,
                 });
@@ -277,12 +284,12 @@ impl<'a> GrowOnlySet<'a> {
             }
             elements.push(element);
         }
-        let mut levels: Vec<ReadLevel> = Vec::new();
-        let absent = ElementMark { found_in: u32::MAX, level: ABSENT };
-        let new = ElementMark { level: UNSEEN, ..absent };
+        let mut levels: Vec<ReadsWithSameResult> = Vec::new();
+        let absent = ElementOccurrence { found_in: u32::MAX, level: ABSENT };
+        let new = ElementOccurrence { level: UNSEEN, ..absent };
         let mark =
-            |element: &Option<ElementConstraint>| if element.is_some() { new } else { absent };
-        let mut marks: Vec<ElementMark> = elements.iter().map(mark).collect();
+            |element: &Option<ElementAddConstraint>| if element.is_some() { new } else { absent };
+        let mut marks: Vec<ElementOccurrence> = elements.iter().map(mark).collect();
         for read in &self.reads {
             let Some(span) = truncate(&read.span).filter(|span| span.returned_ns != NEVER) else {
                 continue;
@@ -290,8 +297,8 @@ impl<'a> GrowOnlySet<'a> {
             let level = levels.len() as u32;
             let mut known = 0;
             let mut wrong = None;
-            for_each_element(&self.read_result(span.index), |item| {
-                let element = self.element_id(item);
+            for_each_element(&self.result_json_of_read(span.index), |item| {
+                let element = self.find_element_id(item);
                 let mark = element.map(|element| &mut marks[element as usize]);
                 let Some(mark) = mark.filter(|mark| mark.level != ABSENT) else {
                     wrong = wrong.take().or(Some((item.to_model_value(), None)));
@@ -310,7 +317,7 @@ impl<'a> GrowOnlySet<'a> {
                 // No add can explain a duplicate, but a counterexample must include either all or
                 // none of a value's operations.
                 let adds = element.map_or(&[][..], |element| &self.adds[element as usize]);
-                return Err(SetConflict {
+                return Err(SetViolationEvidence {
                     spans: adds.iter().filter_map(truncate).chain([span]).collect(),
                     values: vec![value],
                 });
@@ -319,10 +326,10 @@ impl<'a> GrowOnlySet<'a> {
             // tests inclusion.
             match levels.last_mut() {
                 Some(last) if known < last.size => {
-                    return Err(self.incomparable_reads(last.reads[0], span, &truncate));
+                    return Err(self.explain_incomparable_reads(last.reads[0], span, &truncate));
                 }
                 Some(last) if read.size == last.size => last.reads.push(span),
-                _ => levels.push(ReadLevel { size: read.size, reads: vec![span] }),
+                _ => levels.push(ReadsWithSameResult { size: read.size, reads: vec![span] }),
             }
         }
         for (element, mark) in elements.iter_mut().zip(&marks) {
@@ -330,20 +337,21 @@ impl<'a> GrowOnlySet<'a> {
                 element.level = mark.level as usize;
             }
         }
-        ChainScheduler { chain: self, elements, levels, truncate: &truncate }.linearize()
+        GrowOnlySetLinearizer { chain: self, elements, levels, truncate: &truncate }.linearize()
     }
 
-    /// Builds the conflict for two reads that each contain an element the other lacks.
-    fn incomparable_reads(
+    /// Collects the evidence for a violation in which two reads each contain an element that the
+    /// other lacks.
+    fn explain_incomparable_reads(
         &self,
-        one: OperationSpan,
-        other: OperationSpan,
-        truncate: &dyn Fn(&OperationSpan) -> Option<OperationSpan>,
-    ) -> SetConflict {
-        let items = |read: OperationSpan| {
+        one: OperationInterval,
+        other: OperationInterval,
+        clip_to_prefix: &dyn Fn(&OperationInterval) -> Option<OperationInterval>,
+    ) -> SetViolationEvidence {
+        let items = |read: OperationInterval| {
             let mut items = Vec::new();
-            let _ = for_each_element(&self.read_result(read.index), |item| {
-                items.extend(self.element_id(item))
+            let _ = for_each_element(&self.result_json_of_read(read.index), |item| {
+                items.extend(self.find_element_id(item))
             });
             items.sort_unstable();
             items
@@ -354,25 +362,27 @@ impl<'a> GrowOnlySet<'a> {
         };
         let elements: Vec<u32> =
             only(&of_one, &of_other).into_iter().chain(only(&of_other, &of_one)).collect();
-        let adds =
-            elements.iter().flat_map(|&element| &self.adds[element as usize]).filter_map(truncate);
-        SetConflict {
+        let adds = elements
+            .iter()
+            .flat_map(|&element| &self.adds[element as usize])
+            .filter_map(clip_to_prefix);
+        SetViolationEvidence {
             spans: adds.chain([one, other]).collect(),
             values: elements.iter().map(|&element| self.element_value(element)).collect(),
         }
     }
 }
 
-struct ChainScheduler<'c, 'a> {
+struct GrowOnlySetLinearizer<'c, 'a> {
     chain: &'c GrowOnlySet<'a>,
-    elements: Vec<Option<ElementConstraint>>,
-    levels: Vec<ReadLevel>,
-    truncate: &'c dyn Fn(&OperationSpan) -> Option<OperationSpan>,
+    elements: Vec<Option<ElementAddConstraint>>,
+    levels: Vec<ReadsWithSameResult>,
+    truncate: &'c dyn Fn(&OperationInterval) -> Option<OperationInterval>,
 }
 
-impl ChainScheduler<'_, '_> {
-    fn linearize(&self) -> Result<Vec<usize>, SetConflict> {
-        let mut by_level: Vec<Vec<(ChainEntry, EffectInterval)>> =
+impl GrowOnlySetLinearizer<'_, '_> {
+    fn linearize(&self) -> Result<Vec<usize>, SetViolationEvidence> {
+        let mut by_level: Vec<Vec<(SetLinearizationStep, LinearizationWindow)>> =
             vec![Vec::new(); self.levels.len() + 1];
         for (element, id) in self.elements.iter().zip(0..) {
             let Some(element) = element else { continue };
@@ -383,25 +393,29 @@ impl ChainScheduler<'_, '_> {
                 element.level
             };
             if let Some(added) = by_level.get_mut(level) {
-                added.push((ChainEntry::Element(id), element.interval));
+                added.push((SetLinearizationStep::Element(id), element.interval));
             }
         }
         // Entries are (time, step of the chain, operation index).
         let mut order: Vec<(i64, usize, u32)> = Vec::new();
-        let mut latest: (i64, Option<(ChainEntry, OperationSpan)>) = (i64::MIN, None);
+        let mut latest: (i64, Option<(SetLinearizationStep, OperationInterval)>) = (i64::MIN, None);
         for (level, added) in by_level.into_iter().enumerate() {
             let read = self.levels.get(level).map_or(&[][..], |level| &level.reads);
-            let read = read
-                .iter()
-                .map(|&read| (ChainEntry::Read(read, level), EffectInterval::from_span(read)));
+            let read = read.iter().map(|&read| {
+                (SetLinearizationStep::Read(read, level), LinearizationWindow::from_span(read))
+            });
             for (step, group) in [(2 * level, added), (2 * level + 1, read.collect())] {
                 let mut next = latest;
                 for (entry, interval) in group {
                     let at_ns = interval.low.max(latest.0);
                     if at_ns > interval.high {
-                        return Err(self.conflict(latest.1, entry, interval.high_span));
+                        return Err(self.explain_real_time_violation(
+                            latest.1,
+                            entry,
+                            interval.high_span,
+                        ));
                     }
-                    self.push_entry(&mut order, entry, at_ns, step);
+                    self.append_to_linearization(&mut order, entry, at_ns, step);
                     if at_ns > next.0 || next.1.is_none() {
                         next = (at_ns, Some((entry, interval.low_span)));
                     }
@@ -413,63 +427,71 @@ impl ChainScheduler<'_, '_> {
         Ok(order.into_iter().map(|(.., id)| id as usize).collect())
     }
 
-    fn adds(&self, element: u32) -> impl Iterator<Item = OperationSpan> {
+    fn adds_of_element(&self, element: u32) -> impl Iterator<Item = OperationInterval> {
         self.chain.adds[element as usize].iter().filter_map(self.truncate)
     }
 
-    fn push_entry(
+    fn append_to_linearization(
         &self,
         order: &mut Vec<(i64, usize, u32)>,
-        entry: ChainEntry,
+        entry: SetLinearizationStep,
         at_ns: i64,
-        step: usize,
+        step_number: usize,
     ) {
         match entry {
-            ChainEntry::Read(read, _) => order.push((at_ns, step, read.index)),
-            ChainEntry::Element(element) => {
-                let mut adds = self.adds(element);
-                order.extend(adds.next().map(|first| (at_ns, step, first.index)));
+            SetLinearizationStep::Read(read, _) => order.push((at_ns, step_number, read.index)),
+            SetLinearizationStep::Element(element) => {
+                let mut adds = self.adds_of_element(element);
+                order.extend(adds.next().map(|first| (at_ns, step_number, first.index)));
                 let others = adds.filter(|add| add.returned_ns != NEVER);
-                order.extend(others.map(|add| (at_ns.max(add.invoked_ns), step, add.index)));
+                order.extend(others.map(|add| (at_ns.max(add.invoked_ns), step_number, add.index)));
             }
         }
     }
 
-    fn level(&self, element: u32) -> usize {
+    fn first_read_group_containing(&self, element: u32) -> usize {
         self.elements[element as usize].as_ref().map_or(usize::MAX, |element| element.level)
     }
 
-    /// Builds the conflict in which `late` must precede `entry` but began after it returned. For
-    /// two elements, adds a read that separates them; for two reads, an element.
-    fn conflict(
+    /// Collects the evidence for a violation of real-time order: `predecessor` must be linearized
+    /// before `entry`, but was invoked after `entry` returned.
+    ///
+    /// If both are adds, the evidence includes a read that sees only the first. If both are reads,
+    /// it includes an element that only the second sees.
+    fn explain_real_time_violation(
         &self,
-        late: Option<(ChainEntry, OperationSpan)>,
-        entry: ChainEntry,
-        returned: OperationSpan,
-    ) -> SetConflict {
-        let mut spans = vec![returned];
+        predecessor: Option<(SetLinearizationStep, OperationInterval)>,
+        entry: SetLinearizationStep,
+        entry_op: OperationInterval,
+    ) -> SetViolationEvidence {
+        let mut spans = vec![entry_op];
         let mut elements = Vec::new();
-        match (late.map(|(late, _)| late), entry) {
-            (Some(ChainEntry::Element(before)), ChainEntry::Element(after)) => {
+        match (predecessor.map(|(predecessor, _)| predecessor), entry) {
+            (Some(SetLinearizationStep::Element(before)), SetLinearizationStep::Element(after)) => {
                 elements.extend([before, after]);
-                spans.push(self.levels[self.level(before)].reads[0]);
+                spans.push(self.levels[self.first_read_group_containing(before)].reads[0]);
             }
-            (Some(ChainEntry::Read(before, from)), ChainEntry::Read(after, to)) => {
-                let is_between = |&element: &u32| (from + 1..=to).contains(&self.level(element));
+            (
+                Some(SetLinearizationStep::Read(before, from)),
+                SetLinearizationStep::Read(after, to),
+            ) => {
+                let is_between = |&element: &u32| {
+                    (from + 1..=to).contains(&self.first_read_group_containing(element))
+                };
                 elements.extend((0..self.elements.len() as u32).find(is_between));
                 spans.extend([before, after]);
             }
-            (late, entry) => {
-                for entry in late.into_iter().chain([entry]) {
+            (predecessor, entry) => {
+                for entry in predecessor.into_iter().chain([entry]) {
                     match entry {
-                        ChainEntry::Element(element) => elements.push(element),
-                        ChainEntry::Read(read, _) => spans.push(read),
+                        SetLinearizationStep::Element(element) => elements.push(element),
+                        SetLinearizationStep::Read(read, _) => spans.push(read),
                     }
                 }
             }
         }
-        spans.extend(elements.iter().flat_map(|&element| self.adds(element)));
-        SetConflict {
+        spans.extend(elements.iter().flat_map(|&element| self.adds_of_element(element)));
+        SetViolationEvidence {
             spans,
             values: elements.into_iter().map(|element| self.chain.element_value(element)).collect(),
         }

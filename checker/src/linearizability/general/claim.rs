@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::problem::model_op;
+use super::problem::to_model_op;
 use super::verify::claims;
 use super::{ModelChoice, Refutation};
 use crate::history::History;
@@ -29,25 +29,28 @@ use crate::sorting::LightSort as _;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ViolationClaim {
-    /// A value was dequeued more often than enqueues of it had begun when the dequeues returned.
+    /// A value was dequeued too often: by the time these dequeues had all returned, fewer enqueues
+    /// of the value had been invoked.
     DequeuedTooOften {
         /// The dequeues that returned the value.
         dequeues: Vec<usize>,
     },
     /// Two values, each enqueued once, were dequeued out of FIFO order.
     OutOfOrder {
-        /// The enqueue that had returned when `second` began.
+        /// The earlier enqueue, which returned before the enqueue `second` was invoked.
         first: usize,
         /// The later enqueue.
         second: usize,
-        /// The dequeue of the second value, which returned before any dequeue of the first began.
+        /// The dequeue of the value enqueued second. It returned before any dequeue of the value
+        /// enqueued first was invoked.
         taken: usize,
     },
     /// A dequeue found the queue empty, although it held some value throughout the dequeue.
     NotEmpty {
         /// The dequeue that returned empty.
         empty: usize,
-        /// The enqueues of those values. Each returned before the previous value could be dequeued.
+        /// Enqueues which show that the queue was never empty during the dequeue. They form a
+        /// chain: each value was enqueued before the previous one could have been dequeued.
         there: Vec<usize>,
     },
     /// A read observed a value in a set before any add of it began.
@@ -66,23 +69,23 @@ pub enum ViolationClaim {
         /// The missing value.
         value: String,
     },
-    /// A read contains one element but lacks another, whose add returned before the first's add
-    /// began and which was not removed.
+    /// A read of a set contains an element that was added later, but lacks one that was added
+    /// strictly earlier and never removed.
     Overtaken {
-        /// The read that contains `saw` but not `lacks`.
+        /// The read that contains the later element but lacks the earlier one.
         read: usize,
-        /// The add of the missing value.
+        /// The add of the earlier element, which the read lacks.
         first: usize,
-        /// The earlier value, which the read lacks.
+        /// The element that was added first, yet is missing from the read.
         lacks: String,
-        /// The later value, which the read contains.
+        /// The element that was added second, which the read contains.
         saw: String,
     },
     /// Two reads each contain an element that the other lacks, and neither element was removed.
     Forked {
-        /// The read that contains `only_one`.
+        /// The first of the two conflicting reads, which alone contains the element `only_one`.
         one: usize,
-        /// The read that contains `only_other`.
+        /// The second of the two conflicting reads, which alone contains the element `only_other`.
         other: usize,
         /// The element that `one` contains and `other` lacks.
         only_one: String,
@@ -96,18 +99,20 @@ pub enum ViolationClaim {
         /// The duplicated value.
         value: String,
     },
-    /// A counter read is below the sum of the certain adds, or above the sum of the possible ones.
+    /// A counter read is too low or too high: below the sum of the adds that must have happened
+    /// before it, or above the sum of those that may have.
     OutOfBounds {
         /// The read whose value is out of bounds.
         read: usize,
     },
-    /// Within a time span, a lock has more acquires than its releases allow, or the reverse. The
-    /// excess is of `last`'s kind.
+    /// A lock was acquired, or released, too often within some time span for acquires and releases
+    /// to alternate. For example, two acquires succeeded with no release between them. The
+    /// operation `last` is one of those in excess.
     Unbalanced {
-        /// The operation whose invocation starts the span, or `None` for the start of the history,
-        /// when the lock was free.
+        /// The operation whose invocation starts the time span with too many acquires or releases.
+        /// `None` means the start of the history, when the lock was free.
         first: Option<usize>,
-        /// The operation whose return ends the span.
+        /// The operation whose return ends the time span with too many acquires or releases.
         last: usize,
     },
 }
@@ -118,7 +123,8 @@ pub(super) struct TimedModelOp<Op> {
     pub(super) index: usize,
     pub(super) op: Op,
     pub(super) invoked_ns: i64,
-    /// [`NEVER`](crate::history::interval::NEVER) if the operation need not have taken effect.
+    /// Completion time. It is [`NEVER`](crate::history::interval::NEVER) if the outcome is unknown,
+    /// in which case the operation need not take effect.
     pub(super) returned_ns: i64,
 }
 
@@ -130,14 +136,15 @@ pub(super) fn model_ops<'a, M: Model>(
 ) -> impl Iterator<Item = TimedModelOp<M::Op>> + 'a {
     indices.into_iter().filter_map(move |index| {
         let operation = history.operations.get(index)?;
-        let op = model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten()?;
+        let op =
+            to_model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten()?;
         let (invoked_ns, returned_ns) = interval(history, operation);
         Some(TimedModelOp { index, op, invoked_ns, returned_ns })
     })
 }
 
 impl ViolationClaim {
-    /// Returns the indices of the operations that the claim cites.
+    /// Returns the history indices of the operations that this explanation mentions.
     pub fn operations(&self) -> Vec<usize> {
         match *self {
             ViolationClaim::DequeuedTooOften { ref dequeues } => dequeues.clone(),
@@ -153,43 +160,44 @@ impl ViolationClaim {
         }
     }
 
-    /// Finds a claim that explains `refutation` for the object with the operations at `indices`.
-    pub fn find(
+    /// Looks for a simple reason, such as a missing element, why an object is not linearizable.
+    /// `indices` are the object's operations, and `refutation` is the checker's counterexample.
+    pub fn from_counterexample(
         history: &History,
-        choice: ModelChoice,
+        model: ModelChoice,
         indices: &[u32],
         refutation: &Refutation,
     ) -> Option<ViolationClaim> {
         // A claim cites few operations, so a window that could not be shrunk is not worth
         // searching.
         if refutation.window.len() > WINDOW_MAX
-            && !matches!(choice, ModelChoice::Counter | ModelChoice::Mutex)
+            && !matches!(model, ModelChoice::Counter | ModelChoice::Mutex)
         {
             return None;
         }
         let all = || indices.iter().map(|&index| index as usize);
         let window: BTreeSet<usize> = refutation.window.iter().copied().collect();
-        match choice {
+        match model {
             ModelChoice::Queue => {
                 let items: Vec<_> = model_ops(history, &QueueModel, all()).collect();
-                let claims = queue_candidates(&ops_in_window(&items, &window));
+                let claims = candidate_queue_violations(&select_ops_by_index(&items, &window));
                 claims
                     .into_iter()
-                    .find(|claim| claims::queue_claim_holds(&items, claim) == Some(true))
+                    .find(|claim| claims::confirm_queue_violation(&items, claim) == Some(true))
             }
             ModelChoice::Set => {
                 let items: Vec<_> = model_ops(history, &SetModel, all()).collect();
-                let claims = set_candidates(
-                    &ops_in_window(&items, &window),
+                let claims = candidate_set_violations(
+                    &select_ops_by_index(&items, &window),
                     refutation.values.as_deref().unwrap_or_default(),
                 );
                 claims
                     .into_iter()
-                    .find(|claim| claims::set_claim_holds(&items, claim) == Some(true))
+                    .find(|claim| claims::confirm_set_violation(&items, claim) == Some(true))
             }
             ModelChoice::Counter => {
                 let items: Vec<_> = model_ops(history, &CounterModel, all()).collect();
-                let mut reads = ops_in_window(&items, &window);
+                let mut reads = select_ops_by_index(&items, &window);
                 reads.retain(|item| matches!(item.op, CounterOp::Read(_)));
                 let mut reads = reads.into_iter().take(READS_MAX).map(|read| read.index);
                 let read = reads
@@ -199,9 +207,10 @@ impl ViolationClaim {
             ModelChoice::Mutex => {
                 let items: Vec<_> = model_ops(history, &MutexModel, all()).collect();
                 let last = refutation.stuck;
-                let mut firsts = unbalanced_span_starts(&items, last).into_iter();
-                let first = firsts
-                    .find(|&first| claims::is_lock_unbalanced(&items, first, last) == Some(true))?;
+                let mut firsts = possible_starts_of_lock_violation(&items, last).into_iter();
+                let first = firsts.find(|&first| {
+                    claims::are_acquires_and_releases_unbalanced(&items, first, last) == Some(true)
+                })?;
                 Some(ViolationClaim::Unbalanced { first, last })
             }
             _ => None,
@@ -209,23 +218,24 @@ impl ViolationClaim {
     }
 }
 
-/// Returns every candidate claim about an object, true or false.
+/// Returns every explanation of a violation that could be proposed for the operations at `indices`,
+/// without checking whether it is true.
 #[cfg(test)]
-pub(super) fn all_candidate_claims(
+pub(super) fn all_unverified_claims(
     history: &History,
-    choice: ModelChoice,
+    model: ModelChoice,
     indices: &[u32],
 ) -> Vec<ViolationClaim> {
     let all = || indices.iter().map(|&index| index as usize);
-    match choice {
+    match model {
         ModelChoice::Queue => {
-            queue_candidates(&model_ops(history, &QueueModel, all()).collect::<Vec<_>>())
+            candidate_queue_violations(&model_ops(history, &QueueModel, all()).collect::<Vec<_>>())
         }
         ModelChoice::Set => {
             let items: Vec<_> = model_ops(history, &SetModel, all()).collect();
             let values: BTreeSet<ModelValue> =
                 items.iter().flat_map(|item| SetModel.values(&item.op)).collect();
-            set_candidates(&items, &values.into_iter().collect::<Vec<_>>())
+            candidate_set_violations(&items, &values.into_iter().collect::<Vec<_>>())
         }
         ModelChoice::Counter => all().map(|read| ViolationClaim::OutOfBounds { read }).collect(),
         ModelChoice::Mutex => {
@@ -240,17 +250,19 @@ pub(super) fn all_candidate_claims(
     }
 }
 
-/// Largest window, in operations, that is searched for a claim. The search examines all pairs.
+/// Maximum number of operations in a counterexample for which a simple explanation is sought. The
+/// search examines all pairs of operations.
 const WINDOW_MAX: usize = 200;
 
-/// Maximum number of counter reads to try. A small window has one or two.
+/// Maximum number of counter reads that are tested for being out of bounds. A small counterexample
+/// has only one or two.
 const READS_MAX: usize = 20;
 
-fn ops_in_window<Op: Clone>(
-    items: &[TimedModelOp<Op>],
-    window: &BTreeSet<usize>,
+fn select_ops_by_index<Op: Clone>(
+    ops: &[TimedModelOp<Op>],
+    indices: &BTreeSet<usize>,
 ) -> Vec<TimedModelOp<Op>> {
-    items.iter().filter(|item| window.contains(&item.index)).cloned().collect()
+    ops.iter().filter(|item| indices.contains(&item.index)).cloned().collect()
 }
 
 fn dequeued_value(op: &QueueOp) -> Option<&ModelValue> {
@@ -260,7 +272,7 @@ fn dequeued_value(op: &QueueOp) -> Option<&ModelValue> {
     }
 }
 
-fn queue_candidates(items: &[TimedModelOp<QueueOp>]) -> Vec<ViolationClaim> {
+fn candidate_queue_violations(items: &[TimedModelOp<QueueOp>]) -> Vec<ViolationClaim> {
     let enqueues = || items.iter().filter(|item| matches!(item.op, QueueOp::Enqueue(_)));
     let mut claims = Vec::new();
     for item in items {
@@ -274,9 +286,11 @@ fn queue_candidates(items: &[TimedModelOp<QueueOp>]) -> Vec<ViolationClaim> {
                 .extend((same.len() > 1).then_some(ViolationClaim::DequeuedTooOften { dequeues }));
         }
     }
-    claims.light_sort_by_key(
-        |claim| matches!(claim, ViolationClaim::DequeuedTooOften { dequeues } if dequeues.len() > 1),
-    );
+    claims.light_sort_by_key(|claim| {
+        matches!(
+            claim, ViolationClaim::DequeuedTooOften { dequeues } if dequeues.len() > 1
+        )
+    });
     for first in enqueues() {
         for second in enqueues().filter(|second| second.invoked_ns > first.returned_ns) {
             let taken = items.iter().filter(|item| match (dequeued_value(&item.op), &second.op) {
@@ -291,16 +305,16 @@ fn queue_candidates(items: &[TimedModelOp<QueueOp>]) -> Vec<ViolationClaim> {
         }
     }
     for empty in items.iter().filter(|item| item.op == QueueOp::Empty) {
-        claims.extend(not_empty_claim(items, empty));
+        claims.extend(prove_queue_was_not_empty(items, empty));
     }
     claims
 }
 
-/// Builds a `NotEmpty` claim if, according to `items`, the queue held some value throughout
-/// `empty`.
-fn not_empty_claim(
+/// Returns a `NotEmpty` explanation if `items` show that the queue held some value throughout
+/// `empty_dequeue`.
+fn prove_queue_was_not_empty(
     items: &[TimedModelOp<QueueOp>],
-    empty: &TimedModelOp<QueueOp>,
+    empty_dequeue: &TimedModelOp<QueueOp>,
 ) -> Option<ViolationClaim> {
     let earliest_dequeue_ns = |enqueue: &TimedModelOp<QueueOp>| {
         let QueueOp::Enqueue(value) = &enqueue.op else { return i64::MIN };
@@ -308,8 +322,8 @@ fn not_empty_claim(
         dequeues.map(|item| item.invoked_ns).min().unwrap_or(i64::MAX)
     };
     let mut there = Vec::new();
-    let mut at_ns = empty.invoked_ns;
-    while at_ns <= empty.returned_ns {
+    let mut at_ns = empty_dequeue.invoked_ns;
+    while at_ns <= empty_dequeue.returned_ns {
         let next = items
             .iter()
             .filter(|item| item.returned_ns < at_ns)
@@ -320,7 +334,7 @@ fn not_empty_claim(
         at_ns = earliest_dequeue_ns(next);
         there.push(next.index);
     }
-    Some(ViolationClaim::NotEmpty { empty: empty.index, there })
+    Some(ViolationClaim::NotEmpty { empty: empty_dequeue.index, there })
 }
 
 /// Returns whether `op` observed `value` as present, or `None` if it gives no information.
@@ -332,7 +346,10 @@ pub(super) fn observed_membership(op: &SetOp, value: &ModelValue) -> Option<bool
     }
 }
 
-fn set_candidates(items: &[TimedModelOp<SetOp>], values: &[ModelValue]) -> Vec<ViolationClaim> {
+fn candidate_set_violations(
+    items: &[TimedModelOp<SetOp>],
+    elements: &[ModelValue],
+) -> Vec<ViolationClaim> {
     let mut claims = Vec::new();
     let reads =
         || items.iter().filter(|item| matches!(item.op, SetOp::Read(_) | SetOp::Contains(..)));
@@ -342,7 +359,7 @@ fn set_candidates(items: &[TimedModelOp<SetOp>], values: &[ModelValue]) -> Vec<V
             claims.push(ViolationClaim::ListedTwice { read, value });
         }
     }
-    for value in values {
+    for value in elements {
         for read in reads() {
             match observed_membership(&read.op, value) {
                 Some(true) => claims.push(ViolationClaim::NeverAdded {
@@ -367,19 +384,19 @@ fn set_candidates(items: &[TimedModelOp<SetOp>], values: &[ModelValue]) -> Vec<V
             }
         }
     }
-    claims.extend(value_pair_candidates(items, values));
+    claims.extend(candidate_violations_of_element_pairs(items, elements));
     claims
 }
 
-fn value_pair_candidates(
+fn candidate_violations_of_element_pairs(
     items: &[TimedModelOp<SetOp>],
-    values: &[ModelValue],
+    elements: &[ModelValue],
 ) -> Vec<ViolationClaim> {
     let mut claims = Vec::new();
     let reads: Vec<&TimedModelOp<SetOp>> =
         items.iter().filter(|item| matches!(item.op, SetOp::Read(_))).collect();
-    for lacks in values {
-        for saw in values {
+    for lacks in elements {
+        for saw in elements {
             let split = |read: &TimedModelOp<SetOp>| {
                 observed_membership(&read.op, lacks) == Some(false)
                     && observed_membership(&read.op, saw) == Some(true)
@@ -408,10 +425,16 @@ fn value_pair_candidates(
     claims
 }
 
-/// Returns the candidate starts of an unbalanced span that ends when `stuck` returns: the latest
-/// possible one, then the start of the history.
-fn unbalanced_span_starts(items: &[TimedModelOp<MutexOp>], stuck: usize) -> Vec<Option<usize>> {
-    let Some(last) = items.iter().find(|item| item.index == stuck) else {
+/// Returns the operations at which a lock violation may start. The violation is a time span with
+/// too many acquires or releases, and ends when `failing_op` returns.
+///
+/// The start of the shortest such span comes first. The last entry is `None`, which means the start
+/// of the history.
+fn possible_starts_of_lock_violation(
+    items: &[TimedModelOp<MutexOp>],
+    failing_op: usize,
+) -> Vec<Option<usize>> {
+    let Some(last) = items.iter().find(|item| item.index == failing_op) else {
         return Vec::new();
     };
     let mut done: Vec<&TimedModelOp<MutexOp>> = items

@@ -32,13 +32,13 @@ impl<'t> JsonElement<'t> {
 /// Maximum length of integer text that always fits an `i64`.
 const I64_SAFE_LEN: usize = 18;
 
-/// Calls `visit` on each element of a JSON list, a set as the EDN importer writes it, or null
-/// (empty). Returns `None` for any other value.
+/// Calls `visit` on each element of the collection `json`. Accepts a list, a set in the form
+/// `{"set":[…]}`, or null, which counts as empty. Returns `None` for any other value.
 pub(super) fn for_each_element<'t>(
     json: &'t str,
     mut visit: impl FnMut(JsonElement<'t>),
 ) -> Option<()> {
-    let Some(inner) = integer_list_body(json)? else {
+    let Some(inner) = strip_integer_list_brackets(json)? else {
         let list: Vec<&RawValue> = serde_json::from_str(strip_set_wrapper(json)).ok()?;
         list.into_iter().for_each(|item| visit(JsonElement::from_json(item.get())));
         return Some(());
@@ -66,7 +66,7 @@ pub(super) fn for_each_element<'t>(
 
 /// Returns the number of elements that [`for_each_element`] would visit.
 pub(super) fn count_elements(json: &str) -> Option<usize> {
-    match integer_list_body(json)? {
+    match strip_integer_list_brackets(json)? {
         Some("") => Some(0),
         Some(inner) => Some(memchr::memchr_iter(b',', inner.as_bytes()).count() + 1),
         None => serde_json::from_str::<Vec<&RawValue>>(strip_set_wrapper(json))
@@ -79,9 +79,9 @@ fn strip_set_wrapper(json: &str) -> &str {
     json.strip_prefix("{\"set\":").and_then(|rest| rest.strip_suffix('}')).unwrap_or(json)
 }
 
-/// Returns the text between the brackets of an integer list, `Some(None)` for another list, or
-/// `None` for a non-list.
-fn integer_list_body(json: &str) -> Option<Option<&str>> {
+/// Strips the brackets from a list of integers: `[1,2]` gives `Some(Some("1,2"))`. Returns
+/// `Some(None)` if the list has other elements, and `None` if `json` is not a list.
+fn strip_integer_list_brackets(json: &str) -> Option<Option<&str>> {
     if json == "null" {
         return Some(Some(""));
     }
@@ -101,7 +101,8 @@ pub(super) struct IntegerIdMap {
 /// Sentinel for an integer without an id.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Maximum number of array slots per stored integer.
+/// Limits how sparse the array of an [`IntegerIdMap`] may get: about this many slots per stored
+/// integer.
 const SLOTS_PER_ENTRY: usize = 8;
 
 impl IntegerIdMap {

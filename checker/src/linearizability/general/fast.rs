@@ -4,13 +4,15 @@ use super::problem::SearchProblem;
 use crate::linearizability::budget::BudgetMeter;
 use crate::model::ModelValue;
 
-/// Result of a fast algorithm. It is not trusted: an order is replayed, and a refutation is
-/// confirmed by searching the operations it cites.
+/// Result of a fast, model-specific linearizability algorithm. The checker verifies it
+/// independently: it replays a linearization, and confirms a counterexample with the general
+/// search.
 #[derive(Debug)]
 pub(super) enum FastResult {
     /// Item indices in linearization order.
     Order(Vec<u32>),
-    /// These items, projected onto these values, have no linearization.
+    /// A counterexample: the operations `items` have no linearization. Only the elements in
+    /// `values` are needed to show this; all others can be ignored.
     Refuted { items: Vec<u32>, values: Vec<ModelValue> },
     /// The algorithm cannot decide this problem.
     Unknown,

@@ -9,7 +9,7 @@ use super::fast::FastResult;
 use super::problem::SearchProblem;
 use crate::model::CounterOp;
 
-pub(super) fn check_bounds(problem: &SearchProblem<CounterOp>) -> FastResult {
+pub(super) fn check_counter_read_bounds(problem: &SearchProblem<CounterOp>) -> FastResult {
     let mut invoked: Vec<(i64, i128)> = Vec::new();
     let mut completed: Vec<(i64, i128)> = Vec::new();
     let mut reads = Vec::new();
@@ -17,11 +17,11 @@ pub(super) fn check_bounds(problem: &SearchProblem<CounterOp>) -> FastResult {
         match *problem.op(number) {
             CounterOp::Add(amount) => {
                 invoked.push((item.invoked_ns, amount.into()));
-                if item.is_required() {
+                if item.must_take_effect() {
                     completed.push((item.returned_ns, amount.into()));
                 }
             }
-            CounterOp::Read(observed) if item.is_required() => reads.push((number, observed)),
+            CounterOp::Read(observed) if item.must_take_effect() => reads.push((number, observed)),
             CounterOp::Read(_) => {}
         }
     }
@@ -49,22 +49,22 @@ pub(super) fn check_bounds(problem: &SearchProblem<CounterOp>) -> FastResult {
     FastResult::Unknown
 }
 
-/// A sum of adds, split into its positive and negative parts.
+/// The total of a counter's increments and, separately, of its decrements.
 #[derive(Clone, Copy, Default)]
-struct SignedSum {
+struct CounterDeltaSums {
     positive: i128,
     negative: i128,
 }
 
 /// Prefix sums of amounts, sorted by time.
-struct RunningSums(Vec<(i64, SignedSum)>);
+struct RunningSums(Vec<(i64, CounterDeltaSums)>);
 
 impl RunningSums {
     fn new(mut amounts: Vec<(i64, i128)>) -> RunningSums {
         amounts.sort_unstable();
-        let mut sum = SignedSum::default();
+        let mut sum = CounterDeltaSums::default();
         let running = amounts.into_iter().map(|(at_ns, amount)| {
-            sum = SignedSum {
+            sum = CounterDeltaSums {
                 positive: sum.positive + amount.max(0),
                 negative: sum.negative + amount.min(0),
             };
@@ -73,15 +73,15 @@ impl RunningSums {
         RunningSums(running.collect())
     }
 
-    fn sum_of_first(&self, count: usize) -> SignedSum {
-        count.checked_sub(1).map_or_else(SignedSum::default, |last| self.0[last].1)
+    fn sum_of_first(&self, count: usize) -> CounterDeltaSums {
+        count.checked_sub(1).map_or_else(CounterDeltaSums::default, |last| self.0[last].1)
     }
 
-    fn sum_before(&self, time_ns: i64) -> SignedSum {
+    fn sum_before(&self, time_ns: i64) -> CounterDeltaSums {
         self.sum_of_first(self.0.partition_point(|&(at_ns, _)| at_ns < time_ns))
     }
 
-    fn sum_through(&self, time_ns: i64) -> SignedSum {
+    fn sum_through(&self, time_ns: i64) -> CounterDeltaSums {
         self.sum_of_first(self.0.partition_point(|&(at_ns, _)| at_ns <= time_ns))
     }
 }

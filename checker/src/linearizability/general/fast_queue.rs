@@ -28,21 +28,22 @@ use crate::model::{ModelValue, QueueOp};
 
 /// The closed real-time interval of a queue operation, and its item index.
 #[derive(Debug, Clone, Copy)]
-struct QueueSpan {
+struct QueueOpInterval {
     begin: i64,
     end: i64,
     item: Option<u32>,
 }
 
-/// Placeholder dequeue, after all times, of a value that stays in the queue.
-const NEVER_DEQUEUED: QueueSpan = QueueSpan { begin: NEVER, end: NEVER, item: None };
+/// Stands in for the dequeue of a value that is never dequeued. It is ordered after every real
+/// operation.
+const NEVER_DEQUEUED: QueueOpInterval = QueueOpInterval { begin: NEVER, end: NEVER, item: None };
 
-/// A value with its unique enqueue and its dequeue.
+/// A value, with the time intervals of the operations that enqueued and dequeued it.
 #[derive(Debug, Clone)]
 struct QueuedValue<'a> {
     value: &'a ModelValue,
-    enqueue: QueueSpan,
-    dequeue: QueueSpan,
+    enqueue: QueueOpInterval,
+    dequeue: QueueOpInterval,
 }
 
 pub(super) fn check_queue(problem: &SearchProblem<QueueOp>) -> FastResult {
@@ -53,8 +54,10 @@ pub(super) fn check_queue(problem: &SearchProblem<QueueOp>) -> FastResult {
     // The values that indeterminate dequeues removed also determine when the queue was empty, so
     // such refutations are left to the search.
     let is_ambiguous = !queue.indeterminate_dequeues.is_empty() && !queue.empties.is_empty();
-    let refuted = queue.assign_indeterminate_dequeues().or_else(|| queue.find_fifo_violation());
-    let instants = match refuted.map_or_else(|| queue.linearize_empties(), Err) {
+    let refuted = queue
+        .match_skipped_values_to_indeterminate_dequeues()
+        .or_else(|| queue.find_fifo_violation());
+    let instants = match refuted.map_or_else(|| queue.linearize_empty_dequeues(), Err) {
         Ok(instants) => instants,
         Err(_) if is_ambiguous => return FastResult::Unknown,
         Err(refuted) => return refuted,
@@ -65,19 +68,19 @@ pub(super) fn check_queue(problem: &SearchProblem<QueueOp>) -> FastResult {
 struct QueueHistory<'a> {
     problem: &'a SearchProblem<QueueOp>,
     elements: Vec<QueuedValue<'a>>,
-    empties: Vec<QueueSpan>,
-    indeterminate_dequeues: Vec<QueueSpan>,
+    empties: Vec<QueueOpInterval>,
+    indeterminate_dequeues: Vec<QueueOpInterval>,
 }
 
 impl<'a> QueueHistory<'a> {
     fn new(problem: &'a SearchProblem<QueueOp>) -> Result<QueueHistory<'a>, FastResult> {
-        let span = |number: u32| QueueSpan {
+        let span = |number: u32| QueueOpInterval {
             begin: problem.items[number as usize].invoked_ns,
             end: problem.items[number as usize].returned_ns,
             item: Some(number),
         };
-        let mut enqueues: FxHashMap<&ModelValue, QueueSpan> = FxHashMap::default();
-        let mut dequeues: FxHashMap<&ModelValue, QueueSpan> = FxHashMap::default();
+        let mut enqueues: FxHashMap<&ModelValue, QueueOpInterval> = FxHashMap::default();
+        let mut dequeues: FxHashMap<&ModelValue, QueueOpInterval> = FxHashMap::default();
         let mut in_order: Vec<&ModelValue> = Vec::new();
         let (mut empties, mut indeterminate_dequeues) = (Vec::new(), Vec::new());
         let mut duplicate = None;
@@ -104,11 +107,12 @@ impl<'a> QueueHistory<'a> {
                 QueueOp::DequeueUnseen => indeterminate_dequeues.push(span),
             }
         }
-        let refuted = |value: &ModelValue| Err(refutation(problem, vec![value.clone()], &[]));
+        let refuted =
+            |value: &ModelValue| Err(build_counterexample(problem, vec![value.clone()], &[]));
         if let Some(value) = duplicate {
             return refuted(value);
         }
-        let phantom = |(value, dequeue): &(&&ModelValue, &QueueSpan)| {
+        let phantom = |(value, dequeue): &(&&ModelValue, &QueueOpInterval)| {
             dequeue.end != NEVER && !enqueues.contains_key(*value)
         };
         if let Some((value, _)) =
@@ -132,9 +136,10 @@ impl<'a> QueueHistory<'a> {
         Ok(QueueHistory { problem, elements, empties, indeterminate_dequeues })
     }
 
-    /// Assigns indeterminate dequeues to values that block the FIFO order. Returns a refutation if
-    /// too few began in time.
-    fn assign_indeterminate_dequeues(&mut self) -> Option<FastResult> {
+    /// Handles values that were never seen to be dequeued, although later values were. Each must
+    /// have been removed by an indeterminate dequeue. Returns a counterexample if too few of those
+    /// were invoked in time.
+    fn match_skipped_values_to_indeterminate_dequeues(&mut self) -> Option<FastResult> {
         if self.indeterminate_dequeues.is_empty() {
             return None;
         }
@@ -172,14 +177,19 @@ impl<'a> QueueHistory<'a> {
                         .flat_map(|&(_, index, overtaker)| [index, overtaker]);
                     let values: BTreeSet<ModelValue> =
                         involved.map(|index| self.elements[index].value.clone()).collect();
-                    return Some(refutation(self.problem, values.into_iter().collect(), &[]));
+                    return Some(build_counterexample(
+                        self.problem,
+                        values.into_iter().collect(),
+                        &[],
+                    ));
                 }
             }
         }
         None
     }
 
-    /// Returns a refutation if two values must each precede the other.
+    /// Returns a counterexample if one value was enqueued strictly before another, but was not
+    /// dequeued until after it.
     fn find_fifo_violation(&self) -> Option<FastResult> {
         let mut by_begin: Vec<usize> = (0..self.elements.len()).collect();
         by_begin.sort_by_key(|&index| Reverse(self.elements[index].enqueue.begin));
@@ -201,14 +211,16 @@ impl<'a> QueueHistory<'a> {
                 first.filter(|&y| self.elements[y].dequeue.end < self.elements[x].dequeue.begin)
             {
                 let values = [x, y].map(|index| self.elements[index].value.clone());
-                return Some(refutation(self.problem, values.to_vec(), &[]));
+                return Some(build_counterexample(self.problem, values.to_vec(), &[]));
             }
         }
         None
     }
 
-    /// Returns a linearization point for each `empty`, paired with its item, or else a refutation.
-    fn linearize_empties(&self) -> Result<Vec<(i64, u32)>, FastResult> {
+    /// Finds a linearization point for each dequeue that found the queue empty, as (time, operation
+    /// index). Returns a counterexample as the error if the queue cannot have been empty during one
+    /// of them.
+    fn linearize_empty_dequeues(&self) -> Result<Vec<(i64, u32)>, FastResult> {
         let present = |element: &QueuedValue<'_>| (element.enqueue.end, element.dequeue.begin);
         let mut spans: Vec<(i64, i64)> =
             self.elements.iter().map(present).filter(|(begin, end)| begin < end).collect();
@@ -227,7 +239,7 @@ impl<'a> QueueHistory<'a> {
                 next.checked_sub(1).map(|last| merged[last]).filter(|&(_, end)| end > empty.begin);
             let moment = covered.map_or(empty.begin, |(_, end)| end);
             if moment > empty.end {
-                return Err(self.refute_empty(empty));
+                return Err(self.counterexample_for_empty_dequeue(empty));
             }
             instants.extend(empty.item.map(|item| (moment, item)));
         }
@@ -235,11 +247,12 @@ impl<'a> QueueHistory<'a> {
         Ok(instants)
     }
 
-    /// Refutes `empty` with a chain of values of which at least one was present at every instant.
-    fn refute_empty(&self, empty: &QueueSpan) -> FastResult {
-        let mut at_ns = empty.begin;
+    /// Builds the counterexample for a dequeue that wrongly found the queue empty: a sequence of
+    /// values that, between them, kept the queue non-empty for the whole operation.
+    fn counterexample_for_empty_dequeue(&self, empty_dequeue: &QueueOpInterval) -> FastResult {
+        let mut at_ns = empty_dequeue.begin;
         let mut values = Vec::new();
-        while at_ns <= empty.end {
+        while at_ns <= empty_dequeue.end {
             let present = self.elements.iter().filter(|element| element.enqueue.end < at_ns);
             let Some(longest) = present
                 .max_by_key(|element| element.dequeue.begin)
@@ -250,13 +263,14 @@ impl<'a> QueueHistory<'a> {
             values.push(longest.value.clone());
             at_ns = longest.dequeue.begin;
         }
-        let empty: Vec<u32> = empty.item.into_iter().collect();
-        refutation(self.problem, values, &empty)
+        let empty_dequeue: Vec<u32> = empty_dequeue.item.into_iter().collect();
+        build_counterexample(self.problem, values, &empty_dequeue)
     }
 
-    /// Builds the linearization, given the linearization point of each `empty`.
-    fn linearization(&self, empties: &[(i64, u32)]) -> Vec<u32> {
-        let mut instants: Vec<i64> = empties.iter().map(|&(moment, _)| moment).collect();
+    /// Builds the linearization of all operations. `empty_dequeues` has the linearization point and
+    /// index of each dequeue that found the queue empty.
+    fn linearization(&self, empty_dequeues: &[(i64, u32)]) -> Vec<u32> {
+        let mut instants: Vec<i64> = empty_dequeues.iter().map(|&(moment, _)| moment).collect();
         instants.dedup();
         let mut groups: Vec<Vec<usize>> = vec![Vec::new(); instants.len() + 1];
         for (index, element) in self.elements.iter().enumerate() {
@@ -270,7 +284,8 @@ impl<'a> QueueHistory<'a> {
             if let Some(&base) = epoch.checked_sub(1).and_then(|last| instants.get(last)) {
                 (enqueued_ns, dequeued_ns) = (enqueued_ns.max(base), dequeued_ns.max(base));
             }
-            for (rank, index) in self.fifo_order(group, &mut taken).into_iter().enumerate() {
+            for (rank, index) in self.sort_in_fifo_order(group, &mut taken).into_iter().enumerate()
+            {
                 let QueuedValue { enqueue, dequeue, .. } = &self.elements[index];
                 enqueued_ns = enqueued_ns.max(enqueue.begin);
                 dequeued_ns = dequeued_ns.max(dequeue.begin).max(enqueued_ns);
@@ -280,7 +295,7 @@ impl<'a> QueueHistory<'a> {
                 events.extend(dequeue.map(|item| (dequeued_ns, epoch, 1, rank, item)));
             }
         }
-        for &(moment, item) in empties {
+        for &(moment, item) in empty_dequeues {
             let epoch = instants.partition_point(|&other| other < moment);
             events.push((moment, epoch, 2, 0, item));
         }
@@ -288,11 +303,12 @@ impl<'a> QueueHistory<'a> {
         events.into_iter().map(|(.., item)| item).collect()
     }
 
-    /// Sorts `group` topologically by →, repeatedly taking a value that no remaining one must
-    /// precede.
-    fn fifo_order(&self, group: &[usize], taken: &mut [bool]) -> Vec<usize> {
+    /// Returns `value_indices` in an order in which the values can have passed through the queue.
+    /// Value A must precede B if A's enqueue returned before B's was invoked. The same holds for
+    /// their dequeues.
+    fn sort_in_fifo_order(&self, value_indices: &[usize], is_in_output: &mut [bool]) -> Vec<usize> {
         let sorted = |time_ns: &dyn Fn(&QueuedValue<'_>) -> i64| {
-            let mut indices = group.to_vec();
+            let mut indices = value_indices.to_vec();
             indices.sort_by_key(|&index| Reverse(time_ns(&self.elements[index])));
             indices
         };
@@ -300,10 +316,10 @@ impl<'a> QueueHistory<'a> {
         let mut enqueued = sorted(&|element| element.enqueue.end);
         let mut dequeued = sorted(&|element| element.dequeue.end);
         let mut ready: BinaryHeap<Reverse<(i64, usize)>> = BinaryHeap::new();
-        let mut order = Vec::with_capacity(group.len());
-        while order.len() < group.len() {
+        let mut order = Vec::with_capacity(value_indices.len());
+        while order.len() < value_indices.len() {
             for list in [&mut enqueued, &mut dequeued] {
-                while list.last().is_some_and(|&index| taken[index]) {
+                while list.last().is_some_and(|&index| is_in_output[index]) {
                     list.pop();
                 }
             }
@@ -319,18 +335,19 @@ impl<'a> QueueHistory<'a> {
             }
             // Without a cycle a value is always ready. The replay would reject a truncated order.
             let Some(Reverse((_, index))) = ready.pop() else { break };
-            taken[index] = true;
+            is_in_output[index] = true;
             order.push(index);
         }
         order
     }
 }
 
-/// Builds a refutation from all operations that may involve `values`, plus the items in `others`.
-fn refutation(
+/// Builds a counterexample from all operations that may have enqueued or dequeued one of `values`,
+/// plus `extra_operations`.
+fn build_counterexample(
     problem: &SearchProblem<QueueOp>,
     values: Vec<ModelValue>,
-    others: &[u32],
+    extra_operations: &[u32],
 ) -> FastResult {
     let on_values = |number: &u32| match problem.op(*number) {
         QueueOp::Enqueue(value) | QueueOp::Dequeue(value) => values.contains(value),
@@ -339,6 +356,6 @@ fn refutation(
         QueueOp::Empty => false,
     };
     let mut items: Vec<u32> = (0..problem.items.len() as u32).filter(on_values).collect();
-    items.extend(others);
+    items.extend(extra_operations);
     FastResult::Refuted { items, values }
 }

@@ -2,7 +2,8 @@
 //! outcome as a [`ModelResult`], like the linearizability checks of the other models.
 
 use super::{
-    ModelResult, ModelVerdict, Refutation, UndecidedObject, WindowConfirmation, check_model,
+    CounterexampleConfirmation, InconclusiveSearch, ModelResult, ModelVerdict, Refutation,
+    check_model,
 };
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
@@ -26,16 +27,17 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
     let by_key = OperationsByKey::new(history);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
     // An unsupported operation without a key may have changed any object.
-    let is_keyless_unsupported =
-        |operation: &&Operation| operation.key.is_none() && rule.is_unsupported(history, operation);
+    let is_keyless_unsupported = |operation: &&Operation| {
+        operation.key.is_none() && rule.is_unsupported_operation(history, operation)
+    };
     let keyless = history.operations.iter().find(is_keyless_unsupported).filter(|_| keys.len() > 1);
     let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
     parallel::map(&keys, options.threads, weight, |&key| {
         let indices = by_key.indices(key);
         let answer = if options.stop.is_some_and(|stop| stop()) {
-            unknown_answer(SearchCutoff::Stopped.to_string(), Some(SearchCutoff::Stopped))
+            unknown_verdict(SearchCutoff::Stopped.to_string(), Some(SearchCutoff::Stopped))
         } else if let Some(operation) = keyless {
-            unknown_answer(
+            unknown_verdict(
                 format!(
                     "{}, and it has no key, so it may have changed any object",
                     object::unsupported_reason(history, operation)
@@ -43,12 +45,12 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
                 None,
             )
         } else {
-            match rule.check_object(&ObjectHistory { history, indices }, choice) {
+            match rule.check_object_history(&ObjectHistory { history, indices }, choice) {
                 Ok(None) => ModelVerdict::Valid(Vec::new()),
                 Ok(Some(violation)) => {
                     ModelVerdict::Invalid(Box::new(build_counterexample(history, &violation)))
                 }
-                Err(reason) => unknown_answer(reason, None),
+                Err(reason) => unknown_verdict(reason, None),
             }
         };
         ModelResult {
@@ -61,15 +63,16 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
     })
 }
 
-/// Describes the violation of an object that [`check`] found invalid. Runs the check again instead
-/// of storing descriptions, because only one of possibly millions of invalid objects is reported.
+/// Describes how an object violates its invariant, after [`check`] has found it invalid. This
+/// repeats the object's check. Storing all descriptions would be wasteful, since millions of
+/// objects may be invalid and only one is reported.
 pub(crate) fn describe_violation(
     history: &History,
     choice: ModelChoice,
     result: &ModelResult,
 ) -> Option<InvariantViolation> {
     let object = ObjectHistory { history, indices: &result.places };
-    InvariantRule::for_model(choice)?.check_object(&object, choice).ok()?
+    InvariantRule::for_model(choice)?.check_object_history(&object, choice).ok()?
 }
 
 fn build_counterexample(history: &History, violation: &InvariantViolation) -> Refutation {
@@ -79,14 +82,14 @@ fn build_counterexample(history: &History, violation: &InvariantViolation) -> Re
         certain_ns: violation.certain_at_ns(history),
         window: violation.witnesses.iter().map(|witness| witness.index).collect(),
         values: None,
-        confirmed: WindowConfirmation::Not,
+        confirmed: CounterexampleConfirmation::Not,
     }
 }
 
-fn unknown_answer(reason: String, end: Option<SearchCutoff>) -> ModelVerdict {
-    ModelVerdict::Unknown(UndecidedObject {
+fn unknown_verdict(reason: String, cutoff: Option<SearchCutoff>) -> ModelVerdict {
+    ModelVerdict::Unknown(InconclusiveSearch {
         reason,
-        end,
+        end: cutoff,
         prefix: Vec::new(),
         proved_ns: 0,
         window: None,

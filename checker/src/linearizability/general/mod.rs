@@ -46,18 +46,18 @@ pub use self::claim::ViolationClaim;
 pub(crate) use self::external::{
     ALGORITHM as EXTERNAL_ALGORITHM, ExternalCounterexample, check_external,
 };
-pub(super) use self::problem::model_op;
+pub(super) use self::problem::to_model_op;
 pub(super) use self::proof::verify_violation;
-pub use self::proof::{ModelProof, WindowProof};
-pub use self::refutation::{Refutation, WindowConfirmation};
+pub use self::proof::{CounterexampleProof, ModelProof};
+pub use self::refutation::{CounterexampleConfirmation, Refutation};
 pub(super) use self::store::check_kv;
 pub use super::Options;
-use super::scheduler::check_in_rounds;
+use super::scheduler::check_with_growing_budgets;
 
 use rustc_hash::FxHashSet;
 
 use self::fast::{FastAlgorithm, FastResult};
-use self::parts::HistoryPart;
+use self::parts::IndependentSubhistory;
 use self::problem::SearchProblem;
 use self::search::{SearchOutcome, SearchProgress, search};
 use crate::escape::printable;
@@ -74,29 +74,33 @@ use crate::verdict::Verdict;
 /// Result of checking one object against a model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelResult {
-    /// The object's key (the first, if operations join several), or `None` for keyless operations.
+    /// The key of the checked object, or `None` if its operations have no key. If the object spans
+    /// several keys, this is the first.
     pub key: Option<KeyId>,
-    /// Unescaped display name: the keys, as in `a, b`, or a set element, as in `a/5`.
+    /// The object's name for reports, not yet escaped. Examples are `a, b` for an object that spans
+    /// two keys, and `a/5` for element 5 of set `a`.
     pub name: String,
-    /// Indices of the object's operations, whatever their outcome.
+    /// The operations on this object, including failed ones, as indices into
+    /// [`History::operations`].
     pub places: Vec<u32>,
-    /// The deciding algorithm: `aspects`, `chain`, `bounds`, `texts`, `search`, or `invariant` for
-    /// a model that needs no order.
+    /// Name of the algorithm that decided the verdict: `aspects` (queues), `chain` (sets), `bounds`
+    /// (counters), `texts` (string appends), `search` (any model), or `invariant` (models that need
+    /// no order).
     pub algorithm: &'static str,
-    /// The verdict and its proof.
+    /// The verdict, with a linearization or a counterexample as evidence.
     pub answer: ModelVerdict,
 }
 
 /// The verdict on one object, with its evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ModelVerdict {
-    /// Linearizable in this replayed order of indices into [`History::operations`]. Empty if the
-    /// model needs no order.
+    /// The object is linearizable. Holds a verified linearization, as indices into
+    /// [`History::operations`]; empty if the model checks only an invariant.
     Valid(Vec<usize>),
     /// Not linearizable, or an [invariant](crate::invariants) is violated.
     Invalid(Box<Refutation>),
     /// The check reached no verdict.
-    Unknown(UndecidedObject),
+    Unknown(InconclusiveSearch),
 }
 
 impl ModelVerdict {
@@ -110,23 +114,24 @@ impl ModelVerdict {
     }
 }
 
-/// The reason why an object is undecided, and how much of its history is proved linearizable.
+/// Details of a linearizability check that reached no verdict: why it stopped, and how far it got.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UndecidedObject {
+pub struct InconclusiveSearch {
     /// Why the search stopped, in lower case, without a full stop.
     pub reason: String,
-    /// The limit that stopped the search, if any.
+    /// The resource limit at which the search gave up, if that is why the object is undecided.
     pub end: Option<SearchCutoff>,
-    /// A linearization of every operation that returned before `proved_ns`.
+    /// A valid order for the part of the history before `proved_ns`, as operation indices.
     pub prefix: Vec<usize>,
-    /// Time up to which the object is proved linearizable.
+    /// The time up to which the search proved the history linearizable before it gave up.
     pub proved_ns: u64,
-    /// The operation that returned at `proved_ns` and was not yet linearized, and the earliest
-    /// invocation time among the operations pending with it.
+    /// Where the search got stuck, as an operation index and a time. The operation is the first
+    /// that could not be linearized; it returned at `proved_ns`. The time is when the oldest
+    /// operation still pending then was invoked.
     pub window: Option<(usize, u64)>,
     /// Maximum number of concurrent operations, not counting indeterminate ones.
     pub concurrency: usize,
-    /// Number of indeterminate operations that are relevant to the model.
+    /// Number of operations with an unknown outcome, not counting those that the model ignores.
     pub unknown: usize,
 }
 
@@ -138,19 +143,19 @@ pub fn check_model(
 ) -> Vec<ModelResult> {
     let aspects =
         FastAlgorithm { name: "aspects", decide: |problem, _| fast_queue::check_queue(problem) };
-    let bounds =
-        FastAlgorithm { name: "bounds", decide: |problem, _| fast_counter::check_bounds(problem) };
-    let sums = FastAlgorithm { name: "search", decide: sums::check_sums };
+    let bounds = FastAlgorithm {
+        name: "bounds",
+        decide: |problem, _| fast_counter::check_counter_read_bounds(problem),
+    };
+    let sums = FastAlgorithm { name: "search", decide: sums::check_counter_by_beam_search };
     match choice {
-        ModelChoice::Register => check_objects_with(history, &RegisterModel, &[], options),
-        ModelChoice::CasRegister => check_objects_with(history, &CasRegisterModel, &[], options),
+        ModelChoice::Register => split_and_check(history, &RegisterModel, &[], options),
+        ModelChoice::CasRegister => split_and_check(history, &CasRegisterModel, &[], options),
         ModelChoice::Kv => store::check_with_kv_model(history, options),
-        ModelChoice::Counter => {
-            check_objects_with(history, &CounterModel, &[bounds, sums], options)
-        }
+        ModelChoice::Counter => split_and_check(history, &CounterModel, &[bounds, sums], options),
         ModelChoice::Set => sets::check_sets(history, options),
-        ModelChoice::Queue => check_objects_with(history, &QueueModel, &[aspects], options),
-        ModelChoice::Mutex => check_objects_with(history, &MutexModel, &[], options),
+        ModelChoice::Queue => split_and_check(history, &QueueModel, &[aspects], options),
+        ModelChoice::Mutex => split_and_check(history, &MutexModel, &[], options),
         invariant => invariant::check(history, invariant, options),
     }
 }
@@ -161,24 +166,24 @@ pub fn check_custom_model<M: Model<Op: Send + Sync> + Sync>(
     model: &M,
     options: &Options<'_>,
 ) -> Vec<ModelResult> {
-    check_objects_with(history, model, &[], options)
+    split_and_check(history, model, &[], options)
 }
 
-fn check_objects_with<M: Model<Op: Send + Sync> + Sync>(
+fn split_and_check<M: Model<Op: Send + Sync> + Sync>(
     history: &History,
     model: &M,
-    fast: &[FastAlgorithm<M::Op>],
+    fast_algorithms: &[FastAlgorithm<M::Op>],
     options: &Options<'_>,
 ) -> Vec<ModelResult> {
     let parts = parts::split(history, model);
-    let check_one = |part: &HistoryPart<M::Op>, options: &Options<'_>| {
-        check_object(history, model, part, fast, options, 0)
+    let check_one = |part: &IndependentSubhistory<M::Op>, options: &Options<'_>| {
+        check_object(history, model, part, fast_algorithms, options, 0)
     };
-    check_in_rounds(&parts, options, estimated_cost, check_one, search_cutoff)
+    check_with_growing_budgets(&parts, options, estimate_check_cost, check_one, search_cutoff)
 }
 
-fn estimated_cost<Op>(part: &HistoryPart<Op>) -> u64 {
-    part.items.len() as u64
+fn estimate_check_cost<Op>(object: &IndependentSubhistory<Op>) -> u64 {
+    object.items.len() as u64
 }
 
 /// Returns the limit that left the object undecided, if any.
@@ -189,21 +194,22 @@ fn search_cutoff(result: &ModelResult, _: &Budget) -> Option<SearchCutoff> {
     }
 }
 
-/// Checks one object, with `reserved_bytes` of its memory budget already in use.
+/// Checks the linearizability of one object, such as one queue. `reserved_bytes` of the memory
+/// budget count as already used.
 fn check_object<M: Model>(
     history: &History,
     model: &M,
-    part: &HistoryPart<M::Op>,
-    fast: &[FastAlgorithm<M::Op>],
+    object: &IndependentSubhistory<M::Op>,
+    fast_algorithms: &[FastAlgorithm<M::Op>],
     options: &Options<'_>,
     reserved_bytes: u64,
 ) -> ModelResult {
-    let (key, name, indices) = (part.key, part.name.clone(), part.indices.clone());
+    let (key, name, indices) = (object.key, object.name.clone(), object.indices.clone());
     let (algorithm, answer) = decide_object(
         history,
         model,
-        part,
-        fast,
+        object,
+        fast_algorithms,
         &BudgetMeter::with_reserved_bytes(options.budget, options.stop, reserved_bytes),
     );
     let result = ModelResult { key, name, places: indices, algorithm, answer };
@@ -218,12 +224,12 @@ const FUNCTION_CHARS_MAX: usize = 40;
 fn decide_object<M: Model>(
     history: &History,
     model: &M,
-    part: &HistoryPart<M::Op>,
-    fast: &[FastAlgorithm<M::Op>],
+    part: &IndependentSubhistory<M::Op>,
+    fast_algorithms: &[FastAlgorithm<M::Op>],
     meter: &BudgetMeter<'_>,
 ) -> (&'static str, ModelVerdict) {
     let problem = SearchProblem::new(&part.items);
-    let check = ObjectCheck { history, model, indices: &part.indices, problem: &problem };
+    let check = SingleObjectChecker { history, model, indices: &part.indices, problem: &problem };
     if let Some(unsupported) = part.unsupported {
         let line = history.operations[unsupported as usize].invoke_line();
         let f = printable(
@@ -235,15 +241,15 @@ fn decide_object<M: Model>(
              name or its value",
             model.name()
         );
-        return ("search", check.undecided(reason, None, SearchProgress::default()));
+        return ("search", check.unknown_verdict(reason, None, SearchProgress::default()));
     }
     if let Err(cutoff) = meter.check_memory(0) {
         return (
             "search",
-            check.undecided(cutoff.to_string(), Some(cutoff), SearchProgress::default()),
+            check.unknown_verdict(cutoff.to_string(), Some(cutoff), SearchProgress::default()),
         );
     }
-    for algorithm in fast {
+    for algorithm in fast_algorithms {
         if let Some(answer) = check.try_fast_algorithm(algorithm, meter) {
             return (algorithm.name, answer);
         }
@@ -251,29 +257,30 @@ fn decide_object<M: Model>(
     ("search", check.run_search(meter))
 }
 
-struct ObjectCheck<'a, M: Model> {
+struct SingleObjectChecker<'a, M: Model> {
     history: &'a History,
     model: &'a M,
     indices: &'a [u32],
     problem: &'a SearchProblem<M::Op>,
 }
 
-/// The shortest prefix of a history that a fast algorithm refutes.
+/// The shortest prefix of a history that is not linearizable, as found by a model-specific
+/// algorithm.
 struct RefutedPrefix {
-    /// A linearization of the operations that returned before `stuck`.
-    prefix: Vec<u32>,
-    /// The item whose return ends the refuted prefix.
-    stuck: u32,
-    /// The counterexample's items, numbered as in the whole problem. `values` holds its values.
+    /// A linearization of the operations that returned before the failing operation.
+    linearized: Vec<u32>,
+    /// Index of the first operation at whose return the history is no longer linearizable.
+    failing_op: u32,
+    /// The operations of the counterexample, as indices into the complete `SearchProblem`.
     items: Vec<u32>,
     values: Vec<ModelValue>,
 }
 
-/// Largest object, in operations, for which a fast algorithm also finds the shortest refuted
-/// prefix. That takes about twenty passes.
+/// Maximum number of operations for which a non-linearizable history is bisected to find its
+/// shortest non-linearizable prefix. Bisection checks the history about twenty times.
 const BISECT_OPERATIONS_MAX: usize = 1 << 18;
 
-impl<M: Model> ObjectCheck<'_, M> {
+impl<M: Model> SingleObjectChecker<'_, M> {
     fn try_fast_algorithm(
         &self,
         algorithm: &FastAlgorithm<M::Op>,
@@ -285,24 +292,24 @@ impl<M: Model> ObjectCheck<'_, M> {
             FastResult::Refuted { items, values } => (items, values),
         };
         let required =
-            items.iter().filter(|&&item| self.problem.items[item as usize].is_required());
+            items.iter().filter(|&&item| self.problem.items[item as usize].must_take_effect());
         let stuck =
             *required.max_by_key(|&&item| (self.problem.items[item as usize].returned_ns, item))?;
         if self.problem.items.len() <= BISECT_OPERATIONS_MAX
-            && let Some(cut) = self.shortest_refuted_prefix(algorithm, stuck, meter)
+            && let Some(cut) = self.shortest_nonlinearizable_prefix(algorithm, stuck, meter)
         {
             let witness = Some((&cut.items[..], &cut.values[..]));
-            let refutation = refutation::build_refutation(
+            let refutation = refutation::build_minimal_counterexample(
                 self.model,
                 self.problem,
-                cut.prefix,
-                cut.stuck,
+                cut.linearized,
+                cut.failing_op,
                 witness,
                 meter,
             )?;
             return Some(ModelVerdict::Invalid(Box::new(refutation)));
         }
-        let refutation = refutation::build_refutation(
+        let refutation = refutation::build_minimal_counterexample(
             self.model,
             self.problem,
             Vec::new(),
@@ -313,17 +320,19 @@ impl<M: Model> ObjectCheck<'_, M> {
         Some(ModelVerdict::Invalid(Box::new(refutation)))
     }
 
-    /// Bisects for the earliest return, no later than that of `stuck`, at which the history is
-    /// refuted. Every extension of a refuted prefix is also refuted.
-    fn shortest_refuted_prefix(
+    /// Finds the shortest prefix of the history that `algorithm` rejects. The history must be known
+    /// to be non-linearizable by the time `known_failing_op` returns.
+    ///
+    /// Binary search works because a non-linearizable history stays so when it is extended.
+    fn shortest_nonlinearizable_prefix(
         &self,
         algorithm: &FastAlgorithm<M::Op>,
-        stuck: u32,
+        known_failing_op: u32,
         meter: &BudgetMeter<'_>,
     ) -> Option<RefutedPrefix> {
-        let returns = refutation::required_by_return(self.problem);
-        let cut = |count: usize| self.problem.prefix_through(returns[count]);
-        let mut refuted = returns.iter().position(|&item| item == stuck)?;
+        let returns = refutation::completed_operations_by_return_time(self.problem);
+        let cut = |count: usize| self.problem.prefix_until_return_of(returns[count]);
+        let mut refuted = returns.iter().position(|&item| item == known_failing_op)?;
         let (mut low, mut allowed) = (0, None);
         let mut is_first = true;
         while low < refuted {
@@ -342,7 +351,7 @@ impl<M: Model> ObjectCheck<'_, M> {
                 FastResult::Unknown => low = middle + 1,
             }
         }
-        let stuck = *returns.get(refuted)?;
+        let known_failing_op = *returns.get(refuted)?;
         let cut = cut(refuted);
         let FastResult::Refuted { items, values } = (algorithm.decide)(&cut, meter) else {
             return None;
@@ -350,7 +359,7 @@ impl<M: Model> ObjectCheck<'_, M> {
         // A prefix numbers its items separately, so map them back.
         let number_of = |cut: &SearchProblem<M::Op>, item: u32| {
             let of = cut.items[item as usize];
-            let key = |item: &problem::ProblemItem| (item.invoked_ns, item.index);
+            let key = |item: &problem::SearchOperation| (item.invoked_ns, item.index);
             self.problem.items.binary_search_by_key(&key(&of), key).ok().map(|number| number as u32)
         };
         let prefix = allowed.into_iter().flat_map(|(cut, order)| {
@@ -359,35 +368,46 @@ impl<M: Model> ObjectCheck<'_, M> {
             numbers
         });
         let items = items.into_iter().filter_map(|item| number_of(&cut, item)).collect();
-        Some(RefutedPrefix { prefix: prefix.collect(), stuck, items, values })
+        Some(RefutedPrefix {
+            linearized: prefix.collect(),
+            failing_op: known_failing_op,
+            items,
+            values,
+        })
     }
 
     fn run_search(&self, meter: &BudgetMeter<'_>) -> ModelVerdict {
         match search(self.model, self.problem, 1, meter) {
             SearchOutcome::Linearizable(order) => self.verify_order(&order).unwrap_or_else(|| {
                 let reason = "the order that the search found cannot be replayed: the model is not deterministic";
-                self.undecided(reason.into(), None, SearchProgress::default())
+                self.unknown_verdict(reason.into(), None, SearchProgress::default())
             }),
             SearchOutcome::NotLinearizable(progress) => {
                 let first = progress
                     .next_due
-                    .expect("a search that is stuck has an operation left that must happen");
-                match refutation::build_refutation(self.model, self.problem, progress.order, first, None, meter) {
+                    .expect("a failed search has a required operation left");
+                match refutation::build_minimal_counterexample(
+                    self.model, self.problem, progress.order, first, None, meter
+                ) {
                     Some(refutation) => ModelVerdict::Invalid(Box::new(refutation)),
-                    None => self.undecided("two searches gave different results because of a hash collision".into(), None, SearchProgress::default()),
+                    None => self.unknown_verdict(
+                        "two searches gave different results because of a hash collision".into(),
+                        None, SearchProgress::default()
+                    ),
                 }
             }
-            SearchOutcome::Unknown(cutoff, progress) => self.undecided(cutoff.to_string(), Some(cutoff), progress),
+            SearchOutcome::Unknown(cutoff, progress) =>
+                self.unknown_verdict(cutoff.to_string(), Some(cutoff), progress),
         }
     }
 
     fn verify_order(&self, order: &[u32]) -> Option<ModelVerdict> {
-        let order: Vec<usize> = order.iter().map(|&item| self.operation_index(item)).collect();
+        let order: Vec<usize> = order.iter().map(|&item| self.history_index_of(item)).collect();
         verify::verify_order(self.history, self.model, self.indices, &order).ok()?;
         Some(ModelVerdict::Valid(order))
     }
 
-    fn undecided(
+    fn unknown_verdict(
         &self,
         reason: String,
         cutoff: Option<SearchCutoff>,
@@ -395,36 +415,37 @@ impl<M: Model> ObjectCheck<'_, M> {
     ) -> ModelVerdict {
         let items = &self.problem.items;
         let first = progress.next_due.map(|first| items[first as usize].returned_ns);
-        ModelVerdict::Unknown(UndecidedObject {
+        ModelVerdict::Unknown(InconclusiveSearch {
             reason,
             end: cutoff,
-            prefix: progress.order.iter().map(|&item| self.operation_index(item)).collect(),
+            prefix: progress.order.iter().map(|&item| self.history_index_of(item)).collect(),
             proved_ns: first.and_then(|first| u64::try_from(first).ok()).unwrap_or_default(),
             window: progress.next_due.map(|first| {
                 (
-                    self.operation_index(first),
+                    self.history_index_of(first),
                     self.earliest_pending_invocation_ns(&progress.order, first),
                 )
             }),
             concurrency: max_concurrency(self.problem),
-            unknown: items.iter().filter(|item| !item.is_required()).count(),
+            unknown: items.iter().filter(|item| !item.must_take_effect()).count(),
         })
     }
 
-    /// Returns the earliest invocation among the required operations still unlinearized when
-    /// `first` returned.
-    fn earliest_pending_invocation_ns(&self, placed: &[u32], first: u32) -> u64 {
-        let placed: FxHashSet<u32> = placed.iter().copied().collect();
-        let until_ns = self.problem.items[first as usize].returned_ns;
+    /// Returns the invocation time of the oldest operation that was still waiting to be linearized
+    /// when `failing_op` returned. Indeterminate operations are ignored, as they need not take
+    /// effect.
+    fn earliest_pending_invocation_ns(&self, linearized: &[u32], failing_op: u32) -> u64 {
+        let linearized: FxHashSet<u32> = linearized.iter().copied().collect();
+        let until_ns = self.problem.items[failing_op as usize].returned_ns;
         let open = (0..).zip(&self.problem.items).filter(|(number, item)| {
-            item.is_required() && item.invoked_ns <= until_ns && !placed.contains(number)
+            item.must_take_effect() && item.invoked_ns <= until_ns && !linearized.contains(number)
         });
         let since = open.map(|(_, item)| item.invoked_ns).min();
         since.and_then(|since_ns| u64::try_from(since_ns).ok()).unwrap_or_default()
     }
 
-    fn operation_index(&self, item: u32) -> usize {
-        self.problem.items[item as usize].index as usize
+    fn history_index_of(&self, search_index: u32) -> usize {
+        self.problem.items[search_index as usize].index as usize
     }
 }
 
@@ -444,6 +465,7 @@ fn max_concurrency<Op>(problem: &SearchProblem<Op>) -> usize {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    ModelVerdict as Answer, Refutation as Refusal, UndecidedObject as Undecided,
-    ViolationClaim as Claim, WindowConfirmation as Confirmed, check_custom_model as check_model_of,
+    CounterexampleConfirmation as Confirmed, CounterexampleProof as WindowProof,
+    InconclusiveSearch as Undecided, ModelVerdict as Answer, Refutation as Refusal,
+    ViolationClaim as Claim, check_custom_model as check_model_of,
 };

@@ -12,17 +12,21 @@ use crate::history::interval::NEVER;
 const NONE: u32 = u32::MAX;
 
 pub(super) struct PendingEvents {
-    items: Vec<super::problem::ProblemItem>,
+    items: Vec<super::problem::SearchOperation>,
     /// Doubly linked list of events in time order, invocations first at ties. Node 0 is the head.
     nodes: Vec<EventNode>,
-    /// Node of each item's invocation (and, in `returns`, of its return), or 0 if it has none.
+    /// For each operation, the index of its invocation event in `nodes`. It is 0 for operations
+    /// that need not take effect, which have no events.
     invocations: Vec<u32>,
     returns: Vec<u32>,
-    /// Per class, the optional items in invocation order and the number already linearized.
-    optional: Vec<(Vec<u32>, usize)>,
-    /// Index of each class in `optional`.
-    optional_of_class: Vec<u32>,
-    /// Scratch space for the earliest-returning candidate of each class. All `NONE` between calls.
+    /// The operations that need not take effect, such as timed-out writes. Identical operations
+    /// form one group, stored as `(operations in invocation order, number linearized so far)`.
+    indeterminate_groups: Vec<(Vec<u32>, usize)>,
+    /// Maps the `class` of an operation (its index among the distinct model operations) to its
+    /// group in `indeterminate_groups`.
+    group_of_class: Vec<u32>,
+    /// Scratch space for choosing the next operation: for each class of equivalent operations, the
+    /// candidate that returns first. All entries are `NONE` between calls.
     best: Vec<u32>,
     required_left: usize,
 }
@@ -42,7 +46,7 @@ impl PendingEvents {
         let mut optional: Vec<(Vec<u32>, usize)> = Vec::new();
         let mut optional_of_class = vec![NONE; problem.ops.len()];
         for (number, item) in (0..).zip(&items) {
-            if item.is_required() {
+            if item.must_take_effect() {
                 events.push((item.invoked_ns, false, number));
                 events.push((item.returned_ns, true, number));
                 continue;
@@ -63,8 +67,8 @@ impl PendingEvents {
             best: vec![NONE; problem.ops.len()],
             required_left: events.len() / 2,
             items,
-            optional,
-            optional_of_class,
+            indeterminate_groups: optional,
+            group_of_class: optional_of_class,
         };
         for (_, is_return, item) in events {
             let node = pending.nodes.len() as u32;
@@ -81,12 +85,13 @@ impl PendingEvents {
         self.required_left == 0
     }
 
-    /// Fills `candidates` with the operations that may come next, at most one per class, earliest
-    /// return first. Returns the required operation that returns first.
+    /// Fills `candidates` with the operations that can be linearized next, sorted by return time.
+    /// Returns the most urgent operation: the first to return among those that must still be
+    /// linearized.
     ///
-    /// Of two equal candidates it suffices to try the one that returns first, because they can be
-    /// swapped in any order that starts with the other.
-    pub(super) fn candidates(&mut self, candidates: &mut Vec<u32>) -> Option<u32> {
+    /// Of several identical operations, only the one that returns first is a candidate. That loses
+    /// nothing, because identical operations can swap places in a linearization.
+    pub(super) fn collect_next_operations(&mut self, candidates: &mut Vec<u32>) -> Option<u32> {
         candidates.clear();
         let mut node = self.nodes[0].next;
         while node != 0 && !self.nodes[node as usize].is_return {
@@ -103,7 +108,7 @@ impl PendingEvents {
         let first = (node != 0).then(|| self.nodes[node as usize].item);
         let now_ns = first.map_or(NEVER, |first| self.items[first as usize].returned_ns);
         candidates.retain(|&item| self.best[self.items[item as usize].class as usize] == item);
-        for (waiting, placed) in &self.optional {
+        for (waiting, placed) in &self.indeterminate_groups {
             let Some(&item) = waiting.get(*placed) else { continue };
             let class = self.items[item as usize].class as usize;
             if self.best[class] == NONE && self.items[item as usize].invoked_ns <= now_ns {
@@ -119,8 +124,8 @@ impl PendingEvents {
 
     /// Removes a candidate that has been linearized.
     pub(super) fn remove(&mut self, item: u32) {
-        if !self.items[item as usize].is_required() {
-            self.optional_queue(item).1 += 1;
+        if !self.items[item as usize].must_take_effect() {
+            self.indeterminate_group_mut(item).1 += 1;
             return;
         }
         self.required_left -= 1;
@@ -135,8 +140,8 @@ impl PendingEvents {
 
     /// Undoes `remove` for the most recently removed item.
     pub(super) fn restore(&mut self, item: u32) {
-        if !self.items[item as usize].is_required() {
-            self.optional_queue(item).1 -= 1;
+        if !self.items[item as usize].must_take_effect() {
+            self.indeterminate_group_mut(item).1 -= 1;
             return;
         }
         self.required_left += 1;
@@ -155,13 +160,13 @@ impl PendingEvents {
     }
 
     /// Returns the approximate memory use in bytes.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn memory_bytes(&self) -> u64 {
         (self.nodes.len() * size_of::<EventNode>()
-            + self.items.len() * (size_of::<super::problem::ProblemItem>() + 12)) as u64
+            + self.items.len() * (size_of::<super::problem::SearchOperation>() + 12)) as u64
     }
 
-    fn optional_queue(&mut self, item: u32) -> &mut (Vec<u32>, usize) {
-        let slot = self.optional_of_class[self.items[item as usize].class as usize];
-        &mut self.optional[slot as usize]
+    fn indeterminate_group_mut(&mut self, item: u32) -> &mut (Vec<u32>, usize) {
+        let slot = self.group_of_class[self.items[item as usize].class as usize];
+        &mut self.indeterminate_groups[slot as usize]
     }
 }

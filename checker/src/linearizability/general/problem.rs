@@ -7,20 +7,22 @@ use crate::history::interval::NEVER;
 use crate::history::operation::Outcome;
 use crate::model::{Model, ModelCall, ModelValue, UnsupportedOperation};
 
-/// The index, interval and class of an operation that is relevant to the model.
+/// One operation as the linearizability search sees it: its index in the history, its time
+/// interval, and the model operation that it performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProblemItem {
+pub(super) struct SearchOperation {
     /// Index into [`History::operations`](crate::history::History::operations).
     pub(super) index: u32,
     pub(super) invoked_ns: i64,
     /// Return time plus the clock error, or [`NEVER`] if the operation need not take effect.
     pub(super) returned_ns: i64,
-    /// Index into [`SearchProblem::ops`]. Items of one class have the same effect and result.
+    /// Index of the model operation in [`SearchProblem::ops`]. Identical operations, such as two
+    /// writes of 5, share an index.
     pub(super) class: u32,
 }
 
-impl ProblemItem {
-    pub(super) fn is_required(&self) -> bool {
+impl SearchOperation {
+    pub(super) fn must_take_effect(&self) -> bool {
         self.returned_ns != NEVER
     }
 }
@@ -29,14 +31,15 @@ impl ProblemItem {
 #[derive(Debug)]
 pub(super) struct SearchProblem<Op> {
     /// The items, sorted by invocation.
-    pub(super) items: Vec<ProblemItem>,
-    /// The distinct model operations, one per class.
+    pub(super) items: Vec<SearchOperation>,
+    /// The distinct model operations. History operations with the same effect and result share one
+    /// entry.
     pub(super) ops: Vec<Op>,
 }
 
 /// Converts `call` to a model operation, or to `None` if it neither changes nor observes the
 /// object.
-pub(in crate::linearizability) fn model_op<M: Model>(
+pub(in crate::linearizability) fn to_model_op<M: Model>(
     model: &M,
     call: &ModelCall<'_>,
 ) -> Result<Option<M::Op>, UnsupportedOperation> {
@@ -48,8 +51,8 @@ pub(in crate::linearizability) fn model_op<M: Model>(
 }
 
 impl<Op: Clone + Eq + std::hash::Hash> SearchProblem<Op> {
-    pub(super) fn new(items: &[(ProblemItem, Op)]) -> SearchProblem<Op> {
-        let mut order: Vec<&(ProblemItem, Op)> = items.iter().collect();
+    pub(super) fn new(items: &[(SearchOperation, Op)]) -> SearchProblem<Op> {
+        let mut order: Vec<&(SearchOperation, Op)> = items.iter().collect();
         order.sort_by_key(|(item, _)| (item.invoked_ns, item.index));
         let mut classes: FxHashMap<&Op, u32> = FxHashMap::default();
         let mut ops = Vec::new();
@@ -61,7 +64,7 @@ impl<Op: Clone + Eq + std::hash::Hash> SearchProblem<Op> {
                     // A file has fewer than 2^32 lines.
                     (ops.len() - 1) as u32
                 });
-                ProblemItem { class, ..*item }
+                SearchOperation { class, ..*item }
             })
             .collect();
         SearchProblem { items, ops }
@@ -71,18 +74,19 @@ impl<Op: Clone + Eq + std::hash::Hash> SearchProblem<Op> {
         &self.ops[self.items[item as usize].class as usize]
     }
 
-    /// Returns the prefix of the problem that ends when `stuck` returns. Later returns become
-    /// optional, so any linearization of the whole problem, cut at that time, is one of the prefix.
-    pub(super) fn prefix_through(&self, stuck: u32) -> SearchProblem<Op> {
-        let end = self.items[stuck as usize];
-        let last = (end.returned_ns, stuck);
+    /// Returns the problem cut off at the moment when the operation `item_index` returns.
+    /// Operations that are still pending then need not take effect. If the whole problem is
+    /// linearizable, so is the result.
+    pub(super) fn prefix_until_return_of(&self, item_index: u32) -> SearchProblem<Op> {
+        let end = self.items[item_index as usize];
+        let last = (end.returned_ns, item_index);
         let items = (0..)
             .zip(&self.items)
             .filter(|(_, item)| item.invoked_ns <= end.returned_ns)
             .map(|(number, item)| {
                 let returned_ns =
                     if (item.returned_ns, number) <= last { item.returned_ns } else { NEVER };
-                (ProblemItem { returned_ns, ..*item }, self.op(number).clone())
+                (SearchOperation { returned_ns, ..*item }, self.op(number).clone())
             });
         SearchProblem::new(&items.collect::<Vec<_>>())
     }

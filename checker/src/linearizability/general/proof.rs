@@ -5,20 +5,23 @@ use serde::{Deserialize, Serialize};
 
 use super::verify::{self, TOO_LARGE, WINDOW_CONFIGURATIONS_MAX};
 use super::{
-    ModelResult, ModelVerdict, Options, Refutation, ViolationClaim, WindowConfirmation,
+    CounterexampleConfirmation, ModelResult, ModelVerdict, Options, Refutation, ViolationClaim,
     check_custom_model,
 };
 use crate::history::History;
 use crate::invariants;
-use crate::linearizability::replay::related_operations;
-use crate::model::{EchoFilter, Model, ModelChoice, ModelValue, ReturningCounter};
+use crate::linearizability::replay::operations_on_same_objects;
+use crate::model::{
+    AdditionResultClassifier, FetchAddCounterModel, Model, ModelChoice, ModelValue,
+};
 use crate::verdict::Verdict;
 
 /// An object's verdict and its evidence. The verdict determines which optional field is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ModelProof {
-    /// The object's keys or set element, or empty for keyless operations.
+    /// Name of the checked object: its keys (`a, b`), or a key and a set element (`a/5`). Empty if
+    /// the operations have no keys.
     pub object: String,
     /// The claimed verdict: valid, invalid or unknown.
     pub verdict: Verdict,
@@ -26,27 +29,32 @@ pub struct ModelProof {
     /// [`History::operations`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<Vec<usize>>,
-    /// For an invalid object, the claim that explains the violation.
+    /// A direct explanation of why the object is not linearizable, such as "this value was dequeued
+    /// too often". A proof of a violation has either this field or `window`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<ViolationClaim>,
-    /// For an invalid object without a claim, operations that have no linearization.
+    /// A counterexample: a subset of the object's operations that is not linearizable by itself. A
+    /// proof of a violation has either this field or `claim`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub window: Option<WindowProof>,
-    /// For an unknown object, the reason why it is undecided.
+    pub window: Option<CounterexampleProof>,
+    /// If the verdict is unknown, the reason why the checker could not decide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// A set of operations without a linearization: the serialised core of a [`Refutation`].
+/// A set of operations that is not linearizable, in the form stored in a proof file. It is built
+/// from a [`Refutation`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct WindowProof {
+pub struct CounterexampleProof {
     /// Indices into [`History::operations`].
     pub operations: Vec<usize>,
-    /// The values onto which the operations are projected, as JSON text, or `None` for all values.
+    /// The values (such as set elements) that matter to the counterexample, as JSON text; all
+    /// others are ignored. `None` if no value is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub values: Option<Vec<String>>,
-    /// End time of the window. Operations that return later are optional.
+    /// The time at which the violation became certain. Operations that return later need not take
+    /// effect.
     pub certain_ns: u64,
 }
 
@@ -67,11 +75,17 @@ impl ModelProof {
                 // A plain counter ignores the numbers that adds return, and so does its proof.
                 let is_plain = choice == ModelChoice::PlainCounter;
                 let choice = if is_plain { ModelChoice::Counter } else { choice };
-                proof.claim = ViolationClaim::find(history, choice, &result.places, refutation);
-                let both = (choice == ModelChoice::Counter && !is_plain)
-                    .then(|| refute_both_conventions(history, result, refutation));
+                proof.claim = ViolationClaim::from_counterexample(
+                    history,
+                    choice,
+                    &result.places,
+                    refutation,
+                );
+                let both = (choice == ModelChoice::Counter && !is_plain).then(|| {
+                    extend_counterexample_for_increment_results(history, result, refutation)
+                });
                 let refutation = both.as_ref().unwrap_or(refutation);
-                proof.window = proof.claim.is_none().then(|| WindowProof {
+                proof.window = proof.claim.is_none().then(|| CounterexampleProof {
                     operations: refutation.window.clone(),
                     values: refutation
                         .values
@@ -85,8 +99,8 @@ impl ModelProof {
         proof
     }
 
-    /// Returns the operations that the claim or window cites, or `None` unless exactly one is
-    /// present.
+    /// Returns the indices of the operations that the proof cites as evidence of a violation.
+    /// Returns `None` unless exactly one of the fields `claim` and `window` is set.
     pub(in crate::linearizability) fn operations(&self) -> Option<Vec<usize>> {
         match (&self.claim, &self.window) {
             (Some(claim), None) => Some(claim.operations()),
@@ -96,21 +110,22 @@ impl ModelProof {
     }
 }
 
-/// For a counter whose adds return numbers, extends the window to refute both conventions:
-/// returning the new value and returning the old one.
-fn refute_both_conventions(
+/// Extends a counter's counterexample to cover both meanings of an increment's result. The returned
+/// number may be the counter's value before the increment or after it, and the proof must hold
+/// either way.
+fn extend_counterexample_for_increment_results(
     history: &History,
     result: &ModelResult,
     refutation: &Refutation,
 ) -> Refutation {
     let mut both = refutation.clone();
-    if !EchoFilter::any_returns_value(history, &result.places) {
+    if !AdditionResultClassifier::any_op_returned_counter_value(history, &result.places) {
         return both;
     }
     for after in [true, false] {
         let all = check_custom_model(
             history,
-            &ReturningCounter::new(history, after),
+            &FetchAddCounterModel::new(history, after),
             &Options::default(),
         );
         let own = all.into_iter().find(|other| other.key == result.key);
@@ -124,11 +139,13 @@ fn refute_both_conventions(
     both
 }
 
-/// Verifies the claim or window of an invalid object. Returns `Ok(Some(reason))` if the window is
-/// too large for brute force.
+/// Verifies a proof that an object is not linearizable.
+///
+/// Returns `Ok(None)` if the proof is correct. Returns `Ok(Some(reason))` if it could not be
+/// checked, because it has too many operations for brute force.
 ///
 /// # Errors
-/// If the evidence does not hold.
+/// If the proof is wrong.
 pub(in crate::linearizability) fn verify_violation<M: Model>(
     history: &History,
     model: &M,
@@ -141,7 +158,7 @@ pub(in crate::linearizability) fn verify_violation<M: Model>(
     let first = cited.first().and_then(|&index| history.operations.get(index));
     let key = first.ok_or("the proof refers to no operation of this history")?.key;
     let indices: Vec<u32> = if choice == ModelChoice::Kv {
-        related_operations(history, model, &cited)
+        operations_on_same_objects(history, model, &cited)
     } else {
         let own = (0..).zip(&history.operations).filter(|(_, operation)| operation.key == key);
         own.map(|(index, _)| index).collect()
@@ -170,17 +187,17 @@ pub(in crate::linearizability) fn verify_violation<M: Model>(
         certain_ns: window.certain_ns,
         window: window.operations.clone(),
         values,
-        confirmed: WindowConfirmation::Not,
+        confirmed: CounterexampleConfirmation::Not,
     };
-    let has_numbers =
-        choice == ModelChoice::Counter && EchoFilter::any_returns_value(history, &indices);
+    let has_numbers = choice == ModelChoice::Counter
+        && AdditionResultClassifier::any_op_returned_counter_value(history, &indices);
     let refuted = if has_numbers {
         // Two returned numbers may conflict regardless of the order.
         if invariants::find_counter_violation(history, &indices).is_some() {
             return Ok(None);
         }
         [true, false].into_iter().try_for_each(|after| {
-            let model = ReturningCounter::new(history, after);
+            let model = FetchAddCounterModel::new(history, after);
             verify::verify_refutation(
                 history,
                 &model,

@@ -18,94 +18,106 @@ pub struct Refutation {
     /// [`History::operations`](crate::history::History::operations). It contains every operation
     /// that returned before `stuck`.
     pub prefix: Vec<usize>,
-    /// The first operation that cannot be linearized before it returns.
+    /// Index of the operation at which the search got stuck: the first one for which no
+    /// linearization point exists before its return.
     pub stuck: usize,
-    /// Return time of `stuck`, when the violation became certain. Operations that return later are
-    /// optional.
+    /// The time at which the violation became certain: when the first operation that cannot be
+    /// linearized returned. Operations that return later need not take effect.
     pub certain_ns: u64,
-    /// Indices of operations that have no linearization by themselves, in invocation order. They
-    /// and `values` are minimal, unless shrinking exceeded its budget: a tenth of the search's work
-    /// plus half a second.
+    /// The counterexample: indices of operations that are not linearizable even on their own, in
+    /// invocation order.
+    ///
+    /// This list and `values` are shrunk until they are minimal or the budget for shrinking runs
+    /// out. That budget is a tenth of the search's work plus about half a second.
     pub window: Vec<usize>,
-    /// The sorted values onto which the window is projected, or `None` if the model has no
-    /// separable values. A set read keeps only these elements.
+    /// The values that matter to the counterexample, sorted; all others are ignored. For example, a
+    /// read of a set is reduced to these elements. `None` if the model cannot consider values
+    /// separately.
     pub values: Option<Vec<ModelValue>>,
-    /// The independent check that confirmed the window.
-    pub confirmed: WindowConfirmation,
+    /// How the counterexample was independently confirmed, if it was.
+    pub confirmed: CounterexampleConfirmation,
 }
 
-/// The way in which a window was confirmed to have no linearization.
+/// How a counterexample was independently confirmed to have no linearization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WindowConfirmation {
-    /// Brute force tried every order, using exact sets of operations.
+pub enum CounterexampleConfirmation {
+    /// Confirmed by brute force: every order of the operations was tried, without relying on
+    /// hashes.
     ByForce,
-    /// A second search with a different hash salt agreed.
+    /// A second search also found no linearization. It used a different hash salt, to rule out a
+    /// hash collision.
     BySecondSearch,
-    /// Unconfirmed, because the budget ran out or the model needs no order.
+    /// Not confirmed. Either the budget ran out, or the violation was found by a specialised
+    /// algorithm that does not search for a linearization.
     Not,
 }
 
-/// Maximum number of configurations for confirming a window by brute force.
+/// Maximum number of search states to visit when confirming a counterexample by brute force.
 pub(super) const BRUTE_FORCE_CONFIGURATIONS_MAX: usize = 20_000;
 
-/// One shrinking attempt may use the remaining budget divided by this number.
+/// Limits each attempt to shrink a counterexample to a quarter of the remaining search budget.
 const ATTEMPT_BUDGET_DIVISOR: u64 = 4;
 
-/// Hash salt of the confirming searches, different from that of the first search.
-const SALT: u64 = 2;
+/// Hash salt for the searches that double-check a counterexample. The original search uses another
+/// salt, so a hash collision that misled it will not occur again.
+const CONFIRMATION_SALT: u64 = 2;
 
-/// Builds a shrunk refutation of `problem`. Returns `None` if a second search finds the window
-/// linearizable after all.
+/// Builds a minimised counterexample for a problem that has no linearization. Returns `None` if a
+/// second search finds a linearization after all.
 ///
-/// `stuck` is the item that could not be linearized, and `start` an already known counterexample.
-pub(super) fn build_refutation<M: Model>(
+/// `stuck_item` is the operation that could not be linearized. Shrinking starts from
+/// `known_counterexample` (operations and values), if there is one.
+pub(super) fn build_minimal_counterexample<M: Model>(
     model: &M,
     problem: &SearchProblem<M::Op>,
-    prefix: Vec<u32>,
-    stuck: u32,
-    start: Option<(&[u32], &[ModelValue])>,
+    linearized_prefix: Vec<u32>,
+    stuck_item: u32,
+    known_counterexample: Option<(&[u32], &[ModelValue])>,
     meter: &BudgetMeter<'_>,
 ) -> Option<Refutation> {
     let operation_index = |item: u32| problem.items[item as usize].index as usize;
-    let mut window = WindowShrinker::new(model, problem, stuck, start);
-    let shrinking = meter.for_shrinking();
+    let mut window = WindowShrinker::new(model, problem, stuck_item, known_counterexample);
+    let shrinking = meter.new_meter_for_shrinking();
     let (window_problem, mut confirmed) =
-        match window.keep_latest_observers(&shrinking).or_else(|| window.is_refuted(&shrinking)) {
+        match window.try_dropping_older_reads(&shrinking).or_else(|| window.is_refuted(&shrinking))
+        {
             Some(false) => return None,
             Some(true) => {
                 window.shrink(&shrinking);
-                (window.problem(), WindowConfirmation::BySecondSearch)
+                (window.current_problem(), CounterexampleConfirmation::BySecondSearch)
             }
-            None => (window.problem(), WindowConfirmation::Not),
+            None => (window.current_problem(), CounterexampleConfirmation::Not),
         };
-    match verify::is_linearizable(model, &window_problem, BRUTE_FORCE_CONFIGURATIONS_MAX) {
+    match verify::is_problem_linearizable(model, &window_problem, BRUTE_FORCE_CONFIGURATIONS_MAX) {
         Some(true) => return None,
-        Some(false) => confirmed = WindowConfirmation::ByForce,
+        Some(false) => confirmed = CounterexampleConfirmation::ByForce,
         None => {}
     }
     Some(Refutation {
-        prefix: prefix.into_iter().map(operation_index).collect(),
-        stuck: operation_index(stuck),
-        certain_ns: u64::try_from(problem.items[stuck as usize].returned_ns).unwrap_or_default(),
+        prefix: linearized_prefix.into_iter().map(operation_index).collect(),
+        stuck: operation_index(stuck_item),
+        certain_ns: u64::try_from(problem.items[stuck_item as usize].returned_ns)
+            .unwrap_or_default(),
         window: window_problem.items.iter().map(|item| item.index as usize).collect(),
-        values: window.values(),
+        values: window.counterexample_values(),
         confirmed,
     })
 }
 
-/// A part of a window that shrinking may remove.
+/// Something that shrinking can remove from a counterexample: one read-only operation, or every use
+/// of one value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum ShrinkUnit {
-    /// One read-only operation.
-    Observer(u32),
-    /// All operations on one value.
+    /// One read-only operation, by its index in the search problem.
+    ReadOnlyOp(u32),
+    /// One value, such as a set element, together with all the operations on it.
     Value(ModelValue),
 }
 
 struct WindowShrinker<'a, M: Model> {
     model: &'a M,
     prefix: SearchProblem<M::Op>,
-    /// The items of `prefix` that may appear in the window.
+    /// Indices of the operations that the counterexample may include.
     items: BTreeSet<u32>,
     units: Vec<ShrinkUnit>,
     has_values: bool,
@@ -115,11 +127,11 @@ impl<'a, M: Model> WindowShrinker<'a, M> {
     fn new(
         model: &'a M,
         problem: &SearchProblem<M::Op>,
-        stuck: u32,
-        start: Option<(&[u32], &[ModelValue])>,
+        stuck_item: u32,
+        known_counterexample: Option<(&[u32], &[ModelValue])>,
     ) -> WindowShrinker<'a, M> {
-        let prefix = problem.prefix_through(stuck);
-        let initial: Option<BTreeSet<u32>> = start.map(|(items, _)| {
+        let prefix = problem.prefix_until_return_of(stuck_item);
+        let initial: Option<BTreeSet<u32>> = known_counterexample.map(|(items, _)| {
             items.iter().map(|&item| problem.items[item as usize].index).collect()
         });
         let is_initial = |item: &u32| {
@@ -130,12 +142,14 @@ impl<'a, M: Model> WindowShrinker<'a, M> {
         let mut values: BTreeSet<ModelValue> =
             items.iter().flat_map(|&item| model.values(prefix.op(item))).collect();
         let has_values = !values.is_empty();
-        if let Some((_, start)) = start.filter(|(_, start)| !start.is_empty()) {
-            values.retain(|value| start.contains(value));
+        if let Some((_, known_counterexample)) = known_counterexample
+            .filter(|(_, known_counterexample)| !known_counterexample.is_empty())
+        {
+            values.retain(|value| known_counterexample.contains(value));
         }
         let observers = items.iter().filter(|&&item| model.observes(prefix.op(item)));
         let observers: Vec<ShrinkUnit> =
-            observers.map(|&item| ShrinkUnit::Observer(item)).collect();
+            observers.map(|&item| ShrinkUnit::ReadOnlyOp(item)).collect();
         WindowShrinker {
             model,
             items,
@@ -145,27 +159,27 @@ impl<'a, M: Model> WindowShrinker<'a, M> {
         }
     }
 
-    fn problem(&self) -> SearchProblem<M::Op> {
-        self.problem_with(&self.units)
+    fn current_problem(&self) -> SearchProblem<M::Op> {
+        self.problem_restricted_to(&self.units)
     }
 
-    fn problem_with(&self, units: &[ShrinkUnit]) -> SearchProblem<M::Op> {
-        let units: BTreeSet<&ShrinkUnit> = units.iter().collect();
+    fn problem_restricted_to(&self, kept_units: &[ShrinkUnit]) -> SearchProblem<M::Op> {
+        let kept_units: BTreeSet<&ShrinkUnit> = kept_units.iter().collect();
         let kept = |item: u32| {
             let droppable = self.model.observes(self.prefix.op(item));
             self.items.contains(&item)
-                && (!droppable || units.contains(&ShrinkUnit::Observer(item)))
+                && (!droppable || kept_units.contains(&ShrinkUnit::ReadOnlyOp(item)))
         };
         let value = |value: &ModelValue| {
-            !self.has_values || units.contains(&ShrinkUnit::Value(value.clone()))
+            !self.has_values || kept_units.contains(&ShrinkUnit::Value(value.clone()))
         };
         self.prefix.project(self.model, &kept, &value)
     }
 
-    fn values(&self) -> Option<Vec<ModelValue>> {
+    fn counterexample_values(&self) -> Option<Vec<ModelValue>> {
         let value = |unit: &ShrinkUnit| match unit {
             ShrinkUnit::Value(value) => Some(value.clone()),
-            ShrinkUnit::Observer(_) => None,
+            ShrinkUnit::ReadOnlyOp(_) => None,
         };
         let mut values: Vec<ModelValue> = self.units.iter().filter_map(value).collect();
         values.sort();
@@ -173,16 +187,19 @@ impl<'a, M: Model> WindowShrinker<'a, M> {
     }
 
     fn is_refuted(&self, meter: &BudgetMeter<'_>) -> Option<bool> {
-        search_refutes(self.model, &self.problem(), meter)
+        search_refutes(self.model, &self.current_problem(), meter)
     }
 
-    /// Keeps only the last 1, 2, 4, … read-only operations if they already conflict, since a long
-    /// history is rarely needed. Returns `None` if they do not, or if the window has values, whose
-    /// removal is more informative.
-    fn keep_latest_observers(&mut self, meter: &BudgetMeter<'_>) -> Option<bool> {
+    /// Tries to shrink the counterexample quickly by dropping all but the last 1, 2, 4, … reads.
+    /// Returns `Some(true)` as soon as the result is still not linearizable, and `None` if it never
+    /// is.
+    ///
+    /// This shortcut is skipped for models that can shrink by removing values, such as set
+    /// elements, because that gives a clearer counterexample.
+    fn try_dropping_older_reads(&mut self, meter: &BudgetMeter<'_>) -> Option<bool> {
         let WindowShrinker { prefix, units, has_values, .. } = self;
         let returned_ns = |unit: &ShrinkUnit| match unit {
-            ShrinkUnit::Observer(item) => prefix.items[*item as usize].returned_ns,
+            ShrinkUnit::ReadOnlyOp(item) => prefix.items[*item as usize].returned_ns,
             ShrinkUnit::Value(_) => NEVER,
         };
         let mut latest: Vec<ShrinkUnit> = units.iter().filter(|_| !*has_values).cloned().collect();
@@ -191,8 +208,8 @@ impl<'a, M: Model> WindowShrinker<'a, M> {
         for count in counts.take_while(|count| *count < latest.len()) {
             let mut few = latest[..count].to_vec();
             few.sort();
-            if meter.run_limited(meter.remaining() / ATTEMPT_BUDGET_DIVISOR, |meter| {
-                search_refutes(self.model, &self.problem_with(&few), meter)
+            if meter.run_with_sub_budget(meter.remaining() / ATTEMPT_BUDGET_DIVISOR, |meter| {
+                search_refutes(self.model, &self.problem_restricted_to(&few), meter)
             }) == Some(true)
             {
                 self.units = few;
@@ -215,9 +232,10 @@ impl<'a, M: Model> WindowShrinker<'a, M> {
                 if meter.remaining() == 0 {
                     return;
                 }
-                match meter.run_limited(meter.remaining() / ATTEMPT_BUDGET_DIVISOR, |meter| {
-                    search_refutes(self.model, &self.problem_with(&fewer), meter)
-                }) {
+                match meter
+                    .run_with_sub_budget(meter.remaining() / ATTEMPT_BUDGET_DIVISOR, |meter| {
+                        search_refutes(self.model, &self.problem_restricted_to(&fewer), meter)
+                    }) {
                     Some(true) => (self.units, shrunk) = (fewer, true),
                     // If the attempt ran out of budget, the units may be needed, so keep them.
                     Some(false) | None => begin = end,
@@ -238,19 +256,19 @@ fn search_refutes<M: Model>(
     meter: &BudgetMeter<'_>,
 ) -> Option<bool> {
     // Charge for building the problem too.
-    meter.charge(problem.items.len() as u64);
+    meter.charge_without_limit_check(problem.items.len() as u64);
     if meter.remaining() == 0 {
         return None;
     }
-    match search(model, problem, SALT, meter) {
+    match search(model, problem, CONFIRMATION_SALT, meter) {
         SearchOutcome::Linearizable(_) => Some(false),
         SearchOutcome::NotLinearizable(_) => Some(true),
         SearchOutcome::Unknown(..) => None,
     }
 }
 
-/// Returns the required items, sorted by return time.
-pub(super) fn required_by_return<Op>(problem: &SearchProblem<Op>) -> Vec<u32> {
+/// Returns the indices of the operations that must take effect, sorted by return time.
+pub(super) fn completed_operations_by_return_time<Op>(problem: &SearchProblem<Op>) -> Vec<u32> {
     let required = (0..problem.items.len() as u32)
         .filter(|&item| problem.items[item as usize].returned_ns != NEVER);
     let mut items: Vec<u32> = required.collect();

@@ -28,7 +28,7 @@ use super::space::{StateSpace, table_bytes};
 use crate::linearizability::budget::{BudgetMeter, SearchCutoff};
 use crate::model::Model;
 
-/// Result of the general search.
+/// Result of the depth-first search for a linearization.
 #[derive(Debug)]
 pub(super) enum SearchOutcome {
     /// Item indices in an order that respects the model and real time.
@@ -44,8 +44,8 @@ pub(super) enum SearchOutcome {
 pub(super) struct SearchProgress {
     /// The longest linearization found. It contains every item that returned before `next_due`.
     pub(super) order: Vec<u32>,
-    /// The first item that could not be linearized before its return, or that was next due when the
-    /// search was cut off.
+    /// The operation that blocks further progress: the first to return among those missing from
+    /// `order`. If the search ran to its end, this operation cannot be linearized.
     pub(super) next_due: Option<u32>,
 }
 
@@ -93,9 +93,11 @@ struct LinearizationSearch<'a, M: Model> {
     frames: Vec<BacktrackFrame>,
     candidates: Vec<u32>,
     best: SearchProgress,
-    /// Event position of the return of `best.next_due`.
+    /// How far into the history `best` reaches. It is the index, among all invocations and returns
+    /// in time order, of the first return whose operation is not linearized.
     best_position: u32,
-    /// Number of leading frames that are unchanged since `best` was recorded.
+    /// Length of the common prefix of the backtracking stack and the saved order in `best`. Saving
+    /// a better order copies only the frames after it.
     unchanged_frames: usize,
 }
 
@@ -108,20 +110,20 @@ impl<M: Model> LinearizationSearch<'_, M> {
                     self.frames.iter().map(|frame| frame.item).collect(),
                 );
             }
-            let next_due = self.pending.candidates(&mut self.candidates);
+            let next_due = self.pending.collect_next_operations(&mut self.candidates);
             if let Err(cutoff) = meter
-                .check_memory(self.bytes() as usize)
-                .and_then(|()| meter.spend(self.space.take_comparisons()))
+                .check_memory(self.memory_bytes() as usize)
+                .and_then(|()| meter.charge_search_step(self.space.take_state_creation_cost()))
             {
-                self.record_progress(next_due);
+                self.save_order_if_best(next_due);
                 return SearchOutcome::Unknown(cutoff, std::mem::take(&mut self.best));
             }
-            if let Some((item, after, next)) = self.choose_candidate(from) {
-                self.advance(item, after, next);
+            if let Some((item, after, next)) = self.choose_next_operation(from) {
+                self.linearize_operation(item, after, next);
                 from = 0;
                 continue;
             }
-            self.record_progress(next_due);
+            self.save_order_if_best(next_due);
             match self.backtrack() {
                 Some(next) => from = next,
                 None => return SearchOutcome::NotLinearizable(std::mem::take(&mut self.best)),
@@ -129,24 +131,27 @@ impl<M: Model> LinearizationSearch<'_, M> {
         }
     }
 
-    /// Returns the next candidate worth trying from index `from`, the resulting state, and where to
-    /// resume after backtracking.
-    fn choose_candidate(&mut self, from: u32) -> Option<(u32, u32, Option<u32>)> {
-        if from == 0 {
+    /// Chooses the next operation to linearize, skipping the candidates before `first_index`.
+    ///
+    /// Returns `(operation, resulting model state, resume
+    /// index)`. The resume index is the `first_index` to use if the search backtracks to this
+    /// point.
+    fn choose_next_operation(&mut self, first_index: u32) -> Option<(u32, u32, Option<u32>)> {
+        if first_index == 0 {
             for index in 0..self.candidates.len() {
                 let item = self.candidates[index];
                 let is_free = self.model.observes(self.problem.op(item))
-                    && self.problem.items[item as usize].is_required();
-                if is_free && self.step(item) == Some(self.state) {
+                    && self.problem.items[item as usize].must_take_effect();
+                if is_free && self.state_after(item) == Some(self.state) {
                     return self.mark_visited(item, self.state).then_some((item, self.state, None));
                 }
             }
         }
-        for index in from as usize..self.candidates.len() {
+        for index in first_index as usize..self.candidates.len() {
             let item = self.candidates[index];
             // An optional operation that does not change the state is never needed.
-            let Some(after) = self.step(item) else { continue };
-            if after == self.state && !self.problem.items[item as usize].is_required() {
+            let Some(after) = self.state_after(item) else { continue };
+            if after == self.state && !self.problem.items[item as usize].must_take_effect() {
                 continue;
             }
             if self.mark_visited(item, after) {
@@ -156,21 +161,21 @@ impl<M: Model> LinearizationSearch<'_, M> {
         None
     }
 
-    fn step(&mut self, item: u32) -> Option<u32> {
+    fn state_after(&mut self, item: u32) -> Option<u32> {
         self.space.step(self.state, self.problem.items[item as usize].class)
     }
 
-    fn mark_visited(&mut self, item: u32, after: u32) -> bool {
-        let state = hash_id(self.salt ^ STATE_SALT, u64::from(after));
+    fn mark_visited(&mut self, item: u32, state_after: u32) -> bool {
+        let state = hash_id(self.salt ^ STATE_SALT, u64::from(state_after));
         self.visited
             .insert(self.hash.wrapping_add(hash_id(self.salt, u64::from(item))).wrapping_add(state))
     }
 
-    fn advance(&mut self, item: u32, after: u32, next: Option<u32>) {
+    fn linearize_operation(&mut self, item: u32, state_after: u32, resume_index: Option<u32>) {
         self.pending.remove(item);
         self.hash = self.hash.wrapping_add(hash_id(self.salt, u64::from(item)));
-        self.frames.push(BacktrackFrame { item, state_before: self.state, next });
-        self.state = after;
+        self.frames.push(BacktrackFrame { item, state_before: self.state, next: resume_index });
+        self.state = state_after;
     }
 
     /// Undoes steps until one has an untried alternative, and returns that candidate's index.
@@ -187,8 +192,9 @@ impl<M: Model> LinearizationSearch<'_, M> {
         None
     }
 
-    /// Saves the current path if it reaches further in time than the best one so far.
-    fn record_progress(&mut self, next_due: Option<u32>) {
+    /// Saves the current partial linearization in `best` if it gets further into the history than
+    /// any before it.
+    fn save_order_if_best(&mut self, next_due: Option<u32>) {
         let position = next_due.map_or(u32::MAX, |next_due| self.pending.return_position(next_due));
         if position > self.best_position {
             self.best_position = position;
@@ -201,22 +207,22 @@ impl<M: Model> LinearizationSearch<'_, M> {
         }
     }
 
-    fn bytes(&self) -> u64 {
+    fn memory_bytes(&self) -> u64 {
         // Allow for the entries that the candidates may add before the next memory check.
         let more = self.candidates.len() + 1;
         let seen = table_bytes::<u128>(self.visited.len() + more, self.visited.capacity());
         let frames = self.frames.capacity() * size_of::<BacktrackFrame>();
         (seen + frames + self.best.order.capacity() * 4) as u64
-            + self.space.bytes(more)
-            + self.pending.bytes()
+            + self.space.estimated_bytes(more)
+            + self.pending.memory_bytes()
     }
 }
 
 /// Salt that separates the hashes of states from those of operations.
 const STATE_SALT: u64 = 0x5a7e_5a7e_0000_0001;
 
-/// Returns the 128-bit pseudo-random hash of an operation or state id: two outputs of SplitMix64
-/// (Steele, Lea and Flood 2014).
+/// Returns a 128-bit pseudo-random hash of `id`, which identifies an operation or a model state.
+/// The hash is two outputs of SplitMix64 (Steele, Lea and Flood 2014).
 pub(super) fn hash_id(salt: u64, id: u64) -> u128 {
     let seed = mix(salt) ^ mix(id.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     u128::from(mix(seed)) << 64 | u128::from(mix(seed ^ 0xd1b5_4a32_d192_ed03))

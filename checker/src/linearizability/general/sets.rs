@@ -3,38 +3,42 @@
 //! times the file's size in memory.
 
 use super::chain::GrowOnlySet;
-use super::parts::{self, HistoryPart};
+use super::parts::{self, IndependentSubhistory};
 use super::problem::SearchProblem;
 use super::{
-    ModelResult, ModelVerdict, Refutation, check_object, estimated_cost, refutation, search_cutoff,
-    verify,
+    ModelResult, ModelVerdict, Refutation, check_object, estimate_check_cost, refutation,
+    search_cutoff, verify,
 };
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
 use crate::history::operation::{KeyId, OpFunction, Outcome};
 use crate::linearizability::Options;
 use crate::linearizability::budget::BudgetMeter;
-use crate::linearizability::scheduler::check_in_rounds;
+use crate::linearizability::scheduler::check_with_growing_budgets;
 use crate::model::{SetModel, SetOp};
 
 /// Checks every set object, in the order of their first operations.
 pub(super) fn check_sets(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
     let by_key = OperationsByKey::new(history);
     if !all_keys_are_grow_only_sets(history, &by_key) {
-        let check_one = |part: &HistoryPart<SetOp>, options: &Options<'_>| {
-            let verdict = check_by_chain(history, part.key, &part.indices, options)
+        let check_one = |part: &IndependentSubhistory<SetOp>, options: &Options<'_>| {
+            let verdict = check_grow_only_set(history, part.key, &part.indices, options)
                 .filter(|_| part.unsupported.is_none());
             match verdict {
-                Some(verdict) => {
-                    chain_result(history, part.key, &part.name, &part.indices, verdict)
-                }
+                Some(verdict) => build_grow_only_set_result(
+                    history,
+                    part.key,
+                    &part.name,
+                    &part.indices,
+                    verdict,
+                ),
                 None => check_object(history, &SetModel, part, &[], options, 0),
             }
         };
-        return check_in_rounds(
+        return check_with_growing_budgets(
             &parts::split(history, &SetModel),
             options,
-            estimated_cost,
+            estimate_check_cost,
             check_one,
             search_cutoff,
         );
@@ -42,22 +46,22 @@ pub(super) fn check_sets(history: &History, options: &Options<'_>) -> Vec<ModelR
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
     let check_one = |key: &Option<KeyId>, options: &Options<'_>| {
         let indices = by_key.indices(*key);
-        match check_by_chain(history, *key, indices, options) {
+        match check_grow_only_set(history, *key, indices, options) {
             Some(verdict) => {
                 let name = key.and_then(|key| history.keys.get(key.index())).unwrap_or_default();
-                chain_result(history, *key, name, indices, verdict)
+                build_grow_only_set_result(history, *key, name, indices, verdict)
             }
             None => check_object(
                 history,
                 &SetModel,
-                &parts::single_key_part(history, &SetModel, *key, indices),
+                &parts::single_key_subhistory(history, &SetModel, *key, indices),
                 &[],
                 options,
                 0,
             ),
         }
     };
-    check_in_rounds(
+    check_with_growing_budgets(
         &keys,
         options,
         |key| by_key.indices(*key).len() as u64,
@@ -66,8 +70,8 @@ pub(super) fn check_sets(history: &History, options: &Options<'_>) -> Vec<ModelR
     )
 }
 
-/// Returns whether every key is a grow-only set with at least one full read. Otherwise its elements
-/// may be separate objects.
+/// Returns whether every key is a grow-only set with at least one successful read of the whole set.
+/// Such sets have a fast check; others may have to be checked one element at a time.
 fn all_keys_are_grow_only_sets(history: &History, by_key: &OperationsByKey) -> bool {
     let is_read = |index: &u32| {
         let operation = &history.operations[*index as usize];
@@ -83,17 +87,17 @@ fn all_keys_are_grow_only_sets(history: &History, by_key: &OperationsByKey) -> b
         && by_key.keys().all(|key| by_key.indices(key).iter().any(is_read))
 }
 
-fn chain_result(
+fn build_grow_only_set_result(
     history: &History,
     key: Option<KeyId>,
     name: &str,
-    indices: &[u32],
+    operation_indices: &[u32],
     verdict: ModelVerdict,
 ) -> ModelResult {
     let result = ModelResult {
         key,
         name: name.to_owned(),
-        places: indices.to_vec(),
+        places: operation_indices.to_vec(),
         algorithm: "chain",
         answer: verdict,
     };
@@ -104,8 +108,10 @@ fn chain_result(
     result
 }
 
-/// Returns the chain algorithm's verdict, if the algorithm applies and its result is verified.
-fn check_by_chain(
+/// Checks a grow-only set with a fast algorithm: it sorts the reads so that each contains all
+/// elements of the one before. Returns `None` if the algorithm does not apply, or if
+/// double-checking its answer fails.
+fn check_grow_only_set(
     history: &History,
     key: Option<KeyId>,
     indices: &[u32],
@@ -120,12 +126,12 @@ fn check_by_chain(
         Err(cut) => cut,
     };
     // Shrink using only the cited operations and elements.
-    let part = parts::single_key_part(history, &SetModel, key, &cut.indices);
+    let part = parts::single_key_subhistory(history, &SetModel, key, &cut.indices);
     let problem = SearchProblem::new(&part.items);
-    let stuck = problem.items.iter().position(|item| item.index == cut.stuck)? as u32;
+    let stuck = problem.items.iter().position(|item| item.index == cut.failing_op)? as u32;
     let all: Vec<u32> = (0..problem.items.len() as u32).collect();
     let meter = BudgetMeter::new(options.budget, options.stop);
-    let refuted = refutation::build_refutation(
+    let refuted = refutation::build_minimal_counterexample(
         &SetModel,
         &problem,
         Vec::new(),

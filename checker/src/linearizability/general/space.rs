@@ -9,17 +9,21 @@ use crate::model::Model;
 /// Transition result for an operation that the model rejects.
 const NOT_ALLOWED: u32 = u32::MAX;
 
-/// Interned model states and memoised transitions. Configurations compare state ids, never
-/// contents. This is Knossos's memo table (`model/memo.clj`) without its limit of 1,024 states.
+/// A cache of the model states that a search has reached and of the transitions between them. Each
+/// state gets an integer ID, so the search never compares whole states.
+///
+/// This is Knossos's memo table (`model/memo.clj`) without its limit of 1,024 states.
 pub(super) struct StateSpace<'a, M: Model> {
     model: &'a M,
     ops: &'a [M::Op],
     states: Vec<Rc<M::State>>,
-    /// Neither map is ever iterated.
+    /// The ID of each state. Neither this map nor `steps` is iterated, so hash order cannot affect
+    /// results.
     ids: FxHashMap<Rc<M::State>, u32>,
     steps: FxHashMap<(u32, u32), u32>,
     state_bytes: usize,
-    /// Bytes of states built since the last `take_comparisons`.
+    /// Total size of the states created since the last call of `take_state_creation_cost`, in
+    /// bytes.
     bytes_built: usize,
 }
 
@@ -41,14 +45,15 @@ impl<'a, M: Model> StateSpace<'a, M> {
     /// Id of the initial state.
     pub(super) const INITIAL: u32 = 0;
 
-    /// Returns the state after an operation of `class`, or `None` if the model rejects it.
-    pub(super) fn step(&mut self, state: u32, class: u32) -> Option<u32> {
-        if let Some(&after) = self.steps.get(&(state, class)) {
+    /// Applies the operation `ops[op_index]` to the state with ID `state`. Returns the next state's
+    /// ID, or `None` if the model rejects the operation.
+    pub(super) fn step(&mut self, state: u32, op_index: u32) -> Option<u32> {
+        if let Some(&after) = self.steps.get(&(state, op_index)) {
             return (after != NOT_ALLOWED).then_some(after);
         }
-        let after = self.model.step(&self.states[state as usize], &self.ops[class as usize]);
+        let after = self.model.step(&self.states[state as usize], &self.ops[op_index as usize]);
         let after = after.map_or(NOT_ALLOWED, |after| self.intern(after));
-        self.steps.insert((state, class), after);
+        self.steps.insert((state, op_index), after);
         (after != NOT_ALLOWED).then_some(after)
     }
 
@@ -68,24 +73,32 @@ impl<'a, M: Model> StateSpace<'a, M> {
         id
     }
 
-    /// Returns and resets the cost of the states built, in comparisons. Large states take longer to
-    /// build and look up.
-    pub(super) fn take_comparisons(&mut self) -> u64 {
+    /// Returns the work spent on creating states since the last call, in the search budget's unit
+    /// (comparisons). The cost grows with size, because large states take longer to build and look
+    /// up.
+    pub(super) fn take_state_creation_cost(&mut self) -> u64 {
         std::mem::take(&mut self.bytes_built) as u64 / BYTES_PER_COMPARISON
     }
 
-    /// Estimates the memory use in bytes after adding `more` entries to each table.
-    pub(super) fn bytes(&self, more: usize) -> u64 {
-        let ids = table_bytes::<(Rc<M::State>, u32)>(self.ids.len() + more, self.ids.capacity());
-        let steps =
-            table_bytes::<((u32, u32), u32)>(self.steps.len() + more, self.steps.capacity());
-        let states = peak_capacity(self.states.len() + more, self.states.capacity())
-            * size_of::<Rc<M::State>>();
+    /// Estimates the memory use in bytes if each table had `n_extra_entries` more entries.
+    pub(super) fn estimated_bytes(&self, n_extra_entries: usize) -> u64 {
+        let ids = table_bytes::<(Rc<M::State>, u32)>(
+            self.ids.len() + n_extra_entries,
+            self.ids.capacity(),
+        );
+        let steps = table_bytes::<((u32, u32), u32)>(
+            self.steps.len() + n_extra_entries,
+            self.steps.capacity(),
+        );
+        let states =
+            peak_slots_during_growth(self.states.len() + n_extra_entries, self.states.capacity())
+                * size_of::<Rc<M::State>>();
         (self.state_bytes + ids + steps + states) as u64
     }
 }
 
-/// Bytes of state that can be built in the time of one comparison.
+/// Exchange rate between memory and the search budget, which is counted in comparisons. Creating
+/// this many bytes of model state costs one comparison.
 const BYTES_PER_COMPARISON: u64 = 16;
 
 /// Extra bytes per state: the two [`Rc`] counters and the allocator's overhead.
@@ -94,12 +107,12 @@ const STATE_OVERHEAD: usize = 32;
 /// Returns the peak bytes of a hash table of `capacity` that must hold `len` entries. Its load
 /// factor is 7/8, and each bucket has one control byte.
 pub(super) fn table_bytes<T>(len: usize, capacity: usize) -> usize {
-    peak_capacity(len, capacity) * 8 / 7 * (size_of::<T>() + 1)
+    peak_slots_during_growth(len, capacity) * 8 / 7 * (size_of::<T>() + 1)
 }
 
-/// Returns the peak capacity of a table or vector that must hold `len` entries. It grows by
-/// doubling while keeping the old allocation, so growth is counted before it happens.
-fn peak_capacity(len: usize, capacity: usize) -> usize {
+/// Returns the number of slots allocated at the peak when a collection with `capacity` must hold
+/// `len` entries. If it has to grow, the old and the doubled allocation briefly coexist.
+fn peak_slots_during_growth(len: usize, capacity: usize) -> usize {
     if len > capacity { 3 * capacity } else { capacity }
 }
 

@@ -5,35 +5,38 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::parts::{self, HistoryPart};
+use super::parts::{self, IndependentSubhistory};
 use super::problem::SearchProblem;
 use super::refutation::{BRUTE_FORCE_CONFIGURATIONS_MAX, Refutation};
-use super::texts::{self, TextAnalysis, TextCounterexample};
-use super::{ModelResult, ModelVerdict, WindowConfirmation, check_object, verify};
+use super::texts::{self, StringKeyAnalysis, TextCounterexample};
+use super::{CounterexampleConfirmation, ModelResult, ModelVerdict, check_object, verify};
 use crate::history::History;
 use crate::history::by_key::OperationsByKey;
 use crate::history::interval::NEVER;
 use crate::history::operation::{KeyId, OpFunction, Operation};
 use crate::history::values::ValueId;
 use crate::linearizability::effect::RegisterHistory;
-use crate::linearizability::scheduler::check_in_rounds;
+use crate::linearizability::scheduler::check_with_growing_budgets;
 use crate::linearizability::{Budget, ObjectResult, Options, check_key, objects};
 use crate::model::{KvModel, KvOp};
 
-/// One key, or a part of joined keys. A single key's operations are not yet converted to model
-/// operations, which for all objects at once could take more memory than the history.
+/// The unit that is checked independently: one key, or a group of keys joined by transactions.
+///
+/// A single key holds only operation indices. Converting all keys to model operations at once could
+/// take more memory than the history.
 enum KvObject {
     Key(Option<KeyId>, Vec<u32>),
-    Part(HistoryPart<KvOp>),
+    Part(IndependentSubhistory<KvOp>),
 }
 
-/// Checks every object under the `kv` model, without the register algorithms.
+/// Checks every key with the general-purpose `kv` model, even where a faster register algorithm
+/// would apply. Keys that share a transaction are checked together.
 pub(super) fn check_with_kv_model(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
     let check_one = |object: &KvObject, options: &Options<'_>| object.check(history, options);
-    check_in_rounds(
+    check_with_growing_budgets(
         &KvObject::split_history(history),
         options,
-        KvObject::weight,
+        KvObject::n_operations,
         check_one,
         super::search_cutoff,
     )
@@ -57,21 +60,32 @@ pub(in crate::linearizability) fn check_kv(
         transactions.filter_map(|operation| operation.key).collect();
     let is_register = |object: &KvObject| {
         let is_whole = object.key().is_some_and(|key| !transaction_keys.contains(&key));
-        is_whole && !object.has_unsupported() && is_plain(object.indices())
+        is_whole && !object.has_unsupported_operation() && is_plain(object.operation_indices())
     };
     let facts = RegisterHistory::new(history, options.threads);
     let check_one = |object: &KvObject, options: &Options<'_>| {
         if is_register(object) {
-            ObjectResult::Register(check_key(&facts, object.key(), object.indices(), options))
+            ObjectResult::Register(check_key(
+                &facts,
+                object.key(),
+                object.operation_indices(),
+                options,
+            ))
         } else {
             ObjectResult::Other(object.check(history, options))
         }
     };
     let cutoff = |result: &ObjectResult, budget: &Budget| match result {
-        ObjectResult::Register(result) => objects::search_cutoff(result, budget),
+        ObjectResult::Register(result) => objects::exceeded_search_limit(result, budget),
         ObjectResult::Other(result) => super::search_cutoff(result, budget),
     };
-    check_in_rounds(&KvObject::split_history(history), options, KvObject::weight, check_one, cutoff)
+    check_with_growing_budgets(
+        &KvObject::split_history(history),
+        options,
+        KvObject::n_operations,
+        check_one,
+        cutoff,
+    )
 }
 
 impl KvObject {
@@ -102,7 +116,7 @@ impl KvObject {
         }
     }
 
-    fn indices(&self) -> &[u32] {
+    fn operation_indices(&self) -> &[u32] {
         match self {
             KvObject::Key(_, indices) => indices,
             KvObject::Part(part) => &part.indices,
@@ -110,16 +124,16 @@ impl KvObject {
     }
 
     /// Returns whether the object is known to contain an operation that the model does not support.
-    fn has_unsupported(&self) -> bool {
+    fn has_unsupported_operation(&self) -> bool {
         matches!(self, KvObject::Part(part) if part.unsupported.is_some())
     }
 
-    fn weight(&self) -> u64 {
-        self.indices().len() as u64
+    fn n_operations(&self) -> u64 {
+        self.operation_indices().len() as u64
     }
 
     fn check(&self, history: &History, options: &Options<'_>) -> ModelResult {
-        if let Some(verdict) = check_by_texts(history, self.indices()) {
+        if let Some(verdict) = check_string_key(history, self.operation_indices()) {
             let name = match self {
                 KvObject::Key(key, _) => {
                     key.and_then(|key| history.keys.get(key.index())).unwrap_or_default()
@@ -129,7 +143,7 @@ impl KvObject {
             let result = ModelResult {
                 key: self.key(),
                 name: name.to_owned(),
-                places: self.indices().to_vec(),
+                places: self.operation_indices().to_vec(),
                 algorithm: "texts",
                 answer: verdict,
             };
@@ -140,11 +154,11 @@ impl KvObject {
         match self {
             KvObject::Key(key, indices) => {
                 // Skip the conversion if it would exceed the memory budget.
-                let reserved_bytes = model_op_bytes(history, indices);
+                let reserved_bytes = estimate_model_op_memory(history, indices);
                 let indices = if reserved_bytes > options.budget.bytes { &[][..] } else { indices };
-                let part = parts::single_key_part(history, &KvModel, *key, indices);
+                let part = parts::single_key_subhistory(history, &KvModel, *key, indices);
                 let result = check_object(history, &KvModel, &part, &[], options, reserved_bytes);
-                ModelResult { places: self.indices().to_vec(), ..result }
+                ModelResult { places: self.operation_indices().to_vec(), ..result }
             }
             KvObject::Part(part) => check_object(
                 history,
@@ -152,7 +166,7 @@ impl KvObject {
                 part,
                 &[],
                 options,
-                model_op_bytes(history, &part.indices),
+                estimate_model_op_memory(history, &part.indices),
             ),
         }
     }
@@ -162,7 +176,7 @@ impl KvObject {
 const OPERATION_BYTES: u64 = 400;
 
 /// Estimates the memory needed to convert the operations at `indices` to model operations.
-fn model_op_bytes(history: &History, indices: &[u32]) -> u64 {
+fn estimate_model_op_memory(history: &History, indices: &[u32]) -> u64 {
     let text = |value: ValueId| match history.value(value) {
         Cow::Borrowed(json) => json.len() as u64,
         Cow::Owned(_) => 0,
@@ -175,34 +189,37 @@ fn model_op_bytes(history: &History, indices: &[u32]) -> u64 {
         .sum()
 }
 
-/// Returns the verdict of the `texts` algorithm on a key, if it reaches one and that is verified.
-fn check_by_texts(history: &History, indices: &[u32]) -> Option<ModelVerdict> {
-    match texts::analyse_texts(history, indices) {
-        TextAnalysis::Unknown => None,
-        TextAnalysis::Order(order) => {
+/// Checks one string-valued key with the fast algorithm of the `texts` module. Returns `None` if
+/// that is inconclusive or its result fails verification.
+fn check_string_key(history: &History, indices: &[u32]) -> Option<ModelVerdict> {
+    match texts::analyse_string_key(history, indices) {
+        StringKeyAnalysis::Unknown => None,
+        StringKeyAnalysis::Order(order) => {
             verify::verify_order(history, &KvModel, indices, &order).ok()?;
             Some(ModelVerdict::Valid(order))
         }
-        TextAnalysis::Refuted(window) => confirm_window(history, indices, window)
+        StringKeyAnalysis::Refuted(window) => verify_counterexample(history, indices, window)
             .map(|refutation| ModelVerdict::Invalid(Box::new(refutation))),
     }
 }
 
-/// Returns a refutation if `window` both refutes the key and has no linearization by itself.
-fn confirm_window(
+/// Double-checks a counterexample for one key, and returns it as a `Refutation` if it passes two
+/// tests. Its operations must prove that the key's whole history is not linearizable. Brute force
+/// must also fail to linearize those operations on their own.
+fn verify_counterexample(
     history: &History,
     indices: &[u32],
-    window: TextCounterexample,
+    counterexample: TextCounterexample,
 ) -> Option<Refutation> {
-    let TextCounterexample { indices: cited, stuck, certain_ns } = window;
-    if !verify::texts::window_refutes_key(history, indices, &cited) {
+    let TextCounterexample { indices: cited, stuck, certain_ns } = counterexample;
+    if !verify::texts::proves_not_linearizable(history, indices, &cited) {
         return None;
     }
     let alone: Vec<u32> = cited.iter().map(|&index| index as u32).collect();
-    let mut part = parts::single_key_part(history, &KvModel, None, &alone);
+    let mut part = parts::single_key_subhistory(history, &KvModel, None, &alone);
     let late = part.items.iter_mut().filter(|(item, _)| item.returned_ns > certain_ns);
     late.for_each(|(item, _)| item.returned_ns = NEVER);
-    let has_order = verify::is_linearizable(
+    let has_order = verify::is_problem_linearizable(
         &KvModel,
         &SearchProblem::new(&part.items),
         BRUTE_FORCE_CONFIGURATIONS_MAX,
@@ -213,6 +230,6 @@ fn confirm_window(
         certain_ns: u64::try_from(certain_ns).unwrap_or_default(),
         window: cited,
         values: None,
-        confirmed: WindowConfirmation::ByForce,
+        confirmed: CounterexampleConfirmation::ByForce,
     })
 }

@@ -22,87 +22,98 @@ use crate::model::CounterOp;
 mod step;
 mod subset_sums;
 
-use self::step::{CandidateAdds, SetExtension};
+use self::step::{CandidateAdds, CounterSearchStep};
 
-/// Initial and maximum beam width: the number of add sets kept per sum.
+/// Initial beam width: how many candidate sets of add operations are kept for each counter value
+/// read.
 const WIDTH_MIN: usize = 4;
 const WIDTH_MAX: usize = 1 << 14;
 
-/// Factor by which each retry widens the beam and backs up further.
+/// Growth factor for retries when the beam search reaches a dead end. Each retry keeps this many
+/// times more candidates, and restarts this many times further back.
 const RETRY_FACTOR: usize = 4;
 
-/// Combinations of amounts tried when extending one set, per unit of beam width.
+/// Limits the search for increments that sum to the next value read. Each candidate in the beam
+/// tries at most this many combinations, multiplied by the beam width.
 const COMBINATIONS_PER_WIDTH: usize = 64;
 
-/// Fixed part of the work limit, in configurations. The general search may be faster on slow cases.
+/// Number of search steps that the beam search gets even for a tiny history; the limit grows with
+/// each operation. The beam search is limited because the depth-first search may be faster on hard
+/// cases.
 const WORK_MIN: u64 = 100_000;
 const WORK_PER_ITEM: u64 = 64;
 
-struct CounterAdd {
+struct TimedIncrement {
     item: u32,
     amount: i128,
     invoked_ns: i64,
     returned_ns: i64,
-    /// The latest return among the required adds up to and including this one.
-    latest_ns: i64,
+    /// Running maximum of `returned_ns`, over this increment and those invoked before it. Only
+    /// successful increments count.
+    max_returned_ns: i64,
 }
 
 /// A counter value and the reads that returned it.
-struct ObservedSum {
+struct ReadsOfCounterValue {
     value: i128,
     reads: Vec<u32>,
-    /// The latest invocation among `reads`.
+    /// The time at which the last of `reads` was invoked.
     invoked_ns: i64,
-    /// The earliest return among `reads`.
+    /// The time at which the first of `reads` returned.
     returned_ns: i64,
-    /// The earliest return among the reads of this or any larger sum. `deadline_sum` is that sum's
-    /// index.
+    /// The time by which the counter must have reached `value`: when a read first returned this
+    /// value or a larger one.
     deadline_ns: i64,
+    /// Index in `CounterSearch::sums` of the value that was read at `deadline_ns`.
     deadline_sum: usize,
 }
 
-/// One candidate set of adds that makes up an observed sum.
-struct AddSet {
-    /// Total of the adds in the set.
+/// A guess at which increments had taken effect when a counter value was read.
+struct AppliedIncrements {
+    /// Sum of the increments in this set.
     amount: i128,
-    /// The latest invocation in the set or among the reads so far. Every add that returned earlier
-    /// is in the set.
+    /// The time that the linearization has reached: the latest invocation among the increments and
+    /// reads that it contains. Every increment that returned before then is in this set.
     now_ns: i64,
-    /// The other members, which had not returned by `now_ns`, sorted by index.
+    /// The increments in this set that were still in flight at `now_ns`, sorted by index.
     pending: Vec<u32>,
-    /// Index of the previous sum's set that this one extends.
+    /// Index of the set that this one extends, in the beam of the previous counter value.
     parent: u32,
-    /// The adds that this set has beyond its parent.
+    /// The increments that are in this set but not in the set `parent`.
     added: Vec<u32>,
-    /// Heuristic cost of using adds that could have waited: amount times remaining time, summed.
+    /// Heuristic cost of this set; lower is better. It penalises applying increments earlier than
+    /// necessary: each one in `pending` costs its amount times the time left until it returns.
     waste: i128,
 }
 
-/// The candidate add sets kept for one sum.
-struct AddSetBeam {
-    sets: Vec<AddSet>,
-    /// Whether `sets` holds every possible set, with none pruned.
+/// The candidates that the beam search keeps for one counter value that was read. Each is a set of
+/// increments that sum to that value.
+struct CounterSearchBeam {
+    sets: Vec<AppliedIncrements>,
+    /// Whether `sets` holds every possible set of adds. False if the beam search dropped any.
     is_exhaustive: bool,
 }
 
 pub(super) struct CounterSearch<'a> {
     problem: &'a SearchProblem<CounterOp>,
     /// The positive adds, in invocation order.
-    adds: Vec<CounterAdd>,
-    /// Indices into `adds` of the indeterminate ones.
+    adds: Vec<TimedIncrement>,
+    /// Indices into `adds` of the add operations whose outcome is indeterminate.
     optional: Vec<u32>,
-    /// Return times of the required adds, each with the total returned by then.
-    returned: Vec<(i64, i128)>,
-    /// Items of the required adds of zero.
+    /// One `(return time, running total)` pair per successful increment, sorted by time. The total
+    /// is the sum of the increments that had returned by then.
+    running_totals: Vec<(i64, i128)>,
+    /// Indices of the successful increments by 0. They do not change the counter, so the search
+    /// sets them aside.
     zero_adds: Vec<u32>,
-    sums: Vec<ObservedSum>,
-    /// The last finite return time in the problem.
+    sums: Vec<ReadsOfCounterValue>,
+    /// The latest time at which any operation returned.
     end_ns: i64,
 }
 
 /// Returns a linearization or a refutation, or [`FastResult::Unknown`] if the work limit is reached
 /// or an add is negative.
-pub(super) fn check_sums(
+pub(super) fn check_counter_by_beam_search(
     problem: &SearchProblem<CounterOp>,
     meter: &BudgetMeter<'_>,
 ) -> FastResult {
@@ -112,7 +123,7 @@ pub(super) fn check_sums(
     let work = WORK_MIN + WORK_PER_ITEM * problem.items.len() as u64;
     let work = work.min(meter.remaining() / 4);
     meter
-        .run_limited(work, |meter| CounterSearch::new(problem).run(meter))
+        .run_with_sub_budget(work, |meter| CounterSearch::new(problem).run(meter))
         .unwrap_or(FastResult::Unknown)
 }
 
@@ -123,16 +134,22 @@ impl<'a> CounterSearch<'a> {
         for (item, entry) in (0..).zip(&problem.items) {
             let (invoked_ns, returned_ns) = (entry.invoked_ns, entry.returned_ns);
             match *problem.op(item) {
-                CounterOp::Read(seen) if entry.is_required() => reads.push((seen, item)),
+                CounterOp::Read(seen) if entry.must_take_effect() => reads.push((seen, item)),
                 CounterOp::Read(_) => {}
-                CounterOp::Add(0) if entry.is_required() => zero_adds.push(item),
+                CounterOp::Add(0) if entry.must_take_effect() => zero_adds.push(item),
                 CounterOp::Add(0) => {}
                 CounterOp::Add(amount) => {
-                    if entry.is_required() {
+                    if entry.must_take_effect() {
                         latest_ns = latest_ns.max(returned_ns);
                     }
                     let amount = amount.into();
-                    adds.push(CounterAdd { item, amount, invoked_ns, returned_ns, latest_ns });
+                    adds.push(TimedIncrement {
+                        item,
+                        amount,
+                        invoked_ns,
+                        returned_ns,
+                        max_returned_ns: latest_ns,
+                    });
                 }
             }
         }
@@ -144,17 +161,17 @@ impl<'a> CounterSearch<'a> {
                 .filter(|(_, add)| add.returned_ns == NEVER)
                 .map(|(index, _)| index)
                 .collect(),
-            returned: returned_totals(&adds),
+            running_totals: running_totals_by_return_time(&adds),
             adds,
             zero_adds,
-            sums: group_reads_by_sum(problem, reads),
+            sums: group_reads_by_value(problem, reads),
             end_ns: finite.max().unwrap_or_default(),
         }
     }
 
     fn run(&self, meter: &BudgetMeter<'_>) -> Result<FastResult, SearchCutoff> {
-        let mut path = vec![AddSetBeam::initial(i64::MIN, 0)];
-        let mut candidates = CandidateAdds::starting_at(self, i64::MIN);
+        let mut path = vec![CounterSearchBeam::starting_at(i64::MIN, 0)];
+        let mut candidates = CandidateAdds::with_window_start(self, i64::MIN);
         // The furthest sum for which no set was found, and the number of attempts at it.
         let (mut obstacle, mut tries) = (0, 0);
         let mut bytes_held = 0;
@@ -171,24 +188,28 @@ impl<'a> CounterSearch<'a> {
             }
             (obstacle, tries) = if index > obstacle { (index, 1) } else { (obstacle, tries + 1) };
             let first = index.saturating_sub(RETRY_FACTOR.saturating_pow(tries));
-            if let Some(first) = self.find_refuted_start(first, index, beam_width(tries), meter)? {
-                return Ok(self.refutation(first, index));
+            if let Some(first) =
+                self.find_start_of_impossible_range(first, index, beam_width(tries), meter)?
+            {
+                return Ok(self.build_counterexample(first, index));
             }
             if sets.is_exhaustive {
-                return Ok(self.refutation(0, index));
+                return Ok(self.build_counterexample(0, index));
             }
             if beam_width(tries) >= WIDTH_MAX {
                 return Ok(FastResult::Unknown);
             }
             bytes_held -= path.drain(first + 1..).map(|sets| sets.bytes()).sum::<usize>();
-            candidates = CandidateAdds::starting_at(self, path[first].since_ns());
+            candidates =
+                CandidateAdds::with_window_start(self, path[first].earliest_candidate_time_ns());
         }
         Ok(FastResult::Order(self.linearization(&path)))
     }
 
-    /// Returns a sum from `first` on, searching backwards from `last`, none of whose possible sets
-    /// leads to `last`.
-    fn find_refuted_start(
+    /// Looks for a short range of counter values that cannot all be explained, and returns the
+    /// index of its start. The range ends at `sums[last]`, and is extended backwards as far as
+    /// `sums[first]`.
+    fn find_start_of_impossible_range(
         &self,
         first: usize,
         last: usize,
@@ -198,7 +219,7 @@ impl<'a> CounterSearch<'a> {
         let mut back = 0;
         loop {
             let from = last.saturating_sub(back).max(first);
-            if self.is_refuted(from, last, width, meter)? {
+            if self.is_range_impossible(from, last, width, meter)? {
                 return Ok(Some(from));
             }
             if from == first {
@@ -208,8 +229,9 @@ impl<'a> CounterSearch<'a> {
         }
     }
 
-    /// Returns whether provably no set of the sum at `first` leads to the sum at `last`.
-    fn is_refuted(
+    /// Returns whether it is provably impossible for the counter to pass through all the values
+    /// `sums[first..=last]`. Every set of increments that could explain the first value is tried.
+    fn is_range_impossible(
         &self,
         first: usize,
         last: usize,
@@ -218,10 +240,10 @@ impl<'a> CounterSearch<'a> {
     ) -> Result<bool, SearchCutoff> {
         // Adds that returned before this time are in the first sum; any other add may be.
         let since_ns = self.sums[first].invoked_ns.min(self.sums[first].deadline_ns);
-        let returned = self.returned.partition_point(|&(at_ns, _)| at_ns < since_ns);
-        let amount = returned.checked_sub(1).map_or(0, |last| self.returned[last].1);
-        let mut sets = AddSetBeam::initial(since_ns, amount);
-        let mut candidates = CandidateAdds::starting_at(self, since_ns);
+        let returned = self.running_totals.partition_point(|&(at_ns, _)| at_ns < since_ns);
+        let amount = returned.checked_sub(1).map_or(0, |last| self.running_totals[last].1);
+        let mut sets = CounterSearchBeam::starting_at(since_ns, amount);
+        let mut candidates = CandidateAdds::with_window_start(self, since_ns);
         for index in first..=last {
             sets = self.extend_beam(index, &sets, (width, true), &mut candidates, meter)?;
             if !sets.is_exhaustive || sets.sets.is_empty() {
@@ -231,28 +253,30 @@ impl<'a> CounterSearch<'a> {
         Ok(sets.is_exhaustive && sets.sets.is_empty())
     }
 
-    /// Extends the sets in `before` to the sets of the sum at `index`.
+    /// Advances the beam search to the next value read, `sums[sum_index]`. Each candidate in
+    /// `previous_beam` is extended with more increments until it sums to that value.
     fn extend_beam(
         &self,
-        index: usize,
-        before: &AddSetBeam,
-        (width, is_exact): (usize, bool),
+        sum_index: usize,
+        previous_beam: &CounterSearchBeam,
+        (width, is_exhaustive_search): (usize, bool),
         candidates: &mut CandidateAdds,
         meter: &BudgetMeter<'_>,
-    ) -> Result<AddSetBeam, SearchCutoff> {
-        let until_ns = self.sums[index].deadline_ns;
-        candidates.advance(
+    ) -> Result<CounterSearchBeam, SearchCutoff> {
+        let until_ns = self.sums[sum_index].deadline_ns;
+        candidates.advance_window(
             &self.adds,
-            before.since_ns(),
-            until_ns.max(self.sums[index].invoked_ns),
+            previous_beam.earliest_candidate_time_ns(),
+            until_ns.max(self.sums[sum_index].invoked_ns),
         );
-        let mut found = AddSetBeam { sets: Vec::new(), is_exhaustive: before.is_exhaustive };
-        for (from, set) in (0..).zip(&before.sets) {
+        let mut found =
+            CounterSearchBeam { sets: Vec::new(), is_exhaustive: previous_beam.is_exhaustive };
+        for (from, set) in (0..).zip(&previous_beam.sets) {
             let left = COMBINATIONS_PER_WIDTH * width;
             let found = &mut found;
-            let mut step = SetExtension {
+            let mut step = CounterSearchStep {
                 sums: self,
-                is_exact,
+                must_be_exhaustive: is_exhaustive_search,
                 until_ns,
                 parent: from,
                 found,
@@ -260,8 +284,8 @@ impl<'a> CounterSearch<'a> {
                 combinations_left: left,
                 n_examined: 0,
             };
-            step.extend_set(index, set, candidates);
-            meter.spend((left - step.combinations_left + step.n_examined) as u64)?;
+            step.extend_to_observed_value(sum_index, set, candidates);
+            meter.charge_search_step((left - step.combinations_left + step.n_examined) as u64)?;
             if found.sets.len() > 4 * width {
                 found.prune(width);
             }
@@ -270,9 +294,9 @@ impl<'a> CounterSearch<'a> {
         Ok(found)
     }
 
-    /// Builds a refutation from the reads of sums `first` to `last` and every add that could affect
-    /// them.
-    fn refutation(&self, first: usize, last: usize) -> FastResult {
+    /// Builds a counterexample. It consists of the reads that returned the values
+    /// `sums[first..=last]`, and every increment that could affect those reads.
+    fn build_counterexample(&self, first: usize, last: usize) -> FastResult {
         let sums: BTreeSet<usize> =
             (first..=last).flat_map(|index| [index, self.sums[index].deadline_sum]).collect();
         let reads: Vec<u32> =
@@ -287,8 +311,10 @@ impl<'a> CounterSearch<'a> {
         FastResult::Refuted { items, values: Vec::new() }
     }
 
-    /// Builds the linearization from the chain of sets in `path`.
-    fn linearization(&self, path: &[AddSetBeam]) -> Vec<u32> {
+    /// Builds the linearization after a successful search. `path` holds the candidates that the
+    /// search kept at each counter value; the order is recovered by following their `parent` links
+    /// backwards.
+    fn linearization(&self, path: &[CounterSearchBeam]) -> Vec<u32> {
         let mut set = 0;
         let mut steps: Vec<&[u32]> = Vec::with_capacity(path.len());
         for sets in path[1..].iter().rev() {
@@ -316,8 +342,9 @@ impl<'a> CounterSearch<'a> {
     }
 }
 
-/// Returns the return times of the required adds, each with the running total.
-fn returned_totals(adds: &[CounterAdd]) -> Vec<(i64, i128)> {
+/// Returns one `(return time, running total)` pair per successful increment, sorted by time. The
+/// total is the sum of the increments that had returned by then.
+fn running_totals_by_return_time(adds: &[TimedIncrement]) -> Vec<(i64, i128)> {
     let required = adds.iter().filter(|add| add.returned_ns != NEVER);
     let mut returned: Vec<(i64, i128)> =
         required.map(|add| (add.returned_ns, add.amount)).collect();
@@ -331,12 +358,12 @@ fn returned_totals(adds: &[CounterAdd]) -> Vec<(i64, i128)> {
 }
 
 /// Groups `reads` by their value, smallest first.
-fn group_reads_by_sum(
+fn group_reads_by_value(
     problem: &SearchProblem<CounterOp>,
     mut reads: Vec<(i128, u32)>,
-) -> Vec<ObservedSum> {
+) -> Vec<ReadsOfCounterValue> {
     reads.sort_unstable();
-    let mut sums: Vec<ObservedSum> = Vec::new();
+    let mut sums: Vec<ReadsOfCounterValue> = Vec::new();
     for (value, item) in reads {
         let entry = problem.items[item as usize];
         match sums.last_mut().filter(|last| last.value == value) {
@@ -347,7 +374,7 @@ fn group_reads_by_sum(
             }
             None => {
                 let (invoked_ns, returned_ns) = (entry.invoked_ns, entry.returned_ns);
-                sums.push(ObservedSum {
+                sums.push(ReadsOfCounterValue {
                     value,
                     reads: vec![item],
                     invoked_ns,
@@ -366,22 +393,24 @@ fn group_reads_by_sum(
     sums
 }
 
-fn beam_width(tries: u32) -> usize {
-    WIDTH_MIN * RETRY_FACTOR.saturating_pow(tries)
+fn beam_width(n_retries: u32) -> usize {
+    WIDTH_MIN * RETRY_FACTOR.saturating_pow(n_retries)
 }
 
 /// A counter linearization under construction.
 struct CounterOrderBuilder<'a> {
     sums: &'a CounterSearch<'a>,
     order: Vec<u32>,
-    /// The latest invocation among the items in `order`.
+    /// The time that the linearization has reached: the latest invocation time of any operation in
+    /// `order`.
     now_ns: i64,
-    /// Number of zero adds already in `order`.
+    /// Number of operations that add 0 and are already in `order`.
     n_zero_adds: usize,
 }
 
 impl CounterOrderBuilder<'_> {
-    /// Appends `item`, preceded by the zero adds that have been invoked by then.
+    /// Appends the operation `item` to the linearization. Increments by 0, which the search
+    /// ignores, are inserted before it if they have been invoked by now.
     fn push(&mut self, item: u32) {
         let invoked_ns = |item: u32| self.sums.problem.items[item as usize].invoked_ns;
         self.now_ns = self.now_ns.max(invoked_ns(item));
@@ -393,30 +422,39 @@ impl CounterOrderBuilder<'_> {
     }
 }
 
-impl AddSetBeam {
-    /// Returns a beam with a single set: all adds that returned before `now_ns`.
-    fn initial(now_ns: i64, amount: i128) -> AddSetBeam {
+impl CounterSearchBeam {
+    /// Returns the initial beam for a search that starts at `now_ns`. It has one candidate: the
+    /// increments that returned before then, which sum to `counter_value`.
+    fn starting_at(now_ns: i64, counter_value: i128) -> CounterSearchBeam {
         let (open, added) = (Vec::new(), Vec::new());
-        AddSetBeam {
-            sets: vec![AddSet { amount, now_ns, pending: open, parent: 0, added, waste: 0 }],
+        CounterSearchBeam {
+            sets: vec![AppliedIncrements {
+                amount: counter_value,
+                now_ns,
+                pending: open,
+                parent: 0,
+                added,
+                waste: 0,
+            }],
             is_exhaustive: true,
         }
     }
 
     fn bytes(&self) -> usize {
         let lists = self.sets.iter().map(|set| 4 * (set.pending.len() + set.added.len()));
-        self.sets.len() * size_of::<AddSet>() + lists.sum::<usize>()
+        self.sets.len() * size_of::<AppliedIncrements>() + lists.sum::<usize>()
     }
 
-    /// Returns a time such that every add that returned earlier is in all the sets.
-    fn since_ns(&self) -> i64 {
+    /// Returns the smallest `now_ns` of the candidates. An increment that returned before this time
+    /// is part of every candidate.
+    fn earliest_candidate_time_ns(&self) -> i64 {
         self.sets.iter().map(|set| set.now_ns).min().unwrap_or(i64::MIN)
     }
 
     /// Removes duplicates and keeps the best `width` sets.
     fn prune(&mut self, width: usize) {
         self.sets.sort_unstable_by(|one, other| {
-            let order = |set: &AddSet| (set.waste, set.pending.len(), set.now_ns);
+            let order = |set: &AppliedIncrements| (set.waste, set.pending.len(), set.now_ns);
             order(one).cmp(&order(other)).then_with(|| one.pending.cmp(&other.pending))
         });
         self.sets.dedup_by(|one, other| one.now_ns == other.now_ns && one.pending == other.pending);

@@ -11,23 +11,25 @@ use std::any::type_name;
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use super::problem::{SearchProblem, model_op};
+use super::problem::{SearchProblem, to_model_op};
 use super::refutation::Refutation;
 use crate::history::History;
 use crate::history::interval::{NEVER, interval};
-use crate::model::{KvInPlace, KvModel, Model, ModelCall, ModelValue, SetModel};
+use crate::model::{InPlaceKvModel, KvModel, Model, ModelCall, ModelValue, SetModel};
 
-/// The reason why a proof under a general model was rejected.
+/// The reason why a proof of linearizability, or of its violation, was rejected. Objects checked as
+/// a single register do not use this type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ModelProofError(&'static str);
 
-/// The error for a window that is too large for brute force.
+/// The error for a counterexample with too many operations to verify by trying every order.
 pub(super) const TOO_LARGE: ModelProofError = ModelProofError(
     "the proof's counterexample has too many operations to verify by trying every order",
 );
 
-/// Maximum configurations for checking a window by brute force, which takes seconds.
+/// Maximum number of search states to visit when verifying a counterexample by brute force.
+/// Reaching it takes seconds.
 pub(super) const WINDOW_CONFIGURATIONS_MAX: usize = 1_000_000;
 
 fn require(holds: bool, message: &'static str) -> Result<(), ModelProofError> {
@@ -46,12 +48,12 @@ pub fn verify_order<M: Model>(
     indices: &[u32],
     order: &[usize],
 ) -> Result<(), ModelProofError> {
-    if is_kv::<M>() {
+    if is_kv_model::<M>() {
         // Update in place, or a text of a million appends would be copied a million times.
-        return replay_order(history, &KvInPlace, indices, order);
+        return replay_order(history, &InPlaceKvModel, indices, order);
     }
     if type_name::<M>() == type_name::<SetModel>() {
-        return replay_order(history, &sets::SetInPlace, indices, order);
+        return replay_order(history, &sets::SetReplayModel, indices, order);
     }
     replay_order(history, model, indices, order)
 }
@@ -70,9 +72,10 @@ fn replay_order<M: Model>(
         let operation = history.operations.get(index);
         let operation = operation
             .ok_or(ModelProofError("the proof refers to an operation that does not exist"))?;
-        let op = model_op(model, &ModelCall::from_operation(history, operation)).map_err(|_| {
-            ModelProofError("the history contains an operation that the model does not support")
-        })?;
+        let op =
+            to_model_op(model, &ModelCall::from_operation(history, operation)).map_err(|_| {
+                ModelProofError("the history contains an operation that the model does not support")
+            })?;
         Ok(op.map(|op| (op, interval(history, operation))))
     };
     let mut state = model.initial();
@@ -106,18 +109,18 @@ fn replay_order<M: Model>(
     Ok(())
 }
 
-/// Checks by brute force that the window of `refutation` has no linearization. For [`KvModel`], the
-/// window may omit operations that its texts prove irrelevant.
+/// Verifies by brute force that the operations listed in `refutation` have no linearization. For
+/// [`KvModel`], the list may omit operations that the strings read and written prove irrelevant.
 ///
 /// # Errors
-/// If the window is linearizable, cites another object's operations, or needs more than
-/// `configurations`.
+/// If the operations are linearizable or belong to another object, or if the search needs more than
+/// `configurations_max` states.
 pub fn verify_refutation<M: Model>(
     history: &History,
     model: &M,
     indices: &[u32],
     refutation: &Refutation,
-    configurations: usize,
+    configurations_max: usize,
 ) -> Result<(), ModelProofError> {
     let own: HashSet<usize> = indices.iter().map(|&index| index as usize).collect();
     let kept = |value: &ModelValue| {
@@ -134,7 +137,7 @@ pub fn verify_refutation<M: Model>(
         let operation = operation.ok_or(ModelProofError(
             "the proof's counterexample lists an operation on another object",
         ))?;
-        let op = model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten();
+        let op = to_model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten();
         let op = op.and_then(|op| model.project(&op, &kept)).ok_or(ModelProofError(
             "the proof's counterexample lists an operation that neither changes nor observes the \
              object",
@@ -150,21 +153,21 @@ pub fn verify_refutation<M: Model>(
             .operations
             .get(*index)
             .ok_or(ModelProofError("the proof refers to an operation that does not exist"))?;
-        let op = model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten();
+        let op = to_model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten();
         let begun =
             interval(history, operation).0 <= i64::try_from(refutation.certain_ns).unwrap_or(NEVER);
         let missing =
             op.filter(|op| begun && !model.observes(op)).and_then(|op| model.project(&op, &kept));
         if missing.is_some() {
-            let refuted =
-                is_kv::<M>() && texts::window_refutes_key(history, indices, &refutation.window);
+            let refuted = is_kv_model::<M>()
+                && texts::proves_not_linearizable(history, indices, &refutation.window);
             return require(
                 refuted,
                 "the proof's counterexample omits an operation that could make it linearizable",
             );
         }
     }
-    match brute_force(model, &items, configurations) {
+    match is_linearizable_by_brute_force(model, &items, configurations_max) {
         Some(false) => Ok(()),
         Some(true) => Err(ModelProofError(
             "the operations that the proof gives as a counterexample are linearizable",
@@ -173,38 +176,39 @@ pub fn verify_refutation<M: Model>(
     }
 }
 
-/// Returns whether `M` is a `kv` model. Models need not be `'static`, so this compares type names,
-/// not `TypeId`s.
-fn is_kv<M: Model>() -> bool {
-    [type_name::<KvModel>(), type_name::<KvInPlace>()].contains(&type_name::<M>())
+/// Returns whether `M` is one of the key-value models. It compares type names, because `TypeId`
+/// would require `M: 'static`.
+fn is_kv_model<M: Model>() -> bool {
+    [type_name::<KvModel>(), type_name::<InPlaceKvModel>()].contains(&type_name::<M>())
 }
 
-pub(super) fn is_linearizable<M: Model>(
+pub(super) fn is_problem_linearizable<M: Model>(
     model: &M,
     problem: &SearchProblem<M::Op>,
-    configurations: usize,
+    max_states: usize,
 ) -> Option<bool> {
     let items = (0..).zip(&problem.items);
     let items: Vec<_> = items
         .map(|(number, item)| (problem.op(number).clone(), item.invoked_ns, item.returned_ns))
         .collect();
-    brute_force(model, &items, configurations)
+    is_linearizable_by_brute_force(model, &items, max_states)
 }
 
-/// Returns whether any order of `items` is a linearization, or `None` beyond `configurations` or 64
-/// operations, the size of the exact bitset.
-fn brute_force<M: Model>(
+/// Returns whether some order of `timed_ops`, each `(operation, invoked_ns, returned_ns)`, is a
+/// linearization. Returns `None` after `max_states` search states, or if there are more than 64
+/// operations (the size of its bitset).
+fn is_linearizable_by_brute_force<M: Model>(
     model: &M,
-    items: &[(M::Op, i64, i64)],
-    configurations: usize,
+    timed_ops: &[(M::Op, i64, i64)],
+    max_states: usize,
 ) -> Option<bool> {
-    if items.len() > 64 {
+    if timed_ops.len() > 64 {
         return None;
     }
     let mut tried: HashSet<(u64, Rc<M::State>)> = HashSet::new();
     let mut stack = vec![(0_u64, Rc::new(model.initial()))];
     while let Some((done, state)) = stack.pop() {
-        let remaining = || items.iter().enumerate().filter(|(index, _)| done >> index & 1 == 0);
+        let remaining = || timed_ops.iter().enumerate().filter(|(index, _)| done >> index & 1 == 0);
         let first_return_ns = remaining().map(|(_, item)| item.2).min().unwrap_or(NEVER);
         if first_return_ns == NEVER {
             return Some(true);
@@ -212,7 +216,7 @@ fn brute_force<M: Model>(
         if !tried.insert((done, state.clone())) {
             continue;
         }
-        if tried.len() > configurations {
+        if tried.len() > max_states {
             return None;
         }
         for (index, (op, invoked_ns, returned_ns)) in remaining() {

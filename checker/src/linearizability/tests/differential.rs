@@ -10,7 +10,7 @@ use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
 use crate::linearizability::check;
-use crate::linearizability::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use crate::linearizability::general::{self, ModelChoice, check_model};
 use crate::verdict::Verdict;
 
@@ -49,7 +49,7 @@ fn compare_with_frontier(flags: &HistgenOptions, tally: &mut ComparisonCounts) {
         let items = by_key
             .indices(result.key)
             .iter()
-            .map(|&index| RegisterItem::from_history(&history, index));
+            .map(|&index| SweepOperation::from_history(&history, index));
         let register = RegisterProblem::new(items, ValueId::NULL);
         let budget = Budget { configurations: CONFIGURATIONS_MAX, ..Budget::default() };
         match search(&register, &BudgetMeter::new(budget, None)) {

@@ -12,7 +12,7 @@ use crate::history::testing::history_from_notation;
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
-use crate::linearizability::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use crate::linearizability::{KeyResult, check, linearization, verify};
 use crate::verdict::Verdict;
 
@@ -101,7 +101,7 @@ fn agrees_with_the_exhaustive_search_on_larger_histories() {
         }
         let indices = 0..history.operations.len() as u32;
         let register = RegisterProblem::new(
-            indices.map(|index| RegisterItem::from_history(&history, index)),
+            indices.map(|index| SweepOperation::from_history(&history, index)),
             ValueId::NULL,
         );
         let searched = search(&register, &BudgetMeter::new(Budget::default(), None));

@@ -14,7 +14,7 @@ use crate::history::testing::history_from_operations;
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::budget::{Budget, BudgetMeter};
-use crate::linearizability::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use crate::linearizability::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use crate::linearizability::{Certificate, LinearizabilityWitness, check, linearization, verify};
 use crate::verdict::Verdict;
 
@@ -66,7 +66,7 @@ fn assert_matches_brute_force(history: History, tally: &mut FuzzVerdictCounts) {
 fn assert_frontier_verdict(history: &History, linearizable: bool) {
     let indices: Vec<u32> = (0..history.operations.len() as u32).collect();
     let register = RegisterProblem::new(
-        indices.iter().map(|&index| RegisterItem::from_history(history, index)),
+        indices.iter().map(|&index| SweepOperation::from_history(history, index)),
         ValueId::NULL,
     );
     match search(&register, &BudgetMeter::new(Budget::default(), None)) {

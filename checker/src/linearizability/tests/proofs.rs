@@ -8,7 +8,7 @@ use super::oracle::is_linearizable;
 use super::random::{ValueUniqueness, arbitrary_operations, linearizable_operations};
 use crate::history::testing::history_from_operations;
 use crate::linearizability::{
-    Certificate, OverlapSide, RegisterOpRef, check, linearization, verify,
+    Certificate, ConflictingValueOps, RegisterOpRef, check, linearization, verify,
 };
 use crate::verdict::Verdict;
 
@@ -50,7 +50,7 @@ fn random_certificate(rng: &mut ChaCha8Rng, count: u32) -> Certificate {
         }
     };
     let (read, write) = (index(), index());
-    let mut side = || OverlapSide {
+    let mut side = || ConflictingValueOps {
         write: index(),
         returned_first: index(),
         began_last: index(),

@@ -12,35 +12,36 @@ use crate::history::values::ValueId;
 pub struct OrderVerifier<'a> {
     history: &'a History,
     used: Vec<bool>,
-    /// Number of operations that each key's order must contain.
+    /// For each key, the number of operations that a linearization may not leave out. Indeterminate
+    /// operations may be left out.
     n_required: BTreeMap<Option<KeyId>, usize>,
 }
 
-/// The constraint and update that an operation applies to the register.
-enum ReplayStep {
+/// What an operation expects to find in the register, and what it writes there.
+enum RegisterTransition {
     Equals(ValueId),
     DiffersFrom(ValueId),
     Writes(ValueId),
     Swaps(ValueId, ValueId),
 }
 
-fn replay_step(history: &History, operation: &Operation) -> Option<ReplayStep> {
+fn register_transition(history: &History, operation: &Operation) -> Option<RegisterTransition> {
     let pair = history.values.pair(operation.argument);
     match (operation.f, operation.outcome) {
         (OpFunction::Read, Outcome::Ok) => {
-            Some(ReplayStep::Equals(operation.observed().unwrap_or(ValueId::NULL)))
+            Some(RegisterTransition::Equals(operation.observed().unwrap_or(ValueId::NULL)))
         }
         (OpFunction::Write, Outcome::Ok | Outcome::Unknown) => {
-            Some(ReplayStep::Writes(operation.argument))
+            Some(RegisterTransition::Writes(operation.argument))
         }
         (OpFunction::Cas, Outcome::Ok | Outcome::Unknown) => {
-            pair.map(|(expected, new)| ReplayStep::Swaps(expected, new))
+            pair.map(|(expected, new)| RegisterTransition::Swaps(expected, new))
         }
         (OpFunction::Cas, Outcome::Fail) => {
             match (operation.observed(), history.error_kind(operation)) {
-                (Some(seen), _) => Some(ReplayStep::Equals(seen)),
+                (Some(seen), _) => Some(RegisterTransition::Equals(seen)),
                 (None, None | Some(MISMATCH)) => {
-                    pair.map(|(expected, _)| ReplayStep::DiffersFrom(expected))
+                    pair.map(|(expected, _)| RegisterTransition::DiffersFrom(expected))
                 }
                 (None, Some(_)) => None,
             }
@@ -50,12 +51,13 @@ fn replay_step(history: &History, operation: &Operation) -> Option<ReplayStep> {
 }
 
 impl<'a> OrderVerifier<'a> {
-    /// Creates a verifier, counting the operations that each key's order must contain.
+    /// Creates a verifier for `history`. It counts each key's operations in advance, to detect a
+    /// linearization that leaves one out.
     pub fn new(history: &'a History) -> OrderVerifier<'a> {
         let mut n_required = BTreeMap::new();
         for operation in &history.operations {
-            let known =
-                operation.outcome != Outcome::Unknown && replay_step(history, operation).is_some();
+            let known = operation.outcome != Outcome::Unknown
+                && register_transition(history, operation).is_some();
             // An unsupported operation cannot appear in any order, so its key is never proved.
             let is_unsupported = match operation.f {
                 OpFunction::Other(_) => true,
@@ -102,18 +104,18 @@ impl<'a> OrderVerifier<'a> {
                  that began after it had returned",
             )?;
             n_required -= usize::from(operation.outcome != Outcome::Unknown).min(n_required);
-            match replay_step(self.history, operation) {
-                Some(ReplayStep::Equals(seen)) => require(
+            match register_transition(self.history, operation) {
+                Some(RegisterTransition::Equals(seen)) => require(
                     seen == value,
                     "in the proof's order, a read does not return the last value written",
                 )?,
-                Some(ReplayStep::DiffersFrom(expected)) => require(
+                Some(RegisterTransition::DiffersFrom(expected)) => require(
                     expected != value,
                     "in the proof's order, a compare-and-set fails although the register \
                          holds the expected value",
                 )?,
-                Some(ReplayStep::Writes(written)) => value = written,
-                Some(ReplayStep::Swaps(expected, new)) => {
+                Some(RegisterTransition::Writes(written)) => value = written,
+                Some(RegisterTransition::Swaps(expected, new)) => {
                     require(
                         expected == value,
                         "in the proof's order, a compare-and-set succeeds although the register \

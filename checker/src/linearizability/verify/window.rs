@@ -5,15 +5,17 @@ use rustc_hash::FxHashSet;
 
 use super::super::budget::{Budget, BudgetMeter};
 use super::super::effect::RegisterEffect;
-use super::super::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use super::super::frontier::{FrontierResult, RegisterProblem, SweepOperation, search};
 use super::super::time::{OperationTimes, RegisterOpRef};
-use super::super::window::{RegisterWindow, anchor_value, involved_values, item_in_window};
+use super::super::window::{
+    RegisterWindow, clip_operation_to_window, register_value_after, written_or_observed_values,
+};
 use super::{CertificateVerifier, RegisterProofError, require};
 use crate::history::values::ValueId;
 
 impl CertificateVerifier<'_> {
-    /// Checks that the window's three cuts are sound and that the remaining operations have no
-    /// linearization.
+    /// Checks that the window omits only operations that are safe to omit, and that the remaining
+    /// operations have no linearization.
     pub(super) fn verify_window(&self, window: &RegisterWindow) -> Result<(), RegisterProofError> {
         let RegisterWindow { anchor, unplaceable, ref operations } = *window;
         let returned = |index: RegisterOpRef| {
@@ -23,7 +25,7 @@ impl CertificateVerifier<'_> {
             returned(anchor)? && returned(unplaceable)?,
             "the first or last operation of the proof's counterexample never returned",
         )?;
-        let initial = anchor_value(self.history, anchor).ok_or(RegisterProofError(
+        let initial = register_value_after(self.history, anchor).ok_or(RegisterProofError(
             "the first operation of the proof's counterexample neither writes nor observes a \
              value, so the register's starting value is unknown",
         ))?;
@@ -34,14 +36,17 @@ impl CertificateVerifier<'_> {
         let mut items = Vec::new();
         for &index in operations {
             self.operation(index)?;
-            let item = item_in_window(self.history, index, anchor, unplaceable);
+            let item = clip_operation_to_window(self.history, index, anchor, unplaceable);
             items.push(item.ok_or(RegisterProofError(
                 "the proof lists an operation that is outside the time span of its \
                      counterexample",
             ))?);
         }
-        let kept: FxHashSet<ValueId> =
-            items.iter().flat_map(|item| involved_values(item.effect)).chain([initial]).collect();
+        let kept: FxHashSet<ValueId> = items
+            .iter()
+            .flat_map(|item| written_or_observed_values(item.effect))
+            .chain([initial])
+            .collect();
         let has_failed_cas =
             items.iter().any(|item| matches!(item.effect, RegisterEffect::ObservedOther(_)));
         let key_operations =
@@ -49,13 +54,16 @@ impl CertificateVerifier<'_> {
         for (index, _) in key_operations
             .filter(|&(index, _)| operations.binary_search(&RegisterOpRef::new(index)).is_err())
         {
-            let Some(left_out) =
-                item_in_window(self.history, RegisterOpRef::new(index), anchor, unplaceable)
-            else {
+            let Some(left_out) = clip_operation_to_window(
+                self.history,
+                RegisterOpRef::new(index),
+                anchor,
+                unplaceable,
+            ) else {
                 continue;
             };
             let is_relevant = has_failed_cas
-                || involved_values(left_out.effect).any(|value| kept.contains(&value));
+                || written_or_observed_values(left_out.effect).any(|value| kept.contains(&value));
             require(
                 left_out.effect.written().is_none() || !is_relevant,
                 "the proof's counterexample omits a write that could make its operations \
@@ -72,10 +80,11 @@ impl CertificateVerifier<'_> {
 /// Largest window, in operations, that is checked by brute force.
 const BRUTE_FORCE_OPERATIONS_MAX: usize = 20;
 
-/// Returns whether `items` have a linearization, by memoised brute force. Larger windows use the
-/// frontier search, which is not an independent check, and count as linearizable if it runs out of
-/// budget.
-fn may_be_linearizable(items: &[RegisterItem], initial: ValueId) -> bool {
+/// Returns `false` if `items` are certainly not linearizable.
+///
+/// Small inputs are checked by memoised brute force. Larger ones use the checker's own search, so
+/// the check is not independent. If that search runs out of budget, the result is `true`.
+fn may_be_linearizable(items: &[SweepOperation], initial: ValueId) -> bool {
     if items.len() > BRUTE_FORCE_OPERATIONS_MAX {
         let register = RegisterProblem::new(items.iter().copied(), initial);
         return !matches!(

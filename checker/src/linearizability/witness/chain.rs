@@ -7,19 +7,19 @@ use crate::history::History;
 use crate::history::operation::KeyId;
 use crate::history::values::ValueId;
 
-/// Returns `cited` plus, transitively, the writers of the values they observed, sorted. A value
-/// with several writers is ambiguous and adds none.
-pub(super) fn add_linking_writers(
+/// Returns `operations` together with the writers of the values that they observed, recursively, in
+/// sorted order. Values with more than one writer are not followed.
+pub(super) fn with_transitive_writers(
     history: &History,
     key: Option<KeyId>,
-    cited: &[usize],
+    operations: &[usize],
 ) -> Vec<usize> {
     let observed = |index: &usize| {
         RegisterEffect::from_operation(history, &history.operations[*index]).observed()
     };
-    let mut indices: FxHashSet<usize> = cited.iter().copied().collect();
-    let mut work: Vec<ValueId> = cited.iter().filter_map(observed).collect();
-    let written: FxHashSet<ValueId> = cited
+    let mut indices: FxHashSet<usize> = operations.iter().copied().collect();
+    let mut work: Vec<ValueId> = operations.iter().filter_map(observed).collect();
+    let written: FxHashSet<ValueId> = operations
         .iter()
         .filter_map(|index| {
             RegisterEffect::from_operation(history, &history.operations[*index]).written()
@@ -27,7 +27,7 @@ pub(super) fn add_linking_writers(
         .collect();
     // Without compare-and-sets, a certificate already cites the writes it needs.
     if work.iter().all(|value| written.contains(value)) {
-        return cited.to_vec();
+        return operations.to_vec();
     }
     let mut writers: FxHashMap<ValueId, Vec<usize>> = FxHashMap::default();
     for (index, operation) in

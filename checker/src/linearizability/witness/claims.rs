@@ -10,8 +10,8 @@ use crate::model::{CounterModel, CounterOp, Model, ModelCall, ModelValue};
 use crate::seconds::digits_to_distinguish;
 use crate::sorting::LightSort as _;
 
-/// Formats the explanation of one refuted object.
-pub(super) struct ClaimExplainer<'a> {
+/// Formats the explanation of why one object, such as a queue or set, violates its model.
+pub(super) struct ViolationExplainer<'a> {
     pub(super) history: &'a History,
     indices: &'a [u32],
     pub(super) refutation: &'a Refutation,
@@ -23,32 +23,38 @@ pub(super) struct ClaimExplainer<'a> {
 /// Maximum number of values or operations that a sentence lists.
 const CHAIN_SHOWN_MAX: usize = 5;
 
-impl<'a> ClaimExplainer<'a> {
+impl<'a> ViolationExplainer<'a> {
     pub(super) fn new(
         history: &'a History,
-        indices: &'a [u32],
+        operation_indices: &'a [u32],
         refutation: &'a Refutation,
-        claim: Option<&'a ViolationClaim>,
-    ) -> ClaimExplainer<'a> {
-        let mut explainer = ClaimExplainer { history, indices, refutation, claim, digits: 9 };
-        explainer.digits = explainer.time_digits();
+        violation: Option<&'a ViolationClaim>,
+    ) -> ViolationExplainer<'a> {
+        let mut explainer = ViolationExplainer {
+            history,
+            indices: operation_indices,
+            refutation,
+            claim: violation,
+            digits: 9,
+        };
+        explainer.digits = explainer.time_decimal_places();
         explainer
     }
 
-    /// Returns the sorted indices of the operations that demonstrate `claim`.
-    pub(super) fn evidence(&self, claim: &ViolationClaim) -> Vec<usize> {
-        let mut indices = claim.operations();
-        match claim {
+    /// Returns the sorted indices of the operations that demonstrate `violation`.
+    pub(super) fn supporting_operations(&self, violation: &ViolationClaim) -> Vec<usize> {
+        let mut indices = violation.operations();
+        match violation {
             ViolationClaim::DequeuedTooOften { dequeues } => {
                 let value = self.observed_value(dequeues[0]);
-                indices.extend(self.find_calls("enqueue", &value));
+                indices.extend(self.find_operations("enqueue", &value));
             }
             ViolationClaim::OutOfOrder { first, .. } => indices.extend(self.first_dequeue(*first)),
             ViolationClaim::NotEmpty { there, .. } => {
                 indices.extend(there.iter().filter_map(|&enqueue| self.first_dequeue(enqueue)))
             }
             ViolationClaim::NeverAdded { value, .. } => {
-                indices.extend(self.find_calls("add", &ModelValue::from_json(value)).first())
+                indices.extend(self.find_operations("add", &ModelValue::from_json(value)).first())
             }
             ViolationClaim::Missing { value, .. } => indices.extend(self.first_add(value)),
             ViolationClaim::Overtaken { saw, .. } => indices.extend(self.first_add(saw)),
@@ -58,7 +64,7 @@ impl<'a> ClaimExplainer<'a> {
                 );
             }
             ViolationClaim::Unbalanced { first, last } => {
-                indices.extend(self.lock_ops_in_span(*first, *last))
+                indices.extend(self.lock_ops_between(*first, *last))
             }
             ViolationClaim::ListedTwice { .. } | ViolationClaim::OutOfBounds { .. } => {}
         }
@@ -67,17 +73,17 @@ impl<'a> ClaimExplainer<'a> {
         indices
     }
 
-    pub(super) fn sentence(&self) -> String {
+    pub(super) fn explain(&self) -> String {
         match self.claim {
-            Some(claim) => self.claim_sentence(claim),
-            None => self.window_sentence(),
+            Some(claim) => self.explain_violation(claim),
+            None => self.explain_no_valid_order(),
         }
     }
 
-    fn claim_sentence(&self, claim: &ViolationClaim) -> String {
-        match *claim {
+    fn explain_violation(&self, violation: &ViolationClaim) -> String {
+        match *violation {
             ViolationClaim::DequeuedTooOften { ref dequeues } => {
-                self.dequeued_too_often_sentence(dequeues)
+                self.explain_excess_dequeues(dequeues)
             }
             ViolationClaim::OutOfOrder { first, second, taken } => {
                 let (x, y) = (self.format_argument(first), self.format_argument(second));
@@ -85,25 +91,25 @@ impl<'a> ClaimExplainer<'a> {
                     "process {} finished enqueuing {x} at {}, before process {} began to enqueue \
                      {y} at {}, but {y} was dequeued first, by process {} at {}",
                     self.process_name(first),
-                    self.format_returned(first),
+                    self.format_return_time(first),
                     self.process_name(second),
-                    self.format_invoked(second),
+                    self.format_invocation_time(second),
                     self.process_name(taken),
-                    self.format_returned(taken)
+                    self.format_return_time(taken)
                 )
             }
             ViolationClaim::NotEmpty { empty, ref there } => {
                 let found = format!(
                     "a dequeue by process {} ({} to {}) found the queue empty",
                     self.process_name(empty),
-                    self.format_invoked(empty),
-                    self.format_returned(empty)
+                    self.format_invocation_time(empty),
+                    self.format_return_time(empty)
                 );
                 match there[..] {
                     [enqueue] => format!(
                         "{found}, although {} had been in the queue since {}",
                         self.format_argument(enqueue),
-                        self.format_returned(enqueue)
+                        self.format_return_time(enqueue)
                     ),
                     _ => format!(
                         "{found}, although at every instant of that dequeue the queue held at \
@@ -112,55 +118,56 @@ impl<'a> ClaimExplainer<'a> {
                     ),
                 }
             }
-            ViolationClaim::Unbalanced { first, last } => self.unbalanced_sentence(first, last),
-            ViolationClaim::OutOfBounds { read } => self.out_of_bounds_sentence(read),
-            _ => self.set_claim_sentence(claim),
+            ViolationClaim::Unbalanced { first, last } => self.explain_lock_violation(first, last),
+            ViolationClaim::OutOfBounds { read } => self.explain_counter_violation(read),
+            _ => self.explain_set_violation(violation),
         }
     }
 
-    fn set_claim_sentence(&self, claim: &ViolationClaim) -> String {
-        match claim {
+    fn explain_set_violation(&self, violation: &ViolationClaim) -> String {
+        match violation {
             ViolationClaim::NeverAdded { read, value } => {
-                let holds = self.describe_membership(*read, ["contains", "found"], value);
-                match self.find_calls("add", &ModelValue::from_json(value)).first() {
+                let holds = self.describe_set_read(*read, ["contains", "found"], value);
+                match self.find_operations("add", &ModelValue::from_json(value)).first() {
                     Some(&add) if self.operation(add).outcome == Outcome::Fail => {
                         format!(
                             "{holds}, although the add of that element by process {} failed at {}",
                             self.process_name(add),
-                            self.format_returned(add)
+                            self.format_return_time(add)
                         )
                     }
                     Some(&add) => format!(
                         "{holds}, before process {} began to add it at {}",
                         self.process_name(add),
-                        self.format_invoked(add)
+                        self.format_invocation_time(add)
                     ),
                     None => format!("{holds}, which no client added"),
                 }
             }
             ViolationClaim::Missing { read, known, value } => {
-                let (lacks, value) = (self.describe_missing(*read, value), format_value(value));
+                let (lacks, value) =
+                    (self.describe_missing_element(*read, value), format_value(value));
                 match self.history.function(self.operation(*known)) {
                     "add" => format!(
                         "{lacks}, although process {} had finished adding that element at {}",
                         self.process_name(*known),
-                        self.format_returned(*known)
+                        self.format_return_time(*known)
                     ),
                     _ => format!(
                         "{lacks}, although process {} had already seen {value} in the set at {}",
                         self.process_name(*known),
-                        self.format_returned(*known)
+                        self.format_return_time(*known)
                     ),
                 }
             }
             ViolationClaim::Overtaken { read, first, lacks, saw } => format!(
                 "{} but contains {}, whose add began only after the add of {} by process {} had \
                  finished at {}",
-                self.describe_missing(*read, lacks),
+                self.describe_missing_element(*read, lacks),
                 format_value(saw),
                 format_value(lacks),
                 self.process_name(*first),
-                self.format_returned(*first)
+                self.format_return_time(*first)
             ),
             ViolationClaim::Forked { one, other, only_one, only_other } => {
                 let (a, b) = (format_value(only_one), format_value(only_other));
@@ -178,27 +185,27 @@ impl<'a> ClaimExplainer<'a> {
         }
     }
 
-    fn dequeued_too_often_sentence(&self, dequeues: &[usize]) -> String {
+    fn explain_excess_dequeues(&self, dequeues: &[usize]) -> String {
         let value = self.observed_value(dequeues[0]);
-        let enqueues = self.find_calls("enqueue", &value);
+        let enqueues = self.find_operations("enqueue", &value);
         let value = format_value(&value.to_string());
         let done = |index: &usize| self.operation(*index).outcome != Outcome::Fail;
         if let [dequeue] = *dequeues {
             let dequeued = format!(
                 "process {} dequeued {value} at {}",
                 self.process_name(dequeue),
-                self.format_returned(dequeue)
+                self.format_return_time(dequeue)
             );
             return match (enqueues.iter().find(|index| done(index)), enqueues.first()) {
                 (Some(&enqueue), _) => format!(
                     "{dequeued}, before process {} began to enqueue it at {}",
                     self.process_name(enqueue),
-                    self.format_invoked(enqueue)
+                    self.format_invocation_time(enqueue)
                 ),
                 (None, Some(&enqueue)) => format!(
                     "{dequeued}, although the enqueue of that element by process {} failed at {}",
                     self.process_name(enqueue),
-                    self.format_returned(enqueue)
+                    self.format_return_time(enqueue)
                 ),
                 (None, None) => format!("{dequeued}, but no client enqueued that element"),
             };
@@ -210,7 +217,7 @@ impl<'a> ClaimExplainer<'a> {
                 format!(
                     "by process {} at {}",
                     self.process_name(dequeue),
-                    self.format_returned(dequeue)
+                    self.format_return_time(dequeue)
                 )
             })
             .collect();
@@ -221,28 +228,28 @@ impl<'a> ClaimExplainer<'a> {
         let count = enqueues.iter().filter(begun).count();
         format!(
             "{value} was dequeued {} ({}), but by then it had been enqueued {}",
-            format_times(dequeues.len()),
+            format_occurrence_count(dequeues.len()),
             by.join(", "),
-            format_times(count)
+            format_occurrence_count(count)
         )
     }
 
-    fn unbalanced_sentence(&self, first: Option<usize>, last: usize) -> String {
-        let (same_kind, others) = self.lock_ops_by_kind(first, last);
+    fn explain_lock_violation(&self, first: Option<usize>, last: usize) -> String {
+        let (same_kind, others) = self.split_lock_ops_between(first, last);
         let process = self.process_name(last);
         let acquires = self.function_name(last) == "acquire";
         match (acquires, &same_kind[..], others.len()) {
             (true, &[holder, _], 0) => format!(
                 "process {process} acquired the lock at {}, although process {} had held it since \
                  {} and no release had begun",
-                self.format_returned(last),
+                self.format_return_time(last),
                 self.process_name(holder),
-                self.format_returned(holder)
+                self.format_return_time(holder)
             ),
             (false, _, 0) if first.is_none() => {
                 format!(
                     "process {process} released the lock at {}, although no client had acquired it",
-                    self.format_returned(last)
+                    self.format_return_time(last)
                 )
             }
             _ => {
@@ -250,7 +257,7 @@ impl<'a> ClaimExplainer<'a> {
                     if acquires { ("acquired", "release") } else { ("released", "acquire") };
                 let since = first.map_or_else(
                     || "the start of the history".to_owned(),
-                    |first| self.format_invoked(first),
+                    |first| self.format_invocation_time(first),
                 );
                 let in_progress = match others.len() {
                     0 => format!("no {other} was in progress"),
@@ -260,50 +267,55 @@ impl<'a> ClaimExplainer<'a> {
                 format!(
                     "the lock was {one} {} between {since} and {}, most recently by process \
                      {process}, but {in_progress} during that time",
-                    format_times(same_kind.len()),
-                    self.format_returned(last)
+                    format_occurrence_count(same_kind.len()),
+                    self.format_return_time(last)
                 )
             }
         }
     }
 
-    /// Returns the lock operations of `last`'s kind inside the span, and those of the opposite kind
-    /// that overlap it.
-    pub(super) fn lock_ops_by_kind(
+    /// Returns the lock operations from operation `first` to operation `last`, as two lists. If
+    /// `first` is `None`, the interval begins at the start of the history.
+    ///
+    /// The first list has the operations with the same function as `last` (acquire or release) that
+    /// lie entirely within the interval. The second has those with the opposite function that
+    /// overlap it.
+    pub(super) fn split_lock_ops_between(
         &self,
         first: Option<usize>,
         last: usize,
     ) -> (Vec<usize>, Vec<usize>) {
         let from_ns = first.map_or(0, |first| self.operation(first).invoked_ns);
-        let until_ns = self.latest_effect_ns(last);
+        let until_ns = self.latest_completion_ns(last);
         let own = self.function_name(last);
         let (mut same_kind, mut others) = (Vec::new(), Vec::new());
         for index in
-            self.object_operations().filter(|&index| self.operation(index).outcome != Outcome::Fail)
+            self.operation_indices().filter(|&index| self.operation(index).outcome != Outcome::Fail)
         {
             let (begun_ns, ended_ns) =
-                (self.operation(index).invoked_ns, self.latest_effect_ns(index));
+                (self.operation(index).invoked_ns, self.latest_completion_ns(index));
             if self.function_name(index) == own {
                 same_kind.extend((begun_ns >= from_ns && ended_ns <= until_ns).then_some(index));
             } else {
                 others.extend((ended_ns >= from_ns && begun_ns <= until_ns).then_some(index));
             }
         }
-        same_kind.light_sort_by_key(|&index| (self.latest_effect_ns(index), index));
+        same_kind.light_sort_by_key(|&index| (self.latest_completion_ns(index), index));
         (same_kind, others)
     }
 
-    fn lock_ops_in_span(&self, first: Option<usize>, last: usize) -> Vec<usize> {
-        let (same_kind, others) = self.lock_ops_by_kind(first, last);
+    fn lock_ops_between(&self, first: Option<usize>, last: usize) -> Vec<usize> {
+        let (same_kind, others) = self.split_lock_ops_between(first, last);
         [same_kind, others].concat()
     }
 
-    /// Returns the least and greatest value that a counter read may return, and whether uncertain
-    /// negative adds lower the minimum.
-    fn counter_bounds(&self, read: usize) -> (i128, i128, bool) {
+    /// Returns the range of values that the counter read at index `read` may return, as
+    /// `(min, max, flag)`. The flag is true if `min` counts decrements that may or may not have
+    /// taken effect.
+    fn allowed_counter_range(&self, read: usize) -> (i128, i128, bool) {
         let (mut certain, mut less, mut more) = (0_i128, 0_i128, 0_i128);
         for index in
-            self.object_operations().filter(|&index| self.operation(index).outcome != Outcome::Fail)
+            self.operation_indices().filter(|&index| self.operation(index).outcome != Outcome::Fail)
         {
             let operation = self.operation(index);
             let op = CounterModel
@@ -311,12 +323,12 @@ impl<'a> ClaimExplainer<'a> {
                 .ok()
                 .flatten();
             let Some(CounterOp::Add(amount)) =
-                op.filter(|_| operation.invoked_ns <= self.latest_effect_ns(read))
+                op.filter(|_| operation.invoked_ns <= self.latest_completion_ns(read))
             else {
                 continue;
             };
             match amount {
-                _ if self.latest_effect_ns(index) < self.operation(read).invoked_ns => {
+                _ if self.latest_completion_ns(index) < self.operation(read).invoked_ns => {
                     certain += i128::from(amount)
                 }
                 ..0 => less += i128::from(amount),
@@ -326,28 +338,28 @@ impl<'a> ClaimExplainer<'a> {
         (certain + less, certain + more, less != 0)
     }
 
-    fn is_below_bound(&self, read: usize, least: i128) -> bool {
-        self.observed_value(read).integer().is_some_and(|seen| i128::from(seen) < least)
+    fn is_read_below(&self, read: usize, min: i128) -> bool {
+        self.observed_value(read).integer().is_some_and(|seen| i128::from(seen) < min)
     }
 
-    fn out_of_bounds_sentence(&self, read: usize) -> String {
-        let (least, most, uncertain) = self.counter_bounds(read);
+    fn explain_counter_violation(&self, read: usize) -> String {
+        let (least, most, uncertain) = self.allowed_counter_range(read);
         let saw = format!(
             "process {} read {} at {}",
             self.process_name(read),
             self.observed_value(read),
-            self.format_returned(read)
+            self.format_return_time(read)
         );
-        match (self.is_below_bound(read, least), uncertain) {
+        match (self.is_read_below(read, least), uncertain) {
             (true, false) => format!(
                 "{saw}, although the additions that finished before the read began at {} already \
                  add up to {least}",
-                self.format_invoked(read)
+                self.format_invocation_time(read)
             ),
             (true, true) => format!(
                 "{saw}, although the counter was at least {least} from the start of that read at \
                  {}",
-                self.format_invoked(read)
+                self.format_invocation_time(read)
             ),
             (false, _) => {
                 format!("{saw}, although the additions begun by then add up to at most {most}")
@@ -355,22 +367,23 @@ impl<'a> ClaimExplainer<'a> {
         }
     }
 
-    /// Describes the bound that a counter read violated.
-    pub(super) fn describe_bound(&self, read: usize) -> String {
-        let (least, most, _) = self.counter_bounds(read);
-        if self.is_below_bound(read, least) {
+    /// Returns `must be at least N` or `must be at most N` for a counter read that was out of
+    /// range.
+    pub(super) fn describe_violated_counter_bound(&self, read: usize) -> String {
+        let (least, most, _) = self.allowed_counter_range(read);
+        if self.is_read_below(read, least) {
             format!("must be at least {least}")
         } else {
             format!("must be at most {most}")
         }
     }
 
-    fn window_sentence(&self) -> String {
+    fn explain_no_valid_order(&self) -> String {
         if let Some(lost) = self.find_lost_append() {
-            return self.lost_append_sentence(&lost);
+            return self.describe_lost_append(&lost);
         }
         let stuck = self.refutation.stuck;
-        let what = describe::describe_operation(&model::witness_operation(
+        let what = describe::describe_operation(&model::build_witness_row(
             self.history,
             stuck,
             self.refutation.values.as_deref(),
@@ -378,8 +391,8 @@ impl<'a> ClaimExplainer<'a> {
         format!(
             "no valid order of these operations explains `{what}` by process {} ({} to {})",
             self.process_name(stuck),
-            self.format_invoked(stuck),
-            self.format_returned(stuck)
+            self.format_invocation_time(stuck),
+            self.format_return_time(stuck)
         )
     }
 
@@ -392,7 +405,7 @@ impl<'a> ClaimExplainer<'a> {
                     Some(dequeue) => format!(
                         "the dequeue of {value} by process {} did not begin until {}",
                         self.process_name(dequeue),
-                        self.format_invoked(dequeue)
+                        self.format_invocation_time(dequeue)
                     ),
                     None => format!("{value} was never dequeued"),
                 });
@@ -403,12 +416,12 @@ impl<'a> ClaimExplainer<'a> {
                     because.push(match self.first_dequeue(enqueue) {
                         Some(dequeue) => format!(
                             "{value} was enqueued at {}, and its dequeue did not begin until {}",
-                            self.format_returned(enqueue),
-                            self.format_invoked(dequeue)
+                            self.format_return_time(enqueue),
+                            self.format_invocation_time(dequeue)
                         ),
                         None => format!(
                             "{value} was enqueued at {} and never dequeued",
-                            self.format_returned(enqueue)
+                            self.format_return_time(enqueue)
                         ),
                     });
                 }
@@ -416,7 +429,7 @@ impl<'a> ClaimExplainer<'a> {
             _ => {}
         }
         let lost = if self.claim.is_none() { self.find_lost_append() } else { None };
-        because.extend(lost.and_then(|lost| self.describe_base_write(&lost)));
+        because.extend(lost.and_then(|lost| self.describe_write_before_lost_append(&lost)));
         let clock_error_ns = self.history.clock_error_ns();
         if clock_error_ns > 0 {
             because.push(format!(
@@ -429,11 +442,11 @@ impl<'a> ClaimExplainer<'a> {
 
     /// Returns the fewest decimal places, of 3, 6 and 9, that distinguish the times of the cited
     /// operations.
-    fn time_digits(&self) -> usize {
+    fn time_decimal_places(&self) -> usize {
         let indices = match self.claim {
             None => self.refutation.window.clone(),
             Some(claim @ ViolationClaim::OutOfBounds { .. }) => claim.operations(),
-            Some(claim) => self.evidence(claim),
+            Some(claim) => self.supporting_operations(claim),
         };
         let times_ns: Vec<u64> = indices
             .into_iter()
@@ -445,18 +458,18 @@ impl<'a> ClaimExplainer<'a> {
         digits_to_distinguish(&times_ns)
     }
 
-    fn object_operations(&self) -> impl Iterator<Item = usize> {
+    fn operation_indices(&self) -> impl Iterator<Item = usize> {
         self.indices.iter().map(|&index| index as usize)
     }
 
-    /// Returns the operations with function `f` and argument `value` in invocation order, failed
-    /// ones last.
-    pub(super) fn find_calls(&self, f: &str, value: &ModelValue) -> Vec<usize> {
+    /// Returns the operations with this function and argument in invocation order, failed ones
+    /// last.
+    pub(super) fn find_operations(&self, function: &str, argument: &ModelValue) -> Vec<usize> {
         let is_match = |index: &usize| {
-            self.function_name(*index) == f
-                && ModelValue::from_id(self.history, self.operation(*index).argument) == *value
+            self.function_name(*index) == function
+                && ModelValue::from_id(self.history, self.operation(*index).argument) == *argument
         };
-        let mut indices: Vec<usize> = self.object_operations().filter(is_match).collect();
+        let mut indices: Vec<usize> = self.operation_indices().filter(is_match).collect();
         indices.light_sort_by_key(|&index| {
             let operation = self.operation(index);
             (operation.outcome == Outcome::Fail, operation.invoked_ns, index)
@@ -465,7 +478,7 @@ impl<'a> ClaimExplainer<'a> {
     }
 
     fn first_add(&self, value: &str) -> Option<usize> {
-        self.find_calls("add", &ModelValue::from_json(value)).first().copied()
+        self.find_operations("add", &ModelValue::from_json(value)).first().copied()
     }
 
     /// Returns the first successful dequeue of the value that `enqueue` enqueued.
@@ -476,7 +489,7 @@ impl<'a> ClaimExplainer<'a> {
                 && self.operation(*index).outcome == Outcome::Ok
                 && self.observed_value(*index) == value
         };
-        self.object_operations()
+        self.operation_indices()
             .filter(is_match)
             .min_by_key(|&index| (self.operation(index).invoked_ns, index))
     }
@@ -499,25 +512,26 @@ impl<'a> ClaimExplainer<'a> {
         format!(
             "the {f} by process {} ({} to {})",
             self.process_name(read),
-            self.format_invoked(read),
-            self.format_returned(read)
+            self.format_invocation_time(read),
+            self.format_return_time(read)
         )
     }
 
-    fn describe_missing(&self, read: usize, value: &str) -> String {
-        self.describe_membership(read, ["is missing", "did not find"], value)
+    fn describe_missing_element(&self, read: usize, element: &str) -> String {
+        self.describe_set_read(read, ["is missing", "did not find"], element)
     }
 
-    /// Describes a read's result for `value`, choosing the verb for a full read or for a `contains`
-    /// query.
-    fn describe_membership(
+    /// Describes what a read of a set reported about `element`, as in "the read by process 3 … is
+    /// missing 5". The verb is `contains_verb` for a `contains` query, and `read_verb` for any
+    /// other read.
+    fn describe_set_read(
         &self,
         read: usize,
         [read_verb, contains_verb]: [&str; 2],
-        value: &str,
+        element: &str,
     ) -> String {
         let verb = if self.function_name(read) == "contains" { contains_verb } else { read_verb };
-        format!("{} {verb} {}", self.describe_read(read), format_value(value))
+        format!("{} {verb} {}", self.describe_read(read), format_value(element))
     }
 
     pub(super) fn operation(&self, index: usize) -> &Operation {
@@ -541,11 +555,11 @@ impl<'a> ClaimExplainer<'a> {
         format_value(&self.history.value(self.operation(index).argument))
     }
 
-    pub(super) fn format_invoked(&self, index: usize) -> String {
+    pub(super) fn format_invocation_time(&self, index: usize) -> String {
         self.history.format_time(self.operation(index).invoked_ns, self.digits)
     }
 
-    pub(super) fn format_returned(&self, index: usize) -> String {
+    pub(super) fn format_return_time(&self, index: usize) -> String {
         let returned_ns = self.operation(index).returned_ns();
         returned_ns.map_or_else(
             || "an unknown time".to_owned(),
@@ -553,9 +567,9 @@ impl<'a> ClaimExplainer<'a> {
         )
     }
 
-    /// Returns the latest time at which the operation can have taken effect, including the clock
-    /// error.
-    pub(super) fn latest_effect_ns(&self, index: usize) -> u64 {
+    /// Returns the completion time of the operation at `index` plus the clock error, or `u64::MAX`
+    /// if it never completed. The operation cannot have taken effect later than this.
+    pub(super) fn latest_completion_ns(&self, index: usize) -> u64 {
         let returned_ns = self.operation(index).returned_ns();
         returned_ns
             .map_or(u64::MAX, |time_ns| time_ns.saturating_add(self.history.clock_error_ns()))
@@ -566,7 +580,7 @@ pub(super) fn format_value(json: &str) -> String {
     printable(json, SHOWN_CHARS_MAX)
 }
 
-fn format_times(count: usize) -> String {
+fn format_occurrence_count(count: usize) -> String {
     match count {
         1 => "once".to_owned(),
         2 => "twice".to_owned(),

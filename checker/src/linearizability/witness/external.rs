@@ -3,23 +3,27 @@
 
 use std::collections::BTreeMap;
 
-use super::model::witness_operation;
-use super::{FailingOperation, LinearizabilityWitness, SHOWN_CHARS_MAX, fill_labels};
+use super::model::build_witness_row;
+use super::{
+    FailingOperation, LinearizabilityWitness, SHOWN_CHARS_MAX, format_processes_and_times,
+};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::linearizability::general::ExternalCounterexample;
-use crate::model::{file_fields, standard_fields};
+use crate::model::{final_and_overwritten_extra_fields, standard_fields};
 use crate::seconds::digits_to_distinguish;
 use crate::sorting::LightSort as _;
 
 /// Maximum characters of a model state quoted in a sentence.
 const STATE_CHARS_MAX: usize = 120;
 
-/// Number of operations sampled to learn which file fields duplicate the table's columns.
+/// Number of operations that are sampled to find out which fields of the input file hold the key,
+/// process and so on. The witness table has columns for those, so they are not printed twice.
 const SAMPLE_LEN: usize = 200;
 
-/// Fields of invocation and completion lines that the table's columns always cover.
+/// History fields that are left out of an operation's description, because the witness table
+/// already conveys them.
 const BOOKKEEPING_FIELDS: [&str; 3] = ["type", "time", "index"];
 
 impl LinearizabilityWitness {
@@ -30,16 +34,16 @@ impl LinearizabilityWitness {
         let mut operations: Vec<_> = counterexample
             .operations
             .iter()
-            .map(|&index| witness_operation(history, index, None))
+            .map(|&index| build_witness_row(history, index, None))
             .collect();
         operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
         let times = operations.iter().flat_map(|it| [Some(it.invoked_ns), it.returned_ns]);
         let digits = digits_to_distinguish(&times.flatten().collect::<Vec<u64>>());
-        fill_labels(history, &mut operations, digits);
-        let sources = member_sources(history);
+        format_processes_and_times(history, &mut operations, digits);
+        let sources = infer_source_fields(history);
         let describe = |&index: &usize| {
             let operation = &history.operations[index];
-            (operation.invoke_line(), describe_with_fields(history, operation, &sources))
+            (operation.invoke_line(), describe_operation_in_full(history, operation, &sources))
         };
         let descriptions: BTreeMap<u64, String> =
             counterexample.operations.iter().map(describe).collect();
@@ -47,7 +51,7 @@ impl LinearizabilityWitness {
         let name = Some(counterexample.partition.clone()).filter(|name| !name.is_empty());
         LinearizabilityWitness {
             key: None,
-            subject: Some((if name.is_some() { "partition" } else { "history" }, name)),
+            object_label: Some((if name.is_some() { "partition" } else { "history" }, name)),
             violation: None,
             heart: Some(FailingOperation {
                 line,
@@ -59,18 +63,18 @@ impl LinearizabilityWitness {
                 descriptions[&line]
             ),
             because: [
-                Some(describe_rejecting_states(counterexample)),
+                Some(explain_model_rejection(counterexample)),
                 describe_assumptions(counterexample),
             ]
             .into_iter()
             .flatten()
             .collect(),
             operations,
-            digits,
+            time_decimals: digits,
             clock_error_ns: history.clock_error_ns(),
-            numbered: Vec::new(),
-            spellings: Vec::new(),
-            seeks: Vec::new(),
+            value_returning_functions: Vec::new(),
+            edn_notations: Vec::new(),
+            seek_to_beginning_lines: Vec::new(),
             descriptions,
         }
     }
@@ -83,7 +87,7 @@ impl LinearizabilityWitness {
     }
 }
 
-fn describe_rejecting_states(counterexample: &ExternalCounterexample) -> String {
+fn explain_model_rejection(counterexample: &ExternalCounterexample) -> String {
     let states: Vec<String> =
         counterexample.states.iter().map(|it| printable(it, STATE_CHARS_MAX)).collect();
     let which = match counterexample.state_count {
@@ -98,9 +102,10 @@ fn describe_rejecting_states(counterexample: &ExternalCounterexample) -> String 
     )
 }
 
-/// Describes which operations the counterexample relies on besides those shown.
+/// Returns a sentence that says whether the counterexample stands alone or also depends on earlier
+/// operations that the witness omits. Returns `None` for a single operation that stands alone.
 fn describe_assumptions(counterexample: &ExternalCounterexample) -> Option<String> {
-    match (counterexample.n_assumed, counterexample.operations.len()) {
+    match (counterexample.n_unlisted_early_ops, counterexample.operations.len()) {
         (0, 1) => None,
         (0, _) => Some(
             "the operations below contradict each other, regardless of which other operations \
@@ -118,14 +123,14 @@ fn describe_assumptions(counterexample: &ExternalCounterexample) -> Option<Strin
     }
 }
 
-/// Maps each standard member of an operation to the file field that most often holds the same
-/// value.
-fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
+/// Guesses which field of the input file supplied each operation's key, process and so on. The
+/// result maps, for example, `process` to `client_id` if that field most often equals the process.
+fn infer_source_fields(history: &History) -> BTreeMap<&'static str, &str> {
     let mut counts: BTreeMap<&'static str, BTreeMap<&str, usize>> = BTreeMap::new();
     for operation in history.operations.iter().take(SAMPLE_LEN) {
-        let (fields, _) = file_fields(history, operation);
+        let (fields, _) = final_and_overwritten_extra_fields(history, operation);
         for (member, json) in standard_fields(history, operation) {
-            for (name, _) in fields.iter().filter(|field| has_same_value(&field.1, &json)) {
+            for (name, _) in fields.iter().filter(|field| is_same_json_value(&field.1, &json)) {
                 *counts.entry(member).or_default().entry(name).or_default() += 1;
             }
         }
@@ -136,19 +141,22 @@ fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
     counts.into_iter().filter_map(likeliest).collect()
 }
 
-/// Returns whether a file field has the same value as a member. Keys are strings even where the
-/// file has numbers.
-fn has_same_value(field: &str, member: &str) -> bool {
+/// Returns whether a value in the input file equals a value that Squall parsed, such as an
+/// operation's key. `null` equals nothing. Quotes are ignored, because Squall stores numeric keys
+/// as strings.
+fn is_same_json_value(file_value: &str, parsed_value: &str) -> bool {
     let parsed = |json| serde_json::from_str::<serde_json::Value>(json).ok();
-    member != "null" && (field == member.trim_matches('"') || parsed(field) == parsed(member))
+    parsed_value != "null"
+        && (file_value == parsed_value.trim_matches('"')
+            || parsed(file_value) == parsed(parsed_value))
 }
 
 /// Formats function, key, input, output and any remaining fields, as in
 /// `put a "new" -> true if_match="e1"`.
-fn describe_with_fields(
+fn describe_operation_in_full(
     history: &History,
     operation: &Operation,
-    sources: &BTreeMap<&str, &str>,
+    source_fields: &BTreeMap<&str, &str>,
 ) -> String {
     let short = |text: &str| printable(text, SHOWN_CHARS_MAX);
     let members = standard_fields(history, operation);
@@ -162,11 +170,11 @@ fn describe_with_fields(
     {
         parts.push(format!("-> {}", short(&output)));
     }
-    for (name, json) in file_fields(history, operation).0 {
+    for (name, json) in final_and_overwritten_extra_fields(history, operation).0 {
         let repeats = |(member, value): &(&str, String)| {
             *member != "_error"
-                && sources.get(member) == Some(&name)
-                && (json == *value || has_same_value(&json, value))
+                && source_fields.get(member) == Some(&name)
+                && (json == *value || is_same_json_value(&json, value))
         };
         if !BOOKKEEPING_FIELDS.contains(&name) && !members.iter().any(repeats) {
             parts.push(format!("{}={}", short(name), short(&json)));

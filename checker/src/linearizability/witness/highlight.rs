@@ -1,21 +1,26 @@
 //! Determines what a witness diagram highlights: the failing operation, a short reason, and the
 //! time gap that proves the violation.
 
-use super::claims::ClaimExplainer;
+use super::claims::ViolationExplainer;
 use crate::escape::printable;
 use crate::history::operation::Outcome;
 use crate::linearizability::general::ViolationClaim;
 use crate::model::ModelValue;
 
-/// The operation to highlight in a witness, for objects other than a single-key register.
+/// The operation that cannot be linearized, which the witness diagram highlights. This is not used
+/// for single-key registers, where the diagram finds the operation itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailingOperation {
     /// Invocation line of the operation that cannot be linearized.
     pub line: u64,
-    /// Short label with the reason, such as `5 was added`.
+    /// Short label that says why the operation is wrong, such as `5 was added` for a read that
+    /// lacks 5.
     pub words: String,
-    /// The gap that proves the violation, if any: one operation's return and another's invocation
-    /// in nanoseconds, and whether the label's event came `before` or `later`.
+    /// The real-time gap between two operations that proves the violation, if there is one.
+    ///
+    /// The tuple holds the earlier operation's completion time in ns, the later one's invocation
+    /// time in ns, and the word `before` or `later`. The diagram appends the gap's length and that
+    /// word to the label, as in "5 was added 3 ms before".
     pub gap: Option<(u64, u64, &'static str)>,
 }
 
@@ -26,11 +31,11 @@ fn short_value(json: &str) -> String {
     printable(json, VALUE_CHARS_MAX)
 }
 
-impl ClaimExplainer<'_> {
+impl ViolationExplainer<'_> {
     /// Returns the operation to highlight for this refutation.
     pub(super) fn failing_operation(&self) -> FailingOperation {
         let (index, label, gap) = match self.claim {
-            Some(claim) => self.highlight_for_claim(claim),
+            Some(claim) => self.locate_failing_operation(claim),
             None => (self.refutation.stuck, "no linearization point".to_owned(), None),
         };
         FailingOperation {
@@ -40,9 +45,9 @@ impl ClaimExplainer<'_> {
         }
     }
 
-    fn highlight_for_claim(
+    fn locate_failing_operation(
         &self,
-        claim: &ViolationClaim,
+        violation: &ViolationClaim,
     ) -> (usize, String, Option<(u64, u64, &'static str)>) {
         let before = |first: usize, then: usize| {
             Some((self.operation(first).returned_ns()?, self.operation(then).invoked_ns, "before"))
@@ -52,12 +57,12 @@ impl ClaimExplainer<'_> {
         };
         let argument =
             |index: usize| short_value(&self.history.value(self.operation(index).argument));
-        match *claim {
+        match *violation {
             ViolationClaim::DequeuedTooOften { ref dequeues } => {
                 let last = *dequeues.last().unwrap_or(&self.refutation.stuck);
                 let value = self.observed_value(last);
                 let shown = short_value(&value.to_string());
-                match (dequeues.len(), self.find_calls("enqueue", &value).first()) {
+                match (dequeues.len(), self.find_operations("enqueue", &value).first()) {
                     (1, Some(&enqueue)) if self.operation(enqueue).outcome == Outcome::Fail => {
                         (last, format!("enqueue {shown} had failed"), None)
                     }
@@ -78,7 +83,7 @@ impl ClaimExplainer<'_> {
                 _ => (empty, "the queue was never empty".to_owned(), None),
             },
             ViolationClaim::NeverAdded { read, ref value } => {
-                match self.find_calls("add", &ModelValue::from_json(value)).first() {
+                match self.find_operations("add", &ModelValue::from_json(value)).first() {
                     Some(&add) if self.operation(add).outcome == Outcome::Fail => {
                         (read, format!("add {} had failed", short_value(value)), None)
                     }
@@ -101,9 +106,11 @@ impl ClaimExplainer<'_> {
             ViolationClaim::ListedTwice { read, ref value } => {
                 (read, format!("{} appears twice", short_value(value)), None)
             }
-            ViolationClaim::OutOfBounds { read } => (read, self.describe_bound(read), None),
+            ViolationClaim::OutOfBounds { read } => {
+                (read, self.describe_violated_counter_bound(read), None)
+            }
             ViolationClaim::Unbalanced { first, last } => {
-                let (same_kind, others) = self.lock_ops_by_kind(first, last);
+                let (same_kind, others) = self.split_lock_ops_between(first, last);
                 match same_kind[..] {
                     [holder, _] if others.is_empty() && self.function_name(last) == "acquire" => (
                         last,

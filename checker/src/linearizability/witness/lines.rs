@@ -9,8 +9,8 @@ use crate::history::mark::HistoryClock;
 use crate::history::read::FORMAT_VERSION;
 use crate::sorting::LightSort as _;
 
-/// One event of `witness.jsonl`. The value is kept verbatim, and `line` is its line in the original
-/// file.
+/// One line of `witness.jsonl`: an invocation or a completion. `value` is written without
+/// reformatting, and `line` is the event's line number in the original history file.
 #[derive(Serialize)]
 struct WitnessLine<'a> {
     index: usize,
@@ -31,7 +31,8 @@ struct WitnessLine<'a> {
     line: u64,
 }
 
-/// The error of a failed compare-and-set, which determines what the failure reveals.
+/// The `error` field of a failed compare-and-set in `witness.jsonl`. It tells the checker whether a
+/// comparison took place, and which value was found.
 #[derive(Serialize)]
 struct CasError<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,10 +41,10 @@ struct CasError<'a> {
     seen: Option<&'a RawValue>,
 }
 
-/// A header with only the fields that affect the verdict. The run's own header would enable the
-/// rules for complete runs.
+/// The header line of `witness.jsonl`, with only the fields that affect the verdict. Copying the
+/// run's header would make the checker treat the witness as a complete run.
 #[derive(Serialize)]
-struct WitnessHeader<'a> {
+struct WitnessHistoryHeader<'a> {
     squall_history: u32,
     clock: HistoryClock,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -51,18 +52,22 @@ struct WitnessHeader<'a> {
 }
 
 impl LinearizabilityWitness {
-    /// Returns the contents of `witness.jsonl`. Events are sorted by time, and by operation at
-    /// equal times, so that no process has two pending operations. (File order would not do: an EDN
-    /// file may be sorted by anything.) Indeterminate operations get no completion. A header is
-    /// written only for a clock error, or if results could be mistaken for echoed arguments.
+    /// Returns the contents of `witness.jsonl`, a standalone history that shows the violation.
+    ///
+    /// Events are sorted by time and then by operation. The original file may be in any order, and
+    /// without sorting a process could appear to have two pending operations. Indeterminate
+    /// operations get no completion.
+    ///
+    /// There is a header line only if the checker needs one: to learn the clock error, or to learn
+    /// that an `add` returns the counter's value.
     pub fn history_lines(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        let numbered = self.numbered_for_header();
+        let numbered = self.counter_functions_for_header();
         if self.clock_error_ns > 0 || !numbered.is_empty() {
             let clock = HistoryClock { error_ns: self.clock_error_ns, ..HistoryClock::default() };
             push_json_line(
                 &mut out,
-                &WitnessHeader { squall_history: FORMAT_VERSION, clock, numbered },
+                &WitnessHistoryHeader { squall_history: FORMAT_VERSION, clock, numbered },
             );
         }
         let mut events: Vec<(u64, usize, bool, u64, EventType)> = Vec::new();
@@ -99,10 +104,15 @@ impl LinearizabilityWitness {
         out
     }
 
-    /// Returns the functions that the header must list as returning counter values.
-    fn numbered_for_header(&self) -> &[&'static str] {
-        let is_needed = self.operations.iter().any(|operation| self.looks_like_echo(operation));
-        if is_needed { &self.numbered } else { &[] }
+    /// Returns the functions, such as `add`, that the header of `witness.jsonl` must declare as
+    /// returning the counter's value.
+    ///
+    /// This is needed only if an operation's result equals its argument, because the checker could
+    /// take that result for a mere copy of the argument. Otherwise the list is empty.
+    fn counter_functions_for_header(&self) -> &[&'static str] {
+        let is_needed =
+            self.operations.iter().any(|operation| self.result_looks_like_echo(operation));
+        if is_needed { &self.value_returning_functions } else { &[] }
     }
 
     fn push_event(
@@ -132,8 +142,9 @@ impl LinearizabilityWitness {
             _ => &operation.value,
         };
         // A merged sum of adds has no returned counter value.
-        let omits_result =
-            operation.folded > 0 && kind == EventType::Ok && !self.numbered.is_empty();
+        let omits_result = operation.folded > 0
+            && kind == EventType::Ok
+            && !self.value_returning_functions.is_empty();
         let has_value = !omits_result && (has_value || operation.asked.is_some());
         let value: Option<&RawValue> = serde_json::from_str(value).ok().filter(|_| has_value);
         let seen: Option<&RawValue> =
@@ -156,7 +167,7 @@ impl LinearizabilityWitness {
                 value,
                 node: operation.node.as_deref(),
                 error,
-                seeks: self.seeks.contains(&operation.invoke_line),
+                seeks: self.seek_to_beginning_lines.contains(&operation.invoke_line),
                 line,
             },
         );
@@ -165,6 +176,6 @@ impl LinearizabilityWitness {
 
 fn push_json_line(out: &mut Vec<u8>, line: &impl Serialize) {
     serde_json::to_writer(&mut *out, line)
-        .expect("a vector takes every byte and our fields have string keys");
+        .expect("writing to a Vec cannot fail, and all keys are strings");
     out.push(b'\n');
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{LinearizabilityWitness, WitnessRow, claims, fill_labels};
+use super::{LinearizabilityWitness, WitnessRow, claims, format_processes_and_times};
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
@@ -12,14 +12,14 @@ use crate::linearizability::general::{
     EXTERNAL_ALGORITHM, ModelResult, ModelVerdict, Refutation, ViolationClaim, check_custom_model,
 };
 use crate::model::{
-    CounterModel, CounterOp, EchoFilter, Model, ModelCall, ModelChoice, ModelValue,
-    ReturningCounter,
+    AdditionResultClassifier, CounterModel, CounterOp, FetchAddCounterModel, Model, ModelCall,
+    ModelChoice, ModelValue,
 };
 use crate::sorting::LightSort as _;
 
 impl LinearizabilityWitness {
-    /// Builds the witness of an object checked against `choice`, or returns `None` unless it is
-    /// invalid.
+    /// Builds the witness for one object's check `result` under the model `choice`. Returns `None`
+    /// if the check found no violation, or if it used an external model.
     pub fn from_model_result(
         history: &History,
         choice: ModelChoice,
@@ -42,72 +42,86 @@ impl LinearizabilityWitness {
         }
         let is_plain = choice == ModelChoice::PlainCounter;
         let choice = if is_plain { ModelChoice::Counter } else { choice };
-        let claim = ViolationClaim::find(history, choice, &result.places, refutation);
+        let claim =
+            ViolationClaim::from_counterexample(history, choice, &result.places, refutation);
         let explainer =
-            claims::ClaimExplainer::new(history, &result.places, refutation, claim.as_ref());
+            claims::ViolationExplainer::new(history, &result.places, refutation, claim.as_ref());
         let mut operations = match &claim {
             Some(ViolationClaim::OutOfBounds { read }) => {
-                counter_read_operations(history, &result.places, *read)
+                rows_for_counter_violation(history, &result.places, *read)
             }
             Some(claim) => {
-                let kept = kept_values(claim);
-                let indices = explainer.evidence(claim).into_iter();
-                indices.map(|index| witness_operation(history, index, kept.as_deref())).collect()
+                let shown_elements = set_elements_in_violation(claim);
+                let indices = explainer.supporting_operations(claim).into_iter();
+                indices
+                    .map(|index| build_witness_row(history, index, shown_elements.as_deref()))
+                    .collect()
             }
             None if choice == ModelChoice::Counter && !is_plain => {
-                let indices = windows_for_both_conventions(history, result, refutation).into_iter();
-                indices.map(|index| witness_operation(history, index, None)).collect()
+                let indices = counterexample_indices(history, result, refutation).into_iter();
+                indices.map(|index| build_witness_row(history, index, None)).collect()
             }
-            None => window_operations(history, choice, refutation),
+            None => counterexample_rows(history, choice, refutation),
         };
-        assign_fresh_processes(&mut operations);
+        assign_processes_to_merged_rows(&mut operations);
         operations.light_sort_by_key(|operation: &WitnessRow| {
             (operation.invoked_ns, operation.invoke_line)
         });
-        fill_labels(history, &mut operations, explainer.digits);
+        format_processes_and_times(history, &mut operations, explainer.digits);
         let key = result.key.and_then(|key| history.keys.get(key.index()));
         Some(LinearizabilityWitness {
             key: key.map(str::to_owned),
-            subject: Some(object_subject(choice, key, &result.name)),
-            violation: is_transactional(history, choice).then_some("is not strictly serializable"),
+            object_label: Some(object_kind_and_name(choice, key, &result.name)),
+            violation: has_multi_key_transactions(history, choice)
+                .then_some("is not strictly serializable"),
             heart: Some(explainer.failing_operation()),
             operations,
-            sentence: explainer.sentence(),
+            sentence: explainer.explain(),
             because: explainer.supporting_facts(),
-            digits: explainer.digits,
+            time_decimals: explainer.digits,
             clock_error_ns: history.clock_error_ns(),
-            spellings: Vec::new(),
-            seeks: Vec::new(),
-            numbered: if is_plain { Vec::new() } else { numbered_functions(history, choice) },
+            edn_notations: Vec::new(),
+            seek_to_beginning_lines: Vec::new(),
+            value_returning_functions: if is_plain {
+                Vec::new()
+            } else {
+                functions_returning_counter_value(history, choice)
+            },
             descriptions: Default::default(),
         })
     }
 }
 
-/// Returns the functions whose results the model treated as counter values.
-pub(super) fn numbered_functions(history: &History, choice: ModelChoice) -> Vec<&'static str> {
-    match choice {
+/// Returns the names of the functions, such as `add`, whose result in this history is the counter's
+/// value. The list is empty if `model` is not a counter.
+pub(super) fn functions_returning_counter_value(
+    history: &History,
+    model: ModelChoice,
+) -> Vec<&'static str> {
+    match model {
         ModelChoice::Counter | ModelChoice::TolerantCounter => {
-            EchoFilter::from_operations(history, history.operations.iter())
-                .value_returning_functions()
+            AdditionResultClassifier::from_operations(history, history.operations.iter())
+                .functions_returning_counter_value()
         }
         _ => Vec::new(),
     }
 }
 
-/// Returns the operations that refute a counter whose adds return numbers, under both conventions:
-/// returning the new value and returning the old one.
-fn windows_for_both_conventions(
+/// Returns the indices of the counterexample's operations.
+///
+/// If a counter's `add` returns a number, that may be the value before or after the addition. The
+/// counterexamples for both interpretations are then included.
+fn counterexample_indices(
     history: &History,
     result: &ModelResult,
     refutation: &Refutation,
 ) -> BTreeSet<usize> {
     let mut indices: BTreeSet<usize> = refutation.window.iter().copied().collect();
-    if EchoFilter::any_returns_value(history, &result.places) {
+    if AdditionResultClassifier::any_op_returned_counter_value(history, &result.places) {
         for after in [true, false] {
             let all = check_custom_model(
                 history,
-                &ReturningCounter::new(history, after),
+                &FetchAddCounterModel::new(history, after),
                 &Options::default(),
             );
             let own = all.into_iter().find(|other| other.key == result.key);
@@ -119,10 +133,11 @@ fn windows_for_both_conventions(
     indices
 }
 
-/// Gives each merged operation an unused process number, since it belongs to no single process.
-pub(super) fn assign_fresh_processes(operations: &mut [WitnessRow]) {
-    let free = operations.iter().map(|operation| operation.process).max().unwrap_or_default();
-    let folded = operations.iter_mut().filter(|operation| operation.folded > 0);
+/// Gives an unused process number to each row that merges several operations, such as a sum of
+/// counter adds. Such a row belongs to no single process.
+pub(super) fn assign_processes_to_merged_rows(rows: &mut [WitnessRow]) {
+    let free = rows.iter().map(|operation| operation.process).max().unwrap_or_default();
+    let folded = rows.iter_mut().filter(|operation| operation.folded > 0);
     for (process, folded) in (free.saturating_add(1)..).zip(folded) {
         folded.process = process;
     }
@@ -130,27 +145,30 @@ pub(super) fn assign_fresh_processes(operations: &mut [WitnessRow]) {
 
 /// Returns whether the history has multi-key transactions, for which the property checked is strict
 /// serializability.
-pub(crate) fn is_transactional(history: &History, choice: ModelChoice) -> bool {
+pub(crate) fn has_multi_key_transactions(history: &History, choice: ModelChoice) -> bool {
     choice == ModelChoice::Kv && history.functions.find("txn").is_some()
 }
 
-/// Returns the noun and name for an object, as in "queue `q`" or "group of keys `a, b`". The caller
-/// must escape the name.
-pub(super) fn object_subject(
-    choice: ModelChoice,
+/// Returns the noun and name by which reports refer to the checked object, as in "queue `q`" or
+/// "group of keys `a, b`". The caller must escape the name.
+pub(super) fn object_kind_and_name(
+    model: ModelChoice,
     key: Option<&str>,
-    names: &str,
+    group_keys: &str,
 ) -> (&'static str, Option<String>) {
-    match choice {
-        ModelChoice::Kv if names.contains(", ") => ("group of keys", Some(names.to_owned())),
-        ModelChoice::Kv if !names.is_empty() => ("key", Some(names.to_owned())),
-        _ => (choice.noun(), key.map(str::to_owned)),
+    match model {
+        ModelChoice::Kv if group_keys.contains(", ") => {
+            ("group of keys", Some(group_keys.to_owned()))
+        }
+        ModelChoice::Kv if !group_keys.is_empty() => ("key", Some(group_keys.to_owned())),
+        _ => (model.object_noun(), key.map(str::to_owned)),
     }
 }
 
-/// Returns the values that a set claim is about. The witness shows only these in each read.
-fn kept_values(claim: &ViolationClaim) -> Option<Vec<ModelValue>> {
-    let values: Vec<&String> = match claim {
+/// Returns the elements involved in a set violation, or `None` for other violations. The witness
+/// omits all other elements from its reads.
+fn set_elements_in_violation(violation: &ViolationClaim) -> Option<Vec<ModelValue>> {
+    let values: Vec<&String> = match violation {
         ViolationClaim::NeverAdded { value, .. }
         | ViolationClaim::Missing { value, .. }
         | ViolationClaim::ListedTwice { value, .. } => vec![value],
@@ -161,27 +179,31 @@ fn kept_values(claim: &ViolationClaim) -> Option<Vec<ModelValue>> {
     Some(values.into_iter().map(|value| ModelValue::from_json(value)).collect())
 }
 
-fn window_operations(
+fn counterexample_rows(
     history: &History,
     choice: ModelChoice,
     refutation: &Refutation,
 ) -> Vec<WitnessRow> {
-    let kept = refutation.values.as_deref().filter(|_| choice == ModelChoice::Set);
-    refutation.window.iter().map(|&index| witness_operation(history, index, kept)).collect()
+    let shown_elements = refutation.values.as_deref().filter(|_| choice == ModelChoice::Set);
+    refutation
+        .window
+        .iter()
+        .map(|&index| build_witness_row(history, index, shown_elements))
+        .collect()
 }
 
-/// Builds the witness operation at `index` with its argument and result. A set read shows only the
-/// `kept` elements.
-pub(super) fn witness_operation(
+/// Builds the witness row for the operation at `index`. If `shown_elements` is given, a set read
+/// lists only those elements.
+pub(super) fn build_witness_row(
     history: &History,
     index: usize,
-    kept: Option<&[ModelValue]>,
+    shown_elements: Option<&[ModelValue]>,
 ) -> WitnessRow {
     let operation = &history.operations[index];
     let observed = operation.observed().map(|seen| ModelValue::from_id(history, seen));
     let seen = observed.map_or_else(
         || "null".to_owned(),
-        |seen| project_read_result(operation, history, seen, kept),
+        |seen| format_filtered_result(operation, history, seen, shown_elements),
     );
     let seen = history.display_json(&seen).into_owned();
     let failed = operation.outcome == Outcome::Fail;
@@ -195,34 +217,38 @@ pub(super) fn witness_operation(
     }
 }
 
-fn project_read_result(
+fn format_filtered_result(
     operation: &Operation,
     history: &History,
-    seen: ModelValue,
-    kept: Option<&[ModelValue]>,
+    result: ModelValue,
+    shown_elements: Option<&[ModelValue]>,
 ) -> String {
-    match (kept, seen.members()) {
-        (Some(kept), Some(items)) if history.function(operation) == "read" => {
+    match (shown_elements, result.members()) {
+        (Some(shown_elements), Some(items)) if history.function(operation) == "read" => {
             let items: Vec<String> = items
                 .iter()
-                .filter(|item| kept.contains(item))
+                .filter(|item| shown_elements.contains(item))
                 .map(ModelValue::to_string)
                 .collect();
             format!("[{}]", items.join(","))
         }
-        _ => seen.to_string(),
+        _ => result.to_string(),
     }
 }
 
-/// Returns a counter read and up to two merged adds that a person can sum: those that certainly
-/// preceded the read, and the uncertain ones in the direction of its error.
-fn counter_read_operations(history: &History, indices: &[u32], read: usize) -> Vec<WitnessRow> {
+/// Returns up to three witness rows for a counter read that is out of range:
+///
+/// - the read;
+/// - the sum of the adds that succeeded before the read began;
+/// - the sum of the concurrent or indeterminate adds. This has only the negative ones if the read
+///   is too low, and only the positive ones if it is too high.
+fn rows_for_counter_violation(history: &History, indices: &[u32], read: usize) -> Vec<WitnessRow> {
     let latest_effect_ns = |operation: &Operation| {
         operation.returned_ns().map(|ns| ns.saturating_add(history.clock_error_ns()))
     };
     let read_op = &history.operations[read];
     let (mut certain, mut possible) =
-        (MergedAdds::default(), [MergedAdds::default(), MergedAdds::default()]);
+        (CounterAddSum::default(), [CounterAddSum::default(), CounterAddSum::default()]);
     for &index in indices {
         let operation = &history.operations[index as usize];
         let op = CounterModel.read(&ModelCall::from_operation(history, operation)).ok().flatten();
@@ -244,16 +270,20 @@ fn counter_read_operations(history: &History, indices: &[u32], read: usize) -> V
     // For a read that is too low only negative uncertain adds matter; for one too high, only
     // positive ones.
     let possible = if i128::from(seen) < certain.sum + fewer.sum { fewer } else { more };
-    let mut operations = vec![witness_operation(history, read, None)];
-    operations.extend(certain.to_operation(history, true));
-    operations.extend(possible.to_operation(history, false));
+    let mut operations = vec![build_witness_row(history, read, None)];
+    operations.extend(certain.to_witness_row(history, true));
+    operations.extend(possible.to_witness_row(history, false));
     operations
 }
 
-/// Merges the counter adds at `index` and `more` into one witness operation.
-pub(super) fn merge_adds(history: &History, index: usize, more: &[usize]) -> WitnessRow {
-    let (mut sum, mut certain) = (MergedAdds::default(), true);
-    for &index in more.iter().chain([&index]) {
+/// Returns one witness row for the sum of the counter adds at `index` and `other_indices`.
+pub(super) fn merge_adds_into_row(
+    history: &History,
+    index: usize,
+    other_indices: &[usize],
+) -> WitnessRow {
+    let (mut sum, mut certain) = (CounterAddSum::default(), true);
+    for &index in other_indices.iter().chain([&index]) {
         let operation = &history.operations[index];
         let op = CounterModel.read(&ModelCall::from_operation(history, operation)).ok().flatten();
         if let Some(CounterOp::Add(amount)) = op {
@@ -261,19 +291,19 @@ pub(super) fn merge_adds(history: &History, index: usize, more: &[usize]) -> Wit
             certain &= operation.outcome == Outcome::Ok;
         }
     }
-    sum.to_operation(history, certain).unwrap_or_else(|| witness_operation(history, index, None))
+    sum.to_witness_row(history, certain).unwrap_or_else(|| build_witness_row(history, index, None))
 }
 
 /// Accumulates counter adds that the witness shows as one operation.
 #[derive(Default)]
-struct MergedAdds {
+struct CounterAddSum {
     indices: Vec<usize>,
     sum: i128,
     invoked_ns: Option<u64>,
     returned_ns: Option<u64>,
 }
 
-impl MergedAdds {
+impl CounterAddSum {
     fn push(&mut self, index: usize, operation: &Operation, amount: i64) {
         self.indices.push(index);
         self.sum += i128::from(amount);
@@ -282,10 +312,10 @@ impl MergedAdds {
         self.returned_ns = self.returned_ns.max(operation.returned_ns());
     }
 
-    /// Returns the sum as one operation. A single add is returned unchanged, and no add gives
-    /// `None`.
-    fn to_operation(&self, history: &History, certain: bool) -> Option<WitnessRow> {
-        let first = witness_operation(history, *self.indices.first()?, None);
+    /// Returns a witness row that shows all the adds as one `add` of their sum, or `None` if there
+    /// are none. If there is only one add, its row is returned unchanged.
+    fn to_witness_row(&self, history: &History, is_acknowledged: bool) -> Option<WitnessRow> {
+        let first = build_witness_row(history, *self.indices.first()?, None);
         if self.indices.len() == 1 {
             return Some(first);
         }
@@ -298,9 +328,9 @@ impl MergedAdds {
             folded: self.indices.len(),
             node: None,
             invoked_ns: self.invoked_ns.unwrap_or_default(),
-            returned_ns: self.returned_ns.filter(|_| certain),
-            outcome: if certain { Outcome::Ok } else { Outcome::Unknown },
-            complete_line: complete_line.filter(|_| certain),
+            returned_ns: self.returned_ns.filter(|_| is_acknowledged),
+            outcome: if is_acknowledged { Outcome::Ok } else { Outcome::Unknown },
+            complete_line: complete_line.filter(|_| is_acknowledged),
             ..first
         })
     }

@@ -6,12 +6,12 @@ use crate::history::History;
 use crate::history::annotations::HistoryAnnotations;
 use crate::history::operation::{Operation, Outcome};
 
-/// Maximum number of operations whose fields are quoted.
-const QUOTED_MAX: usize = 8;
+/// Maximum number of operations for which a witness quotes extra fields from the history file.
+const QUOTED_OPERATIONS_MAX: usize = 8;
 
 impl LinearizabilityWitness {
-    /// Returns the witness with values written as in the file, and notes on the fields that
-    /// affected each operation's meaning.
+    /// Rewrites the witness's values as they appear in the history file. Also adds notes on file
+    /// fields that changed an operation's meaning, such as `if_match`.
     ///
     /// `edn_text` converts a value from JSON to EDN, for a history that was read from EDN.
     pub(crate) fn with_file_notation(
@@ -27,13 +27,13 @@ impl LinearizabilityWitness {
             })
         };
         // The last operations are the ones that contradict the others, so quote those.
-        let last = self.operations.len().saturating_sub(QUOTED_MAX);
+        let last = self.operations.len().saturating_sub(QUOTED_OPERATIONS_MAX);
         let operations = self.operations[last..].iter().filter_map(find);
         self.because
             .extend(operations.filter_map(|it| describe_source_fields(history, annotations, it)));
         let mut is_respelled = false;
         for witness_op in self.operations.iter_mut().filter(|witness_op| witness_op.folded == 0) {
-            is_respelled |= restore_values(history, annotations, witness_op).is_some();
+            is_respelled |= restore_original_values(history, annotations, witness_op).is_some();
         }
         if is_respelled {
             let note = "values are shown as written in the history, but different notations of the same \
@@ -41,35 +41,38 @@ impl LinearizabilityWitness {
             self.because.push(note.to_owned());
         }
         if annotations.is_edn {
-            self.use_edn_notation(edn_text);
+            self.rewrite_values_as_edn(edn_text);
         }
         self
     }
 
     /// Rewrites keywords, sets and maps from their internal JSON form into EDN notation.
-    fn use_edn_notation(&mut self, edn_text: fn(&str) -> String) {
+    fn rewrite_values_as_edn(&mut self, json_to_edn: fn(&str) -> String) {
         let values = self.operations.iter().flat_map(|it| [Some(&it.value), it.asked.as_ref()]);
         let values = values.flatten().filter(|json| json.contains('{') || json.contains("\":"));
         let spelling = |json: &String| {
-            (printable(json, SHOWN_CHARS_MAX), printable(&edn_text(json), SHOWN_CHARS_MAX))
+            (printable(json, SHOWN_CHARS_MAX), printable(&json_to_edn(json), SHOWN_CHARS_MAX))
         };
         let mut spellings: Vec<(String, String)> = values.map(spelling).collect();
         // Replace longer values first, because one value may contain another.
         spellings.sort_unstable_by(|one, other| (other.0.len(), one).cmp(&(one.0.len(), other)));
         spellings.dedup();
-        self.spellings = spellings;
-        self.sentence = self.to_file_notation(self.sentence.clone());
+        self.edn_notations = spellings;
+        self.sentence = self.replace_json_with_edn(self.sentence.clone());
         self.because =
-            self.because.iter().map(|line| self.to_file_notation(line.clone())).collect();
+            self.because.iter().map(|line| self.replace_json_with_edn(line.clone())).collect();
     }
 
-    /// Returns `text` with the witness's values in the file's notation.
-    pub(super) fn to_file_notation(&self, text: String) -> String {
-        self.spellings.iter().fold(text, |text, (json, edn)| text.replace(json, edn))
+    /// Replaces each of the witness's JSON values in `text` with its EDN form. Changes nothing
+    /// unless the history was read from EDN.
+    pub(super) fn replace_json_with_edn(&self, text: String) -> String {
+        self.edn_notations.iter().fold(text, |text, (json, edn)| text.replace(json, edn))
     }
 }
 
-/// Describes an operation's origin and the extra fields that affected its meaning, if any.
+/// Returns a note on how the history file recorded `operation`, of the form "line 7 is …, with …".
+/// The note gives the operation's original form and the extra fields, such as `if_match`, that
+/// affected the check. Returns `None` if it has neither.
 fn describe_source_fields(
     history: &History,
     annotations: &HistoryAnnotations,
@@ -86,7 +89,7 @@ fn describe_source_fields(
         }
     }
     let (line, fields) = (operation.invoke_line(), fields.join(", "));
-    match (annotations.origin(operation), fields.is_empty()) {
+    match (annotations.original_form(operation), fields.is_empty()) {
         (Some(origin), true) => Some(format!("line {line} is {origin}")),
         (Some(origin), false) => Some(format!("line {line} is {origin}, with {fields}")),
         (None, true) => None,
@@ -94,14 +97,16 @@ fn describe_source_fields(
     }
 }
 
-/// Restores the values that `--values alike` normalised. Returns `None` if it changed none.
-fn restore_values(
+/// Restores the argument and result of `witness_op` as written in the history file. This undoes the
+/// normalisation of values that `--values alike` requests. Returns `None` if the operation's values
+/// were not changed.
+fn restore_original_values(
     history: &History,
     annotations: &HistoryAnnotations,
     witness_op: &mut WitnessRow,
 ) -> Option<()> {
     let (argument, result) =
-        annotations.original_values(witness_op.invoke_line, witness_op.process)?;
+        annotations.original_argument_and_result(witness_op.invoke_line, witness_op.process)?;
     let [argument, result] = [argument, result].map(|it| history.value(it).into_owned());
     let shows_result =
         witness_op.outcome == Outcome::Ok && (witness_op.f == "read" || witness_op.asked.is_some());

@@ -9,22 +9,23 @@ use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
 use crate::sorting::LightSort as _;
 
-/// Formats the explanation of one register certificate.
+/// Puts into words a certificate, the proof that a register's history is not linearizable.
 pub(super) struct CertificateExplainer<'a> {
     pub(super) history: &'a History,
     pub(super) digits: usize,
 }
 
-/// A real-time precedence: `first` returned before `then` began.
+/// A real-time ordering of two operations: `first` returned before `then` was invoked.
 #[derive(Clone, Copy)]
 struct RealTimeEdge {
     first: RegisterOpRef,
     then: usize,
 }
 
-/// Returns the fewest decimal places, of 3, 6 and 9, that distinguish the compared times.
-pub(super) fn time_digits(history: &History, certificate: &Certificate) -> usize {
-    let compared_ns = compared_times_ns(history, certificate);
+/// Returns how many decimal places (3, 6 or 9) to print times with. Two times that the explanation
+/// compares must not look equal.
+pub(super) fn decimal_places_for_times(history: &History, certificate: &Certificate) -> usize {
+    let compared_ns = time_pairs_to_distinguish_ns(history, certificate);
     // In a history of a few microseconds, every time would otherwise print as 0.000 s.
     let last_ns = history.operations.last().map_or(0, |operation| operation.invoked_ns);
     let distinguishes = |unit_ns| {
@@ -33,23 +34,30 @@ pub(super) fn time_digits(history: &History, certificate: &Certificate) -> usize
     fewest_digits(|unit_ns| distinguishes(unit_ns) && (last_ns == 0 || last_ns >= unit_ns))
 }
 
-/// Returns the (earlier, later) pairs of times that the certificate relies on.
-fn compared_times_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> {
+/// Returns the pairs of times, earlier first, whose order the certificate's proof relies on.
+fn time_pairs_to_distinguish_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> {
     let edges = match *certificate {
         Certificate::PhantomRead { .. }
         | Certificate::RefusedWriteRead { .. }
         | Certificate::ReplacedTwice { .. }
         | Certificate::Circle { .. }
         | Certificate::Window(_) => vec![],
-        Certificate::AgainstChain { first, then } => edge(then, first).into_iter().collect(),
-        Certificate::FailedAlthoughEqual { cas, returned_first, began_last, .. } => {
-            [edge(returned_first, cas), edge(cas, began_last)].into_iter().flatten().collect()
+        Certificate::AgainstChain { first, then } => {
+            real_time_edge(then, first).into_iter().collect()
         }
-        Certificate::ReadFromTheFuture { read, write } => edge(read, write).into_iter().collect(),
-        Certificate::Overlap { .. } => overlap_edges(history, certificate),
+        Certificate::FailedAlthoughEqual { cas, returned_first, began_last, .. } => {
+            [real_time_edge(returned_first, cas), real_time_edge(cas, began_last)]
+                .into_iter()
+                .flatten()
+                .collect()
+        }
+        Certificate::ReadFromTheFuture { read, write } => {
+            real_time_edge(read, write).into_iter().collect()
+        }
+        Certificate::Overlap { .. } => conflicting_real_time_edges(history, certificate),
     };
     let returned_ns = |op_ref: RegisterOpRef| {
-        op_ref.operation().and_then(|op_ref| history.operations[op_ref].returned_ns())
+        op_ref.operation_index().and_then(|op_ref| history.operations[op_ref].returned_ns())
     };
     edges
         .into_iter()
@@ -59,22 +67,27 @@ fn compared_times_ns(history: &History, certificate: &Certificate) -> Vec<(u64, 
         .collect()
 }
 
-fn edge(first: RegisterOpRef, then: RegisterOpRef) -> Option<RealTimeEdge> {
-    then.operation().map(|then| RealTimeEdge { first, then })
+fn real_time_edge(first: RegisterOpRef, then: RegisterOpRef) -> Option<RealTimeEdge> {
+    then.operation_index().map(|then| RealTimeEdge { first, then })
 }
 
-/// Returns the two edges of an overlap, ending with the one into the latest read, where the fault
-/// is visible. At least one ends in a read; otherwise each write would have begun after the other's
-/// value was in use.
-fn overlap_edges(history: &History, certificate: &Certificate) -> Vec<RealTimeEdge> {
+/// Returns the two real-time edges of an overlap violation. One shows that value A came before
+/// value B, and the other that B came before A. The edge that ends in the latest read comes last,
+/// because that read reveals the violation.
+///
+/// At least one edge ends in a read. If both ended in writes, each write would have begun after the
+/// other had taken effect.
+fn conflicting_real_time_edges(history: &History, certificate: &Certificate) -> Vec<RealTimeEdge> {
     let Certificate::Overlap { one, other } = *certificate else {
         return vec![];
     };
-    let mut edges: Vec<RealTimeEdge> =
-        [edge(one.returned_first, other.began_last), edge(other.returned_first, one.began_last)]
-            .into_iter()
-            .flatten()
-            .collect();
+    let mut edges: Vec<RealTimeEdge> = [
+        real_time_edge(one.returned_first, other.began_last),
+        real_time_edge(other.returned_first, one.began_last),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
     edges.light_sort_by_key(|edge| {
         let then = &history.operations[edge.then];
         (
@@ -109,8 +122,9 @@ impl CertificateExplainer<'_> {
             Certificate::RefusedWriteRead { read, write }
             | Certificate::ReadFromTheFuture { read, write } => (read, write),
             Certificate::AgainstChain { first, then } => {
-                let backwards =
-                    edge(then, first).map(|edge| self.describe_edge(edge)).unwrap_or_default();
+                let backwards = real_time_edge(then, first)
+                    .map(|edge| self.describe_edge(edge))
+                    .unwrap_or_default();
                 return format!(
                     "{backwards}, although a chain of compare-and-sets requires the opposite order"
                 );
@@ -140,7 +154,7 @@ impl CertificateExplainer<'_> {
                 );
             }
             Certificate::Overlap { .. } => {
-                return overlap_edges(self.history, certificate)
+                return conflicting_real_time_edges(self.history, certificate)
                     .last()
                     .map(|&edge| self.describe_conflict(edge))
                     .unwrap_or_default();
@@ -153,7 +167,7 @@ impl CertificateExplainer<'_> {
             Certificate::RefusedWriteRead { .. } => {
                 format!(
                     "{read_text}, although the write of that value by process {writer} failed at {}",
-                    self.format_returned(write)
+                    self.format_return_time(write)
                 )
             }
             // Do not name the later write; which one it was is irrelevant.
@@ -163,14 +177,17 @@ impl CertificateExplainer<'_> {
 
     pub(super) fn supporting_facts(&self, certificate: &Certificate) -> Vec<String> {
         let mut because = Vec::new();
-        if let [earlier, main] = overlap_edges(self.history, certificate)[..] {
+        if let [earlier, main] = conflicting_real_time_edges(self.history, certificate)[..] {
             let old = &self.history.operations[main.then];
             let value = self.format_value(old);
-            because.push(match (old.f == OpFunction::Read, earlier.first == RegisterOpRef::INITIAL) {
+            because.push(match (
+                old.f == OpFunction::Read, earlier.first == RegisterOpRef::INITIAL
+            ) {
                 (true, true) => {
                     format!("{value} is the older value: the register held it before any write")
                 }
-                (true, false) => format!("{value} is the older value: {}", self.describe_edge(earlier)),
+                (true, false) =>
+                    format!("{value} is the older value: {}", self.describe_edge(earlier)),
                 (false, true) => {
                     format!(
                         "the compare-and-set {value} depends on the register's initial value, so \
@@ -178,7 +195,9 @@ impl CertificateExplainer<'_> {
                     )
                 }
                 (false, false) => {
-                    format!("the opposite order is required because {}", self.describe_edge(earlier))
+                    format!(
+                        "the opposite order is required because {}", self.describe_edge(earlier)
+                    )
                 }
             });
         }
@@ -230,7 +249,7 @@ impl CertificateExplainer<'_> {
             return format!("the register started with {}", self.describe_initial_value());
         };
         let (process, action) = (self.process_name(operation), self.describe_action(operation));
-        format!("process {process} finished {action} at {}", self.format_returned(op_ref))
+        format!("process {process} finished {action} at {}", self.format_return_time(op_ref))
     }
 
     /// Describes an action, as in "writing 17", "cas [1,2]" or "reading 16".
@@ -273,12 +292,12 @@ impl CertificateExplainer<'_> {
                 "read"
             },
             self.format_value(operation),
-            self.format_returned(read)
+            self.format_return_time(read)
         )
     }
 
     fn operation(&self, op_ref: RegisterOpRef) -> Option<&Operation> {
-        op_ref.operation().map(|op_ref| &self.history.operations[op_ref])
+        op_ref.operation_index().map(|op_ref| &self.history.operations[op_ref])
     }
 
     fn describe_initial_value(&self) -> String {
@@ -296,7 +315,7 @@ impl CertificateExplainer<'_> {
         printable(&value_json(self.history, operation), SHOWN_CHARS_MAX)
     }
 
-    fn format_returned(&self, op_ref: RegisterOpRef) -> String {
+    fn format_return_time(&self, op_ref: RegisterOpRef) -> String {
         self.operation(op_ref)
             .and_then(Operation::returned_ns)
             .map_or_else(String::new, |time_ns| self.history.format_time(time_ns, self.digits))

@@ -3,8 +3,9 @@
 use super::{LinearizabilityWitness, Outcome, SHOWN_CHARS_MAX, WitnessRow, describe};
 use crate::escape::printable;
 
-/// Maximum number of linking compare-and-sets to list. More are summarised in one line.
-const LINKS_SHOWN_MAX: usize = 3;
+/// Maximum number of intermediate compare-and-sets that the table lists. These only connect one
+/// value of the violation to the next, so a longer chain is summarised in one line.
+const CHAIN_CAS_SHOWN_MAX: usize = 3;
 
 const COLUMN_TITLES: [&str; 6] = ["invoked", "returned", "process", "node", "operation", "lines"];
 
@@ -19,7 +20,7 @@ impl LinearizabilityWitness {
         let mut text = format!(
             "{} {}, as these {count} show\n\n  {}\n",
             self.key_name(),
-            self.verb(),
+            self.violation_phrase(),
             self.sentence
         );
         if self.operations.len() == 1 {
@@ -35,7 +36,7 @@ impl LinearizabilityWitness {
             .filter(|operation| operation.link && operation.f == "cas")
             .count();
         let is_folded = |operation: &&WitnessRow| {
-            links > LINKS_SHOWN_MAX && operation.link && operation.f == "cas"
+            links > CHAIN_CAS_SHOWN_MAX && operation.link && operation.f == "cas"
         };
         let rows: Vec<[String; 6]> = std::iter::once(COLUMN_TITLES.map(str::to_owned))
             .chain(
@@ -54,7 +55,7 @@ impl LinearizabilityWitness {
             text += format!("  {}", cells.join("  ")).trim_end();
             text.push('\n');
         }
-        if links > LINKS_SHOWN_MAX {
+        if links > CHAIN_CAS_SHOWN_MAX {
             text += &format!("  and {links} compare-and-sets, not shown, that link these values\n");
         }
         text
@@ -66,7 +67,7 @@ impl LinearizabilityWitness {
             _ if !self.descriptions.is_empty() => {
                 self.description(operation.invoke_line).unwrap_or_default().to_owned()
             }
-            _ if self.looks_like_echo(operation) => {
+            _ if self.result_looks_like_echo(operation) => {
                 format!("{} -> {value}", describe::describe_operation(operation))
             }
             _ if operation.asked.is_some() => describe::describe_operation(operation),
@@ -89,7 +90,7 @@ impl LinearizabilityWitness {
                 .node
                 .as_deref()
                 .map_or_else(|| "-".to_owned(), |node| printable(node, SHOWN_CHARS_MAX)),
-            self.to_file_notation(description),
+            self.replace_json_with_edn(description),
             operation.complete_line.map_or_else(
                 || operation.invoke_line.to_string(),
                 |complete_line| format!("{}, {complete_line}", operation.invoke_line),

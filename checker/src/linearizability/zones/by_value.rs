@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 use rustc_hash::FxHashMap;
 
 use super::super::value_index::ValueIndex;
-use super::chains::ClusterLinks;
+use super::chains::CasIndexByCluster;
 use super::{
-    BestCertificate, Certificate, NAME_CHARS_MAX, OperationTimes, RegisterEffect, RegisterHistory,
-    RegisterOpRef, ValueCluster,
+    Certificate, NAME_CHARS_MAX, OperationTimes, RegisterEffect, RegisterHistory, RegisterOpRef,
+    SmallestCertificate, ValueCluster,
 };
 use crate::escape::printable;
 use crate::history::operation::{OpFunction, Outcome};
@@ -18,33 +18,38 @@ use crate::parallel;
 /// Number of failed compare-and-sets that one parallel task checks.
 const CHUNK_LEN: usize = 1 << 14;
 
-/// Error for a value that affects the verdict and has a second writer.
-pub(super) struct RepeatedValue;
+/// Error returned when the verdict depends on a value that was written more than once.
+pub(super) struct AmbiguousWriterError;
 
-/// The clusters of one key under construction, indexed by value.
+/// Groups the operations on one key into clusters, each a write and the reads of its value.
 pub(super) struct ClusterBuilder {
     pub(super) clusters: Vec<ValueCluster>,
     pub(super) cluster_of: ValueIndex,
-    /// Indices of the operations that definitely failed, in file order.
-    failed_writes: Vec<u32>,
-    /// The first failed write of each value, built on the first read of an unwritten value. Never
-    /// iterated.
+    /// Indices in the history of the operations that definitely failed, in file order.
+    failed_operations: Vec<u32>,
+    /// Maps a value to the first failed write of it. Built lazily, to explain a read of a value
+    /// that no successful write produced. Used only for lookups, so hash order does not matter.
     first_failed_write: OnceLock<FxHashMap<ValueId, RegisterOpRef>>,
-    /// For each compare-and-set in file order, the cluster it writes and the value it expects.
+    /// The compare-and-sets in file order, each as (index of its new value's cluster, expected
+    /// value).
     pub(super) cas: Vec<(u32, ValueId)>,
-    /// Failed compare-and-sets that report no value, each with its expected value.
+    /// Failed compare-and-sets that did not report the value they found, each with the value it
+    /// expected.
     failed_cas: Vec<(RegisterOpRef, ValueId)>,
-    /// For each cluster whose value was replaced, the index in `cas` of the replacing operation.
-    /// Set by `link_chains`.
-    pub(super) replaced_by: ClusterLinks,
-    /// For each entry of `cas`, an operation proving that it took effect. Set by `link_chains`.
-    pub(super) shown_by: Vec<Option<RegisterOpRef>>,
-    /// The index of each chain's first cluster, and the cluster that summarises the whole chain.
+    /// For each value's cluster, the compare-and-set that replaced the value, as an index into
+    /// `cas`. Set by `build_cas_chains`.
+    pub(super) replaced_by: CasIndexByCluster,
+    /// For each compare-and-set in `cas`, an operation that proves that it took effect, if there is
+    /// one. Set by `build_cas_chains`.
+    pub(super) cas_evidence: Vec<Option<RegisterOpRef>>,
+    /// One entry per chain of compare-and-sets: the index of the cluster that the chain starts
+    /// from, and all the chain's clusters merged into one.
     pub(super) chains: Vec<(u32, ValueCluster)>,
     has_cas: bool,
-    /// Whether a value that was read, or written by a compare-and-set, has a second writer.
-    read_repeated: bool,
-    /// The additional writes of repeated values, each as its own cluster.
+    /// Whether the check needs to know the writer of a value that was written more than once. That
+    /// happens if the value was read, or if a compare-and-set wrote it.
+    has_ambiguous_writer: bool,
+    /// One cluster for each write of a value that had already been written.
     repeated_writes: Vec<ValueCluster>,
 }
 
@@ -54,28 +59,28 @@ impl ClusterBuilder {
     /// # Errors
     /// Returns the reason if an operation is not a register operation.
     pub(super) fn from_writes(
-        facts: &RegisterHistory<'_>,
+        register_history: &RegisterHistory<'_>,
         indices: &[u32],
     ) -> Result<ClusterBuilder, String> {
-        let (history, times) = (facts.history(), facts.times());
+        let (history, times) = (register_history.history(), register_history.times());
         let mut by_value = ClusterBuilder {
             clusters: vec![ValueCluster::from_write(times, RegisterOpRef::INITIAL)],
-            cluster_of: ValueIndex::for_operations(indices.len()),
-            failed_writes: Vec::new(),
+            cluster_of: ValueIndex::new(indices.len()),
+            failed_operations: Vec::new(),
             first_failed_write: OnceLock::new(),
             cas: Vec::new(),
             failed_cas: Vec::new(),
-            replaced_by: ClusterLinks::default(),
-            shown_by: Vec::new(),
+            replaced_by: CasIndexByCluster::default(),
+            cas_evidence: Vec::new(),
             chains: Vec::new(),
             has_cas: false,
-            read_repeated: false,
+            has_ambiguous_writer: false,
             repeated_writes: Vec::new(),
         };
         by_value.cluster_of.get_or_insert(ValueId::NULL, 0);
         for &index in indices {
             let operation = &history.operations[index as usize];
-            match facts.effect(index) {
+            match register_history.effect(index) {
                 RegisterEffect::Wrote(value) => {
                     by_value.add_write(times, RegisterOpRef::new(index), value);
                 }
@@ -85,7 +90,7 @@ impl ClusterBuilder {
                         Some(cluster) => by_value.cas.push((cluster, expected)),
                         // A compare-and-set links this repeated value to another, so nothing can be
                         // set aside.
-                        None => by_value.read_repeated = true,
+                        None => by_value.has_ambiguous_writer = true,
                     }
                 }
                 RegisterEffect::Unsupported => {
@@ -100,7 +105,7 @@ impl ClusterBuilder {
                         by_value.failed_cas.push((RegisterOpRef::new(index), expected));
                     }
                     if operation.outcome == Outcome::Fail {
-                        by_value.failed_writes.push(index);
+                        by_value.failed_operations.push(index);
                     }
                 }
             }
@@ -108,7 +113,8 @@ impl ClusterBuilder {
         Ok(by_value)
     }
 
-    /// Adds a write and returns its new cluster, or `None` if the value already has one.
+    /// Creates a cluster for `write` and returns its index. Returns `None` if `value` was already
+    /// written.
     fn add_write(
         &mut self,
         times: &OperationTimes<'_>,
@@ -121,9 +127,11 @@ impl ClusterBuilder {
             self.clusters.push(ValueCluster::from_write(times, write));
             return Some(new);
         }
-        self.clusters[known as usize].repeated = true;
-        self.repeated_writes
-            .push(ValueCluster { repeated: true, ..ValueCluster::from_write(times, write) });
+        self.clusters[known as usize].has_several_writers = true;
+        self.repeated_writes.push(ValueCluster {
+            has_several_writers: true,
+            ..ValueCluster::from_write(times, write)
+        });
         None
     }
 
@@ -132,25 +140,31 @@ impl ClusterBuilder {
         times: &OperationTimes<'_>,
         read: RegisterOpRef,
         value: ValueId,
-        best: &mut BestCertificate,
+        best_violation: &mut SmallestCertificate,
     ) {
         let Some(known) = self.cluster_of.get(value) else {
-            best.offer(times, self.unwritten_read_certificate(times, read, value));
+            best_violation.keep_if_smaller(
+                times,
+                self.certificate_for_read_of_unwritten_value(times, read, value),
+            );
             return;
         };
         let cluster = &mut self.clusters[known as usize];
-        if cluster.repeated {
-            self.read_repeated = true;
+        if cluster.has_several_writers {
+            self.has_ambiguous_writer = true;
             return;
         }
         if times.returned_ns(read) < times.invoked_ns(cluster.write) {
-            best.offer(times, Certificate::ReadFromTheFuture { read, write: cluster.write });
+            best_violation.keep_if_smaller(
+                times,
+                Certificate::ReadFromTheFuture { read, write: cluster.write },
+            );
         }
         cluster.add_read(times, read);
     }
 
     /// Returns the certificate for a read of a value that was never successfully written.
-    pub(super) fn unwritten_read_certificate(
+    pub(super) fn certificate_for_read_of_unwritten_value(
         &self,
         times: &OperationTimes<'_>,
         read: RegisterOpRef,
@@ -174,33 +188,35 @@ impl ClusterBuilder {
             Some((value?, RegisterOpRef::new(index)))
         };
         // Iterate in reverse, so that the first write of each value wins.
-        self.failed_writes.iter().rev().filter_map(to_entry).collect()
+        self.failed_operations.iter().rev().filter_map(to_entry).collect()
     }
 
     pub(super) fn has_cas(&self) -> bool {
         self.has_cas || !self.failed_cas.is_empty()
     }
 
-    /// Returns whether repeated values prevent the zones algorithm from proving the key valid.
-    pub(super) fn is_undecided(&self) -> bool {
+    /// Returns whether an operation depends on a value that was written more than once. Its writer
+    /// is then unknown, so the zones algorithm cannot prove the key linearizable.
+    pub(super) fn has_ambiguous_duplicate_writes(&self) -> bool {
         let expects_repeated = |(_, expected): &(RegisterOpRef, ValueId)| {
             let cluster = self.cluster_of.get(*expected);
-            cluster.is_some_and(|cluster| self.clusters[cluster as usize].repeated)
+            cluster.is_some_and(|cluster| self.clusters[cluster as usize].has_several_writers)
         };
-        self.read_repeated || self.failed_cas.iter().any(expects_repeated)
+        self.has_ambiguous_writer || self.failed_cas.iter().any(expects_repeated)
     }
 
-    /// Offers a certificate for each failed compare-and-set that must have found its expected
-    /// value, and returns the others.
+    /// Looks for compare-and-sets that failed although they should have succeeded, and records the
+    /// proof in `best_violation`. Returns the failed compare-and-sets for which there is no such
+    /// proof.
     ///
-    /// The value was held throughout if an operation that wrote or observed it returned before the
-    /// attempt began, and one that observed it began after the attempt returned. A value written
-    /// once never recurs.
-    pub(super) fn refute_failed_cas(
+    /// A compare-and-set should have succeeded if its expected value was in the register both
+    /// before it began and after it returned. A value that is written only once cannot come back,
+    /// so it was there all along.
+    pub(super) fn check_failed_cas(
         &self,
         times: &OperationTimes<'_>,
         threads: usize,
-        best: &mut BestCertificate,
+        best_violation: &mut SmallestCertificate,
     ) -> Vec<RegisterOpRef> {
         let chunks: Vec<&[(RegisterOpRef, ValueId)]> = self.failed_cas.chunks(CHUNK_LEN).collect();
         let check_chunk = |chunk: &&[(RegisterOpRef, ValueId)]| -> Vec<Option<Certificate>> {
@@ -214,7 +230,7 @@ impl ClusterBuilder {
         let mut unrefuted = Vec::with_capacity(self.failed_cas.len());
         for (&(cas, _), certificate) in self.failed_cas.iter().zip(certificates) {
             match certificate {
-                Some(certificate) => best.offer(times, certificate),
+                Some(certificate) => best_violation.keep_if_smaller(times, certificate),
                 None => unrefuted.push(cas),
             }
         }
@@ -235,23 +251,24 @@ impl ClusterBuilder {
         }
         let replaced = self.replaced_by.get(index).and_then(|by| {
             let (cluster, _) = self.cas[by as usize];
-            Some((self.clusters[cluster as usize].write, self.shown_by[by as usize]?))
+            Some((self.clusters[cluster as usize].write, self.cas_evidence[by as usize]?))
         });
-        let read = (cluster.last != cluster.write).then_some((cluster.last, cluster.last));
+        let read = (cluster.last_invoked != cluster.write)
+            .then_some((cluster.last_invoked, cluster.last_invoked));
         let last = read.into_iter().chain(replaced);
         let (began_last, shown_by) = last.max_by_key(|(last, _)| times.invoked_ns(*last))?;
         (times.returned_ns(cas) < times.invoked_ns(began_last)).then_some(
             Certificate::FailedAlthoughEqual {
                 cas,
-                returned_first: cluster.first,
+                returned_first: cluster.first_to_return,
                 began_last,
                 shown_by,
             },
         )
     }
 
-    /// Returns the clusters that took effect, each chain merged into its head, and the writes that
-    /// need not have.
+    /// Returns two lists: the clusters whose write took effect, and the indeterminate writes that
+    /// nothing observed. Each chain of compare-and-sets is merged into a single cluster.
     pub(super) fn into_clusters(self) -> (Vec<ValueCluster>, Vec<RegisterOpRef>) {
         let mut clusters = self.clusters;
         // A value that a compare-and-set replaced was present, even if no read observed it.

@@ -10,19 +10,19 @@ use crate::model::{
 
 /// A [`KvModel`] whose state is updated in place.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct KvInPlace;
+pub(crate) struct InPlaceKvModel;
 
 /// The non-null value of a key, in a form that supports cheap appends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum AppendableValue {
-    /// A string as canonical JSON, without its closing quote.
+    /// A string, as JSON text. The closing quote is left off so that more text can be appended.
     Text(String),
     /// Any value that is not a string.
     Other(ModelValue),
 }
 
 impl AppendableValue {
-    fn from_value(value: &ModelValue) -> Option<AppendableValue> {
+    fn from_model_value(value: &ModelValue) -> Option<AppendableValue> {
         match value {
             ModelValue::Null => None,
             ModelValue::Json(json) if json.starts_with('"') => {
@@ -32,7 +32,7 @@ impl AppendableValue {
         }
     }
 
-    fn equals(current: Option<&AppendableValue>, value: &ModelValue) -> bool {
+    fn equals_model_value(current: Option<&AppendableValue>, value: &ModelValue) -> bool {
         match (current, value) {
             (None, value) => *value == ModelValue::Null,
             (Some(AppendableValue::Text(text)), ModelValue::Json(json)) => {
@@ -44,10 +44,10 @@ impl AppendableValue {
     }
 
     /// Appends `text`, or returns `false` if the current value is neither a string nor null.
-    fn append(current: &mut Option<AppendableValue>, text: &str) -> bool {
+    fn try_append(current: &mut Option<AppendableValue>, text: &str) -> bool {
         let ModelValue::Json(json) = ModelValue::from_text(text) else { return false };
         match current {
-            None => *current = AppendableValue::from_value(&ModelValue::Json(json)),
+            None => *current = AppendableValue::from_model_value(&ModelValue::Json(json)),
             Some(AppendableValue::Text(before)) => before.push_str(&json[1..json.len() - 1]),
             Some(AppendableValue::Other(_)) => return false,
         }
@@ -55,7 +55,7 @@ impl AppendableValue {
     }
 }
 
-impl Model for KvInPlace {
+impl Model for InPlaceKvModel {
     type Op = KvOp;
     type State = BTreeMap<String, AppendableValue>;
 
@@ -92,22 +92,22 @@ impl Model for KvInPlace {
         op.0.iter().all(|micro| {
             let new = match &micro.op {
                 RegisterOp::Read(seen) => {
-                    return AppendableValue::equals(state.get(&micro.key), seen);
+                    return AppendableValue::equals_model_value(state.get(&micro.key), seen);
                 }
                 RegisterOp::NotRead(other) => {
-                    return !AppendableValue::equals(state.get(&micro.key), other);
+                    return !AppendableValue::equals_model_value(state.get(&micro.key), other);
                 }
                 RegisterOp::Cas(expected, _)
-                    if !AppendableValue::equals(state.get(&micro.key), expected) =>
+                    if !AppendableValue::equals_model_value(state.get(&micro.key), expected) =>
                 {
                     return false;
                 }
                 RegisterOp::Cas(_, new) | RegisterOp::Write(new) => {
-                    AppendableValue::from_value(new)
+                    AppendableValue::from_model_value(new)
                 }
                 RegisterOp::Append(text) => {
                     let mut current = state.remove(&micro.key);
-                    if !AppendableValue::append(&mut current, text) {
+                    if !AppendableValue::try_append(&mut current, text) {
                         return false;
                     }
                     current
@@ -144,7 +144,7 @@ mod tests {
         let texts = ["", "a", "b", "\"", "\\", "\n", "é"];
         let (mut allowed, mut refused) = (0, 0);
         for _ in 0..5_000 {
-            let (mut state, mut in_place) = (KvModel.initial(), KvInPlace.initial());
+            let (mut state, mut in_place) = (KvModel.initial(), InPlaceKvModel.initial());
             for _ in 0..8 {
                 let mut value = || values.choose(&mut rng).unwrap().clone();
                 let current = state.get("k").cloned().unwrap_or(ModelValue::Null);
@@ -159,14 +159,14 @@ mod tests {
                 };
                 let op = KvOp(vec![KvMicroOp { key: "k".into(), op }]);
                 let is_allowed = KvModel.advance(&mut state, &op);
-                assert_eq!(KvInPlace.advance(&mut in_place, &op), is_allowed, "{op:?}");
+                assert_eq!(InPlaceKvModel.advance(&mut in_place, &op), is_allowed, "{op:?}");
                 if !is_allowed {
                     refused += 1;
                     break;
                 }
                 allowed += 1;
                 assert!(
-                    AppendableValue::equals(
+                    AppendableValue::equals_model_value(
                         in_place.get("k"),
                         state.get("k").unwrap_or(&ModelValue::Null)
                     ),

@@ -6,11 +6,11 @@
 
 use super::RaftRules;
 use super::violation::{RaftTraceRule, RaftViolation};
-use crate::trace::TraceConditions;
+use crate::trace::TraceCheckRunInfo;
 
 /// A definite violation of a Raft rule, found while the nodes are still running.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RaftAlarm {
+pub struct LiveRaftViolation {
     /// The rule's identifier, such as `trace T4`, as in the final report.
     pub rule: &'static str,
     /// Description of the violation: one sentence, lower case, without a full stop. Names in it are
@@ -22,14 +22,18 @@ pub struct RaftAlarm {
 
 impl RaftRules {
     /// Returns the first violation that no later trace line can refute, if any.
-    pub fn alarm(&self) -> Option<RaftAlarm> {
-        let violation =
-            self.dispatcher.violations.groups.iter().find(|violation| is_irrefutable(violation))?;
-        if !self.caveats(&TraceConditions::default()).is_empty() {
+    pub fn alarm(&self) -> Option<LiveRaftViolation> {
+        let violation = self
+            .dispatcher
+            .violations
+            .groups
+            .iter()
+            .find(|violation| is_definite_violation(violation))?;
+        if !self.caveats(&TraceCheckRunInfo::default()).is_empty() {
             return None;
         }
         let times = violation.earliest.evidence.iter().map(|fact| fact.event_ref.mono_ns);
-        Some(RaftAlarm {
+        Some(LiveRaftViolation {
             rule: violation.rule.id(),
             message: violation.earliest.message.clone(),
             mono_ns: times.max().unwrap_or(0),
@@ -37,6 +41,6 @@ impl RaftRules {
     }
 }
 
-fn is_irrefutable(violation: &RaftViolation) -> bool {
+fn is_definite_violation(violation: &RaftViolation) -> bool {
     violation.assumptions.complete_traces == 0 && violation.rule != RaftTraceRule::Amplification
 }

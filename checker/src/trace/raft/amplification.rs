@@ -5,39 +5,45 @@
 //! above what a healthy node reaches under any faults:
 //!
 //! - **Appends.** A node appends each entry once per incarnation, plus a few when a deposed
-//!   leader's tail is replaced. The limit per incarnation is [`APPENDS_FACTOR`] times the number of
-//!   distinct entries, plus [`APPENDS_ALLOWANCE`]. Long downtime or a slow disk does not affect the
-//!   count.
+//!   leader's tail is replaced. The limit per incarnation is [`APPENDS_PER_ENTRY_MAX`] times the
+//!   number of distinct entries, plus [`APPENDS_ALLOWANCE`]. Long downtime or a slow disk does not
+//!   affect the count.
 //! - **Messages.** For each entry, read, response and heartbeat interval, a healthy node sends a
 //!   peer at most five messages: an append, its acknowledgement, a commit notice, a read heartbeat
-//!   and its reply. The limit is [`MESSAGES_FACTOR`] per peer and unit of work, exceeded in
+//!   and its reply. The limit is [`MESSAGES_PER_WORK_MAX`] per peer and unit of work, exceeded in
 //!   [`CONSECUTIVE_WINDOWS`] windows in a row. Legitimate bursts, such as catch-up after a heal or
 //!   a chunked snapshot, are shorter.
 
 use super::context::RaftTraceContext;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations, TraceNodeIndex};
 
-/// Appends allowed per distinct entry: a margin of ten, doubled for replaced log tails.
-const APPENDS_FACTOR: u64 = 20;
+/// Maximum number of times that a node may append each log entry, on average. Once is normal. The
+/// limit allows ten times that, and doubles it because a deposed leader's entries get replaced.
+const APPENDS_PER_ENTRY_MAX: u64 = 20;
 
-/// Appends that are always allowed, so that a new cluster does not exceed the limit.
+/// Number of log appends allowed on top of the per-entry limit, so that a new cluster with few
+/// entries does not exceed it.
 const APPENDS_ALLOWANCE: u64 = 10_000;
 
-/// Messages allowed per peer and unit of work: ten times what a healthy node sends.
-const MESSAGES_FACTOR: u64 = 50;
+/// Maximum number of messages that a node may send to each peer per unit of useful work. One unit
+/// is a log entry, a read, a client response or a heartbeat interval. A healthy node sends at most
+/// five.
+const MESSAGES_PER_WORK_MAX: u64 = 50;
 
-/// Messages per window and peer that are always allowed, for snapshot chunks and elections.
+/// Number of extra messages that a node may send to each peer between two health reports, for
+/// snapshot chunks and elections.
 const MESSAGES_ALLOWANCE: u64 = 2_000;
 
 /// Number of consecutive windows (about a second each) over the limit that make a violation.
 const CONSECUTIVE_WINDOWS: u32 = 5;
 
-/// State of rule T14: the cluster's total work and each node's message rate.
+/// Checks that no node sends far more messages, or appends far more entries, than the workload
+/// requires (rule T14).
 #[derive(Debug, Clone, Default)]
 pub(super) struct AmplificationRule {
     /// Number of distinct log entries seen.
     pub(super) n_entries: u64,
-    /// Number of reads and client responses.
+    /// Number of reads served and client requests acknowledged, by all nodes.
     pub(super) n_responses: u64,
     windows: Vec<MessageRateWindow>,
 }
@@ -65,24 +71,28 @@ impl AmplificationRule {
         }
     }
 
-    /// Resets a node's window, because its counters restart in each incarnation.
-    pub(super) fn on_start(&mut self, node: TraceNodeIndex) {
+    /// Forgets the message counts of a node that has just started, because its counters begin at 0
+    /// again.
+    pub(super) fn on_node_start(&mut self, node: TraceNodeIndex) {
         self.windows[node] = MessageRateWindow::default();
     }
 
-    /// Checks a health report: the node's message and append totals in this incarnation.
+    /// Checks a node's periodic health report, which says how many messages it has sent and how
+    /// many entries it has appended since it started.
     pub(super) fn check_health_report(
         &mut self,
         context: RaftTraceContext<'_>,
-        messages: u64,
-        appends: u64,
+        n_messages: u64,
+        n_appends: u64,
         violations: &mut RaftViolations,
     ) {
         let n_entries = self.n_entries;
-        if appends > n_entries.saturating_mul(APPENDS_FACTOR).saturating_add(APPENDS_ALLOWANCE) {
+        if n_appends
+            > n_entries.saturating_mul(APPENDS_PER_ENTRY_MAX).saturating_add(APPENDS_ALLOWANCE)
+        {
             violations.add(RaftTraceRule::Amplification, || {
                 let message = format!(
-                    "{} appended {appends} entries in one incarnation, but the cluster had only \
+                    "{} appended {n_appends} entries in one incarnation, but the cluster had only \
                      {n_entries} entries",
                     context.node_name()
                 );
@@ -91,30 +101,30 @@ impl AmplificationRule {
                     vec![
                         context
                             .event_ref
-                            .with_text(format!("health report: {appends} entries appended")),
+                            .with_text(format!("health report: {n_appends} entries appended")),
                     ],
                 )
             });
         }
-        self.check_message_rate(context, messages, violations);
+        self.check_message_rate(context, n_messages, violations);
     }
 
     fn check_message_rate(
         &mut self,
         context: RaftTraceContext<'_>,
-        messages: u64,
+        n_messages: u64,
         violations: &mut RaftViolations,
     ) {
         let now = HealthSample {
-            messages,
+            messages: n_messages,
             work: self.n_entries + self.n_responses,
             mono_ns: context.event_ref.mono_ns,
             event_ref: context.event_ref,
         };
         let window = &mut self.windows[context.node];
         let Some(last) = window.last.replace(now) else { return };
-        let sent = messages.saturating_sub(last.messages);
-        let allowed = message_limit(context, last, now);
+        let sent = n_messages.saturating_sub(last.messages);
+        let allowed = max_messages_between(context, last, now);
         window.n_over_limit = if sent > allowed { window.n_over_limit + 1 } else { 0 };
         if window.n_over_limit == CONSECUTIVE_WINDOWS {
             violations.add(RaftTraceRule::Amplification, || {
@@ -136,12 +146,17 @@ impl AmplificationRule {
     }
 }
 
-fn message_limit(context: RaftTraceContext<'_>, last: HealthSample, now: HealthSample) -> u64 {
+fn max_messages_between(
+    context: RaftTraceContext<'_>,
+    earlier: HealthSample,
+    later: HealthSample,
+) -> u64 {
     let heartbeat_ms =
         context.node_state().start.as_ref().map_or(0, |start| start.heartbeat_ms).max(1);
-    let elapsed_ms = now.mono_ns.saturating_sub(last.mono_ns) / 1_000_000;
-    let units = (now.work - last.work).saturating_add(elapsed_ms / heartbeat_ms).saturating_add(1);
+    let elapsed_ms = later.mono_ns.saturating_sub(earlier.mono_ns) / 1_000_000;
+    let units =
+        (later.work - earlier.work).saturating_add(elapsed_ms / heartbeat_ms).saturating_add(1);
     let n_peers = context.nodes.len().saturating_sub(1).max(1) as u64;
-    let per_peer = units.saturating_mul(MESSAGES_FACTOR).saturating_add(MESSAGES_ALLOWANCE);
+    let per_peer = units.saturating_mul(MESSAGES_PER_WORK_MAX).saturating_add(MESSAGES_ALLOWANCE);
     per_peer.saturating_mul(n_peers)
 }

@@ -10,7 +10,8 @@ use super::violation::{RaftEventRef, TraceNodeIndex};
 /// Number of send times remembered per node, far more than can be in flight.
 const SENT_MAX: usize = 1_024;
 
-/// Tracks which nodes have clocks that can be compared.
+/// Detects nodes whose clocks are unreliable, so that their event times are not compared with other
+/// nodes'.
 #[derive(Debug, Clone)]
 pub(super) struct ClockMonitor {
     nodes: Vec<MonitoredClock>,
@@ -29,12 +30,14 @@ impl ClockMonitor {
         ClockMonitor { nodes: vec![MonitoredClock::default(); n_nodes] }
     }
 
-    /// Forgets a node's last clock reading, because a new incarnation may have another offset.
-    pub(super) fn on_start(&mut self, node: TraceNodeIndex) {
+    /// Forgets the last timestamp of a node that has just started, because its clock may have a
+    /// different offset after a restart.
+    pub(super) fn on_node_start(&mut self, node: TraceNodeIndex) {
         self.nodes[node].last_ns = 0;
     }
 
-    /// Marks the node's clock as unreliable if this event is earlier than the previous one.
+    /// Marks a node's clock as unreliable if it went backwards, that is, if this event has an
+    /// earlier timestamp than the node's previous event.
     pub(super) fn on_event(&mut self, event_ref: RaftEventRef) {
         let clock = &mut self.nodes[usize::from(event_ref.node)];
         if event_ref.mono_ns < clock.last_ns && clock.anomaly.is_none() {
@@ -50,28 +53,30 @@ impl ClockMonitor {
     /// Records the time at which a message was sent.
     pub(super) fn on_send(&mut self, event_ref: RaftEventRef, incarnation: u64, stamp: u64) {
         let sent = &mut self.nodes[usize::from(event_ref.node)].sent;
-        sent.record((incarnation, stamp), event_ref.mono_ns);
+        sent.record_send((incarnation, stamp), event_ref.mono_ns);
     }
 
-    /// Marks both clocks as unreliable if the message arrived before it was sent. The names in
-    /// `from` and `to` are used in the explanation.
+    /// Marks both nodes' clocks as unreliable if a message appears to have arrived before it was
+    /// sent. The names in `sender` and `receiver_name` are used in the explanation.
     pub(super) fn on_receive(
         &mut self,
         event_ref: RaftEventRef,
-        from: (TraceNodeIndex, &str),
-        to: &str,
-        id: SentMessageId,
+        sender: (TraceNodeIndex, &str),
+        receiver_name: &str,
+        message_id: SentMessageId,
     ) {
-        let Some(sent_ns) = self.nodes[from.0].sent.send_time_ns(id) else {
+        let Some(sent_ns) = self.nodes[sender.0].sent.send_time_ns(message_id) else {
             return;
         };
         if sent_ns <= event_ref.mono_ns {
             return;
         }
         let early_ns = sent_ns - event_ref.mono_ns;
-        let from_name = from.1;
-        let both =
-            [(from.0, to, "sent to"), (usize::from(event_ref.node), from_name, "received from")];
+        let from_name = sender.1;
+        let both = [
+            (sender.0, receiver_name, "sent to"),
+            (usize::from(event_ref.node), from_name, "received from"),
+        ];
         for (node, other, direction) in both {
             let anomaly = || {
                 format!(
@@ -83,15 +88,17 @@ impl ClockMonitor {
         }
     }
 
-    /// Returns whether event `one` is certainly later than event `other`.
-    pub(super) fn is_later(&self, one: RaftEventRef, other: RaftEventRef) -> bool {
-        one.mono_ns > other.mono_ns && self.are_comparable(one.node, other.node)
+    /// Returns whether `event` certainly happened later than `other`.
+    pub(super) fn is_certainly_later(&self, event: RaftEventRef, other: RaftEventRef) -> bool {
+        event.mono_ns > other.mono_ns && self.are_comparable(event.node, other.node)
     }
 
     /// Returns whether the clocks of two nodes can be compared.
-    pub(super) fn are_comparable(&self, one: u8, other: u8) -> bool {
-        one == other
-            || [one, other].iter().all(|node| self.nodes[usize::from(*node)].anomaly.is_none())
+    pub(super) fn are_comparable(&self, first_node: u8, second_node: u8) -> bool {
+        first_node == second_node
+            || [first_node, second_node]
+                .iter()
+                .all(|node| self.nodes[usize::from(*node)].anomaly.is_none())
     }
 
     /// Returns each node whose clock is unreliable, with the reason.

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use super::context::RaftTraceContext;
 use super::describe::format_entry;
 use super::event::{TraceLogIndex, TraceTerm};
-use super::log::{TermLookup, TermOutline};
+use super::log::{LogTermSummary, TermLookup};
 use super::names::NameId;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
 /// Maximum number of terms kept. The lowest are evicted first.
 const TERMS_MAX: usize = 1 << 12;
 
-/// State of rule T7: each term's leader with its log at election, and its highest commit.
+/// Checks Raft's leader completeness property (rule T7). For each term, it remembers the log that
+/// the leader was elected with, and the highest index committed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LeaderCompletenessRule {
     elected: BTreeMap<TraceTerm, ElectedLeader>,
@@ -27,7 +28,7 @@ pub(super) struct LeaderCompletenessRule {
 #[derive(Debug, Clone)]
 struct ElectedLeader {
     member: NameId,
-    log: TermOutline,
+    log: LogTermSummary,
     event_ref: RaftEventRef,
 }
 
@@ -40,9 +41,9 @@ impl LeaderCompletenessRule {
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
-        let Some(member) = state.member() else { return };
+        let Some(member) = state.member_name() else { return };
         let elected =
-            ElectedLeader { member, log: state.log.term_outline(), event_ref: context.event_ref };
+            ElectedLeader { member, log: state.log.term_summary(), event_ref: context.event_ref };
         // Each term's highest committed index is enough: by T4, a log with that entry has all
         // earlier ones.
         for (commit_term, (index, at)) in self.committed.range(..term) {
@@ -89,9 +90,9 @@ impl LeaderCompletenessRule {
 
 fn check_leader_has_entry(
     context: RaftTraceContext<'_>,
-    term: TraceTerm,
+    leader_term: TraceTerm,
     elected: &ElectedLeader,
-    (commit_term, index, at): (TraceTerm, TraceLogIndex, RaftEventRef),
+    (commit_term, index, commit_event): (TraceTerm, TraceLogIndex, RaftEventRef),
     violations: &mut RaftViolations,
 ) {
     let has = match elected.log.lookup(index) {
@@ -105,12 +106,14 @@ fn check_leader_has_entry(
         let leader = context.member_name(elected.member);
         let entry_text = format_entry(index, commit_term);
         let message = format!(
-            "{leader} is the leader of term {term} but is missing {entry_text}, which was committed in \
+            "{leader} is the leader of term {leader_term} but is missing {entry_text}, which was committed in \
              term {commit_term}: its log {has}"
         );
         let evidence = vec![
-            at.with_text(format!("commits {entry_text} by counting replicas, in term {commit_term}")),
-            elected.event_ref.with_text(format!("{leader} is leader in term {term}")),
+            commit_event.with_text(
+                format!("commits {entry_text} by counting replicas, in term {commit_term}")
+            ),
+            elected.event_ref.with_text(format!("{leader} is leader in term {leader_term}")),
         ];
         (message, evidence)
     });

@@ -18,13 +18,14 @@ use super::context::{RaftTraceContext, node_bit};
 use super::event::{ReadBasis, TraceMessageKind, TraceRole, TraceTerm, VoterConfig};
 use super::send_times::{SendTimes, SentMessageId, push_bounded};
 use super::violation::{
-    RaftEventRef, RaftTraceRule, RaftViolations, TraceAssumptions, TraceNodeIndex,
+    RaftEventRef, RaftTraceRule, RaftViolations, TraceNodeIndex, ViolationPreconditions,
 };
 
 /// Number of send times remembered per node, about one second's worth.
 const SENT_MAX: usize = 1 << 14;
 
-/// Maximum length of [`PeerExchange::received_at_send`], which covers the messages in flight.
+/// Maximum number of entries in [`PeerMessageLog::received_at_send`]. It is large enough to cover
+/// all messages that can be in flight to one peer.
 const RECEIVED_AT_SEND_MAX: usize = 1 << 12;
 
 /// Number of terms for which a peer's confirmations are kept.
@@ -32,7 +33,8 @@ const TERMS_MAX: usize = 4;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// State of rule T16: the leadership confirmations that each node has received from its peers.
+/// State for checking that a leader serves a read only after a majority has confirmed its
+/// leadership (rule T16).
 #[derive(Debug, Clone)]
 pub(super) struct ReadConfirmationRule {
     nodes: Vec<NodeMessageLog>,
@@ -43,21 +45,22 @@ struct NodeMessageLog {
     sent: SendTimes<SENT_MAX>,
     /// The term and event of the node's last leadership transfer (TimeoutNow).
     transfer: Option<(TraceTerm, RaftEventRef)>,
-    peers: Vec<PeerExchange>,
+    peers: Vec<PeerMessageLog>,
 }
 
 /// The messages that one node has exchanged with one peer.
 #[derive(Debug, Clone, Default)]
-struct PeerExchange {
+struct PeerMessageLog {
     /// The highest message id received from the peer.
     last_received: Option<SentMessageId>,
-    /// Pairs of a message sent to the peer and `last_received` at that time, one per change. Both
-    /// components ascend.
+    /// Records what this node had received from the peer when it sent each message. Each entry is
+    /// (ID of the sent message, `last_received` at that time), in ascending order. An entry is
+    /// added only when `last_received` has changed.
     received_at_send: VecDeque<(SentMessageId, SentMessageId)>,
-    /// The peer's latest confirmation in each recent term, by ascending term. A higher term does
-    /// not invalidate earlier confirmations.
+    /// For each recent term, the latest message that shows the peer was in that term, sorted by
+    /// term. Entries for older terms remain valid after the peer moves to a higher one.
     confirmations: VecDeque<TermConfirmation>,
-    /// The highest term whose confirmation was evicted.
+    /// The highest term whose entry was removed from `confirmations` because the queue was full.
     evicted_term: Option<TraceTerm>,
 }
 
@@ -65,7 +68,8 @@ struct PeerExchange {
 #[derive(Debug, Clone, Copy)]
 struct TermConfirmation {
     term: TraceTerm,
-    /// The last message from this node that the peer had received when it sent the confirmation.
+    /// ID of the last message from this node that the peer had received when it sent the
+    /// confirmation. It proves that the confirmation is newer than that message.
     after: Option<SentMessageId>,
     at: RaftEventRef,
 }
@@ -78,7 +82,7 @@ pub(super) struct TracedMessage {
     pub(super) term: TraceTerm,
 }
 
-/// A `read` event, reduced to the fields that T16 needs.
+/// The fields of a `read` event that are needed to check that a majority confirmed the leader.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadToConfirm {
     pub(super) basis: ReadBasis,
@@ -89,24 +93,24 @@ pub(super) struct ReadToConfirm {
 
 impl ReadConfirmationRule {
     pub(super) fn new(n_nodes: usize) -> ReadConfirmationRule {
-        let peers = vec![PeerExchange::default(); n_nodes];
+        let peers = vec![PeerMessageLog::default(); n_nodes];
         let sender = NodeMessageLog { peers, ..NodeMessageLog::default() };
         ReadConfirmationRule { nodes: vec![sender; n_nodes] }
     }
 
-    /// Records a sent message. `to` is `None` if the recipient is not a traced node.
+    /// Records a sent message. `recipient` is `None` if that node writes no trace.
     pub(super) fn on_send(
         &mut self,
         event_ref: RaftEventRef,
-        to: Option<TraceNodeIndex>,
-        traced: TracedMessage,
+        recipient: Option<TraceNodeIndex>,
+        message: TracedMessage,
     ) {
         let node_log = &mut self.nodes[usize::from(event_ref.node)];
-        node_log.sent.record(traced.id, event_ref.mono_ns);
-        if traced.message == TraceMessageKind::TimeoutNow {
-            node_log.transfer = Some((traced.term, event_ref));
+        node_log.sent.record_send(message.id, event_ref.mono_ns);
+        if message.message == TraceMessageKind::TimeoutNow {
+            node_log.transfer = Some((message.term, event_ref));
         }
-        let Some(peer) = to.and_then(|to| node_log.peers.get_mut(to)) else {
+        let Some(peer) = recipient.and_then(|recipient| node_log.peers.get_mut(recipient)) else {
             return;
         };
         if let Some(last_received) = peer.last_received
@@ -114,7 +118,7 @@ impl ReadConfirmationRule {
         {
             push_bounded(
                 &mut peer.received_at_send,
-                (traced.id, last_received),
+                (message.id, last_received),
                 RECEIVED_AT_SEND_MAX,
             );
         }
@@ -142,7 +146,7 @@ impl ReadConfirmationRule {
             message,
             TraceMessageKind::PreVote | TraceMessageKind::PreVoteReply | TraceMessageKind::Vote
         ) {
-            peer.record_confirmation(TermConfirmation { term, after, at: event_ref });
+            peer.record_term_confirmation(TermConfirmation { term, after, at: event_ref });
         }
     }
 
@@ -168,7 +172,7 @@ impl ReadConfirmationRule {
         let (since_ns, requirement) = match read.basis {
             ReadBasis::ReadIndex => (read.begun_ns, "since the read arrived"),
             ReadBasis::Lease => {
-                self.check_no_transfer(context, read, violations);
+                self.check_no_lease_read_after_handover(context, read, violations);
                 let lease_ns = start.election_ms.saturating_mul(NS_PER_MS);
                 (
                     read.begun_ns.saturating_sub(lease_ns),
@@ -196,15 +200,15 @@ impl ReadConfirmationRule {
             voters: config.voters_old.as_ref().unwrap_or(&config.voters).clone(),
             voters_old: None,
         };
-        let missing = context.find_missing_majority(&deciding, |member, _| {
+        let missing = context.find_quorum_shortfall(&deciding, |member, _| {
             context.member_nodes.get(&member).is_none_or(|home| has_confirmed(*home))
         });
         let Some(missing) = missing else { return };
-        let assumptions = TraceAssumptions {
+        let assumptions = ViolationPreconditions {
             complete_traces: missing.absent,
             comparable_clocks: node_bit(context.node),
         };
-        violations.add_conditional(RaftTraceRule::ConfirmedReads, assumptions, || {
+        violations.add_with_preconditions(RaftTraceRule::ConfirmedReads, assumptions, || {
             let (name, term, at) = (context.node_name(), read.term, context.event_ref);
             let message = format!(
                 "{name} served a read as the leader of term {term} without a majority: there are \
@@ -232,7 +236,7 @@ impl ReadConfirmationRule {
         });
     }
 
-    fn check_no_transfer(
+    fn check_no_lease_read_after_handover(
         &self,
         context: RaftTraceContext<'_>,
         read: ReadToConfirm,
@@ -255,8 +259,8 @@ impl ReadConfirmationRule {
     }
 }
 
-impl PeerExchange {
-    fn record_confirmation(&mut self, latest: TermConfirmation) {
+impl PeerMessageLog {
+    fn record_term_confirmation(&mut self, latest: TermConfirmation) {
         let index =
             self.confirmations.partition_point(|confirmation| confirmation.term < latest.term);
         match self.confirmations.get_mut(index) {
@@ -276,8 +280,9 @@ impl PeerExchange {
 }
 
 impl NodeMessageLog {
-    /// Returns the message's send time, or an upper bound on it if the message was evicted.
+    /// Returns the time at which the message was sent. Only recent messages are remembered, so for
+    /// an older one the result is an upper bound.
     fn sent_ns(&self, id: SentMessageId) -> u64 {
-        self.sent.lower_bound(id).map_or(u64::MAX, |(_, left_ns)| left_ns)
+        self.sent.first_send_at_or_after(id).map_or(u64::MAX, |(_, left_ns)| left_ns)
     }
 }

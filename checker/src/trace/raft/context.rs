@@ -7,8 +7,8 @@ use super::names::{NameId, RaftNameInterner};
 use super::node::TracedNode;
 use super::violation::{RaftEventRef, TraceNodeIndex, TraceNodeSet};
 
-/// The cluster state at one event. It reflects every event that happened before that one, and
-/// possibly some concurrent events.
+/// The state of all nodes as a rule sees it while checking one trace event. It includes the effects
+/// of every event that happened before, and possibly of some concurrent events.
 #[derive(Clone, Copy)]
 pub(super) struct RaftTraceContext<'a> {
     pub(super) nodes: &'a [TracedNode],
@@ -20,13 +20,14 @@ pub(super) struct RaftTraceContext<'a> {
     pub(super) event_ref: RaftEventRef,
 }
 
-/// The result of a voter count that fell short of a majority.
+/// Describes a set of voters in which fewer than a majority met some condition, such as having an
+/// entry on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct MissingMajority {
-    /// Number of voters that were counted, out of `n_voters`.
+pub(super) struct QuorumShortfall {
+    /// Number of voters that met the condition, or about which nothing is known.
     pub(super) n_counted: usize,
     pub(super) n_voters: usize,
-    /// The nodes of the voters that were not counted.
+    /// The nodes that did not meet the condition.
     pub(super) absent: TraceNodeSet,
 }
 
@@ -51,7 +52,8 @@ impl<'a> RaftTraceContext<'a> {
         one == other || self.host_name(one) == self.host_name(other)
     }
 
-    /// Returns the name of the node that hosts `member`: `n1.2` is node `n1` on its third disk.
+    /// Returns the name of the node that runs `member`. For example, member `n1.2` runs on node
+    /// `n1`, whose disk has been replaced twice.
     fn host_name(&self, member: NameId) -> &'a str {
         match self.member_nodes.get(&member) {
             Some(node) => &self.nodes[*node].name,
@@ -64,23 +66,25 @@ impl<'a> RaftTraceContext<'a> {
         (0..self.nodes.len()).fold(0, |nodes, node| nodes | node_bit(node))
     }
 
-    /// Returns the first voter set of `config` in which no majority satisfies `is_counted`, if any.
-    /// A voter that has no traced node, or whose node has since become another member, is counted,
-    /// because nothing is known about it.
-    pub(super) fn find_missing_majority(
+    /// Checks that a majority of the voters in `config` satisfy `condition`, and returns the
+    /// shortfall if they do not. A joint configuration needs a majority in each of its voter sets.
+    ///
+    /// A voter about which nothing is known is assumed to satisfy the condition. That is the case
+    /// if it has no trace, or if its node now runs a different member.
+    pub(super) fn find_quorum_shortfall(
         &self,
         config: &VoterConfig,
-        is_counted: impl Fn(NameId, &TracedNode) -> bool,
-    ) -> Option<MissingMajority> {
+        condition: impl Fn(NameId, &TracedNode) -> bool,
+    ) -> Option<QuorumShortfall> {
         config.voter_sets().find_map(|voters| {
-            let mut missing = MissingMajority { n_counted: 0, n_voters: voters.len(), absent: 0 };
+            let mut missing = QuorumShortfall { n_counted: 0, n_voters: voters.len(), absent: 0 };
             for voter in voters {
                 let node = self
                     .member_nodes
                     .get(voter)
-                    .filter(|node| self.nodes[**node].member() == Some(*voter));
+                    .filter(|node| self.nodes[**node].member_name() == Some(*voter));
                 match node {
-                    Some(node) if !is_counted(*voter, &self.nodes[*node]) => {
+                    Some(node) if !condition(*voter, &self.nodes[*node]) => {
                         missing.absent |= node_bit(*node)
                     }
                     _ => missing.n_counted += 1,

@@ -10,10 +10,11 @@ use super::node::TracedNode;
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
 /// A higher term that a leader learned of, and the event that delivered it.
-pub(super) type HigherTerm = (TraceTerm, RaftEventRef);
+pub(super) type ObservedHigherTerm = (TraceTerm, RaftEventRef);
 
-/// Returns the message's term if the message obliges `receiver`, a leader, to step down.
-pub(super) fn deposing_term(
+/// Returns the message's term if `receiver` is a leader and the message is a reply from a higher
+/// term, so that it must step down.
+pub(super) fn higher_term_in_reply(
     receiver: &TracedNode,
     sender: &TracedNode,
     (from, message, term): (NameId, TraceMessageKind, TraceTerm),
@@ -25,13 +26,14 @@ pub(super) fn deposing_term(
             | TraceMessageKind::SnapshotReply
     );
     // Nodes ignore messages from a former member.
-    let counts = sender.member() == Some(from);
-    (is_reply && counts && receiver.role == TraceRole::Leader && term > receiver.hard.0)
+    let counts = sender.member_name() == Some(from);
+    (is_reply && counts && receiver.role == TraceRole::Leader && term > receiver.hard_state.0)
         .then_some(term)
 }
 
-/// Checks that a node does not send a leader's message in a term that it knows is over.
-pub(super) fn check_send(
+/// Checks that a node stops sending appends, heartbeats and snapshots for `term` once it has
+/// learned of a higher term.
+pub(super) fn check_deposed_leader_is_silent(
     context: RaftTraceContext<'_>,
     message: TraceMessageKind,
     term: TraceTerm,

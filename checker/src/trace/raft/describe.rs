@@ -117,7 +117,7 @@ pub(super) fn describe_event(event: &RaftEventKind, names: &RaftNameInterner) ->
                 .unwrap_or_default();
             format!(
                 "configuration {} at index {index}: {}{old}",
-                stage_text(*stage),
+                describe_config_stage(*stage),
                 set(&config.voters)
             )
         }
@@ -129,13 +129,13 @@ pub(super) fn describe_event(event: &RaftEventKind, names: &RaftNameInterner) ->
             )
         }
         RaftEventKind::Read { index, applied, basis, .. } => {
-            format!("{} at index {index}, applied index {applied}", read_basis_text(*basis))
+            format!("{} at index {index}, applied index {applied}", describe_read_mode(*basis))
         }
         RaftEventKind::Send { to, message, term, ok, .. } => {
             format!(
                 "{}{} to {}, term {term}",
                 message.display_name(),
-                reply_suffix(*ok),
+                format_yes_or_no(*ok),
                 names.resolve(*to)
             )
         }
@@ -173,7 +173,7 @@ fn commit_reason_text(by: CommitSource) -> &'static str {
     }
 }
 
-fn stage_text(stage: ConfigStage) -> &'static str {
+fn describe_config_stage(stage: ConfigStage) -> &'static str {
     match stage {
         ConfigStage::Appended => "appended",
         ConfigStage::Committed => "committed",
@@ -190,7 +190,7 @@ fn outcome_name(outcome: AckOutcome) -> &'static str {
     }
 }
 
-fn read_basis_text(basis: ReadBasis) -> &'static str {
+fn describe_read_mode(basis: ReadBasis) -> &'static str {
     match basis {
         ReadBasis::ReadIndex => "a ReadIndex read",
         ReadBasis::Lease => "a lease read",
@@ -199,7 +199,7 @@ fn read_basis_text(basis: ReadBasis) -> &'static str {
     }
 }
 
-fn reply_suffix(ok: Option<bool>) -> &'static str {
+fn format_yes_or_no(ok: Option<bool>) -> &'static str {
     match ok {
         Some(true) => " (yes)",
         Some(false) => " (no)",

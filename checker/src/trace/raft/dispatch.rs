@@ -13,15 +13,15 @@ use super::event::{
     AckEvent, AckOutcome, ApplyEvent, CommitSource, ConfigStage, RaftEventKind, RaftStartEvent,
     RaftTraceEvent, TraceLogIndex, TraceRole, TraceTerm,
 };
-use super::freshness::{ReadFreshnessRule, ServedRead};
+use super::freshness::{ReadFreshnessRule, TracedRaftRead};
 use super::log::{ShadowEntry, ShadowLog};
 use super::membership::{self, MembershipRules};
 use super::names::{NameId, RaftNameInterner};
 use super::neighbours::RecentEvents;
-use super::node::{ConfigSwitch, FsyncPoint, LogReplay, TracedNode};
+use super::node::{ConfigChangeCause, LogFsync, StartupLogReplay, TracedNode};
 use super::progress::LivenessRule;
 use super::slots::LogSlots;
-use super::stream::TracePosition;
+use super::stream::IncarnationAndLamportTime;
 use super::truncation::TruncationDetector;
 use super::violation::{RaftEventRef, RaftViolations, TraceNodeIndex};
 use super::{deposed, exactly_once, matching, monotone, provenance, state, term_order};
@@ -49,7 +49,8 @@ pub(super) struct RuleDispatcher {
     membership: MembershipRules,
     amplification: AmplificationRule,
     recent: RecentEvents,
-    /// Whether a recent violation still collects the events that follow it.
+    /// Whether a violation was just found, so that the events that follow are still being collected
+    /// for its report.
     is_capturing: bool,
     n_applied: u64,
 }
@@ -94,21 +95,21 @@ impl RuleDispatcher {
             mono_ns: event.mono_ns,
         };
         if matches!(event.kind, RaftEventKind::Start(_)) {
-            self.clocks.on_start(node);
+            self.clocks.on_node_start(node);
         }
         self.clocks.on_event(event_ref);
         self.recent.push(node, event);
         if self.is_capturing {
             self.is_capturing = false;
             for violation in &mut self.violations.groups {
-                self.is_capturing |= violation.earliest.nearby_events.capture(node, event);
+                self.is_capturing |= violation.earliest.nearby_events.add_later_event(node, event);
             }
         }
         let n_known = self.violations.groups.len();
-        self.end_replay(node, event_ref, &event.kind, names);
+        self.check_log_after_replay(node, event_ref, &event.kind, names);
         self.dispatch(node, event_ref, &event.kind, names);
         if self.violations.groups.len() > n_known {
-            let nearby = self.recent.start_capture();
+            let nearby = self.recent.capture_around_violation();
             for violation in &mut self.violations.groups[n_known..] {
                 violation.earliest.nearby_events = nearby.clone();
             }
@@ -151,7 +152,7 @@ impl RuleDispatcher {
                 self.on_snapshot_installed(node, event_ref, (*index, *term_at, *state_hash), names)
             }
             RaftEventKind::Config { index, stage, config } => {
-                let (context, rules) = self.split_context(node, event_ref, names);
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
                 rules.membership.check_config(context, *index, *stage, config, rules.violations);
                 let state = &mut self.nodes[node];
                 // The configuration took effect when it was appended, and a later one may have
@@ -166,28 +167,28 @@ impl RuleDispatcher {
             RaftEventKind::Read { index, applied, basis, begun_ns, term } => {
                 let confirmed =
                     confirm::ReadToConfirm { basis: *basis, begun_ns: *begun_ns, term: *term };
-                let read = ServedRead {
+                let read = TracedRaftRead {
                     index: *index,
                     applied: *applied,
                     basis: *basis,
                     begun_ns: *begun_ns,
                 };
                 self.amplification.n_responses += 1;
-                let (context, rules) = self.split_context(node, event_ref, names);
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
                 rules.freshness.check_read(context, read, rules.clocks, rules.violations);
                 rules.confirmations.check_read(context, confirmed, rules.violations);
             }
             RaftEventKind::Send { to, stamp, message, term, ok } => {
                 let incarnation =
                     self.nodes[node].start.as_ref().map_or(0, |start| start.incarnation);
-                self.truncation.on_send(node, incarnation, *stamp);
+                self.truncation.record_send(node, incarnation, *stamp);
                 self.clocks.on_send(event_ref, incarnation, *stamp);
                 let traced =
                     TracedMessage { id: (incarnation, *stamp), message: *message, term: *term };
-                self.confirmations.on_send(event_ref, self.member_node(*to, names), traced);
-                let (context, rules) = self.split_context(node, event_ref, names);
+                self.confirmations.on_send(event_ref, self.node_hosting_member(*to, names), traced);
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
                 rules.election.check_send(context, *to, *message, *term, *ok, rules.violations);
-                deposed::check_send(context, *message, *term, rules.violations);
+                deposed::check_deposed_leader_is_silent(context, *message, *term, rules.violations);
                 if let Some(change) = context.node_state().config_switch {
                     rules.membership.check_config_switch(context, change, rules.violations);
                     membership::finish_config_switch(&mut self.nodes[node]);
@@ -199,14 +200,14 @@ impl RuleDispatcher {
                 self.on_receive(event_ref, *from, traced, names);
             }
             RaftEventKind::Health { messages, appends, .. } => {
-                let (context, rules) = self.split_context(node, event_ref, names);
+                let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
                 rules.amplification.check_health_report(
                     context,
                     *messages,
                     *appends,
                     rules.violations,
                 );
-                self.record_progress(node, event_ref);
+                self.sample_commit_and_applied_index(node, event_ref);
             }
         }
     }
@@ -218,12 +219,12 @@ impl RuleDispatcher {
         start: &RaftStartEvent,
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
         rules.election.check_start(context, start, rules.violations);
         monotone::check_start(context, start, rules.violations);
-        state::check_start(context, start, rules.slots, rules.violations);
-        self.commits.on_start(start.commit);
-        self.amplification.on_start(node);
+        state::check_startup_state_hash(context, start, rules.slots, rules.violations);
+        self.commits.on_node_start(start.commit);
+        self.amplification.on_node_start(node);
         self.progress.on_role_change(event_ref, TraceRole::Follower, start.term);
         self.member_nodes.insert(start.member, node);
         self.truncation.on_start(node, start.incarnation);
@@ -232,13 +233,13 @@ impl RuleDispatcher {
         if state.start.is_none() && start.last.0 > 0 {
             self.membership.has_untraced_prefix = true;
         }
-        if state.member() != Some(start.member) {
+        if state.member_name() != Some(start.member) {
             state.durable.clear();
         }
-        let hash = state.known_hash(start.base.0).or(seen);
-        state.replay = Some(LogReplay { event_ref, must_recover: state.durable.last() });
+        let hash = state.prefix_hash_at(start.base.0).or(seen);
+        state.replay = Some(StartupLogReplay { event_ref, must_recover: state.durable.last() });
         state.log = ShadowLog::from_base(start.base, hash);
-        (state.hard, state.hard_at) = ((start.term, start.vote), Some(event_ref));
+        (state.hard_state, state.hard_state_at) = ((start.term, start.vote), Some(event_ref));
         (state.role, state.role_at, state.higher_term) =
             (TraceRole::Follower, Some(event_ref), None);
         (state.commit, state.applied, state.snapshot) = (start.commit, start.applied, start.base.0);
@@ -247,11 +248,12 @@ impl RuleDispatcher {
         (state.base_config, state.config_switch, state.installed) = (None, None, None);
         state.maybe_durable_upto = 0;
         state.start = Some(Box::new(start.clone()));
-        self.record_progress(node, event_ref);
+        self.sample_commit_and_applied_index(node, event_ref);
     }
 
-    /// Ends the node's log replay at the first event that is not part of it, and checks the result.
-    fn end_replay(
+    /// Checks the log that a restarted node recovered from disk. The check runs at the first event
+    /// after the node has finished replaying its log; for other events this does nothing.
+    fn check_log_after_replay(
         &mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
@@ -267,11 +269,11 @@ impl RuleDispatcher {
         let Some(replay) = self.nodes[node].replay.filter(|_| !is_replay) else {
             return;
         };
-        let (context, rules) = self.split_context(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
         commit::check_recovered_log(context, replay.event_ref, rules.violations);
         if let Some(start) = &context.node_state().start {
             let context = RaftTraceContext { event_ref: replay.event_ref, ..context };
-            matching::check_last_entry(context, start.last, rules.violations);
+            matching::check_reported_last_entry(context, start.last, rules.violations);
         }
         let state = &mut self.nodes[node];
         if state.config_entries.is_empty() {
@@ -293,11 +295,11 @@ impl RuleDispatcher {
         vote: Option<NameId>,
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
-        monotone::check_hard_state(context, term, rules.violations);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        monotone::check_persisted_term(context, term, rules.violations);
         rules.election.check_hard_state(context, term, vote, rules.violations);
         let state = &mut self.nodes[node];
-        (state.hard, state.hard_at) = ((term, vote), Some(event_ref));
+        (state.hard_state, state.hard_state_at) = ((term, vote), Some(event_ref));
     }
 
     fn on_role_change(
@@ -305,12 +307,12 @@ impl RuleDispatcher {
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
         role: TraceRole,
-        (term, last): (TraceTerm, (TraceLogIndex, TraceTerm)),
+        (term, last_entry): (TraceTerm, (TraceLogIndex, TraceTerm)),
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
         monotone::check_role_change(context, role, term, rules.violations);
-        matching::check_last_entry(context, last, rules.violations);
+        matching::check_reported_last_entry(context, last_entry, rules.violations);
         if role == TraceRole::Leader {
             rules.election.check_leader(context, term, rules.violations);
             rules.completeness.on_elected(context, term, rules.violations);
@@ -333,9 +335,15 @@ impl RuleDispatcher {
     ) {
         let is_new = self.slots.get(index).is_none_or(|slot| slot.entry(term).is_none());
         self.amplification.n_entries += u64::from(is_new);
-        let (context, rules) = self.split_context(node, event_ref, names);
-        let hash =
-            matching::check_append(context, index, term, digest, rules.slots, rules.violations);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        let hash = matching::check_append_and_hash_log(
+            context,
+            index,
+            term,
+            digest,
+            rules.slots,
+            rules.violations,
+        );
         let state = &mut self.nodes[node];
         let last = state.log.last_index();
         if index <= last {
@@ -360,7 +368,7 @@ impl RuleDispatcher {
         term: TraceTerm,
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
         matching::check_truncate(context, from, term, rules.slots, rules.violations);
         let state = &mut self.nodes[node];
         if from <= state.log.base_index() {
@@ -378,17 +386,25 @@ impl RuleDispatcher {
         &mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
-        (upto, term_at): (TraceLogIndex, TraceTerm),
+        (last_synced_index, entry_term): (TraceLogIndex, TraceTerm),
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
-        term_order::check_fsync(context, (upto, term_at), rules.violations);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        term_order::check_synced_entry_term(
+            context,
+            (last_synced_index, entry_term),
+            rules.violations,
+        );
         let state = &mut self.nodes[node];
         // If the entry was replaced while the fsync was in progress, the new one may not be
         // durable.
-        if state.log.term_at(upto) == Some(term_at) {
+        if state.log.term_at(last_synced_index) == Some(entry_term) {
             state.maybe_durable_upto = 0;
-            state.durable.record(FsyncPoint { upto, term_at, event_ref });
+            state.durable.record(LogFsync {
+                upto: last_synced_index,
+                term_at: entry_term,
+                event_ref,
+            });
         }
     }
 
@@ -396,33 +412,45 @@ impl RuleDispatcher {
         &mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
-        (to, term_at, term): (TraceLogIndex, TraceTerm, TraceTerm),
-        by: CommitSource,
+        (commit_index, entry_term, current_term): (TraceLogIndex, TraceTerm, TraceTerm),
+        source: CommitSource,
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
-        monotone::check_commit(context, to, rules.violations);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        monotone::check_commit_index_is_monotonic(context, commit_index, rules.violations);
         // A snapshot's index is known to be committed before the log has it.
-        if by != CommitSource::Snapshot {
-            state::check_commit(context, to, term_at, rules.slots, rules.violations);
+        if source != CommitSource::Snapshot {
+            state::check_commit_advance(
+                context,
+                commit_index,
+                entry_term,
+                rules.slots,
+                rules.violations,
+            );
         }
-        if by == CommitSource::Count {
+        if source == CommitSource::Count {
             rules.membership.check_uses_latest_config(context, "commits", rules.violations);
             if rules.commits.check_leader_commit(
                 context,
-                (to, term_at, term),
+                (commit_index, entry_term, current_term),
                 rules.clocks,
                 rules.slots,
                 rules.violations,
             ) {
-                rules.completeness.on_commit(context, to, term, rules.violations);
+                rules.completeness.on_commit(context, commit_index, current_term, rules.violations);
             }
         } else {
-            rules.commits.check_follower_commit(context, to, term_at, by, rules.violations);
+            rules.commits.check_follower_commit(
+                context,
+                commit_index,
+                entry_term,
+                source,
+                rules.violations,
+            );
         }
         let state = &mut self.nodes[node];
-        state.commit = state.commit.max(to);
-        self.record_progress(node, event_ref);
+        state.commit = state.commit.max(commit_index);
+        self.sample_commit_and_applied_index(node, event_ref);
     }
 
     fn on_apply(
@@ -434,28 +462,37 @@ impl RuleDispatcher {
     ) {
         let is_first =
             self.slots.get_or_insert(apply.index).is_some_and(|slot| slot.applied.is_none());
-        let (context, rules) = self.split_context(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
         monotone::check_apply(context, apply.index, rules.violations);
-        state::check_apply(context, apply, rules.slots, rules.violations);
+        state::check_applied_entry(context, apply, rules.slots, rules.violations);
         if is_first {
-            rules.exactly_once.check_first_apply(context, apply, rules.slots, rules.violations);
-            exactly_once::check_definite_failure(apply.index, rules.slots, rules.violations);
-            provenance::check_first_apply(context, apply, rules.slots, rules.violations);
+            rules.exactly_once.check_not_applied_before(
+                context,
+                apply,
+                rules.slots,
+                rules.violations,
+            );
+            exactly_once::check_failed_command_has_no_effect(
+                apply.index,
+                rules.slots,
+                rules.violations,
+            );
+            provenance::check_entry_came_from_leader(context, apply, rules.slots, rules.violations);
         }
         rules.membership.on_apply(apply.index, apply.term_at);
         self.nodes[node].applied = apply.index;
-        self.record_progress(node, event_ref);
+        self.sample_commit_and_applied_index(node, event_ref);
         self.n_applied += 1;
         if self.n_applied.is_multiple_of(COMPACTION_INTERVAL) {
-            self.compact();
+            self.discard_applied_entries();
         }
     }
 
-    /// Discards the state for entries that every node has applied.
-    fn compact(&mut self) {
+    /// Frees the checker's own records of the log entries that every node has applied.
+    fn discard_applied_entries(&mut self) {
         let begun = self.nodes.iter().filter(|state| state.start.is_some());
         let by_all = begun.map(|state| state.applied).min().unwrap_or(0);
-        let forgotten = self.slots.discard_applied(by_all);
+        let forgotten = self.slots.discard_applied_slots(by_all);
         for state in &mut self.nodes {
             state.compact(forgotten);
         }
@@ -465,21 +502,21 @@ impl RuleDispatcher {
         &mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
-        (index, term_at, state_hash): (TraceLogIndex, TraceTerm, u64),
+        (index, entry_term, state_hash): (TraceLogIndex, TraceTerm, u64),
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
-        state::check_snapshot_taken(
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        state::check_locally_created_snapshot(
             context,
             index,
-            term_at,
+            entry_term,
             state_hash,
             rules.slots,
             rules.violations,
         );
         let state = &mut self.nodes[node];
         let hash = state.log.hash_at(index);
-        state.keep_snapshot_hash(index, hash);
+        state.record_snapshot_hash(index, hash);
         state.snapshot = state.snapshot.max(index);
     }
 
@@ -490,8 +527,8 @@ impl RuleDispatcher {
         (index, term_at, state_hash): (TraceLogIndex, TraceTerm, u64),
         names: &RaftNameInterner,
     ) {
-        let (context, rules) = self.split_context(node, event_ref, names);
-        monotone::check_snapshot_install(context, index, rules.violations);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
+        monotone::check_installed_snapshot_index(context, index, rules.violations);
         state::check_snapshot_installed(
             context,
             index,
@@ -510,15 +547,15 @@ impl RuleDispatcher {
             state.durable.clear();
             state.config_entries.clear();
             (state.base_config, state.config_switch) =
-                (None, Some(ConfigSwitch::Installed(index, event_ref)));
+                (None, Some(ConfigChangeCause::Installed(index, event_ref)));
         }
         state.installed = Some((index, term_at, event_ref));
         let hash = state.log.hash_at(index);
-        state.keep_snapshot_hash(index, hash);
+        state.record_snapshot_hash(index, hash);
         state.applied = index;
         state.commit = state.commit.max(index);
         state.snapshot = state.snapshot.max(index);
-        self.record_progress(node, event_ref);
+        self.sample_commit_and_applied_index(node, event_ref);
     }
 
     fn on_ack(
@@ -532,7 +569,7 @@ impl RuleDispatcher {
         if ack.index == 0 {
             return;
         }
-        let (context, rules) = self.split_context(node, event_ref, names);
+        let (context, rules) = self.borrow_context_and_rules(node, event_ref, names);
         exactly_once::check_ack(context, ack, rules.slots, rules.violations);
         if ack.outcome == AckOutcome::Ok {
             rules.commits.check_client_ack(context, ack.index, ack.term_at, rules.violations);
@@ -548,48 +585,54 @@ impl RuleDispatcher {
         names: &RaftNameInterner,
     ) {
         let (incarnation, stamp) = traced.id;
-        let Some(sender_node) = self.member_node(from, names) else { return };
-        self.truncation.on_receive(sender_node, incarnation, stamp, event_ref);
+        let Some(sender_node) = self.node_hosting_member(from, names) else { return };
+        self.truncation.record_receive(sender_node, incarnation, stamp, event_ref);
         let (sender, receiver) =
             (&self.nodes[sender_node].name, &self.nodes[usize::from(event_ref.node)].name);
         self.clocks.on_receive(event_ref, (sender_node, sender), receiver, (incarnation, stamp));
         self.confirmations.on_receive(event_ref, sender_node, traced);
         let receiver = &self.nodes[usize::from(event_ref.node)];
         let received = (from, traced.message, traced.term);
-        if let Some(term) = deposed::deposing_term(receiver, &self.nodes[sender_node], received) {
+        if let Some(term) =
+            deposed::higher_term_in_reply(receiver, &self.nodes[sender_node], received)
+        {
             self.nodes[usize::from(event_ref.node)].higher_term = Some((term, event_ref));
         }
     }
 
     /// For a `receive` event, returns the sending node and the send's incarnation and timestamp.
-    pub(super) fn send_position(
+    pub(super) fn locate_matching_send(
         &self,
         event: &RaftTraceEvent,
         names: &RaftNameInterner,
-    ) -> Option<(TraceNodeIndex, TracePosition)> {
+    ) -> Option<(TraceNodeIndex, IncarnationAndLamportTime)> {
         let RaftEventKind::Receive { from, incarnation, stamp, .. } = &event.kind else {
             return None;
         };
-        Some((self.member_node(*from, names)?, (*incarnation, *stamp)))
+        Some((self.node_hosting_member(*from, names)?, (*incarnation, *stamp)))
     }
 
-    fn member_node(&self, member: NameId, names: &RaftNameInterner) -> Option<TraceNodeIndex> {
+    fn node_hosting_member(
+        &self,
+        member: NameId,
+        names: &RaftNameInterner,
+    ) -> Option<TraceNodeIndex> {
         let by_name = || self.nodes.iter().position(|state| state.name == names.resolve(member));
         self.member_nodes.get(&member).copied().or_else(by_name)
     }
 
-    fn record_progress(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef) {
+    fn sample_commit_and_applied_index(&mut self, node: TraceNodeIndex, event_ref: RaftEventRef) {
         let state = &self.nodes[node];
         self.progress.record_sample(event_ref, state.commit, state.applied);
     }
 
     /// Splits the borrow of `self` into the read-only context and the mutable rule state.
-    fn split_context<'a>(
+    fn borrow_context_and_rules<'a>(
         &'a mut self,
         node: TraceNodeIndex,
         event_ref: RaftEventRef,
         names: &'a RaftNameInterner,
-    ) -> (RaftTraceContext<'a>, BorrowedRules<'a>) {
+    ) -> (RaftTraceContext<'a>, BorrowedRaftRules<'a>) {
         let context = RaftTraceContext {
             nodes: &self.nodes,
             names,
@@ -597,7 +640,7 @@ impl RuleDispatcher {
             node,
             event_ref,
         };
-        let rules = BorrowedRules {
+        let rules = BorrowedRaftRules {
             violations: &mut self.violations,
             clocks: &self.clocks,
             slots: &mut self.slots,
@@ -614,8 +657,9 @@ impl RuleDispatcher {
     }
 }
 
-/// Borrows of the rule state, disjoint from the node state in the context.
-struct BorrowedRules<'a> {
+/// The fields of [`RuleDispatcher`] that hold the rules' state, borrowed separately. This lets a
+/// rule update its state while it reads a `RaftTraceContext`.
+struct BorrowedRaftRules<'a> {
     violations: &'a mut RaftViolations,
     clocks: &'a ClockMonitor,
     slots: &'a mut LogSlots,

@@ -11,7 +11,8 @@ use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 /// evicted first.
 const VOTES_MAX: usize = 1 << 16;
 
-/// State of rules T1 and T2: the votes and the leader of each term.
+/// State for checking that each term has at most one leader (rule T1) and one vote per member (rule
+/// T2).
 #[derive(Debug, Clone, Default)]
 pub(super) struct ElectionRules {
     votes: BTreeMap<(TraceTerm, NameId), (NameId, RaftEventRef)>,
@@ -28,13 +29,13 @@ impl ElectionRules {
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
-        let Some(member) = state.member() else { return };
-        let (term_before, vote_before) = state.hard;
+        let Some(member) = state.member_name() else { return };
+        let (term_before, vote_before) = state.hard_state;
         if term == term_before
             && vote.is_none()
             && let Some(before) = vote_before
         {
-            self.report_lost_vote(context, term, before, violations);
+            self.report_forgotten_vote(context, term, before, violations);
         }
         self.record_vote(context, term, member, vote, violations);
     }
@@ -47,33 +48,33 @@ impl ElectionRules {
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
-        if state.member() == Some(start.member)
-            && state.hard.0 == start.term
+        if state.member_name() == Some(start.member)
+            && state.hard_state.0 == start.term
             && start.vote.is_none()
-            && let Some(before) = state.hard.1
+            && let Some(before) = state.hard_state.1
         {
-            self.report_lost_vote(context, start.term, before, violations);
+            self.report_forgotten_vote(context, start.term, before, violations);
         }
         self.record_vote(context, start.term, start.member, start.vote, violations);
     }
 
-    fn report_lost_vote(
+    fn report_forgotten_vote(
         &self,
         context: RaftTraceContext<'_>,
         term: TraceTerm,
-        before: NameId,
+        voted_for: NameId,
         violations: &mut RaftViolations,
     ) {
         violations.add(RaftTraceRule::OneVote, || {
             let message = format!(
                 "{} forgot its vote for {} in term {term}",
                 context.node_name(),
-                context.member_name(before)
+                context.member_name(voted_for)
             );
-            let voted = context.node_state().hard_at.map(|event_ref| {
+            let voted = context.node_state().hard_state_at.map(|event_ref| {
                 event_ref.with_text(format!(
                     "vote for {} in term {term} is durable",
-                    context.member_name(before)
+                    context.member_name(voted_for)
                 ))
             });
             let now = context.event_ref.with_text(format!("term {term} without a vote"));
@@ -120,7 +121,7 @@ impl ElectionRules {
         ok: Option<bool>,
         violations: &mut RaftViolations,
     ) {
-        let Some(member) = context.node_state().member() else { return };
+        let Some(member) = context.node_state().member_name() else { return };
         if (message, ok) != (TraceMessageKind::VoteReply, Some(true)) {
             return;
         }
@@ -154,7 +155,7 @@ impl ElectionRules {
         term: TraceTerm,
         violations: &mut RaftViolations,
     ) {
-        let Some(member) = context.node_state().member() else { return };
+        let Some(member) = context.node_state().member_name() else { return };
         let (first, at) = *self.leaders.entry(term).or_insert((member, context.event_ref));
         let cite = |event_ref: RaftEventRef, leader: NameId| {
             event_ref.with_text(format!("{} is leader in term {term}", context.member_name(leader)))
@@ -185,11 +186,11 @@ impl ElectionRules {
         let vote_of = |voter: NameId| self.votes.get(&(term, voter));
         let config = &context.node_state().config;
         let has_voted = |voter: NameId| vote_of(voter).is_some_and(|(vote, _)| *vote == member);
-        let Some(missing) = context.find_missing_majority(config, |voter, _| has_voted(voter))
+        let Some(missing) = context.find_quorum_shortfall(config, |voter, _| has_voted(voter))
         else {
             return;
         };
-        violations.add_if_complete(RaftTraceRule::ElectionSafety, missing.absent, || {
+        violations.add_assuming_complete_traces(RaftTraceRule::ElectionSafety, missing.absent, || {
             let (n_votes, n_voters) = (missing.n_counted, missing.n_voters);
             let leader = context.member_name(member);
             let message = format!(

@@ -31,7 +31,7 @@ pub(super) struct RaftTraceEvent {
     pub(super) line: u32,
     /// Time on the host's monotonic clock, with the node's clock offset removed.
     pub(super) mono_ns: u64,
-    /// Lamport timestamp, above that of every event of another node that happened before.
+    /// The Lamport timestamp. It exceeds that of every causally earlier event on another node.
     pub(super) lamport: u64,
     pub(super) kind: RaftEventKind,
 }
@@ -41,11 +41,11 @@ pub(super) struct RaftTraceEvent {
 pub enum RaftEventKind {
     /// The first event of an incarnation.
     Start(Box<RaftStartEvent>),
-    /// The node persisted its hard state: current term and vote.
+    /// The node persisted its current term and its vote, which etcd calls the `HardState`.
     Hard {
         /// The persisted term.
         term: TraceTerm,
-        /// The candidate voted for in that term, if any.
+        /// The candidate that the node voted for in `term`, if any.
         vote: Option<NameId>,
     },
     /// The node changed its role.
@@ -57,7 +57,8 @@ pub enum RaftEventKind {
         /// Index and term of the last log entry.
         last: (TraceLogIndex, TraceTerm),
     },
-    /// An entry was appended to the log. It is not durable yet, unless it is `replayed`.
+    /// An entry was appended to the log. It is not yet durable, unless it was read back from disk
+    /// at start-up (`replayed`).
     Append {
         /// The entry's log index.
         index: TraceLogIndex,
@@ -112,7 +113,7 @@ pub enum RaftEventKind {
     SnapInstall {
         /// The last index included in the snapshot.
         index: TraceLogIndex,
-        /// The term of the entry at `index`.
+        /// The term of the last entry included in the snapshot.
         term_at: TraceTerm,
         /// Hash of the state machine.
         state_hash: u64,
@@ -121,7 +122,8 @@ pub enum RaftEventKind {
     Config {
         /// The log index of the configuration entry.
         index: TraceLogIndex,
-        /// The reason for the event.
+        /// What happened to the configuration's log entry. It was appended, was committed, or is in
+        /// force again because a later one was truncated.
         stage: ConfigStage,
         /// The configuration's voters.
         config: Box<VoterConfig>,
@@ -266,8 +268,8 @@ pub struct AckEvent {
     pub command: Option<TraceCommandId>,
     /// The outcome reported to the client.
     pub outcome: AckOutcome,
-    /// Whether applying the command always changes the state unless it is rejected; false for
-    /// `cas`.
+    /// True if the command changes the state whenever it is accepted. False for compare-and-set,
+    /// which changes nothing if the comparison fails.
     pub always_takes_effect: bool,
 }
 
@@ -300,7 +302,7 @@ pub enum TraceRole {
 /// How a node learned that an entry is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitSource {
-    /// The node counted acknowledgements itself.
+    /// The node, as leader, counted acknowledgements from a majority.
     Count,
     /// The leader sent its commit index.
     Leader,
@@ -312,7 +314,8 @@ pub enum CommitSource {
     Other,
 }
 
-/// The reason for a configuration event.
+/// Says why a node reports a cluster configuration: for example, because its log entry was appended
+/// or committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigStage {
     /// The configuration's entry was appended to the log.
@@ -325,7 +328,7 @@ pub enum ConfigStage {
     Other,
 }
 
-/// The mechanism that guarantees a read's freshness.
+/// How a Raft node made sure that a read is not stale, if it did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadBasis {
     /// A majority confirmed the leader after the request arrived.

@@ -9,7 +9,8 @@ use super::names::NameId;
 use super::slots::LogSlots;
 use super::violation::{RaftTraceRule, RaftViolations};
 
-/// State of rule T10: the sequence numbers that took effect, by client and session.
+/// State for checking that a session's command takes effect only once (rule T10): the sequence
+/// numbers applied so far, by client and session.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ExactlyOnceRule {
     // Never iterated, so the hash order cannot affect the result.
@@ -46,7 +47,7 @@ impl SequenceRanges {
 impl ExactlyOnceRule {
     /// Checks, when an entry is first applied on any node, that its command has not taken effect
     /// before.
-    pub(super) fn check_first_apply(
+    pub(super) fn check_not_applied_before(
         &mut self,
         context: RaftTraceContext<'_>,
         apply: &ApplyEvent,
@@ -66,7 +67,7 @@ impl ExactlyOnceRule {
                     format_command(context, command),
                     apply.index
                 );
-                let earlier = slots.find_applied(|other| {
+                let earlier = slots.find_applied_entry(|other| {
                     other.apply.effect
                         && other.apply.command == Some(command)
                         && other.apply.index != apply.index
@@ -91,7 +92,7 @@ fn format_command(context: RaftTraceContext<'_>, command: TraceCommandId) -> Str
     format!("command {} of client {}", command.sequence, context.member_name(command.client))
 }
 
-/// T11: checks a response to a client against what is known about its log entry.
+/// Checks that a response to a client agrees with the command's log entry (rule T11).
 pub(super) fn check_ack(
     context: RaftTraceContext<'_>,
     ack: &AckEvent,
@@ -103,7 +104,7 @@ pub(super) fn check_ack(
         AckOutcome::Ok => check_ok_ack(context, ack, slots, violations),
         AckOutcome::Failed if ack.always_takes_effect => {
             slot.failed.get_or_insert((ack.term_at, context.event_ref));
-            check_definite_failure(ack.index, slots, violations);
+            check_failed_command_has_no_effect(ack.index, slots, violations);
         }
         AckOutcome::Failed | AckOutcome::Unknown => {}
     }
@@ -153,9 +154,9 @@ fn check_ok_ack(
     }
 }
 
-/// T11: checks that a command reported as `failed` never takes effect. Called on both the response
-/// and the apply, because either may come first.
-pub(super) fn check_definite_failure(
+/// Checks that a command reported to the client as `failed` never takes effect (rule T11). It is
+/// called for both the response and the apply event, because either may come first.
+pub(super) fn check_failed_command_has_no_effect(
     index: u64,
     slots: &LogSlots,
     violations: &mut RaftViolations,

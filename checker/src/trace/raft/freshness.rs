@@ -11,25 +11,28 @@ use std::collections::BTreeMap;
 use super::clocks::ClockMonitor;
 use super::context::{RaftTraceContext, node_bit};
 use super::event::{ReadBasis, TraceLogIndex};
-use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations, TraceAssumptions};
+use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations, ViolationPreconditions};
 
-/// Maximum number of responses, and of reads, kept: two seconds at 60,000 per second. The oldest
-/// are evicted first.
-const KEPT_MAX: usize = 1 << 17;
+/// Maximum number of remembered acknowledgements, and likewise of reads: two seconds' worth at
+/// 60,000 per second. The oldest are evicted first.
+const RECENT_EVENTS_MAX: usize = 1 << 17;
 
-/// State of rule T12: the recent responses and reads that can still reveal a stale read.
+/// State for detecting stale reads (rule T12). It keeps recent client acknowledgements and reads,
+/// so that each new one can be compared with them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ReadFreshnessRule {
-    /// The highest index acknowledged up to each time. Keys and indexes both ascend.
+    /// Recent acknowledgements to clients, keyed by time. Only those that raised the highest
+    /// acknowledged log index are kept.
     acknowledged: BTreeMap<u64, (TraceLogIndex, RaftEventRef)>,
-    /// Reads by start time, keeping only those whose applied index is below that of all later
-    /// reads.
+    /// Recent reads, keyed by start time, each with the node's applied index when it served the
+    /// read. A read is dropped once a later read has the same or a lower index, since that one is
+    /// at least as stale.
     reads: BTreeMap<u64, (TraceLogIndex, RaftEventRef)>,
 }
 
-/// A `read` event, reduced to the fields that T12 needs.
+/// A read that a node served, with the fields needed to check that it was not stale.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ServedRead {
+pub(super) struct TracedRaftRead {
     pub(super) index: TraceLogIndex,
     pub(super) applied: TraceLogIndex,
     pub(super) basis: ReadBasis,
@@ -37,7 +40,8 @@ pub(super) struct ServedRead {
 }
 
 impl ReadFreshnessRule {
-    /// Records an `ok` response for `index` and checks it against the reads that began later.
+    /// Records that the command at log `index` was acknowledged to a client. Reports any read that
+    /// began afterwards and did not reflect that command.
     pub(super) fn check_ack(
         &mut self,
         context: RaftTraceContext<'_>,
@@ -63,7 +67,7 @@ impl ReadFreshnessRule {
         self.record_ack(index, at);
     }
 
-    /// Records that all entries up to `index` were visible to a client at event `at`.
+    /// Records that, as of the event `at`, a client has seen the effect of the log up to `index`.
     fn record_ack(&mut self, index: TraceLogIndex, at: RaftEventRef) {
         let before = self.acknowledged.range(..=at.mono_ns).next_back();
         if before.is_some_and(|(_, (known, _))| *known >= index) {
@@ -76,16 +80,17 @@ impl ReadFreshnessRule {
             self.acknowledged.remove(&time_ns);
         }
         self.acknowledged.insert(at.mono_ns, (index, at));
-        if self.acknowledged.len() > KEPT_MAX {
+        if self.acknowledged.len() > RECENT_EVENTS_MAX {
             self.acknowledged.pop_first();
         }
     }
 
-    /// Checks that a ReadIndex or lease read includes its read index and all earlier responses.
+    /// Checks that a ReadIndex or lease read is not stale. The node must have applied its read
+    /// index, and every command acknowledged before the read began.
     pub(super) fn check_read(
         &mut self,
         context: RaftTraceContext<'_>,
-        read: ServedRead,
+        read: TracedRaftRead,
         clocks: &ClockMonitor,
         violations: &mut RaftViolations,
     ) {
@@ -127,8 +132,8 @@ impl ReadFreshnessRule {
         self.record_read(read, at);
     }
 
-    fn record_read(&mut self, read: ServedRead, at: RaftEventRef) {
-        let ServedRead { applied, begun_ns, .. } = read;
+    fn record_read(&mut self, read: TracedRaftRead, at: RaftEventRef) {
+        let TracedRaftRead { applied, begun_ns, .. } = read;
         if self.reads.range(begun_ns..).next().is_some_and(|(_, (later, _))| *later <= applied) {
             return;
         }
@@ -142,7 +147,7 @@ impl ReadFreshnessRule {
             self.reads.remove(&time_ns);
         }
         self.reads.insert(begun_ns, (applied, at));
-        if self.reads.len() > KEPT_MAX {
+        if self.reads.len() > RECENT_EVENTS_MAX {
             self.reads.pop_first();
         }
     }
@@ -150,20 +155,20 @@ impl ReadFreshnessRule {
 
 fn report_stale_read(
     context: RaftTraceContext<'_>,
-    ack: (RaftEventRef, TraceLogIndex),
-    read: (RaftEventRef, TraceLogIndex, u64),
+    ack_and_index: (RaftEventRef, TraceLogIndex),
+    read_with_index_and_start: (RaftEventRef, TraceLogIndex, u64),
     clocks: &ClockMonitor,
     violations: &mut RaftViolations,
 ) {
-    let ((ack_event, index), (at, applied, begun_ns)) = (ack, read);
+    let ((ack_event, index), (at, applied, begun_ns)) = (ack_and_index, read_with_index_and_start);
     if !clocks.are_comparable(ack_event.node, at.node) {
         return;
     }
-    let assumptions = TraceAssumptions {
+    let assumptions = ViolationPreconditions {
         complete_traces: 0,
         comparable_clocks: node_bit(usize::from(ack_event.node)) | node_bit(usize::from(at.node)),
     };
-    violations.add_conditional(RaftTraceRule::ReadFreshness, assumptions, || {
+    violations.add_with_preconditions(RaftTraceRule::ReadFreshness, assumptions, || {
         let reader = &context.nodes[usize::from(at.node)].name;
         let responder = &context.nodes[usize::from(ack_event.node)].name;
         let ahead_us = begun_ns.saturating_sub(ack_event.mono_ns) / 1_000;

@@ -10,7 +10,7 @@ use super::event::{
 };
 use super::keywords::MessageId;
 use super::names::{NameId, RaftNameInterner};
-use super::scan::{FieldScanner, LineScanError, ScannedValue, parse_hash, parse_pair};
+use super::scan::{JsonFieldScanner, LineScanError, ScannedValue, parse_hash, parse_pair};
 use crate::trace::envelope::host_time_ns;
 
 /// The `kind` of an incarnation's first event.
@@ -30,17 +30,18 @@ pub(super) struct RaftTraceLine<'a> {
     term_at: Option<u64>,
     digest: Option<u64>,
     state_hash: Option<u64>,
-    number: NumberFields,
+    number: EventNumberFields,
     text: StringFields<'a>,
     list: ArrayFields<'a>,
-    flag: BoolFields,
-    /// The first type error in a known field. It is ignored if the event kind is unknown.
+    flag: EventBoolFields,
+    /// The first error for a field of the wrong type, such as a string in place of a number. It is
+    /// reported only if this version knows the event's kind.
     type_error: Option<LineScanError>,
 }
 
 /// The numeric fields that only some event kinds have.
 #[derive(Default)]
-struct NumberFields {
+struct EventNumberFields {
     from: Option<u64>,
     upto: Option<u64>,
     to: Option<u64>,
@@ -86,7 +87,7 @@ struct ArrayFields<'a> {
 
 /// The boolean fields that only some event kinds have.
 #[derive(Default)]
-struct BoolFields {
+struct EventBoolFields {
     replayed: bool,
     sessions: bool,
     effect: Option<bool>,
@@ -95,7 +96,7 @@ struct BoolFields {
 
 impl<'a> RaftTraceLine<'a> {
     pub(super) fn parse(line: &'a [u8]) -> Result<RaftTraceLine<'a>, LineScanError> {
-        let mut fields = FieldScanner::new(line)?;
+        let mut fields = JsonFieldScanner::new(line)?;
         let mut parsed = RaftTraceLine::default();
         while let Some((name, value)) = fields.next_field()? {
             if let Err(error) = parsed.set_field(&name, value) {
@@ -120,7 +121,7 @@ impl<'a> RaftTraceLine<'a> {
             "state_hash" => self.state_hash = expect_hash(value)?,
             // These are the only fields that are a number in one event kind and a string in
             // another.
-            "to" | "from" => self.set_to_or_from(name, value)?,
+            "to" | "from" => self.set_member_or_index_field(name, value)?,
             "upto" => self.number.upto = expect_u64(value)?,
             "commit" => self.number.commit = expect_u64(value)?,
             "applied" => self.number.applied = expect_u64(value)?,
@@ -157,7 +158,13 @@ impl<'a> RaftTraceLine<'a> {
         Ok(())
     }
 
-    fn set_to_or_from(&mut self, name: &str, value: ScannedValue<'a>) -> Result<(), LineScanError> {
+    /// Sets the `to` or `from` field, which holds a member name in some events and a log index in
+    /// others.
+    fn set_member_or_index_field(
+        &mut self,
+        name: &str,
+        value: ScannedValue<'a>,
+    ) -> Result<(), LineScanError> {
         let is_text = matches!(value, ScannedValue::Text(_));
         match (name, is_text) {
             ("to", true) => self.text.to = expect_string(value)?,
@@ -182,7 +189,8 @@ impl<'a> RaftTraceLine<'a> {
         self.seq.ok_or("the field `seq` is missing")
     }
 
-    /// Returns the reading of the node's monotonic clock, which includes its offset.
+    /// Returns the time on the node's own monotonic clock. Its offset from the host's clock is not
+    /// subtracted.
     pub(super) fn mono_ns(&self) -> Result<u64, LineScanError> {
         self.mono_ns.ok_or("the field `mono_ns` is missing")
     }
@@ -202,7 +210,7 @@ impl<'a> RaftTraceLine<'a> {
 
     /// Returns the event's payload, or `None` for an unknown kind. `mono_offset_ns` is the current
     /// incarnation's clock offset.
-    pub(super) fn to_event(
+    pub(super) fn to_event_kind(
         &self,
         names: &mut RaftNameInterner,
         mono_offset_ns: i64,
@@ -222,7 +230,7 @@ impl<'a> RaftTraceLine<'a> {
     ) -> Result<Option<RaftEventKind>, LineScanError> {
         Ok(Some(match self.kind()? {
             START_KIND => RaftEventKind::Start(Box::new(self.start_event(names)?)),
-            "hard" => RaftEventKind::Hard { term: self.term()?, vote: self.vote(names) },
+            "hard" => RaftEventKind::Hard { term: self.term()?, vote: self.voted_for(names) },
             "role" => {
                 match TraceRole::from_name(
                     self.text.role.as_deref().ok_or("the field `role` is missing")?,
@@ -231,7 +239,7 @@ impl<'a> RaftTraceLine<'a> {
                     Some(role) => RaftEventKind::Role {
                         role,
                         term: self.term()?,
-                        last: self.required_pair(
+                        last: self.parse_u64_pair_or_error(
                             self.list.last,
                             "the field `last` is not a pair of numbers",
                         )?,
@@ -255,12 +263,12 @@ impl<'a> RaftTraceLine<'a> {
             },
             "fsync" => RaftEventKind::Fsync {
                 upto: self.number.upto.ok_or("the field `upto` is missing")?,
-                term_at: self.term_at()?,
+                term_at: self.entry_term()?,
                 replayed: self.flag.replayed,
             },
             "commit" => RaftEventKind::Commit {
                 to: self.number.to.ok_or("the field `to` is missing")?,
-                term_at: self.term_at()?,
+                term_at: self.entry_term()?,
                 by: CommitSource::from_name(
                     self.text.by.as_deref().ok_or("the field `by` is missing")?,
                 ),
@@ -268,7 +276,7 @@ impl<'a> RaftTraceLine<'a> {
             },
             "apply" => RaftEventKind::Apply(ApplyEvent {
                 index: self.index()?,
-                term_at: self.term_at()?,
+                term_at: self.entry_term()?,
                 digest: self.digest()?,
                 state_hash: self.state_hash()?,
                 command: self.command(names),
@@ -276,12 +284,12 @@ impl<'a> RaftTraceLine<'a> {
             }),
             "snap_take" => RaftEventKind::SnapTake {
                 index: self.index()?,
-                term_at: self.term_at()?,
+                term_at: self.entry_term()?,
                 state_hash: self.state_hash()?,
             },
             "snap_install" => RaftEventKind::SnapInstall {
                 index: self.index()?,
-                term_at: self.term_at()?,
+                term_at: self.entry_term()?,
                 state_hash: self.state_hash()?,
             },
             "config" => RaftEventKind::Config {
@@ -348,11 +356,15 @@ impl<'a> RaftTraceLine<'a> {
             member: names
                 .intern(self.text.member.as_deref().ok_or("the field `member` is missing")?),
             term: self.term()?,
-            vote: self.vote(names),
-            base: self
-                .required_pair(self.list.base, "the field `base` is not a pair of numbers")?,
-            last: self
-                .required_pair(self.list.last, "the field `last` is not a pair of numbers")?,
+            vote: self.voted_for(names),
+            base: self.parse_u64_pair_or_error(
+                self.list.base,
+                "the field `base` is not a pair of numbers",
+            )?,
+            last: self.parse_u64_pair_or_error(
+                self.list.last,
+                "the field `last` is not a pair of numbers",
+            )?,
             commit: self.number.commit.ok_or("the field `commit` is missing")?,
             applied: self.number.applied.ok_or("the field `applied` is missing")?,
             state_hash: self.state_hash()?,
@@ -386,7 +398,7 @@ impl<'a> RaftTraceLine<'a> {
         })
     }
 
-    fn vote(&self, names: &mut RaftNameInterner) -> Option<NameId> {
+    fn voted_for(&self, names: &mut RaftNameInterner) -> Option<NameId> {
         self.text.vote.as_deref().map(|vote| names.intern(vote))
     }
 
@@ -398,7 +410,7 @@ impl<'a> RaftTraceLine<'a> {
         self.term.ok_or("the field `term` is missing")
     }
 
-    fn term_at(&self) -> Result<TraceTerm, LineScanError> {
+    fn entry_term(&self) -> Result<TraceTerm, LineScanError> {
         self.term_at.ok_or("the field `term_at` is missing")
     }
 
@@ -410,12 +422,12 @@ impl<'a> RaftTraceLine<'a> {
         self.state_hash.ok_or("the field `state_hash` is missing")
     }
 
-    fn required_pair(
+    fn parse_u64_pair_or_error(
         &self,
-        list: Option<&str>,
+        json_array: Option<&str>,
         error: LineScanError,
     ) -> Result<(u64, u64), LineScanError> {
-        list.and_then(parse_pair).ok_or(error)
+        json_array.and_then(parse_pair).ok_or(error)
     }
 
     fn message_kind(&self) -> Result<TraceMessageKind, LineScanError> {

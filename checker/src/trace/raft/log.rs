@@ -30,7 +30,8 @@ pub(super) struct ShadowEntry {
     pub(super) hash: Option<u64>,
 }
 
-/// The checker's copy of the part of a node's log that follows `base`.
+/// The checker's copy of a node's Raft log. Entries up to and including `base` have been compacted
+/// away.
 #[derive(Debug, Clone)]
 pub(super) struct ShadowLog {
     base: (TraceLogIndex, TraceTerm),
@@ -136,9 +137,10 @@ impl ShadowLog {
         }
     }
 
-    /// Returns a compact copy of the log's terms, to keep as a leader's log at its election.
-    pub(super) fn term_outline(&self) -> TermOutline {
-        TermOutline {
+    /// Returns a compact copy of the terms of all entries. The checker saves one at each election,
+    /// to verify later that the new leader had every committed entry.
+    pub(super) fn term_summary(&self) -> LogTermSummary {
+        LogTermSummary {
             base: self.base.0,
             last: self.last_index(),
             term_starts: self.term_starts.iter().copied().collect(),
@@ -146,15 +148,16 @@ impl ShadowLog {
     }
 }
 
-/// The term of each index of a log at one moment, stored with one element per term.
+/// A snapshot of the terms of a log's entries. To save space, it stores only the index at which
+/// each term starts.
 #[derive(Debug, Clone)]
-pub(super) struct TermOutline {
+pub(super) struct LogTermSummary {
     base: TraceLogIndex,
     last: TraceLogIndex,
     term_starts: Vec<(TraceLogIndex, TraceTerm)>,
 }
 
-/// The result of looking up an index in a [`TermOutline`].
+/// The result of looking up an index in a [`LogTermSummary`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TermLookup {
     /// The log has an entry of this term at the index.
@@ -165,7 +168,7 @@ pub(super) enum TermLookup {
     Compacted,
 }
 
-impl TermOutline {
+impl LogTermSummary {
     /// Returns the term that the log had at `index`.
     pub(super) fn lookup(&self, index: TraceLogIndex) -> TermLookup {
         if index > self.last {

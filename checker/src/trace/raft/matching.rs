@@ -4,13 +4,13 @@ use super::context::RaftTraceContext;
 use super::describe::format_entry;
 use super::event::{TraceLogIndex, TraceRole, TraceTerm};
 use super::provenance;
-use super::slots::{LogSlots, ObservedEntry};
+use super::slots::{LogSlots, TracedLogEntry};
 use super::term_order;
 use super::violation::{RaftTraceRule, RaftViolations};
 
 /// Checks an append against other nodes' entries with the same index and term. Returns the new
 /// prefix hash, if known from this log or from another node's.
-pub(super) fn check_append(
+pub(super) fn check_append_and_hash_log(
     context: RaftTraceContext<'_>,
     index: TraceLogIndex,
     term: TraceTerm,
@@ -42,12 +42,12 @@ pub(super) fn check_append(
     let slot = slots.get_or_insert(index)?;
     let Some(seen) = slot.entry(term).copied() else {
         let (is_from_leader, event_ref) =
-            (provenance::may_originate_entry(context.node_state(), term), context.event_ref);
-        slot.add_entry(ObservedEntry {
+            (provenance::may_be_first_to_append(context.node_state(), term), context.event_ref);
+        slot.add_entry(TracedLogEntry {
             term,
             digest,
             hash,
-            may_be_from_client: is_from_leader,
+            has_valid_origin: is_from_leader,
             event_ref,
         });
         return hash;
@@ -84,7 +84,7 @@ fn report_mismatch(
     context: RaftTraceContext<'_>,
     index: TraceLogIndex,
     term: TraceTerm,
-    seen: &ObservedEntry,
+    seen: &TracedLogEntry,
     difference: &str,
     violations: &mut RaftViolations,
 ) {
@@ -99,13 +99,13 @@ fn report_mismatch(
 }
 
 /// Checks that the last entry that a node reports agrees with its traced appends and truncations.
-pub(super) fn check_last_entry(
+pub(super) fn check_reported_last_entry(
     context: RaftTraceContext<'_>,
     last: (TraceLogIndex, TraceTerm),
     violations: &mut RaftViolations,
 ) {
     let known = context.node_state().log.last();
-    if last != known && !term_order::check_last_entry(context, last, violations) {
+    if last != known && !term_order::check_last_entry_term(context, last, violations) {
         violations.add(RaftTraceRule::LogMatching, || {
             let (reported, known) = (format_entry(last.0, last.1), format_entry(known.0, known.1));
             let message = format!(
@@ -166,7 +166,7 @@ pub(super) fn check_truncate(
     let committed = slots.get(from).and_then(|slot| slot.committed);
     if let Some(committed) = committed
         // An entry committed in a higher term may have been uncommitted when it was removed.
-        && committed.counted_in.is_some_and(|counted_in| counted_in <= term)
+        && committed.committed_in_term.is_some_and(|counted_in| counted_in <= term)
         && state.log.term_at(from) == Some(committed.term_at)
     {
         violations.add(RaftTraceRule::AppendOnly, || {

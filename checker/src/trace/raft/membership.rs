@@ -12,22 +12,25 @@ use super::context::RaftTraceContext;
 use super::describe::format_entry;
 use super::event::{ConfigStage, TraceLogIndex, TraceRole, TraceTerm, VoterConfig};
 use super::names::NameId;
-use super::node::{ConfigSwitch, TracedNode};
+use super::node::{ConfigChangeCause, TracedNode};
 use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
-/// Maximum number of members in two configurations for the exhaustive overlap check (2^12 subsets).
+/// Two configurations are checked for disjoint majorities only if they have at most this many
+/// members together, because the check tries every subset.
 const MEMBERS_MAX: usize = 12;
 
 /// Maximum number of configurations kept. The oldest are evicted first.
 const CONFIGS_MAX: usize = 1 << 12;
 
-/// State of rules T13 and T18: the configuration in each configuration entry.
+/// State for checking membership changes (rules T13 and T18): the voters of each configuration
+/// entry seen so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MembershipRules {
     known: BTreeMap<(TraceLogIndex, TraceTerm), (VoterConfig, RaftEventRef)>,
     /// The applied configurations by log index, with the initial one at index 0.
     applied: BTreeMap<TraceLogIndex, VoterConfig>,
-    /// Whether a log predates the traces, so that earlier configuration changes are unknown.
+    /// Whether some node already had log entries when its trace began. Configuration changes in
+    /// those entries are unknown.
     pub(super) has_untraced_prefix: bool,
 }
 
@@ -52,7 +55,7 @@ impl MembershipRules {
         let term = state.config_entries[position].1;
         if state.role == TraceRole::Leader {
             let before = position.checked_sub(1).map(|before| state.config_entries[before]);
-            check_one_at_a_time(context, before, index, violations);
+            check_previous_config_committed(context, before, index, violations);
             check_majorities_overlap(context, index, config, violations);
         }
         let (known, at) =
@@ -82,7 +85,7 @@ impl MembershipRules {
         }
     }
 
-    /// Records the initial configuration from a node that recovered no configuration entry.
+    /// Takes the cluster's initial configuration from `node`, provided that its log is still empty.
     pub(super) fn record_initial_config(&mut self, node: &TracedNode) {
         // A node that joins later does not know the initial configuration.
         if node.log.last_index() == 0 && !node.config.voters.is_empty() {
@@ -100,25 +103,26 @@ impl MembershipRules {
         }
     }
 
-    /// Returns the configuration of a snapshot that ends at `index`, if known.
+    /// Returns the cluster configuration that was in effect at log `index`, which a snapshot up to
+    /// that index must contain. Returns `None` if it is unknown.
     fn snapshot_config(&self, index: TraceLogIndex) -> Option<&VoterConfig> {
         let last = self.applied.range(..=index).next_back();
         last.map(|(_, config)| config).filter(|_| !self.has_untraced_prefix)
     }
 
-    /// Checks, at a node's next send, that it switched configuration after a truncation or
-    /// snapshot.
+    /// Checks that a node switched to the right cluster configuration after it truncated its log or
+    /// installed a snapshot. Call this at the node's next send.
     pub(super) fn check_config_switch(
         &self,
         context: RaftTraceContext<'_>,
-        cause: ConfigSwitch,
+        cause: ConfigChangeCause,
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
         let expected = match (state.config_entries.last(), cause) {
             (Some(entry_id), _) => self.known.get(entry_id).map(|(config, _)| config),
-            (None, ConfigSwitch::Truncated(_)) => state.base_config.as_ref(),
-            (None, ConfigSwitch::Installed(index, _)) => self.snapshot_config(index),
+            (None, ConfigChangeCause::Truncated(_)) => state.base_config.as_ref(),
+            (None, ConfigChangeCause::Installed(index, _)) => self.snapshot_config(index),
         };
         let Some(expected) = expected.filter(|expected| **expected != state.config) else {
             return;
@@ -128,7 +132,8 @@ impl MembershipRules {
             context.event_ref.with_text(format!("sends a message while using configuration {own}"))
         };
         match cause {
-            ConfigSwitch::Truncated(event_ref) => violations.add(RaftTraceRule::Membership, || {
+            ConfigChangeCause::Truncated(event_ref) => violations.add(RaftTraceRule::Membership,
+                || {
                 let message = format!(
                     "{} removed a membership change from its log but still uses configuration {}; \
                      it should have reverted to {}",
@@ -144,8 +149,8 @@ impl MembershipRules {
                     ],
                 )
             }),
-            ConfigSwitch::Installed(_, event_ref) => {
-                violations.add_if_complete(
+            ConfigChangeCause::Installed(_, event_ref) => {
+                violations.add_assuming_complete_traces(
                     RaftTraceRule::SnapshotMembers,
                     context.all_nodes(),
                     || {
@@ -166,12 +171,12 @@ impl MembershipRules {
         }
     }
 
-    /// Checks that a node that counts votes or replicas uses the latest configuration in its log,
-    /// committed or not (Raft §6). `action` is a verb for the message.
+    /// Checks that a node uses the latest configuration in its log, committed or not (Raft §6).
+    /// `verb` tells the violation message what the node was doing, such as `requests votes`.
     pub(super) fn check_uses_latest_config(
         &self,
         context: RaftTraceContext<'_>,
-        action: &str,
+        verb: &str,
         violations: &mut RaftViolations,
     ) {
         let state = context.node_state();
@@ -186,34 +191,34 @@ impl MembershipRules {
         violations.add(RaftTraceRule::Membership, || {
             let own = format_config(context, &state.config);
             let message = format!(
-                "{} {action} using configuration {own}, but the latest configuration in its log is \
+                "{} {verb} using configuration {own}, but the latest configuration in its log is \
                  {}",
                 context.node_name(),
                 format_config(context, config)
             );
             let evidence = vec![
                 at.with_text(format!("configuration appended: {}", format_config(context, config))),
-                context.event_ref.with_text(format!("{action} using configuration {own}")),
+                context.event_ref.with_text(format!("{verb} using configuration {own}")),
             ];
             (message, evidence)
         });
     }
 }
 
-/// Checks that a leader appends a configuration only after the previous one is committed (Ongaro's
-/// thesis §4.1 and §4.3).
-fn check_one_at_a_time(
+/// Checks that a leader appends a configuration entry only after the previous one is committed
+/// (Ongaro's thesis §4.1 and §4.3).
+fn check_previous_config_committed(
     context: RaftTraceContext<'_>,
-    before: Option<(TraceLogIndex, TraceTerm)>,
+    previous: Option<(TraceLogIndex, TraceTerm)>,
     index: TraceLogIndex,
     violations: &mut RaftViolations,
 ) {
     let state = context.node_state();
-    let Some((before, term)) = before.filter(|(before, _)| *before > state.commit) else {
+    let Some((previous, term)) = previous.filter(|(previous, _)| *previous > state.commit) else {
         return;
     };
     violations.add(RaftTraceRule::Membership, || {
-        let earlier = format_entry(before, term);
+        let earlier = format_entry(previous, term);
         let message = format!(
             "{} appended a configuration change at index {index} while the previous change, at \
              {earlier}, was not yet committed",
@@ -293,7 +298,8 @@ pub(super) fn push_config_entry(node: &mut TracedNode, index: TraceLogIndex, ter
     node.config_entries.push((index, term));
 }
 
-/// Marks the node's pending configuration switch as checked.
+/// Marks the configuration change that followed a truncation or snapshot as checked. If the log has
+/// no configuration entry left, saves the current configuration as `base_config`.
 pub(super) fn finish_config_switch(node: &mut TracedNode) {
     node.config_switch = None;
     if node.config_entries.is_empty() {
@@ -301,15 +307,15 @@ pub(super) fn finish_config_switch(node: &mut TracedNode) {
     }
 }
 
-/// Drops the configuration entries from index `from` on and, if any, expects a configuration
-/// switch.
+/// Forgets the node's configuration entries at index `from` and above. If there were any, the node
+/// must revert to an earlier configuration, which is noted for a later check.
 pub(super) fn truncate_config_entries(
     node: &mut TracedNode,
     from: TraceLogIndex,
     event_ref: RaftEventRef,
 ) {
     if node.config_entries.last().is_some_and(|(index, _)| *index >= from) {
-        node.config_switch = Some(ConfigSwitch::Truncated(event_ref));
+        node.config_switch = Some(ConfigChangeCause::Truncated(event_ref));
     }
     while node.config_entries.last().is_some_and(|(index, _)| *index >= from) {
         node.config_entries.pop();

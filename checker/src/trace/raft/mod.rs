@@ -55,18 +55,20 @@ mod violation;
 
 use std::io;
 
-pub use self::alarm::RaftAlarm;
+pub use self::alarm::LiveRaftViolation;
 use self::dispatch::RuleDispatcher;
 use self::event::{RaftEventHeader, RaftEventKind};
 pub use self::keywords::MessageId;
 pub use self::names::NameId;
 use self::names::RaftNameInterner;
-pub use self::progress::LeaderTenure;
+pub use self::progress::LeadershipPeriod;
 use self::progress::LivenessWindow;
 use self::stream::RaftEventStream;
 use self::violation::{RaftTraceRule, RaftViolation, TraceNodeIndex, TraceNodeSet};
 use super::error::TraceError;
-use super::{PropertyKind, TraceConditions, TraceViolation, evidence_line, repeat_count_line};
+use super::{
+    SafetyOrLiveness, TraceCheckRunInfo, TraceViolation, evidence_line, format_violation_count,
+};
 use crate::sorting::LightSort as _;
 
 /// Maximum number of nodes, so that a set of nodes fits in a `u64` bitmask.
@@ -79,13 +81,13 @@ pub struct RaftRules {
     streams: Vec<RaftEventStream>,
     names: RaftNameInterner,
     dispatcher: RuleDispatcher,
-    /// Whether an event may have been checked before all smaller timestamps were read.
+    /// Whether events may have been checked out of Lamport order, as happens during a live run.
     is_out_of_order: bool,
 }
 
 /// A defect in a node's trace that prevented some rules from being checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TraceCaveat {
+pub struct TraceCheckLimitation {
     /// The node whose trace has the defect.
     pub node: String,
     /// Description of the defect: one sentence, lower case, without a full stop.
@@ -133,52 +135,57 @@ impl RaftRules {
         }
     }
 
-    /// Checks every event up to `drained_from_ns` during a live run. Pass the monotonic clock
-    /// reading from just before the last pass that drained the traces of **all** nodes. A node
-    /// traces an event before it sends anything that depends on it, so that pass has read all
-    /// causes of those events.
+    /// Checks the buffered events up to the monotonic time `until_ns`, during a live run. For saved
+    /// files, use [`advance`](RaftRules::advance).
     ///
-    /// If a node stalls between timestamping an event and writing it, the event is checked after
-    /// concurrent events with larger Lamport timestamps. The rules tolerate that, but a missing
-    /// event may then be merely late. After this call, no violation is ever inferred from a missing
-    /// event. For saved files, use [`advance`](RaftRules::advance).
-    pub fn check_until(&mut self, drained_from_ns: u64) {
+    /// Take `until_ns` from the clock just before reading the traces of **all** nodes to their
+    /// ends. A node traces an event before it sends anything that depends on it, so the causes of
+    /// all those events have then been read.
+    ///
+    /// A node may stall between timestamping an event and writing it. That event is then checked
+    /// late, after concurrent events with larger Lamport timestamps. The rules tolerate this, but
+    /// they cannot tell a late event from a missing one. So once this method has been called, a
+    /// missing event never counts as a violation.
+    pub fn check_until(&mut self, until_ns: u64) {
         self.is_out_of_order = true;
-        self.check_due_events(|event| event.mono_ns <= drained_from_ns, |_| true);
+        self.check_ready_events(|event| event.mono_ns <= until_ns, |_| true);
     }
 
-    /// Checks the buffered events up to the smallest Lamport timestamp that an unread event can
-    /// have. `is_open` returns whether a node's file has more data.
-    pub fn advance(&mut self, is_open: impl Fn(&str) -> bool) {
+    /// Checks as many buffered events as possible while trace files are still being read. An event
+    /// must wait if an unread line could still have a lower Lamport timestamp.
+    ///
+    /// `has_more` returns whether the named node's trace file has unread data.
+    pub fn advance(&mut self, has_more: impl Fn(&str) -> bool) {
         let nodes = self.dispatcher.nodes.iter().zip(&self.streams);
         let open: Vec<bool> =
-            nodes.map(|(state, stream)| stream.error.is_none() && is_open(&state.name)).collect();
+            nodes.map(|(state, stream)| stream.error.is_none() && has_more(&state.name)).collect();
         let stamps = self.streams.iter().zip(&open).filter(|(_, open)| **open);
         let Some(bound) = stamps.map(|(stream, _)| stream.max_lamport).min() else {
             return self.finish();
         };
-        self.check_due_events(|event| event.lamport <= bound, |node| open[node]);
+        self.check_ready_events(|event| event.lamport <= bound, |node| open[node]);
     }
 
     /// Checks all remaining buffered events.
     pub fn finish(&mut self) {
-        self.check_due_events(|_| true, |_| false);
+        self.check_ready_events(|_| true, |_| false);
     }
 
-    /// Checks the events that satisfy `is_due` in Lamport order, but never a receive before its
-    /// send. `has_more` returns whether a node's trace will continue.
+    /// Checks the buffered events that satisfy `is_ready`, in Lamport order. `has_more` returns
+    /// whether more events may arrive from a node.
     ///
-    /// Lamport order alone puts sends first, except after a simultaneous power loss, when nodes may
-    /// restart with lower timestamps (node/src/lamport.rs).
-    fn check_due_events(
+    /// The receipt of a message is never checked before its send. Lamport order normally ensures
+    /// that, but nodes that lose power together may restart with lower timestamps
+    /// (node/src/lamport.rs).
+    fn check_ready_events(
         &mut self,
-        is_due: impl Fn(&event::RaftTraceEvent) -> bool,
+        is_ready: impl Fn(&event::RaftTraceEvent) -> bool,
         has_more: impl Fn(TraceNodeIndex) -> bool,
     ) {
         let mut fronts: Vec<(u64, TraceNodeIndex)> = Vec::with_capacity(self.streams.len());
         loop {
             let due = |node: TraceNodeIndex, stream: &RaftEventStream| {
-                let event = stream.events.front().filter(|event| is_due(event))?;
+                let event = stream.events.front().filter(|event| is_ready(event))?;
                 Some((event.lamport, node))
             };
             fronts.clear();
@@ -187,11 +194,18 @@ impl RaftRules {
             );
             fronts.sort_unstable();
             let Some(&(_, smallest)) = fronts.first() else { return };
-            if !self.is_waiting_for_send(smallest, &has_more) {
-                self.check_node_until(smallest, fronts.get(1).copied(), &is_due, &has_more);
+            if !self.next_event_awaits_matching_send(smallest, &has_more) {
+                self.check_consecutive_node_events(
+                    smallest,
+                    fronts.get(1).copied(),
+                    &is_ready,
+                    &has_more,
+                );
                 continue;
             }
-            let sent = fronts.iter().find(|(_, node)| !self.is_waiting_for_send(*node, &has_more));
+            let sent = fronts
+                .iter()
+                .find(|(_, node)| !self.next_event_awaits_matching_send(*node, &has_more));
             match sent {
                 Some(&(_, node)) => self.check_next_event(node),
                 // The nodes wait for each other's sends. No real execution does that, so a trace is
@@ -202,19 +216,23 @@ impl RaftRules {
         }
     }
 
-    /// Checks events of `node` until `next`, the first event of another node, is due.
-    fn check_node_until(
+    /// Checks the next events of `node` while they satisfy `is_ready`, until it is another node's
+    /// turn. `other_node_next` is the Lamport timestamp and node of the earliest such event
+    /// elsewhere.
+    fn check_consecutive_node_events(
         &mut self,
         node: TraceNodeIndex,
-        next: Option<(u64, TraceNodeIndex)>,
-        is_due: impl Fn(&event::RaftTraceEvent) -> bool,
+        other_node_next: Option<(u64, TraceNodeIndex)>,
+        is_ready: impl Fn(&event::RaftTraceEvent) -> bool,
         has_more: impl Fn(TraceNodeIndex) -> bool,
     ) {
         let is_next = |event: &event::RaftTraceEvent| {
-            is_due(event) && next.is_none_or(|next| (event.lamport, node) <= next)
+            is_ready(event)
+                && other_node_next
+                    .is_none_or(|other_node_next| (event.lamport, node) <= other_node_next)
         };
         while self.streams[node].events.front().is_some_and(is_next)
-            && !self.is_waiting_for_send(node, &has_more)
+            && !self.next_event_awaits_matching_send(node, &has_more)
         {
             self.check_next_event(node);
         }
@@ -226,21 +244,23 @@ impl RaftRules {
         }
     }
 
-    /// Returns whether the node's next event receives a message whose send may still be unchecked.
-    fn is_waiting_for_send(
+    /// Returns whether the next event of `node` must wait, because it receives a message whose send
+    /// event may not have been checked yet.
+    fn next_event_awaits_matching_send(
         &self,
         node: TraceNodeIndex,
         has_more: impl Fn(TraceNodeIndex) -> bool,
     ) -> bool {
         let event = self.streams[node].events.front();
         let Some((sender, sent)) =
-            event.and_then(|event| self.dispatcher.send_position(event, &self.names))
+            event.and_then(|event| self.dispatcher.locate_matching_send(event, &self.names))
         else {
             return false;
         };
         let incarnation =
             self.dispatcher.nodes[sender].start.as_ref().map_or(0, |start| start.incarnation);
-        sender != node && self.streams[sender].may_be_pending(sent, incarnation, has_more(sender))
+        sender != node
+            && self.streams[sender].may_still_yield_event(sent, incarnation, has_more(sender))
     }
 
     fn node_index(&self, node: &str) -> Option<TraceNodeIndex> {
@@ -255,7 +275,7 @@ impl RaftRules {
     }
 
     /// Returns the number of events that are buffered but not checked yet.
-    pub fn n_waiting(&self) -> usize {
+    pub fn n_buffered_events(&self) -> usize {
         self.streams.iter().map(|stream| stream.events.len()).sum()
     }
 
@@ -265,8 +285,8 @@ impl RaftRules {
     }
 
     /// Returns the monotonic times of the last 8,000 or so leader elections.
-    pub fn elections_ns(&self) -> impl Iterator<Item = u64> {
-        self.dispatcher.progress.elections_ns()
+    pub fn election_times_ns(&self) -> impl Iterator<Item = u64> {
+        self.dispatcher.progress.election_times_ns()
     }
 
     /// Returns the leader at monotonic time `time_ns`. If two nodes claimed leadership, returns the
@@ -276,14 +296,15 @@ impl RaftRules {
         Some(&self.dispatcher.nodes[node].name)
     }
 
-    /// Returns the last 8,000 or so periods of leadership with their nodes, ordered by start.
-    pub fn leader_tenures(&self) -> impl Iterator<Item = (&str, LeaderTenure)> {
+    /// Returns each period in which a node was leader, with the node's name, ordered by start time.
+    /// Only about the last 8,000 periods are kept.
+    pub fn leader_tenures(&self) -> impl Iterator<Item = (&str, LeadershipPeriod)> {
         let reigns = self.dispatcher.progress.tenures.iter();
         reigns.map(|(node, reign)| (self.dispatcher.nodes[*node].name.as_str(), *reign))
     }
 
     /// Returns the longest election timeout of any node, or `None` if no node has started.
-    pub fn election_ms(&self) -> Option<u64> {
+    pub fn max_election_timeout_ms(&self) -> Option<u64> {
         let starts = self.dispatcher.nodes.iter().filter_map(|node| node.start.as_ref());
         starts.map(|start| start.election_ms).max()
     }
@@ -294,17 +315,19 @@ impl RaftRules {
         nodes.filter_map(|(state, stream)| Some((state.name.as_str(), stream.error.as_ref()?)))
     }
 
-    /// Returns the missing lines and clock disagreements that limited the check. Read errors are
-    /// reported by [`errors`](RaftRules::errors).
-    pub fn caveats(&self, conditions: &TraceConditions) -> Vec<TraceCaveat> {
-        let mut caveats: Vec<TraceCaveat> = Vec::new();
+    /// Returns the problems that kept some rules from being checked: lines missing from a node's
+    /// trace, or an unreliable clock. For traces that could not be read, see
+    /// [`errors`](RaftRules::errors).
+    pub fn caveats(&self, conditions: &TraceCheckRunInfo) -> Vec<TraceCheckLimitation> {
+        let mut caveats: Vec<TraceCheckLimitation> = Vec::new();
         if conditions.settled {
             caveats.extend(
-                (0..self.dispatcher.nodes.len()).filter_map(|node| self.truncation_caveat(node)),
+                (0..self.dispatcher.nodes.len())
+                    .filter_map(|node| self.detect_truncated_trace(node)),
             );
         }
         caveats.extend(self.dispatcher.clocks.unreliable_clocks().map(|(node, reason)| {
-            TraceCaveat {
+            TraceCheckLimitation {
                 node: self.dispatcher.nodes[node].name.clone(),
                 reason: format!(
                     "{reason}, so rules that depend on timing were not checked for this node"
@@ -314,7 +337,9 @@ impl RaftRules {
         caveats
     }
 
-    /// Returns notes for the user about events that went unchecked because of the memory bound.
+    /// Returns a note for the user if some events of a lagging node were not compared with those of
+    /// the other nodes. That happens if the checker has already discarded the others' events to
+    /// save memory.
     pub fn notes(&self) -> Vec<String> {
         let given_up = self.dispatcher.slots.evicted_upto;
         let note = (given_up > 0).then(|| {
@@ -326,7 +351,7 @@ impl RaftRules {
         note.into_iter().collect()
     }
 
-    fn truncation_caveat(&self, node: TraceNodeIndex) -> Option<TraceCaveat> {
+    fn detect_truncated_trace(&self, node: TraceNodeIndex) -> Option<TraceCheckLimitation> {
         if self.streams[node].error.is_some() {
             return None;
         }
@@ -339,11 +364,11 @@ impl RaftRules {
             at.line
         );
         let node = self.dispatcher.nodes[node].name.clone();
-        Some(TraceCaveat { node, reason })
+        Some(TraceCheckLimitation { node, reason })
     }
 
     /// Returns the nodes whose traces may be incomplete, so that a missing event proves nothing.
-    fn incomplete_nodes(&self, conditions: &TraceConditions) -> TraceNodeSet {
+    fn nodes_with_incomplete_traces(&self, conditions: &TraceCheckRunInfo) -> TraceNodeSet {
         if !conditions.settled || self.is_out_of_order {
             return TraceNodeSet::MAX;
         }
@@ -356,9 +381,10 @@ impl RaftRules {
             .fold(0, |nodes, node| nodes | context::node_bit(node))
     }
 
-    /// Returns the first reliable violation of each violated rule.
-    pub fn violations(&self, conditions: &TraceConditions) -> Vec<TraceViolation> {
-        let incomplete = self.incomplete_nodes(conditions);
+    /// Returns the first violation of each rule, ignoring violations that rely on an incomplete
+    /// trace or an unreliable clock.
+    pub fn violations(&self, conditions: &TraceCheckRunInfo) -> Vec<TraceViolation> {
+        let incomplete = self.nodes_with_incomplete_traces(conditions);
         let unreliable_clocks = self
             .dispatcher
             .clocks
@@ -401,13 +427,13 @@ impl RaftRules {
         TraceViolation {
             rule: violation.rule.id(),
             promise: if violation.rule == RaftTraceRule::Amplification {
-                PropertyKind::Liveness
+                SafetyOrLiveness::Liveness
             } else {
-                PropertyKind::Safety
+                SafetyOrLiveness::Safety
             },
             message: violation.earliest.message.clone(),
-            evidence: rule.chain(facts).chain(repeat_count_line(n_total)).collect(),
-            neighbourhood: Some(neighbours::build_neighbourhood(
+            evidence: rule.chain(facts).chain(format_violation_count(n_total)).collect(),
+            neighbourhood: Some(neighbours::build_violation_diagram(
                 &violation.earliest,
                 nodes,
                 &self.names,
@@ -416,9 +442,9 @@ impl RaftRules {
         }
     }
 
-    fn check_liveness(&self, conditions: &TraceConditions) -> Option<TraceViolation> {
+    fn check_liveness(&self, conditions: &TraceCheckRunInfo) -> Option<TraceViolation> {
         let fault_free = conditions.calm.as_ref()?;
-        if self.incomplete_nodes(conditions) != 0
+        if self.nodes_with_incomplete_traces(conditions) != 0
             || self.dispatcher.clocks.unreliable_clocks().next().is_some()
         {
             return None;
@@ -438,7 +464,7 @@ impl RaftRules {
              live voter has all previously committed entries";
         Some(TraceViolation {
             rule: "trace T15",
-            promise: PropertyKind::Liveness,
+            promise: SafetyOrLiveness::Liveness,
             message,
             evidence: std::iter::once(rule.to_owned()).chain(evidence).collect(),
             neighbourhood: None,
@@ -448,4 +474,6 @@ impl RaftRules {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{LeaderTenure as Reign, RaftAlarm as Alarm, TraceCaveat as Doubt};
+pub use self::{
+    LeadershipPeriod as Reign, LiveRaftViolation as Alarm, TraceCheckLimitation as Doubt,
+};

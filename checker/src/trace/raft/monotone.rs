@@ -6,12 +6,12 @@ use super::event::{RaftStartEvent, TraceLogIndex, TraceRole, TraceTerm};
 use super::violation::{RaftTraceRule, RaftViolations};
 
 /// Checks that a newly persisted term is not below the previous one.
-pub(super) fn check_hard_state(
+pub(super) fn check_persisted_term(
     context: RaftTraceContext<'_>,
     term: TraceTerm,
     violations: &mut RaftViolations,
 ) {
-    let before = context.node_state().hard.0;
+    let before = context.node_state().hard_state.0;
     if term < before {
         report_term_regression(context, before, term, "is durable", violations);
     }
@@ -24,8 +24,14 @@ pub(super) fn check_start(
     violations: &mut RaftViolations,
 ) {
     let state = context.node_state();
-    if state.member() == Some(start.member) && start.term < state.hard.0 {
-        report_term_regression(context, state.hard.0, start.term, "is read from disk", violations);
+    if state.member_name() == Some(start.member) && start.term < state.hard_state.0 {
+        report_term_regression(
+            context,
+            state.hard_state.0,
+            start.term,
+            "is read from disk",
+            violations,
+        );
     }
 }
 
@@ -41,22 +47,22 @@ fn report_term_regression(
             format!("{} regressed from term {before} to term {term}", context.node_name());
         let held = context
             .node_state()
-            .hard_at
+            .hard_state_at
             .map(|event_ref| event_ref.with_text(format!("term {before} is durable")));
         let now = context.event_ref.with_text(format!("term {term} {action}"));
         (message, held.into_iter().chain([now]).collect())
     });
 }
 
-/// Checks that a role change is not in a term below the persisted one, and that a leader has
-/// persisted its term.
+/// Checks the term in which a node changes its role. It must not be below the node's persisted
+/// term, and a new leader must already have persisted it.
 pub(super) fn check_role_change(
     context: RaftTraceContext<'_>,
     role: TraceRole,
     term: TraceTerm,
     violations: &mut RaftViolations,
 ) {
-    let durable = context.node_state().hard.0;
+    let durable = context.node_state().hard_state.0;
     let is_early = role == TraceRole::Leader && term > durable;
     if term >= durable && !is_early {
         return;
@@ -73,7 +79,7 @@ pub(super) fn check_role_change(
         };
         let held = context
             .node_state()
-            .hard_at
+            .hard_state_at
             .map(|event_ref| event_ref.with_text(format!("term {durable} is durable")));
         let now = context.event_ref.with_text(format!("changes role in term {term}"));
         (message, held.into_iter().chain([now]).collect())
@@ -81,16 +87,16 @@ pub(super) fn check_role_change(
 }
 
 /// Checks that the commit index does not decrease.
-pub(super) fn check_commit(
+pub(super) fn check_commit_index_is_monotonic(
     context: RaftTraceContext<'_>,
-    to: TraceLogIndex,
+    new_commit: TraceLogIndex,
     violations: &mut RaftViolations,
 ) {
     let before = context.node_state().commit;
-    if to < before {
+    if new_commit < before {
         violations.add(RaftTraceRule::Monotone, || {
             let message = format!(
-                "the commit index of {} decreased from {before} to {to}",
+                "the commit index of {} decreased from {before} to {new_commit}",
                 context.node_name()
             );
             (
@@ -98,7 +104,7 @@ pub(super) fn check_commit(
                 vec![
                     context
                         .event_ref
-                        .with_text(format!("commit index goes back to {to} from {before}")),
+                        .with_text(format!("commit index goes back to {new_commit} from {before}")),
                 ],
             )
         });
@@ -129,7 +135,7 @@ pub(super) fn check_apply(
 }
 
 /// Checks that an installed snapshot is not older than the applied state.
-pub(super) fn check_snapshot_install(
+pub(super) fn check_installed_snapshot_index(
     context: RaftTraceContext<'_>,
     index: TraceLogIndex,
     violations: &mut RaftViolations,

@@ -14,7 +14,7 @@ impl RaftNameInterner {
     /// Returns the id of `text`, allocating one on first use.
     pub(super) fn intern(&mut self, text: &str) -> NameId {
         let index = self.0.intern(text);
-        NameId(u32::try_from(index).expect("a trace holds fewer names than 2^32 bytes"))
+        NameId(u32::try_from(index).expect("a trace has fewer than 2^32 names"))
     }
 
     pub(super) fn resolve(&self, id: NameId) -> &str {

@@ -9,7 +9,7 @@ use super::names::RaftNameInterner;
 use super::node::TracedNode;
 use super::violation::{EventEvidence, RaftEventRef, RaftViolationDetails, TraceNodeIndex};
 use crate::sorting::LightSort as _;
-use crate::trace::neighbourhood::{NeighbourEvent, NeighbourMessage, Neighbourhood, NodeLane};
+use crate::trace::neighbourhood::{DiagramEvent, DiagramLane, DiagramMessage, SpaceTimeDiagram};
 
 /// Number of events per node that are shown before a violation.
 const EVENTS_BEFORE: usize = 24;
@@ -25,7 +25,7 @@ pub(super) struct RecentEvents {
 
 /// The events captured before and after one violation.
 #[derive(Debug, Clone, Default)]
-pub(super) struct NearbyEvents {
+pub(super) struct EventsAroundViolation {
     events: Vec<(TraceNodeIndex, RaftTraceEvent)>,
     /// Number of later events still to capture for each node.
     n_remaining: Vec<usize>,
@@ -45,10 +45,11 @@ impl RecentEvents {
         events.push_back(event.clone());
     }
 
-    /// Starts a capture with a copy of the buffered events.
-    pub(super) fn start_capture(&self) -> NearbyEvents {
+    /// Copies each node's recent events when a violation is found. The caller adds the events that
+    /// follow the violation to the result.
+    pub(super) fn capture_around_violation(&self) -> EventsAroundViolation {
         let events = self.nodes.iter().enumerate();
-        NearbyEvents {
+        EventsAroundViolation {
             events: events
                 .flat_map(|(node, events)| events.iter().map(move |event| (node, event.clone())))
                 .collect(),
@@ -57,10 +58,10 @@ impl RecentEvents {
     }
 }
 
-impl NearbyEvents {
-    /// Captures a later event if its node's quota is not used up. Returns whether any quota
-    /// remains.
-    pub(super) fn capture(&mut self, node: TraceNodeIndex, event: &RaftTraceEvent) -> bool {
+impl EventsAroundViolation {
+    /// Adds an event that follows the violation, unless enough have been kept for its node. Returns
+    /// whether any node still needs more events.
+    pub(super) fn add_later_event(&mut self, node: TraceNodeIndex, event: &RaftTraceEvent) -> bool {
         if let Some(remaining) = self.n_remaining.get_mut(node).filter(|remaining| **remaining > 0)
         {
             *remaining -= 1;
@@ -70,19 +71,19 @@ impl NearbyEvents {
     }
 }
 
-/// Builds the diagram data from the events captured around `violation`.
-pub(super) fn build_neighbourhood(
+/// Builds a space-time diagram of the events just before and after `violation`.
+pub(super) fn build_violation_diagram(
     violation: &RaftViolationDetails,
     nodes: &[TracedNode],
     names: &RaftNameInterner,
     origin_ns: u64,
-) -> Neighbourhood {
+) -> SpaceTimeDiagram {
     let mut events_sorted: Vec<&(TraceNodeIndex, RaftTraceEvent)> =
         violation.nearby_events.events.iter().collect();
     events_sorted.light_sort_by_key(|(node, event)| (event.lamport, *node, event.line));
     let events = events_sorted
         .iter()
-        .map(|(node, event)| NeighbourEvent {
+        .map(|(node, event)| DiagramEvent {
             lane: *node,
             line: u64::from(event.line),
             time_ns: history_time_ns(event.mono_ns, origin_ns),
@@ -93,8 +94,8 @@ pub(super) fn build_neighbourhood(
             breaks: violation.evidence.iter().any(|evidence| cites_event(evidence, *node, event)),
         })
         .collect();
-    Neighbourhood {
-        lanes: nodes.iter().map(|node| node_lane(node, names)).collect(),
+    SpaceTimeDiagram {
+        lanes: nodes.iter().map(|node| diagram_lane_for_node(node, names)).collect(),
         events,
         messages: match_sends_and_receives(&events_sorted, nodes),
     }
@@ -105,10 +106,12 @@ fn cites_event(evidence: &EventEvidence, node: TraceNodeIndex, event: &RaftTrace
     (usize::from(at), line) == (node, event.line)
 }
 
-fn node_lane(node: &TracedNode, names: &RaftNameInterner) -> NodeLane {
-    let member =
-        node.member().map(|member| names.resolve(member)).filter(|member| *member != node.name);
-    NodeLane { node: node.name.clone(), member: member.map(str::to_owned) }
+fn diagram_lane_for_node(node: &TracedNode, names: &RaftNameInterner) -> DiagramLane {
+    let member = node
+        .member_name()
+        .map(|member| names.resolve(member))
+        .filter(|member| *member != node.name);
+    DiagramLane { node: node.name.clone(), member: member.map(str::to_owned) }
 }
 
 fn history_time_ns(mono_ns: u64, origin_ns: u64) -> i64 {
@@ -119,14 +122,14 @@ fn history_time_ns(mono_ns: u64, origin_ns: u64) -> i64 {
 fn match_sends_and_receives(
     events_sorted: &[&(TraceNodeIndex, RaftTraceEvent)],
     nodes: &[TracedNode],
-) -> Vec<NeighbourMessage> {
-    let lane_of = |member| nodes.iter().position(|node| node.member() == Some(member));
-    let mut messages: Vec<(u64, NeighbourMessage)> = Vec::new();
+) -> Vec<DiagramMessage> {
+    let lane_of = |member| nodes.iter().position(|node| node.member_name() == Some(member));
+    let mut messages: Vec<(u64, DiagramMessage)> = Vec::new();
     for (index, (node, event)) in events_sorted.iter().enumerate() {
         if let RaftEventKind::Send { to, stamp, message, term, .. } = &event.kind {
             messages.push((
                 *stamp,
-                NeighbourMessage {
+                DiagramMessage {
                     from: Some(*node),
                     to: lane_of(*to),
                     sent: Some(index),
@@ -153,7 +156,7 @@ fn match_sends_and_receives(
             Some((_, known)) => known.received = Some(index),
             None => messages.push((
                 *stamp,
-                NeighbourMessage {
+                DiagramMessage {
                     from,
                     to: Some(*node),
                     sent: None,

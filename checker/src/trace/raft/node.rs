@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::deposed::HigherTerm;
+use super::deposed::ObservedHigherTerm;
 use super::event::{RaftStartEvent, TraceLogIndex, TraceRole, TraceTerm, VoterConfig};
 use super::log::ShadowLog;
 use super::names::NameId;
@@ -14,19 +14,21 @@ pub(super) struct TracedNode {
     pub(super) name: String,
     /// The current incarnation's start event; `None` before the first start.
     pub(super) start: Option<Box<RaftStartEvent>>,
-    /// The current member's persisted term and vote. `hard_at` is the event that reported them.
-    pub(super) hard: (TraceTerm, Option<NameId>),
-    pub(super) hard_at: Option<RaftEventRef>,
+    /// The node's persisted term and vote (Raft's hard state).
+    pub(super) hard_state: (TraceTerm, Option<NameId>),
+    /// The event that reported the persisted term and vote.
+    pub(super) hard_state_at: Option<RaftEventRef>,
     pub(super) role: TraceRole,
     pub(super) role_at: Option<RaftEventRef>,
-    /// The higher term that the node learned of while it was leader, if any.
-    pub(super) higher_term: Option<HigherTerm>,
+    /// A higher term that the node learned of while it was leader, and which obliges it to step
+    /// down.
+    pub(super) higher_term: Option<ObservedHigherTerm>,
     pub(super) log: ShadowLog,
     /// The last index included in the node's snapshot.
     pub(super) snapshot: TraceLogIndex,
     pub(super) durable: FsyncHistory,
-    /// The log may be durable up to this index without an `fsync` event. Nodes of version 0.1 omit
-    /// the event if a snapshot arrives while later entries are being written.
+    /// Entries up to this index may be durable even without an `fsync` event in the trace. Squall
+    /// 0.1 nodes omit that event if a snapshot arrives while later entries are being written.
     pub(super) maybe_durable_upto: TraceLogIndex,
     pub(super) commit: TraceLogIndex,
     pub(super) applied: TraceLogIndex,
@@ -35,20 +37,23 @@ pub(super) struct TracedNode {
     pub(super) config_entries: Vec<(TraceLogIndex, TraceTerm)>,
     /// The configuration that applies if the log has no configuration entry, if known.
     pub(super) base_config: Option<VoterConfig>,
-    /// The cause of a configuration switch since the node's last send, if any.
-    pub(super) config_switch: Option<ConfigSwitch>,
-    /// The last snapshot installed in this incarnation.
+    /// Set if a log truncation or a snapshot requires the node to change its membership
+    /// configuration. The change is checked when the node next sends a message.
+    pub(super) config_switch: Option<ConfigChangeCause>,
+    /// The last snapshot that the node installed since it started: its last index, the term at that
+    /// index, and the trace event.
     pub(super) installed: Option<(TraceLogIndex, TraceTerm, RaftEventRef)>,
-    /// Prefix hashes at the indexes of recent snapshots, used to seed the log after a restart.
+    /// For each recent snapshot, its last index and the hash of the log up to that index. After a
+    /// restart from a snapshot, the log's hashes continue from there.
     pub(super) snapshot_hashes: VecDeque<(TraceLogIndex, u64)>,
     /// Set while the node is replaying its log after a start.
-    pub(super) replay: Option<LogReplay>,
+    pub(super) replay: Option<StartupLogReplay>,
 }
 
 /// The reason why a node must switch to another configuration.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum ConfigSwitch {
-    /// The node truncated its latest configuration entry.
+pub(super) enum ConfigChangeCause {
+    /// A log truncation removed the node's latest configuration entry.
     Truncated(RaftEventRef),
     /// The node replaced its log with a snapshot that ends at this index.
     Installed(TraceLogIndex, RaftEventRef),
@@ -56,10 +61,10 @@ pub(super) enum ConfigSwitch {
 
 /// A log replay in progress, during which a restarted node traces what it recovers from disk.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LogReplay {
+pub(super) struct StartupLogReplay {
     pub(super) event_ref: RaftEventRef,
-    /// The durable position of the member's previous incarnation, which must be recovered.
-    pub(super) must_recover: Option<FsyncPoint>,
+    /// The last fsync before the node restarted. The node must recover all entries that it covered.
+    pub(super) must_recover: Option<LogFsync>,
 }
 
 /// Maximum number of snapshot prefix hashes kept per node.
@@ -71,8 +76,8 @@ impl TracedNode {
         TracedNode {
             name: name.to_owned(),
             start: None,
-            hard: (0, None),
-            hard_at: None,
+            hard_state: (0, None),
+            hard_state_at: None,
             role: TraceRole::Follower,
             role_at: None,
             higher_term: None,
@@ -93,7 +98,7 @@ impl TracedNode {
     }
 
     /// Returns the node's current member name, or `None` before its first start.
-    pub(super) fn member(&self) -> Option<NameId> {
+    pub(super) fn member_name(&self) -> Option<NameId> {
         self.start.as_ref().map(|start| start.member)
     }
 
@@ -103,7 +108,7 @@ impl TracedNode {
     }
 
     /// Records the prefix hash of a snapshot that ends at `index`, if the hash is known.
-    pub(super) fn keep_snapshot_hash(&mut self, index: TraceLogIndex, hash: Option<u64>) {
+    pub(super) fn record_snapshot_hash(&mut self, index: TraceLogIndex, hash: Option<u64>) {
         if let Some(hash) = hash {
             self.snapshot_hashes.push_back((index, hash));
             if self.snapshot_hashes.len() > SNAPSHOT_HASHES_MAX {
@@ -112,24 +117,26 @@ impl TracedNode {
         }
     }
 
-    /// Returns the prefix hash at `index`, from the log or from a recent snapshot.
-    pub(super) fn known_hash(&self, index: TraceLogIndex) -> Option<u64> {
+    /// Returns the hash of the log's entries up to `index`, if the log or a recent snapshot records
+    /// it.
+    pub(super) fn prefix_hash_at(&self, index: TraceLogIndex) -> Option<u64> {
         let from_snapshot = || {
             self.snapshot_hashes.iter().rev().find(|(at, _)| *at == index).map(|(_, hash)| *hash)
         };
         self.log.hash_at(index).or_else(from_snapshot)
     }
 
-    /// Discards the applied entries and the fsync records up to `index`.
+    /// Frees memory by forgetting the log entries and fsyncs up to `index`. Entries that the node
+    /// has not applied yet are kept.
     pub(super) fn compact(&mut self, index: TraceLogIndex) {
         self.log.compact(index.min(self.applied));
         self.durable.compact(index);
     }
 }
 
-/// An event at which a node's log became durable up to an index.
+/// A traced fsync, which made a node's log durable up to index `upto`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FsyncPoint {
+pub(super) struct LogFsync {
     pub(super) upto: TraceLogIndex,
     pub(super) term_at: TraceTerm,
     pub(super) event_ref: RaftEventRef,
@@ -138,51 +145,53 @@ pub(super) struct FsyncPoint {
 /// The history of a node's durable log position, ascending in both index and time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FsyncHistory {
-    points: VecDeque<FsyncPoint>,
+    points: VecDeque<LogFsync>,
 }
 
 /// Maximum number of fsync points kept per node.
 const FSYNC_POINTS_MAX: usize = 1 << 16;
 
 impl FsyncHistory {
-    /// Records `point` if it advances the durable position.
-    pub(super) fn record(&mut self, point: FsyncPoint) {
-        if self.points.back().is_none_or(|last| last.upto < point.upto) {
-            self.points.push_back(point);
+    /// Appends `fsync`, unless it covers no more of the log than the previous one.
+    pub(super) fn record(&mut self, fsync: LogFsync) {
+        if self.points.back().is_none_or(|last| last.upto < fsync.upto) {
+            self.points.push_back(fsync);
             if self.points.len() > FSYNC_POINTS_MAX {
                 self.points.pop_front();
             }
         }
     }
 
-    /// Lowers the durable position to just before `from`. `term_before` is the term at `from - 1`.
+    /// Handles a log truncation: entries at index `from` and above no longer count as durable.
+    /// `term_before` is the term of the entry at `from - 1`.
     pub(super) fn truncate(&mut self, from: TraceLogIndex, term_before: Option<TraceTerm>) {
         let mut earliest = None;
         while self.points.back().is_some_and(|point| point.upto >= from) {
             earliest = self.points.pop_back();
         }
         if let (Some(point), Some(term_at)) = (earliest, term_before) {
-            self.record(FsyncPoint { upto: from - 1, term_at, ..point });
+            self.record(LogFsync { upto: from - 1, term_at, ..point });
         }
     }
 
     /// Returns the latest durable position, which a restart must recover.
-    pub(super) fn last(&self) -> Option<FsyncPoint> {
+    pub(super) fn last(&self) -> Option<LogFsync> {
         self.points.back().copied()
     }
 
     /// Returns the first fsync that made `index` durable.
-    pub(super) fn first_covering(&self, index: TraceLogIndex) -> Option<FsyncPoint> {
+    pub(super) fn first_fsync_covering(&self, index: TraceLogIndex) -> Option<LogFsync> {
         let position = self.points.partition_point(|point| point.upto < index);
         self.points.get(position).copied()
     }
 
-    /// Removes all points, for when the log is discarded or the node becomes another member.
+    /// Forgets all fsyncs. Used when the node discards its log or rejoins under a new member name.
     pub(super) fn clear(&mut self) {
         self.points.clear();
     }
 
-    /// Discards the points up to `index`, but always keeps the last one.
+    /// Forgets the fsyncs that reached no further than log `index`, but always keeps the latest
+    /// fsync.
     fn compact(&mut self, index: TraceLogIndex) {
         while self.points.len() > 1 && self.points[0].upto <= index {
             self.points.pop_front();

@@ -15,7 +15,8 @@ use super::violation::{RaftEventRef, TraceNodeIndex};
 /// twenty rounds fail once in a million elections.
 const ELECTION_TIMEOUTS: u64 = 20;
 
-/// Minimum time allowed for recovery, because a two-core machine may run several clusters.
+/// Lower bound on the time that a cluster gets to recover after the last fault. It is generous
+/// because a two-core machine may be running several clusters at once.
 const BOUND_NS_MIN: u64 = 5_000_000_000;
 
 /// Interval at which a node's commit and applied indexes are sampled.
@@ -24,20 +25,22 @@ const SAMPLE_INTERVAL_NS: u64 = 50_000_000;
 /// Maximum number of samples per node, and of leader tenures. The oldest are evicted first.
 const KEPT_MAX: usize = 1 << 13;
 
-/// The final fault-free period, in monotonic time and with nodes as indexes.
+/// The fault-free period at the end of a run, in which the cluster must make progress. Times are on
+/// the monotonic clock.
 #[derive(Debug, Clone)]
 pub(super) struct LivenessWindow {
     pub(super) from_ns: u64,
     pub(super) until_ns: u64,
-    /// The nodes that were up for the whole period.
+    /// The nodes that were running throughout this fault-free period.
     pub(super) live: Vec<TraceNodeIndex>,
-    /// Spare nodes, which are members only during a membership fault.
+    /// Extra nodes that are normally outside the cluster. They join only while a membership fault
+    /// is active.
     pub(super) spares: Vec<TraceNodeIndex>,
 }
 
 /// A period in which a node considered itself leader, in monotonic time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LeaderTenure {
+pub struct LeadershipPeriod {
     /// The term in which the node was leader.
     pub term: TraceTerm,
     /// Time of the node's election.
@@ -46,10 +49,11 @@ pub struct LeaderTenure {
     pub until_ns: Option<u64>,
 }
 
-/// State of rule T15: the leaders and each node's commit and applied indexes over time.
+/// State of the liveness check (rule T15): who was leader when, and each node's commit and applied
+/// indexes over time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LivenessRule {
-    pub(super) tenures: VecDeque<(TraceNodeIndex, LeaderTenure)>,
+    pub(super) tenures: VecDeque<(TraceNodeIndex, LeadershipPeriod)>,
     samples: Vec<VecDeque<ProgressSample>>,
 }
 
@@ -68,7 +72,8 @@ impl LivenessRule {
         LivenessRule { tenures: VecDeque::new(), samples: vec![VecDeque::new(); n_nodes] }
     }
 
-    /// Ends the node's open tenure, and starts a new one if `role` is leader.
+    /// Records that a node changed its role. This ends its current period as leader, if any, and
+    /// starts a new one if `role` is leader.
     pub(super) fn on_role_change(
         &mut self,
         event_ref: RaftEventRef,
@@ -82,7 +87,7 @@ impl LivenessRule {
             tenure.until_ns = Some(event_ref.mono_ns);
         }
         if role == TraceRole::Leader {
-            let tenure = LeaderTenure { term, from_ns: event_ref.mono_ns, until_ns: None };
+            let tenure = LeadershipPeriod { term, from_ns: event_ref.mono_ns, until_ns: None };
             self.tenures.push_back((node, tenure));
             if self.tenures.len() > KEPT_MAX {
                 self.tenures.pop_front();
@@ -90,14 +95,14 @@ impl LivenessRule {
         }
     }
 
-    /// Returns the start time of each recorded tenure.
-    pub(super) fn elections_ns(&self) -> impl Iterator<Item = u64> {
+    /// Returns the time of each recorded leader election.
+    pub(super) fn election_times_ns(&self) -> impl Iterator<Item = u64> {
         self.tenures.iter().map(|(_, tenure)| tenure.from_ns)
     }
 
     /// Returns the most recently elected node that was leader at `time_ns`.
     pub(super) fn leader_at(&self, time_ns: u64) -> Option<TraceNodeIndex> {
-        let was_leader = |(_, tenure): &&(TraceNodeIndex, LeaderTenure)| {
+        let was_leader = |(_, tenure): &&(TraceNodeIndex, LeadershipPeriod)| {
             tenure.from_ns <= time_ns && tenure.until_ns.is_none_or(|until_ns| until_ns > time_ns)
         };
         self.tenures.iter().rev().find(was_leader).map(|(node, _)| *node)
@@ -148,7 +153,7 @@ impl LivenessRule {
         window: &LivenessWindow,
         due_ns: u64,
     ) -> Option<LivenessViolationText> {
-        let was_leader = |tenure: &LeaderTenure| {
+        let was_leader = |tenure: &LeadershipPeriod| {
             tenure.from_ns <= due_ns
                 && tenure.until_ns.is_none_or(|until_ns| until_ns >= window.from_ns)
         };
@@ -157,8 +162,9 @@ impl LivenessRule {
         let is_up =
             |node: TraceNodeIndex| window.live.contains(&node) || window.spares.contains(&node);
         let n_members = nodes.len() - window.spares.len();
-        let counts =
-            |node: TraceNodeIndex, tenure: &LeaderTenure| is_up(node) || tenure.until_ns.is_some();
+        let counts = |node: TraceNodeIndex, tenure: &LeadershipPeriod| {
+            is_up(node) || tenure.until_ns.is_some()
+        };
         if self.tenures.iter().any(|(node, tenure)| was_leader(tenure) && counts(*node, tenure))
             || window.live.len() <= n_members / 2
         {
@@ -193,7 +199,7 @@ impl LivenessRule {
             .max()?;
         let is_voter = |node: TraceNodeIndex| {
             nodes[node]
-                .member()
+                .member_name()
                 .is_some_and(|member| config.voter_sets().flatten().any(|voter| *voter == member))
         };
         let mut behind =
@@ -202,7 +208,8 @@ impl LivenessRule {
                 (applied < target).then_some((node, applied))
             });
         let (node, applied) = behind.next()?;
-        let member = nodes[node].member().map(|member| names.resolve(member)).unwrap_or_default();
+        let member =
+            nodes[node].member_name().map(|member| names.resolve(member)).unwrap_or_default();
         let message = format!(
             "{member} had applied entries only up to index {applied} by {} ms after the last \
              fault was healed, although index {target} was committed before the heal",

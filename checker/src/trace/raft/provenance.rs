@@ -12,12 +12,13 @@ use super::slots::LogSlots;
 use super::violation::{RaftTraceRule, RaftViolations};
 
 /// Returns whether `node` may legitimately be the first to append an entry of `term`.
-pub(super) fn may_originate_entry(node: &TracedNode, term: TraceTerm) -> bool {
-    node.replay.is_some() || (node.role == TraceRole::Leader && node.hard.0 == term)
+pub(super) fn may_be_first_to_append(node: &TracedNode, term: TraceTerm) -> bool {
+    node.replay.is_some() || (node.role == TraceRole::Leader && node.hard_state.0 == term)
 }
 
-/// Checks the origin of an entry when it is first applied on any node.
-pub(super) fn check_first_apply(
+/// Checks that an applied entry was created by the leader of its term. Call it once per entry, when
+/// the first node applies it.
+pub(super) fn check_entry_came_from_leader(
     context: RaftTraceContext<'_>,
     apply: &ApplyEvent,
     slots: &LogSlots,
@@ -25,11 +26,11 @@ pub(super) fn check_first_apply(
 ) {
     let slot = slots.get(apply.index);
     let Some(seen) =
-        slot.and_then(|slot| slot.entry(apply.term_at)).filter(|seen| !seen.may_be_from_client)
+        slot.and_then(|slot| slot.entry(apply.term_at)).filter(|seen| !seen.has_valid_origin)
     else {
         return;
     };
-    violations.add_if_complete(RaftTraceRule::Provenance, context.all_nodes(), || {
+    violations.add_assuming_complete_traces(RaftTraceRule::Provenance, context.all_nodes(), || {
         let entry_text = format_entry(apply.index, apply.term_at);
         let first = &context.nodes[usize::from(seen.event_ref.node)].name;
         let message = format!(

@@ -23,7 +23,7 @@ pub(super) enum ScannedValue<'a> {
 }
 
 /// A cursor over the fields of one JSON line.
-pub(super) struct FieldScanner<'a> {
+pub(super) struct JsonFieldScanner<'a> {
     line: &'a str,
     cursor: ByteCursor<'a>,
     is_first: bool,
@@ -32,12 +32,12 @@ pub(super) struct FieldScanner<'a> {
 /// The reason why a line is rejected.
 pub(super) type LineScanError = &'static str;
 
-impl<'a> FieldScanner<'a> {
+impl<'a> JsonFieldScanner<'a> {
     /// Starts scanning a line, which must consist of exactly one JSON object.
-    pub(super) fn new(line: &'a [u8]) -> Result<FieldScanner<'a>, LineScanError> {
+    pub(super) fn new(line: &'a [u8]) -> Result<JsonFieldScanner<'a>, LineScanError> {
         let line = std::str::from_utf8(line).map_err(|_| "the line is not valid UTF-8")?;
         let mut fields =
-            FieldScanner { line, cursor: ByteCursor::new(line.as_bytes(), 0), is_first: true };
+            JsonFieldScanner { line, cursor: ByteCursor::new(line.as_bytes(), 0), is_first: true };
         fields.skip_space();
         if fields.consume(b'{') { Ok(fields) } else { Err("expected a JSON object") }
     }

@@ -14,18 +14,18 @@ pub(super) struct SendTimes<const MAX: usize> {
 
 impl<const MAX: usize> SendTimes<MAX> {
     /// Records a send. `id` must exceed all earlier ids.
-    pub(super) fn record(&mut self, id: SentMessageId, sent_ns: u64) {
+    pub(super) fn record_send(&mut self, id: SentMessageId, sent_ns: u64) {
         push_bounded(&mut self.entries, (id, sent_ns), MAX);
     }
 
     /// Returns the message's send time, or `None` if it was evicted or never recorded.
     pub(super) fn send_time_ns(&self, id: SentMessageId) -> Option<u64> {
-        let (found, sent_ns) = self.lower_bound(id)?;
+        let (found, sent_ns) = self.first_send_at_or_after(id)?;
         (found == id).then_some(sent_ns)
     }
 
     /// Returns the first message whose id is at least `id`, with its send time.
-    pub(super) fn lower_bound(&self, id: SentMessageId) -> Option<(SentMessageId, u64)> {
+    pub(super) fn first_send_at_or_after(&self, id: SentMessageId) -> Option<(SentMessageId, u64)> {
         let index = self.entries.partition_point(|(sent, _)| *sent < id);
         self.entries.get(index).copied()
     }
@@ -47,17 +47,17 @@ mod tests {
     fn an_evicted_message_is_not_found_and_lower_bound_returns_the_next() {
         let mut sent = SendTimes::<2>::default();
         for (id, sent_ns) in [((1, 5), 10), ((1, 8), 20), ((2, 1), 30)] {
-            sent.record(id, sent_ns);
+            sent.record_send(id, sent_ns);
         }
         assert_eq!(
             (sent.send_time_ns((1, 5)), sent.send_time_ns((1, 8)), sent.send_time_ns((2, 1))),
             (None, Some(20), Some(30))
         );
-        assert_eq!(sent.lower_bound((1, 5)), Some(((1, 8), 20)));
+        assert_eq!(sent.first_send_at_or_after((1, 5)), Some(((1, 8), 20)));
         assert_eq!(
-            (sent.send_time_ns((1, 9)), sent.lower_bound((1, 9))),
+            (sent.send_time_ns((1, 9)), sent.first_send_at_or_after((1, 9))),
             (None, Some(((2, 1), 30)))
         );
-        assert_eq!(sent.lower_bound((2, 2)), None);
+        assert_eq!(sent.first_send_at_or_after((2, 2)), None);
     }
 }

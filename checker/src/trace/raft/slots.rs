@@ -12,30 +12,33 @@ use super::violation::RaftEventRef;
 /// Maximum number of log indexes kept in memory: about 60 MiB.
 pub(super) const SLOTS_MAX: usize = 1 << 18;
 
-/// Number of applied indexes retained for responses and reads that lag behind the slowest node.
+/// Number of log indexes that are kept after every node has applied them. Client responses and
+/// reads may still refer to them.
 const RETAINED_APPLIED: TraceLogIndex = 4_096;
 
 /// Everything that the nodes have reported about one log index.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogSlot {
     /// The first entry observed at this index. Entries of other terms are rare and go in `others`.
-    first: Option<ObservedEntry>,
-    others: Vec<ObservedEntry>,
+    first: Option<TracedLogEntry>,
+    others: Vec<TracedLogEntry>,
     pub(super) committed: Option<CommittedEntry>,
     pub(super) applied: Option<AppliedEntry>,
-    /// The term of the entry whose client got the response `failed`, and the event that says so.
+    /// Set if a client was told that its entry at this index `failed`. Holds that entry's term and
+    /// the trace event of the response.
     pub(super) failed: Option<(TraceTerm, RaftEventRef)>,
 }
 
 /// A log entry that was observed on some node.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct ObservedEntry {
+pub(super) struct TracedLogEntry {
     pub(super) term: TraceTerm,
     pub(super) digest: u64,
     /// Hash of the log prefix that ends with this entry, if known.
     pub(super) hash: Option<u64>,
-    /// Whether the first node to hold the entry may have received it from a client.
-    pub(super) may_be_from_client: bool,
+    /// Whether the first node seen with this entry was the leader of its term, or recovered it from
+    /// disk at startup. Otherwise no client can have requested the entry.
+    pub(super) has_valid_origin: bool,
     pub(super) event_ref: RaftEventRef,
 }
 
@@ -43,8 +46,9 @@ pub(super) struct ObservedEntry {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct CommittedEntry {
     pub(super) term_at: TraceTerm,
-    /// The term of the leader that committed the entry by counting replicas, if known.
-    pub(super) counted_in: Option<TraceTerm>,
+    /// The term in which a leader committed the entry, if known. It can be later than the entry's
+    /// own term.
+    pub(super) committed_in_term: Option<TraceTerm>,
     pub(super) event_ref: RaftEventRef,
 }
 
@@ -57,12 +61,12 @@ pub(super) struct AppliedEntry {
 
 impl LogSlot {
     /// Returns the entry of `term` that was observed at this index.
-    pub(super) fn entry(&self, term: TraceTerm) -> Option<&ObservedEntry> {
+    pub(super) fn entry(&self, term: TraceTerm) -> Option<&TracedLogEntry> {
         self.first.iter().chain(&self.others).find(|entry| entry.term == term)
     }
 
     /// Records an entry. The slot must not already have an entry of the same term.
-    pub(super) fn add_entry(&mut self, entry: ObservedEntry) {
+    pub(super) fn add_entry(&mut self, entry: TracedLogEntry) {
         if self.first.is_none() {
             self.first = Some(entry);
         } else {
@@ -70,7 +74,8 @@ impl LogSlot {
         }
     }
 
-    /// Sets the prefix hash of the entry of `term`, unless the entry already has one.
+    /// Stores `hash`, the hash of the log up to this index, in the entry whose term is `term`. An
+    /// existing hash is kept.
     pub(super) fn set_hash(&mut self, term: TraceTerm, hash: u64) {
         let entry = self.first.iter_mut().chain(&mut self.others).find(|entry| entry.term == term);
         if let Some(entry) = entry {
@@ -87,7 +92,8 @@ pub(super) struct LogSlots {
     /// Log index of the first slot.
     first: TraceLogIndex,
     slots: VecDeque<LogSlot>,
-    /// Highest index that was discarded before every node had applied it; 0 if none was.
+    /// Highest log index that was dropped to stay within the memory limit, possibly before every
+    /// node had applied it; 0 if none was.
     pub(super) evicted_upto: TraceLogIndex,
     /// Highest index that was discarded, for any reason.
     discarded_upto: TraceLogIndex,
@@ -106,7 +112,7 @@ impl Default for LogSlots {
 }
 
 impl LogSlots {
-    /// Returns the slot of `index`, or `None` if it is outside the window.
+    /// Returns what is known about log `index`, or `None` if that index is not in memory.
     pub(super) fn get(&self, index: TraceLogIndex) -> Option<&LogSlot> {
         let offset = index.checked_sub(self.first)?;
         self.slots.get(usize::try_from(offset).ok()?)
@@ -117,8 +123,8 @@ impl LogSlots {
         self.slots.get_mut(usize::try_from(offset).ok()?)
     }
 
-    /// Returns the slot of `index`, extending the window if needed. Returns `None` if the index was
-    /// discarded or is too far from the window.
+    /// Returns the slot for log `index`, creating it if needed. Returns `None` if the slot was
+    /// already discarded, or if `index` is too far from the indexes in memory.
     pub(super) fn get_or_insert(&mut self, index: TraceLogIndex) -> Option<&mut LogSlot> {
         if index <= self.discarded_upto {
             return None;
@@ -127,17 +133,17 @@ impl LogSlots {
             self.first = index;
         }
         if index < self.first {
-            self.grow_front(index)?;
+            self.prepend_slots_down_to(index)?;
         }
         let offset = usize::try_from(index - self.first).ok()?;
         if offset >= self.slots.len() {
-            self.grow_back(offset)?;
+            self.append_slots_up_to(offset)?;
         }
         // Growing the window may have evicted its first slots.
         self.get_mut(index)
     }
 
-    fn grow_front(&mut self, index: TraceLogIndex) -> Option<()> {
+    fn prepend_slots_down_to(&mut self, index: TraceLogIndex) -> Option<()> {
         let n_new = usize::try_from(self.first - index).ok()?;
         if n_new + self.slots.len() > self.n_max {
             return None;
@@ -149,7 +155,7 @@ impl LogSlots {
         Some(())
     }
 
-    fn grow_back(&mut self, offset: usize) -> Option<()> {
+    fn append_slots_up_to(&mut self, offset: usize) -> Option<()> {
         let n_new = offset + 1 - self.slots.len();
         if n_new > self.n_max / 2 {
             return None;
@@ -157,37 +163,41 @@ impl LogSlots {
         self.slots.extend(std::iter::repeat_with(LogSlot::default).take(n_new));
         if self.slots.len() > self.n_max {
             let n_old = self.slots.len() - self.n_max / 2;
-            self.drop_first(n_old);
+            self.discard_oldest_slots(n_old);
             self.evicted_upto = self.discarded_upto;
         }
         Some(())
     }
 
-    /// Discards all but the last few slots that every node has applied. Returns the highest
-    /// discarded index.
-    pub(super) fn discard_applied(&mut self, applied_by_all: TraceLogIndex) -> TraceLogIndex {
+    /// Frees the slots that every node has applied, except for the latest `RETAINED_APPLIED`.
+    /// Returns the highest log index discarded so far.
+    pub(super) fn discard_applied_slots(&mut self, applied_by_all: TraceLogIndex) -> TraceLogIndex {
         let upto = applied_by_all.saturating_sub(RETAINED_APPLIED);
         if upto >= self.first {
             let n_old =
                 usize::try_from(upto - self.first + 1).unwrap_or(usize::MAX).min(self.slots.len());
-            self.drop_first(n_old);
+            self.discard_oldest_slots(n_old);
         }
         self.discarded_upto
     }
 
-    fn drop_first(&mut self, n_old: usize) {
-        if n_old > 0 {
-            self.slots.drain(..n_old);
-            self.first += n_old as u64;
+    fn discard_oldest_slots(&mut self, count: usize) {
+        if count > 0 {
+            self.slots.drain(..count);
+            self.first += count as u64;
             self.discarded_upto = self.discarded_upto.max(self.first - 1);
         }
     }
 
-    /// Returns the first applied entry in the window that satisfies `accept`.
-    pub(super) fn find_applied(
+    /// Returns the applied log entry with the lowest index that satisfies `predicate`. Discarded
+    /// entries are not searched.
+    pub(super) fn find_applied_entry(
         &self,
-        accept: impl Fn(&AppliedEntry) -> bool,
+        predicate: impl Fn(&AppliedEntry) -> bool,
     ) -> Option<&AppliedEntry> {
-        self.slots.iter().filter_map(|slot| slot.applied.as_ref()).find(|applied| accept(applied))
+        self.slots
+            .iter()
+            .filter_map(|slot| slot.applied.as_ref())
+            .find(|applied| predicate(applied))
     }
 }

@@ -7,56 +7,58 @@ use super::event::{ApplyEvent, RaftStartEvent, TraceLogIndex, TraceTerm};
 use super::slots::{AppliedEntry, CommittedEntry, LogSlots};
 use super::violation::{RaftTraceRule, RaftViolations};
 
-/// Checks a node's claim that all entries up to index `to` are committed.
-pub(super) fn check_commit(
+/// Checks a node's claim that all entries up to `commit_index` are committed.
+pub(super) fn check_commit_advance(
     context: RaftTraceContext<'_>,
-    to: TraceLogIndex,
-    term_at: TraceTerm,
+    commit_index: TraceLogIndex,
+    entry_term: TraceTerm,
     slots: &mut LogSlots,
     violations: &mut RaftViolations,
 ) {
     let log = &context.node_state().log;
-    if to > log.last_index() {
+    if commit_index > log.last_index() {
         violations.add(RaftTraceRule::StateMachine, || {
             let last = log.last_index();
             let message = format!(
-                "{} considers index {to} committed, but its log ends at index {last}",
+                "{} considers index {commit_index} committed, but its log ends at index {last}",
                 context.node_name()
             );
             (
                 message,
-                vec![
-                    context
-                        .event_ref
-                        .with_text(format!("commits up to {}", format_entry(to, term_at))),
-                ],
+                vec![context.event_ref.with_text(format!(
+                    "commits up to {}",
+                    format_entry(commit_index, entry_term)
+                ))],
             )
         });
         return;
     }
-    check_committed_term(context, to, term_at, slots, violations);
+    check_committed_terms_agree(context, commit_index, entry_term, slots, violations);
     // The term in the commit event must also match the term in the node's own log.
-    if let Some(own) = log.term_at(to).filter(|own| *own != term_at) {
-        check_committed_term(context, to, own, slots, violations);
+    if let Some(own) = log.term_at(commit_index).filter(|own| *own != entry_term) {
+        check_committed_terms_agree(context, commit_index, own, slots, violations);
     }
 }
 
 /// Checks that all nodes commit the same term at `index`. The first commit sets that term.
-fn check_committed_term(
+fn check_committed_terms_agree(
     context: RaftTraceContext<'_>,
     index: TraceLogIndex,
-    term_at: TraceTerm,
+    entry_term: TraceTerm,
     slots: &mut LogSlots,
     violations: &mut RaftViolations,
 ) {
     let Some(slot) = slots.get_or_insert(index) else { return };
     let event_ref = context.event_ref;
-    let committed =
-        *slot.committed.get_or_insert(CommittedEntry { term_at, counted_in: None, event_ref });
-    if committed.term_at != term_at {
+    let committed = *slot.committed.get_or_insert(CommittedEntry {
+        term_at: entry_term,
+        committed_in_term: None,
+        event_ref,
+    });
+    if committed.term_at != entry_term {
         violations.add(RaftTraceRule::StateMachine, || {
             let other = &context.nodes[usize::from(committed.event_ref.node)].name;
-            let (first, second) = (committed.term_at, term_at);
+            let (first, second) = (committed.term_at, entry_term);
             let message = format!(
                 "{other} and {} committed different entries at index {index}: one from term \
                  {first} and one from term {second}",
@@ -75,7 +77,7 @@ fn check_committed_term(
 }
 
 /// Checks an applied entry against the node's commit index, its log and other nodes' results.
-pub(super) fn check_apply(
+pub(super) fn check_applied_entry(
     context: RaftTraceContext<'_>,
     apply: &ApplyEvent,
     slots: &mut LogSlots,
@@ -147,14 +149,14 @@ fn describe_difference(one: &ApplyEvent, other: &ApplyEvent) -> Option<&'static 
 }
 
 /// Checks the state hash that a node reports at startup.
-pub(super) fn check_start(
+pub(super) fn check_startup_state_hash(
     context: RaftTraceContext<'_>,
     start: &RaftStartEvent,
     slots: &LogSlots,
     violations: &mut RaftViolations,
 ) {
     if start.applied > 0 {
-        check_state_hash(
+        check_state_hash_agrees(
             context,
             "starts with entries applied up to",
             start.applied,
@@ -166,10 +168,10 @@ pub(super) fn check_start(
 }
 
 /// Checks a snapshot that a node takes of its own state.
-pub(super) fn check_snapshot_taken(
+pub(super) fn check_locally_created_snapshot(
     context: RaftTraceContext<'_>,
     index: TraceLogIndex,
-    term_at: TraceTerm,
+    last_term: TraceTerm,
     state_hash: u64,
     slots: &LogSlots,
     violations: &mut RaftViolations,
@@ -185,14 +187,23 @@ pub(super) fn check_snapshot_taken(
             (
                 message,
                 vec![
-                    context
-                        .event_ref
-                        .with_text(format!("takes a snapshot at {}", format_entry(index, term_at))),
+                    context.event_ref.with_text(format!(
+                        "takes a snapshot at {}",
+                        format_entry(index, last_term)
+                    )),
                 ],
             )
         });
     }
-    check_snapshot(context, "takes a snapshot at", index, term_at, state_hash, slots, violations);
+    check_snapshot_contents(
+        context,
+        "takes a snapshot at",
+        index,
+        last_term,
+        state_hash,
+        slots,
+        violations,
+    );
 }
 
 /// Checks a snapshot that a node installs from another node.
@@ -204,7 +215,7 @@ pub(super) fn check_snapshot_installed(
     slots: &LogSlots,
     violations: &mut RaftViolations,
 ) {
-    check_snapshot(
+    check_snapshot_contents(
         context,
         "installs a snapshot at",
         index,
@@ -215,40 +226,38 @@ pub(super) fn check_snapshot_installed(
     );
 }
 
-fn check_snapshot(
+fn check_snapshot_contents(
     context: RaftTraceContext<'_>,
-    action: &str,
+    verb: &str,
     index: TraceLogIndex,
-    term_at: TraceTerm,
+    last_term: TraceTerm,
     state_hash: u64,
     slots: &LogSlots,
     violations: &mut RaftViolations,
 ) {
     let committed = slots.get(index).and_then(|slot| slot.committed);
-    if let Some(committed) = committed.filter(|committed| committed.term_at != term_at) {
+    if let Some(committed) = committed.filter(|committed| committed.term_at != last_term) {
         violations.add(RaftTraceRule::StateMachine, || {
             let (own, other) =
-                (format_entry(index, term_at), format_entry(index, committed.term_at));
-            let message = format!(
-                "{} {action} {own}, but the committed entry is {other}",
-                context.node_name()
-            );
+                (format_entry(index, last_term), format_entry(index, committed.term_at));
+            let message =
+                format!("{} {verb} {own}, but the committed entry is {other}", context.node_name());
             (
                 message,
                 vec![
                     committed.event_ref.with_text(format!("commits {other}")),
-                    context.event_ref.with_text(format!("{action} {own}")),
+                    context.event_ref.with_text(format!("{verb} {own}")),
                 ],
             )
         });
     }
-    check_state_hash(context, action, index, state_hash, slots, violations);
+    check_state_hash_agrees(context, verb, index, state_hash, slots, violations);
 }
 
 /// Checks that `state_hash` matches the state of the first node that applied `index`.
-fn check_state_hash(
+fn check_state_hash_agrees(
     context: RaftTraceContext<'_>,
-    action: &str,
+    verb: &str,
     index: TraceLogIndex,
     state_hash: u64,
     slots: &LogSlots,
@@ -259,14 +268,17 @@ fn check_state_hash(
         violations.add(RaftTraceRule::StateMachine, || {
             let other = &context.nodes[usize::from(applied.event_ref.node)].name;
             let message = format!(
-                "{} {action} index {index}, but its state differs from the state of {other} at that \
+                "{} {verb} index {index}, but its state differs from the state of {other} at that \
                  index",
                 context.node_name()
             );
             let applied_text =
                 format!("applies index {index}; state hash {:016x}", applied.apply.state_hash);
-            let own = format!("{action} index {index}; state hash {state_hash:016x}");
-            (message, vec![applied.event_ref.with_text(applied_text), context.event_ref.with_text(own)])
+            let own = format!("{verb} index {index}; state hash {state_hash:016x}");
+            (
+                message,
+                vec![applied.event_ref.with_text(applied_text), context.event_ref.with_text(own)],
+            )
         });
     }
 }

@@ -7,7 +7,7 @@ use super::event::{RaftEventHeader, RaftEventKind, RaftTraceEvent};
 use super::line::{self, RaftTraceLine};
 use super::names::RaftNameInterner;
 use crate::history::read::LINE_BYTES_MAX;
-use crate::trace::envelope::{SequenceValidator, check_node, host_time_ns};
+use crate::trace::envelope::{SequenceNumberValidator, check_event_node_name, host_time_ns};
 use crate::trace::error::{TraceError, TraceErrorKind};
 
 /// The parser state and the unchecked events of one node's trace.
@@ -20,17 +20,17 @@ pub(super) struct RaftEventStream {
     /// The largest Lamport stamp so far. Stamps never decrease within an incarnation.
     pub(super) max_lamport: u64,
     /// Position of the last parsed event. Positions increase along a node's trace.
-    last_position: TracePosition,
+    last_position: IncarnationAndLamportTime,
     /// The bytes of a line whose newline has not arrived yet.
     partial: Vec<u8>,
     n_lines: u64,
-    sequence: SequenceValidator,
-    /// The offset of the monotonic clock in the current incarnation.
+    sequence: SequenceNumberValidator,
+    /// How far the node's monotonic clock is offset from the host's since the node last started.
     mono_offset_ns: i64,
 }
 
 /// A position in a node's trace: the incarnation and the Lamport stamp.
-pub(super) type TracePosition = (u64, u64);
+pub(super) type IncarnationAndLamportTime = (u64, u64);
 
 impl RaftEventStream {
     /// Parses more bytes, which may end mid-line. Does nothing after an error.
@@ -60,54 +60,58 @@ impl RaftEventStream {
         }
     }
 
-    /// Adds an event that was passed in memory instead of as a line. Does nothing after an error.
+    /// Adds an already parsed event, for traces that are passed in memory instead of as text. Does
+    /// nothing once the stream has hit an error.
     pub(super) fn push_event(&mut self, header: &RaftEventHeader, payload: RaftEventKind) {
         if self.error.is_some() {
             return;
         }
         self.n_lines += 1;
         let is_start = || Ok(matches!(payload, RaftEventKind::Start(_)));
-        match self.sequence.advance((header.incarnation, header.seq), is_start) {
+        match self.sequence.check_next_event((header.incarnation, header.seq), is_start) {
             Ok(true) => self.mono_offset_ns = 0,
             Ok(false) => {}
             Err(kind) => return self.fail(kind),
         }
-        self.push(header, Some(payload));
+        self.enqueue_event(header, Some(payload));
     }
 
-    /// Records how far the trace has been read, and queues the event unless its kind is unknown.
+    /// Advances the stream's position to `header`, and queues the event for checking. `kind` is
+    /// `None` for an unknown event type, which is not queued.
     #[inline]
-    fn push(&mut self, told: &RaftEventHeader, what: Option<RaftEventKind>) {
-        self.max_lamport = self.max_lamport.max(told.lamport);
-        self.last_position = (told.incarnation, told.lamport);
-        let Some(what) = what else { return };
+    fn enqueue_event(&mut self, header: &RaftEventHeader, kind: Option<RaftEventKind>) {
+        self.max_lamport = self.max_lamport.max(header.lamport);
+        self.last_position = (header.incarnation, header.lamport);
+        let Some(kind) = kind else { return };
         self.events.push_back(RaftTraceEvent {
             line: u32::try_from(self.n_lines).unwrap_or(u32::MAX),
-            mono_ns: told.mono_ns,
-            lamport: told.lamport,
-            kind: what,
+            mono_ns: header.mono_ns,
+            lamport: header.lamport,
+            kind,
         });
     }
 
-    /// Returns whether the event at `position` may still be unchecked: queued or, if the trace
-    /// `may_grow`, yet to arrive. The first queued event belongs to `incarnation` unless it is a
-    /// start event.
-    pub(super) fn may_be_pending(
+    /// Returns whether the checker may still receive the event at `position` from this stream. The
+    /// event is then either queued or, if `is_trace_growing`, yet to arrive.
+    ///
+    /// Queued events do not store their incarnation, so the caller passes the node's
+    /// `current_incarnation`.
+    pub(super) fn may_still_yield_event(
         &self,
-        position: TracePosition,
-        incarnation: u64,
-        may_grow: bool,
+        position: IncarnationAndLamportTime,
+        current_incarnation: u64,
+        is_trace_growing: bool,
     ) -> bool {
         match self.events.front() {
             Some(front) => {
-                let incarnation = match &front.kind {
+                let current_incarnation = match &front.kind {
                     RaftEventKind::Start(start) => start.incarnation,
-                    _ => incarnation,
+                    _ => current_incarnation,
                 };
-                (incarnation, front.lamport) <= position
-                    && (position <= self.last_position || may_grow)
+                (current_incarnation, front.lamport) <= position
+                    && (position <= self.last_position || is_trace_growing)
             }
-            None => may_grow && self.error.is_none() && self.last_position < position,
+            None => is_trace_growing && self.error.is_none() && self.last_position < position,
         }
     }
 
@@ -148,17 +152,17 @@ impl RaftEventStream {
             return Err(TraceErrorKind::LineTooLong { limit: LINE_BYTES_MAX });
         }
         let parsed = RaftTraceLine::parse(line).map_err(json_error)?;
-        check_node(parsed.node().map_err(json_error)?, node)?;
+        check_event_node_name(parsed.node().map_err(json_error)?, node)?;
         let (incarnation, seq) =
             (parsed.incarnation().map_err(json_error)?, parsed.seq().map_err(json_error)?);
         let is_start = || Ok(parsed.kind().map_err(json_error)? == line::START_KIND);
-        if self.sequence.advance((incarnation, seq), is_start)? {
+        if self.sequence.check_next_event((incarnation, seq), is_start)? {
             self.mono_offset_ns = parsed.mono_offset_ns();
         }
-        let what = parsed.to_event(names, self.mono_offset_ns).map_err(json_error)?;
+        let what = parsed.to_event_kind(names, self.mono_offset_ns).map_err(json_error)?;
         let lamport = parsed.lamport().map_err(json_error)?;
         let mono_ns = host_time_ns(parsed.mono_ns().map_err(json_error)?, self.mono_offset_ns);
-        self.push(&RaftEventHeader { incarnation, seq, mono_ns, lamport }, what);
+        self.enqueue_event(&RaftEventHeader { incarnation, seq, mono_ns, lamport }, what);
         Ok(())
     }
 }

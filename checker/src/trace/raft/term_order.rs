@@ -15,52 +15,67 @@ pub(super) fn check_append(
     entry_id: (TraceLogIndex, TraceTerm),
     violations: &mut RaftViolations,
 ) {
-    check_term_order(context, context.node_state().log.last(), (entry_id, "appends"), violations);
+    check_term_does_not_decrease(
+        context,
+        context.node_state().log.last(),
+        (entry_id, "appends"),
+        violations,
+    );
 }
 
-/// Checks the term of a node's reported last entry. Returns true if it violates the rule.
-pub(super) fn check_last_entry(
+/// Checks that the entry which a node reports as its last does not have a lower term than an
+/// earlier entry. Returns `true` if it found a violation.
+pub(super) fn check_last_entry_term(
     context: RaftTraceContext<'_>,
-    last: (TraceLogIndex, TraceTerm),
+    last_entry: (TraceLogIndex, TraceTerm),
     violations: &mut RaftViolations,
 ) -> bool {
     let log = &context.node_state().log;
-    let before = if last.0 > log.last_index() { log.last() } else { log.base() };
-    check_term_order(context, before, (last, "log ends with"), violations)
+    let before = if last_entry.0 > log.last_index() { log.last() } else { log.base() };
+    check_term_does_not_decrease(context, before, (last_entry, "log ends with"), violations)
 }
 
-/// Checks an fsynced entry's term against the installed snapshot. Without a snapshot nothing
-/// follows, because the entry may have been replaced during the fsync.
-pub(super) fn check_fsync(
+/// Checks that an fsynced entry which follows the last installed snapshot does not have a lower
+/// term than the snapshot. The entry is not compared with the log, because it may have been
+/// replaced during the fsync.
+pub(super) fn check_synced_entry_term(
     context: RaftTraceContext<'_>,
-    upto: (TraceLogIndex, TraceTerm),
+    last_synced: (TraceLogIndex, TraceTerm),
     violations: &mut RaftViolations,
 ) {
     if let Some((index, term, _)) = context.node_state().installed {
-        check_term_order(context, (index, term), (upto, "durable up to"), violations);
+        check_term_does_not_decrease(
+            context,
+            (index, term),
+            (last_synced, "durable up to"),
+            violations,
+        );
     }
 }
 
-fn check_term_order(
+/// Reports a violation, and returns `true`, if the entry `entry_id` has a higher index but a lower
+/// term than the entry `earlier_id`.
+fn check_term_does_not_decrease(
     context: RaftTraceContext<'_>,
-    before: (TraceLogIndex, TraceTerm),
-    (entry_id, action): ((TraceLogIndex, TraceTerm), &str),
+    earlier_id: (TraceLogIndex, TraceTerm),
+    (entry_id, description): ((TraceLogIndex, TraceTerm), &str),
     violations: &mut RaftViolations,
 ) -> bool {
-    let decreases = before.0 < entry_id.0 && before.1 > entry_id.1;
+    let decreases = earlier_id.0 < entry_id.0 && earlier_id.1 > entry_id.1;
     if decreases {
         violations.add(RaftTraceRule::RisingTerms, || {
             let (first, second) =
-                (format_entry(before.0, before.1), format_entry(entry_id.0, entry_id.1));
+                (format_entry(earlier_id.0, earlier_id.1), format_entry(entry_id.0, entry_id.1));
             let message = format!(
                 "terms decrease in the log of {}: {second} comes after {first}",
                 context.node_name()
             );
-            let snapshot = context.node_state().installed.filter(|(index, ..)| *index == before.0);
+            let snapshot =
+                context.node_state().installed.filter(|(index, ..)| *index == earlier_id.0);
             let snapshot = snapshot.map(|(.., event_ref)| {
                 event_ref.with_text(format!("installs a snapshot at {first}"))
             });
-            let now = context.event_ref.with_text(format!("{action} {second}"));
+            let now = context.event_ref.with_text(format!("{description} {second}"));
             (message, snapshot.into_iter().chain([now]).collect())
         });
     }

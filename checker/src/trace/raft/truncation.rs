@@ -9,11 +9,13 @@ use super::violation::{RaftEventRef, TraceNodeIndex};
 /// Detects truncated traces by comparing each node's sends with what its peers received.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TruncationDetector {
-    nodes: Vec<Vec<IncarnationStamps>>,
+    nodes: Vec<Vec<LatestSendStamps>>,
 }
 
+/// Two Lamport timestamps of one incarnation of a node: that of the last send in its own trace, and
+/// the highest one that a peer received from it. If the second is higher, the trace is truncated.
 #[derive(Debug, Clone, Copy)]
-struct IncarnationStamps {
+struct LatestSendStamps {
     incarnation: u64,
     has_begun: bool,
     sent: Option<u64>,
@@ -30,30 +32,40 @@ impl TruncationDetector {
 
     /// Records that the incarnation's start event is in the trace.
     pub(super) fn on_start(&mut self, node: TraceNodeIndex, incarnation: u64) {
-        self.stamps_mut(node, incarnation).has_begun = true;
+        self.stamps_for_incarnation(node, incarnation).has_begun = true;
     }
 
     /// Records the timestamp of a message that `node` sent.
-    pub(super) fn on_send(&mut self, node: TraceNodeIndex, incarnation: u64, stamp: u64) {
-        let sent = &mut self.stamps_mut(node, incarnation).sent;
-        *sent = (*sent).max(Some(stamp));
-    }
-
-    /// Records that event `at` received a message from this incarnation of `node`.
-    pub(super) fn on_receive(
+    pub(super) fn record_send(
         &mut self,
         node: TraceNodeIndex,
         incarnation: u64,
-        stamp: u64,
-        at: RaftEventRef,
+        lamport_time: u64,
     ) {
-        let received = &mut self.stamps_mut(node, incarnation).received;
-        if received.is_none_or(|(highest, _)| highest < stamp) {
-            *received = Some((stamp, at));
+        let sent = &mut self.stamps_for_incarnation(node, incarnation).sent;
+        *sent = (*sent).max(Some(lamport_time));
+    }
+
+    /// Records that a peer received a message, which this incarnation of `sender` sent at
+    /// `lamport_time`.
+    pub(super) fn record_receive(
+        &mut self,
+        sender: TraceNodeIndex,
+        incarnation: u64,
+        lamport_time: u64,
+        receive_event: RaftEventRef,
+    ) {
+        let received = &mut self.stamps_for_incarnation(sender, incarnation).received;
+        if received.is_none_or(|(highest, _)| highest < lamport_time) {
+            *received = Some((lamport_time, receive_event));
         }
     }
 
-    fn stamps_mut(&mut self, node: TraceNodeIndex, incarnation: u64) -> &mut IncarnationStamps {
+    fn stamps_for_incarnation(
+        &mut self,
+        node: TraceNodeIndex,
+        incarnation: u64,
+    ) -> &mut LatestSendStamps {
         let incarnations = &mut self.nodes[node];
         if let Some(index) =
             incarnations.iter().rposition(|stamps| stamps.incarnation == incarnation)
@@ -63,17 +75,20 @@ impl TruncationDetector {
         if incarnations.len() == INCARNATIONS_MAX {
             incarnations.remove(0);
         }
-        incarnations.push(IncarnationStamps {
+        incarnations.push(LatestSendStamps {
             incarnation,
             has_begun: false,
             sent: None,
             received: None,
         });
-        incarnations.last_mut().expect("a life was pushed")
+        incarnations.last_mut().expect("at least one incarnation exists")
     }
 
-    /// Returns an incarnation of `node` with missing lines, whether its start was traced, and the
-    /// receive event that proves the loss. Returns `None` if no loss is known.
+    /// Looks for proof that lines are missing from the trace of `node`. Returns:
+    ///
+    /// - the incarnation whose lines are missing;
+    /// - whether the start of that incarnation is in the trace;
+    /// - a peer's receive event whose matching send is missing.
     pub(super) fn find_truncation(
         &self,
         node: TraceNodeIndex,

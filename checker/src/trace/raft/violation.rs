@@ -1,7 +1,7 @@
 //! Names the Raft rules and collects their violations. The first violations of each rule are kept
 //! with their evidence, and repeats are only counted.
 
-use super::neighbours::NearbyEvents;
+use super::neighbours::EventsAroundViolation;
 use crate::trace::violations::{ViolationCollector, ViolationGroup};
 
 /// Index of a node in the list of nodes, which is sorted by name.
@@ -10,7 +10,7 @@ pub(super) type TraceNodeIndex = usize;
 /// A set of nodes as a bitmask.
 pub(super) type TraceNodeSet = u64;
 
-/// The rules on Raft traces (evidence-fuzzing §5.2 of the design notes).
+/// The rules that are checked on the traces of Raft nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RaftTraceRule {
     ElectionSafety,
@@ -162,9 +162,9 @@ impl RaftEventRef {
     }
 }
 
-/// Assumptions about the traces that a violation depends on.
+/// Conditions that the traces must meet for a violation to be real.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct TraceAssumptions {
+pub(super) struct ViolationPreconditions {
     /// Nodes whose traces must be complete, because the violation relies on a missing event.
     pub(super) complete_traces: TraceNodeSet,
     /// Nodes whose clocks must agree, because the violation compares their times.
@@ -173,7 +173,7 @@ pub(super) struct TraceAssumptions {
 
 /// A recorded violation of a Raft trace rule.
 pub(super) type RaftViolation =
-    ViolationGroup<RaftTraceRule, TraceAssumptions, RaftViolationDetails>;
+    ViolationGroup<RaftTraceRule, ViolationPreconditions, RaftViolationDetails>;
 
 /// The description of a Raft violation and the events around it.
 #[derive(Debug, Clone)]
@@ -181,12 +181,12 @@ pub(super) struct RaftViolationDetails {
     /// Description of the violation: one sentence, lower case, without a full stop.
     pub(super) message: String,
     pub(super) evidence: Vec<EventEvidence>,
-    pub(super) nearby_events: NearbyEvents,
+    pub(super) nearby_events: EventsAroundViolation,
 }
 
 /// Collector for the violations of all Raft rules.
 pub(super) type RaftViolations =
-    ViolationCollector<RaftTraceRule, TraceAssumptions, RaftViolationDetails>;
+    ViolationCollector<RaftTraceRule, ViolationPreconditions, RaftViolationDetails>;
 
 /// A violation's message and evidence.
 pub(super) type RaftViolationText = (String, Vec<EventEvidence>);
@@ -198,34 +198,39 @@ impl RaftViolations {
         rule: RaftTraceRule,
         describe: impl FnOnce() -> RaftViolationText,
     ) {
-        self.add_conditional(rule, TraceAssumptions::default(), describe);
+        self.add_with_preconditions(rule, ViolationPreconditions::default(), describe);
     }
 
     /// Records a violation that is valid only if the traces of `nodes` are complete.
-    pub(super) fn add_if_complete(
+    pub(super) fn add_assuming_complete_traces(
         &mut self,
         rule: RaftTraceRule,
         nodes: TraceNodeSet,
         describe: impl FnOnce() -> RaftViolationText,
     ) {
-        self.add_conditional(
+        self.add_with_preconditions(
             rule,
-            TraceAssumptions { complete_traces: nodes, comparable_clocks: 0 },
+            ViolationPreconditions { complete_traces: nodes, comparable_clocks: 0 },
             describe,
         );
     }
 
-    /// Records a violation that is valid only under `assumptions`.
-    pub(super) fn add_conditional(
+    /// Records a violation that is real only if the traces meet `preconditions`, such as being
+    /// complete.
+    pub(super) fn add_with_preconditions(
         &mut self,
         rule: RaftTraceRule,
-        assumptions: TraceAssumptions,
+        preconditions: ViolationPreconditions,
         describe: impl FnOnce() -> RaftViolationText,
     ) {
         // Raft events are not checked in clock order. Equal times keep the first violation found.
-        self.record(rule, assumptions, 0, || {
+        self.record(rule, preconditions, 0, || {
             let (message, evidence) = describe();
-            RaftViolationDetails { message, evidence, nearby_events: NearbyEvents::default() }
+            RaftViolationDetails {
+                message,
+                evidence,
+                nearby_events: EventsAroundViolation::default(),
+            }
         });
     }
 }

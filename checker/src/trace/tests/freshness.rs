@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::notation::{NODES, SOUND, WEAK, scenario_traces};
 use super::{all_nodes_exited, assert_violations};
-use crate::trace::{FaultFreePeriod, NodeTraces, PropertyKind, TraceConditions};
+use crate::trace::{FaultFreePeriod, NodeTraces, SafetyOrLiveness, TraceCheckRunInfo};
 
 #[test]
 fn k4_a_read_sees_the_last_put_acknowledged_before_it() {
@@ -37,7 +37,7 @@ fn violations_after_quiet_period(
     anti_entropy: bool,
     until_ms: u64,
     live: &[&str],
-) -> Vec<(&'static str, PropertyKind)> {
+) -> Vec<(&'static str, SafetyOrLiveness)> {
     let mut traces = NodeTraces::default();
     for (node, text) in scenario_traces(WEAK, scenario) {
         let start_fields = if anti_entropy {
@@ -54,7 +54,7 @@ fn violations_after_quiet_period(
         live,
         spares: BTreeSet::new(),
     });
-    let conditions = TraceConditions { calm, ..all_nodes_exited() };
+    let conditions = TraceCheckRunInfo { calm, ..all_nodes_exited() };
     let violations = traces.check(&conditions);
     violations.iter().map(|violation| (violation.rule, violation.promise)).collect()
 }
@@ -65,7 +65,7 @@ fn k7_replicas_agree_some_time_after_the_last_heal() {
         n1 put k 1@n1 17
         n2 put k 1@n1 17
         n1 put k 2@n1 18";
-    let broken = [("trace K7", PropertyKind::Liveness)];
+    let broken = [("trace K7", SafetyOrLiveness::Liveness)];
     assert_eq!(violations_after_quiet_period(behind, true, 2_810, &NODES), broken);
     assert_eq!(violations_after_quiet_period(behind, true, 2_809, &NODES), [], "too short to say");
     assert_eq!(

@@ -9,7 +9,7 @@ mod tombstones;
 mod writes;
 
 use self::notation::{QuorumSetup, parse_scenario};
-use super::{NodeTraces, TraceConditions, TraceViolation};
+use super::{NodeTraces, TraceCheckRunInfo, TraceViolation};
 
 /// Returns the violations in `traces`, assuming that all nodes have exited.
 fn find_violations(traces: &NodeTraces) -> Vec<TraceViolation> {
@@ -17,8 +17,8 @@ fn find_violations(traces: &NodeTraces) -> Vec<TraceViolation> {
 }
 
 /// Returns check conditions in which all nodes have exited and the history starts at time 0.
-fn all_nodes_exited() -> TraceConditions {
-    TraceConditions { settled: true, ..TraceConditions::default() }
+fn all_nodes_exited() -> TraceCheckRunInfo {
+    TraceCheckRunInfo { settled: true, ..TraceCheckRunInfo::default() }
 }
 
 /// Asserts that a scenario violates exactly the `expected` rules.

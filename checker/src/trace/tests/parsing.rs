@@ -4,7 +4,7 @@ use std::io;
 
 use super::notation::{SOUND, scenario_traces};
 use crate::history::read::LINE_BYTES_MAX;
-use crate::trace::{NodeTraces, TraceConditions};
+use crate::trace::{NodeTraces, TraceCheckRunInfo};
 
 const SCENARIO: &str = "
     n1 put k 1@n1 17
@@ -174,7 +174,7 @@ fn extreme_numbers_cause_no_panic() {
     let traces = parse_trace(hostile.as_bytes());
     assert_eq!(traces.errors().count(), 0);
     assert_eq!(
-        traces.check(&TraceConditions { origin_ns: u64::MAX, ..super::all_nodes_exited() }).len(),
+        traces.check(&TraceCheckRunInfo { origin_ns: u64::MAX, ..super::all_nodes_exited() }).len(),
         0
     );
 }

@@ -2,7 +2,7 @@
 
 use super::notation::{QuorumSetup, SOUND, WEAK, parse_scenario, scenario_traces};
 use super::{assert_violations, find_violations};
-use crate::trace::{NodeTraces, TraceConditions};
+use crate::trace::{NodeTraces, TraceCheckRunInfo};
 
 /// Scenario with a put that is durable on n1 and n2, and a get on n3 that writes it back.
 const PUT_THEN_GET: &str = "
@@ -369,7 +369,7 @@ fn a_missing_event_is_no_violation_while_nodes_are_running() {
         n1 put k 1@n1 17";
     let traces = parse_scenario(SOUND, scenario);
     assert_eq!(find_violations(&traces).len(), 2);
-    let [violation] = &traces.check(&TraceConditions::default())[..] else { panic!() };
+    let [violation] = &traces.check(&TraceCheckRunInfo::default())[..] else { panic!() };
     assert_eq!(violation.rule, "trace K2");
 }
 

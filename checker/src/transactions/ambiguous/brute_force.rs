@@ -8,33 +8,36 @@
 //! The search is infeasible beyond [`TRANSACTIONS_MAX`] transactions.
 
 use super::extended::{
-    ExtendedOp, ExtendedOps, TxnKeyState, list_state, may_have_committed, precedes_in_session,
+    KeyMicroOp, MicroOpTable, TxnKeyState, list_state, may_have_committed, precedes_in_session,
 };
 use crate::transactions::budget::StepBudget;
 use crate::transactions::data::{Outcome, TxnHistory, TxnKey, TxnValue};
-use crate::transactions::initial::states;
+use crate::transactions::initial::infer_initial_states;
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 
-/// The largest number of transactions for which trying all orders is feasible.
+/// Maximum number of transactions in a brute-force check. With more, trying every order takes too
+/// long.
 pub(super) const TRANSACTIONS_MAX: usize = 6;
 
-/// Returns whether `level` holds for a few transactions that only read, write and append unique
-/// values. Initial values are inferred by [`states`].
-pub(in crate::transactions) fn holds_by_definition(
-    all: &TxnHistory,
+/// Returns whether a small history satisfies `level`, by trying every order of its transactions.
+/// They may only read, write and append, and written values must be unique.
+/// [`infer_initial_states`] supplies the initial values.
+pub(in crate::transactions) fn level_holds_by_brute_force(
+    history: &TxnHistory,
     level: IsolationLevel,
 ) -> bool {
-    let first = states(all).into_iter().map(|(key, start)| {
+    let first = infer_initial_states(history).into_iter().map(|(key, start)| {
         (key, start.value.map_or_else(|| list_state(&start.list), TxnKeyState::Value))
     });
-    let script = ExtendedOps { initial_states: first.collect(), ..ExtendedOps::from_history(all) };
-    level_holds(all, &script, level, &mut StepBudget::unlimited()) == Some(true)
+    let script =
+        MicroOpTable { initial_states: first.collect(), ..MicroOpTable::from_history(history) };
+    level_holds_within_budget(history, &script, level, &mut StepBudget::unlimited()) == Some(true)
 }
 
 /// Returns whether `level` holds, or `None` if the budget runs out.
-pub(super) fn level_holds(
+pub(super) fn level_holds_within_budget(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
     budget: &mut StepBudget<'_>,
 ) -> Option<bool> {
@@ -45,7 +48,7 @@ pub(super) fn level_holds(
 /// budget ran out.
 pub(super) fn find_commit_order(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
     budget: &mut StepBudget<'_>,
 ) -> Option<Option<Vec<u32>>> {
@@ -60,14 +63,14 @@ pub(super) fn find_commit_order(
 /// Returns whether this commit order satisfies `level`.
 pub(super) fn is_valid_order(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
     order: &[u32],
 ) -> bool {
     let mut candidate =
         PartialCommitOrder { history, ops, level, order: Vec::new(), written_states: Vec::new() };
     for (number, &txn) in order.iter().enumerate() {
-        let Some(states) = candidate.states_after(txn) else { return false };
+        let Some(states) = candidate.simulate_updates(txn) else { return false };
         if order[number..].iter().any(|&later| candidate.must_precede(later, txn)) {
             return false;
         }
@@ -77,21 +80,31 @@ pub(super) fn is_valid_order(
     candidate.satisfies_level(&mut StepBudget::unlimited()).unwrap_or(false)
 }
 
-/// Returns whether `list` equals `expected`, allowing each `aborted` element to be interspersed
-/// once.
-fn equals_with_aborted(list: &[TxnValue], expected: &[TxnValue], aborted: &[TxnValue]) -> bool {
+/// Returns whether `list` equals `expected`, apart from extra elements that aborted transactions
+/// appended. Each element of `aborted` excuses at most one extra element.
+fn equals_ignoring_aborted_elements(
+    list: &[TxnValue],
+    expected: &[TxnValue],
+    aborted: &[TxnValue],
+) -> bool {
     let Some((first, rest)) = list.split_first() else { return expected.is_empty() };
-    if expected.first() == Some(first) && equals_with_aborted(rest, &expected[1..], aborted) {
+    if expected.first() == Some(first)
+        && equals_ignoring_aborted_elements(rest, &expected[1..], aborted)
+    {
         return true;
     }
     let Some(index) = aborted.iter().position(|value| value == first) else { return false };
-    equals_with_aborted(rest, expected, &[&aborted[..index], &aborted[index + 1..]].concat())
+    equals_ignoring_aborted_elements(
+        rest,
+        expected,
+        &[&aborted[..index], &aborted[index + 1..]].concat(),
+    )
 }
 
 /// A commit order under construction by backtracking.
 struct PartialCommitOrder<'t> {
     history: &'t TxnHistory,
-    ops: &'t ExtendedOps,
+    ops: &'t MicroOpTable,
     level: IsolationLevel,
     order: Vec<u32>,
     /// For each transaction in `order`, the resulting state of every key that it modified.
@@ -113,8 +126,11 @@ struct ChosenWriter<'c> {
 }
 
 impl PartialCommitOrder<'_> {
-    /// Tries to extend the order with the `remaining` transactions so that it satisfies the level,
-    /// and keeps the extension on success. Indeterminate transactions may be omitted.
+    /// Tries to append the `remaining` transactions in an order that satisfies the isolation level.
+    /// Those with an unknown outcome may be left out.
+    ///
+    /// Returns whether it succeeded, in which case they stay appended. Returns `None` if the budget
+    /// ran out.
     fn try_extend(&mut self, remaining: &[u32], budget: &mut StepBudget<'_>) -> Option<bool> {
         budget.spend(1)?;
         let is_ok = |txn: &u32| self.history.transactions[*txn as usize].outcome == Outcome::Ok;
@@ -127,11 +143,11 @@ impl PartialCommitOrder<'_> {
             if others.iter().any(|&other| self.must_precede(other, next)) {
                 continue;
             }
-            let Some(states) = self.states_after(next) else { continue };
+            let Some(states) = self.simulate_updates(next) else { continue };
             self.order.push(next);
             self.written_states.push(states);
             let is_possible = self.level.isolation == Isolation::ReadUncommitted
-                || self.read_candidates().is_some();
+                || self.find_possible_writers().is_some();
             if is_possible && self.try_extend(&others, budget)? {
                 return Some(true);
             }
@@ -154,22 +170,24 @@ impl PartialCommitOrder<'_> {
         }
     }
 
-    /// Returns the state of `key` after the first `n_first` transactions of the order.
-    fn state_at(&self, key: TxnKey, n_first: usize) -> TxnKeyState {
-        let mut before = self.written_states[..n_first].iter().rev().flatten();
+    /// Returns the state of `key` after the first `prefix_len` transactions of the order.
+    fn key_state_after_prefix(&self, key: TxnKey, prefix_len: usize) -> TxnKeyState {
+        let mut before = self.written_states[..prefix_len].iter().rev().flatten();
         let found = before.find(|(other, _)| *other == key);
         found.map_or_else(|| self.ops.initial_state(key), |(_, state)| state.clone())
     }
 
     /// Returns the key states that `txn` produces if it runs next, or `None` if one of its
     /// operations cannot be applied.
-    fn states_after(&self, txn: u32) -> Option<Vec<(TxnKey, TxnKeyState)>> {
+    fn simulate_updates(&self, txn: u32) -> Option<Vec<(TxnKey, TxnKeyState)>> {
         let mut states: Vec<(TxnKey, TxnKeyState)> = Vec::new();
         for (key, op) in self.ops.ops_of(txn).iter().filter(|(_, op)| op.is_update()) {
             let own = states.iter().position(|(other, _)| other == key);
-            let state = own
-                .map_or_else(|| self.state_at(*key, self.order.len()), |own| states[own].1.clone());
-            let after = self.ops.apply(&state, op)?;
+            let state = own.map_or_else(
+                || self.key_state_after_prefix(*key, self.order.len()),
+                |own| states[own].1.clone(),
+            );
+            let after = self.ops.state_after(&state, op)?;
             match own {
                 Some(own) => states[own].1 = after,
                 None => states.push((*key, after)),
@@ -183,20 +201,20 @@ impl PartialCommitOrder<'_> {
     }
 
     fn satisfies_level(&self, budget: &mut StepBudget<'_>) -> Option<bool> {
-        if !self.are_read_states_possible() {
+        if !self.are_all_read_values_possible() {
             return Some(false);
         }
         if self.level.isolation == Isolation::ReadUncommitted {
             return Some(true);
         }
-        match self.read_candidates() {
-            Some(sources) => self.try_writer_choices(&sources, &mut Vec::new(), budget),
+        match self.find_possible_writers() {
+            Some(sources) => self.search_reads_from_relation(&sources, &mut Vec::new(), budget),
             None => Some(false),
         }
     }
 
     /// Returns the candidate writers of each read, or `None` if some read has none.
-    fn read_candidates(&self) -> Option<Vec<ReadCandidates>> {
+    fn find_possible_writers(&self) -> Option<Vec<ReadCandidates>> {
         let mut sources = Vec::new();
         for (reader, &txn) in self.order.iter().enumerate() {
             if self.history.transactions[txn as usize].outcome != Outcome::Ok {
@@ -204,25 +222,26 @@ impl PartialCommitOrder<'_> {
             }
             let steps = self.ops.ops_of(txn);
             for (step, (key, op)) in steps.iter().enumerate() {
-                let Some(observed) = self.ops.observed_state(op) else { continue };
+                let Some(observed) = self.ops.state_returned_by(op) else { continue };
                 // The result of an increment includes its own effect.
                 let end = step + usize::from(op.is_update());
-                let own: Vec<&ExtendedOp> = steps[..end]
+                let own: Vec<&KeyMicroOp> = steps[..end]
                     .iter()
                     .filter(|(other, op)| other == key && op.is_update())
                     .map(|(_, op)| op)
                     .collect();
                 let explains_read = |state: TxnKeyState| {
-                    let after = own.iter().try_fold(state, |state, op| self.ops.apply(&state, op));
+                    let after =
+                        own.iter().try_fold(state, |state, op| self.ops.state_after(&state, op));
                     after.as_ref() == Some(&observed)
                 };
-                if own.iter().any(|op| matches!(op, ExtendedOp::Write(_) | ExtendedOp::Delete)) {
+                if own.iter().any(|op| matches!(op, KeyMicroOp::Write(_) | KeyMicroOp::Delete)) {
                     if !explains_read(TxnKeyState::Empty) {
                         return None;
                     }
                     continue;
                 }
-                let state_after = |writer: usize| self.state_at(*key, writer + 1);
+                let state_after = |writer: usize| self.key_state_after_prefix(*key, writer + 1);
                 let mut writers: Vec<Option<usize>> = (0..reader)
                     .rev()
                     .filter(|&writer| {
@@ -246,19 +265,21 @@ impl PartialCommitOrder<'_> {
         Some(sources)
     }
 
-    fn try_writer_choices<'c>(
+    /// Tries every way to assign a writer to the `reads` that have none in `chosen` yet. Returns
+    /// whether one of them satisfies the isolation level, or `None` if the budget runs out.
+    fn search_reads_from_relation<'c>(
         &self,
-        sources: &'c [ReadCandidates],
+        reads: &'c [ReadCandidates],
         chosen: &mut Vec<ChosenWriter<'c>>,
         budget: &mut StepBudget<'_>,
     ) -> Option<bool> {
-        let Some(source) = sources.get(chosen.len()) else {
-            return Some(self.satisfies_visibility(chosen));
+        let Some(source) = reads.get(chosen.len()) else {
+            return Some(self.reads_see_all_visible_writes(chosen));
         };
         budget.spend(1)?;
         for &writer in &source.writers {
             chosen.push(ChosenWriter { source, writer });
-            let found = self.try_writer_choices(sources, chosen, budget)?;
+            let found = self.search_reads_from_relation(reads, chosen, budget)?;
             chosen.pop();
             if found {
                 return Some(true);
@@ -268,7 +289,7 @@ impl PartialCommitOrder<'_> {
     }
 
     /// Checks that no read misses a write that the level makes visible to it.
-    fn satisfies_visibility(&self, chosen: &[ChosenWriter<'_>]) -> bool {
+    fn reads_see_all_visible_writes(&self, chosen: &[ChosenWriter<'_>]) -> bool {
         let n = self.order.len();
         let reads_from = |reader: usize, writer: usize| {
             let is_match =
@@ -320,8 +341,9 @@ impl PartialCommitOrder<'_> {
         })
     }
 
-    /// Checks that every observed state existed at some point or stems from an aborted write.
-    fn are_read_states_possible(&self) -> bool {
+    /// Returns whether committed transactions read only possible values. A value is possible if its
+    /// key holds it at some point in this order, or if an aborted transaction wrote it.
+    fn are_all_read_values_possible(&self) -> bool {
         let ended = self
             .order
             .iter()
@@ -329,7 +351,7 @@ impl PartialCommitOrder<'_> {
         let mut steps = ended.flat_map(|&txn| self.ops.ops_of(txn));
         steps.all(|(key, op)| {
             self.ops
-                .observed_state(op)
+                .state_returned_by(op)
                 .is_none_or(|observed| self.is_possible_state(*key, &observed))
         })
     }
@@ -337,18 +359,18 @@ impl PartialCommitOrder<'_> {
     fn is_possible_state(&self, key: TxnKey, observed: &TxnKeyState) -> bool {
         let failed =
             (0..self.history.len() as u32).filter(|&txn| !may_have_committed(self.history, txn));
-        let aborted: Vec<&ExtendedOp> = failed
+        let aborted: Vec<&KeyMicroOp> = failed
             .flat_map(|txn| self.ops.ops_of(txn))
             .filter(|(other, op)| *other == key && op.is_update())
             .map(|(_, op)| op)
             .collect();
         // A state built on top of an aborted operation may have been observed too.
-        let is_dirty = |op: &&ExtendedOp| match op {
-            ExtendedOp::Write(state) => state == observed,
-            ExtendedOp::Delete => {
+        let is_dirty = |op: &&KeyMicroOp| match op {
+            KeyMicroOp::Write(state) => state == observed,
+            KeyMicroOp::Delete => {
                 self.ops.deleted_state == *observed || matches!(observed, TxnKeyState::List(_))
             }
-            ExtendedOp::Increment(_) => {
+            KeyMicroOp::Increment(_) => {
                 matches!(observed, TxnKeyState::Empty | TxnKeyState::Number(_))
             }
             _ => false,
@@ -357,7 +379,7 @@ impl PartialCommitOrder<'_> {
             return true;
         }
         let appended = aborted.iter().filter_map(|op| match op {
-            ExtendedOp::Append(value) => Some(*value),
+            KeyMicroOp::Append(value) => Some(*value),
             _ => None,
         });
         let appended: Vec<TxnValue> = appended.collect();
@@ -371,7 +393,7 @@ impl PartialCommitOrder<'_> {
             let lists = list(observed).zip(list(state));
             state == observed
                 || lists.is_some_and(|(observed, state)| {
-                    equals_with_aborted(&observed, &state, &appended)
+                    equals_ignoring_aborted_elements(&observed, &state, &appended)
                 })
         };
         if is_match(&state) {
@@ -379,7 +401,7 @@ impl PartialCommitOrder<'_> {
         }
         let steps = self.order.iter().flat_map(|&txn| self.ops.ops_of(txn));
         for (_, op) in steps.filter(|(other, op)| *other == key && op.is_update()) {
-            match self.ops.apply(&state, op) {
+            match self.ops.state_after(&state, op) {
                 Some(after) => state = after,
                 None => return false,
             }

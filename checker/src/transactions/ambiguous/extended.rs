@@ -21,40 +21,42 @@ pub(in crate::transactions) enum TxnKeyState {
 }
 
 impl TxnKeyState {
-    /// Returns the state of a counter at `number`, given that counters start at `zero`.
-    pub(super) fn from_counter(number: i64, zero: i64) -> TxnKeyState {
-        if number == zero { TxnKeyState::Empty } else { TxnKeyState::Number(number) }
+    /// Returns the state of a counter that holds `value`. A counter at `initial_value` is
+    /// represented as `Empty`.
+    pub(super) fn from_counter_value(value: i64, initial_value: i64) -> TxnKeyState {
+        if value == initial_value { TxnKeyState::Empty } else { TxnKeyState::Number(value) }
     }
 }
 
-/// A micro-operation on one key, including deletes and increments.
+/// A micro-operation on one key. Unlike `MicroOp`, it can also be a delete or an increment.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::transactions) enum ExtendedOp {
+pub(in crate::transactions) enum KeyMicroOp {
     Read(TxnKeyState),
     Write(TxnKeyState),
     Delete,
     Append(TxnValue),
-    Increment(CounterIncrement),
+    Increment(TxnIncrement),
 }
 
 /// An increment of a counter, with its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(in crate::transactions) struct CounterIncrement {
+pub(in crate::transactions) struct TxnIncrement {
     pub(in crate::transactions) delta: i64,
     /// The counter's value after the increment, if the response gives it.
     pub(in crate::transactions) result: Option<i64>,
-    /// Whether the response could instead be an echo of the delta or a row count.
+    /// Whether `result` might not be the counter's value. Some stores return the amount added, or
+    /// the number of rows updated.
     pub(in crate::transactions) is_result_ambiguous: bool,
 }
 
-impl ExtendedOp {
+impl KeyMicroOp {
     pub(super) fn is_update(&self) -> bool {
-        !matches!(self, ExtendedOp::Read(_))
+        !matches!(self, KeyMicroOp::Read(_))
     }
 
-    /// Discards the result, if this is an increment.
-    pub(super) fn clear_result(&mut self) {
-        if let ExtendedOp::Increment(increment) = self {
+    /// Forgets the value that an increment returned. Does nothing for other operations.
+    pub(super) fn clear_increment_result(&mut self) {
+        if let KeyMicroOp::Increment(increment) = self {
             increment.result = None;
         }
     }
@@ -67,7 +69,7 @@ pub(in crate::transactions) struct UnsupportedOp {
     pub(in crate::transactions) line: u32,
     /// The operation's name in the file.
     pub(in crate::transactions) name: String,
-    /// The reason as a phrase for a message, such as `is not supported`.
+    /// Why the operation cannot be checked, as a phrase for a message, such as `is not supported`.
     pub(in crate::transactions) reason: &'static str,
     /// The key that the operation accesses; `None` if it may access any key.
     pub(in crate::transactions) key: Option<TxnKey>,
@@ -77,75 +79,79 @@ pub(in crate::transactions) struct UnsupportedOp {
 
 /// The micro-operations of all transactions, including deletes, increments and unsupported ones.
 #[derive(Debug, Clone, Default)]
-pub(in crate::transactions) struct ExtendedOps {
+pub(in crate::transactions) struct MicroOpTable {
     /// The operations of each transaction. Failed and indeterminate transactions have no reads.
-    pub(in crate::transactions) transactions: Vec<Vec<(TxnKey, ExtendedOp)>>,
+    pub(in crate::transactions) transactions: Vec<Vec<(TxnKey, KeyMicroOp)>>,
     pub(in crate::transactions) unsupported: Vec<UnsupportedOp>,
     /// Whether some operation reads all keys at once.
     pub(in crate::transactions) reads_all_keys: bool,
-    /// The state of a key after a delete, which may differ from its initial state.
+    /// The state of a key after a delete. For example, if `--init` gives keys an initial value, a
+    /// deleted key reads as null instead.
     pub(in crate::transactions) deleted_state: TxnKeyState,
     /// The assumed state of keys before the first transaction.
     pub(super) initial_states: FxHashMap<TxnKey, TxnKeyState>,
-    /// The counter value that [`TxnKeyState::Empty`] represents.
-    pub(in crate::transactions) zero: i64,
+    /// The initial value of counters. A counter with this value is stored as
+    /// [`TxnKeyState::Empty`].
+    pub(in crate::transactions) counter_initial_value: i64,
 }
 
-impl ExtendedOps {
+impl MicroOpTable {
     /// Converts a history that has only reads, writes and appends.
-    pub(in crate::transactions) fn from_history(history: &TxnHistory) -> ExtendedOps {
+    pub(in crate::transactions) fn from_history(history: &TxnHistory) -> MicroOpTable {
         let steps = |txn: u32| {
-            history.ops_of(txn).iter().map(|packed| to_extended_op(history, *packed)).collect()
+            history.ops_of(txn).iter().map(|packed| unpack_micro_op(history, *packed)).collect()
         };
         let transactions = (0..history.len() as u32).map(steps).collect();
-        ExtendedOps { transactions, ..ExtendedOps::default() }
+        MicroOpTable { transactions, ..MicroOpTable::default() }
     }
 
-    /// Returns a copy in which ambiguous increment responses are counter values if `as_results` is
-    /// true, and are ignored otherwise. Returns `None` if no response is ambiguous.
-    pub(in crate::transactions) fn resolve_increment_results(
+    /// Returns a copy in which ambiguous increment responses are taken as counter values if
+    /// `are_counter_values` is true, and are ignored otherwise. Returns `None` if no response is
+    /// ambiguous.
+    pub(in crate::transactions) fn interpret_increment_responses(
         &self,
-        as_results: bool,
-    ) -> Option<ExtendedOps> {
-        let is_ambiguous = |(_, op): &(TxnKey, ExtendedOp)| {
-            matches!(op, ExtendedOp::Increment(CounterIncrement { is_result_ambiguous: true, .. }))
+        are_counter_values: bool,
+    ) -> Option<MicroOpTable> {
+        let is_ambiguous = |(_, op): &(TxnKey, KeyMicroOp)| {
+            matches!(op, KeyMicroOp::Increment(TxnIncrement { is_result_ambiguous: true, .. }))
         };
         if !self.transactions.iter().flatten().any(is_ambiguous) {
             return None;
         }
         let mut ops = self.clone();
         for (_, op) in ops.transactions.iter_mut().flatten() {
-            if let ExtendedOp::Increment(CounterIncrement {
+            if let KeyMicroOp::Increment(TxnIncrement {
                 result,
                 is_result_ambiguous: may_be_step,
                 ..
             }) = op
                 && std::mem::take(may_be_step)
             {
-                *result = result.filter(|_| as_results);
+                *result = result.filter(|_| are_counter_values);
             }
         }
         Some(ops)
     }
 
     /// Returns a copy that ignores the responses of all increments.
-    pub(in crate::transactions) fn without_increment_results(&self) -> ExtendedOps {
+    pub(in crate::transactions) fn ignoring_increment_responses(&self) -> MicroOpTable {
         let mut ops = self.clone();
         for (_, op) in ops.transactions.iter_mut().flatten() {
-            if let ExtendedOp::Increment(increment) = op {
+            if let KeyMicroOp::Increment(increment) = op {
                 (increment.result, increment.is_result_ambiguous) = (None, false);
             }
         }
         ops
     }
 
-    /// Returns a copy in which increments are taken to return the old value, like fetch-and-add.
-    /// Returns `None` if no increment has an unambiguous result.
-    pub(in crate::transactions) fn with_fetch_and_add(&self) -> Option<ExtendedOps> {
-        let has_result = |(_, op): &(TxnKey, ExtendedOp)| {
+    /// Returns a copy which assumes that increments return the counter's old value, as
+    /// fetch-and-add does, rather than the new one. Returns `None` if no increment is known to have
+    /// returned a counter value.
+    pub(in crate::transactions) fn assuming_fetch_and_add(&self) -> Option<MicroOpTable> {
+        let has_result = |(_, op): &(TxnKey, KeyMicroOp)| {
             matches!(
                 op,
-                ExtendedOp::Increment(CounterIncrement {
+                KeyMicroOp::Increment(TxnIncrement {
                     result: Some(_),
                     is_result_ambiguous: false,
                     ..
@@ -154,8 +160,7 @@ impl ExtendedOps {
         };
         let mut ops = self.transactions.iter().flatten().any(has_result).then(|| self.clone())?;
         for (_, op) in ops.transactions.iter_mut().flatten() {
-            if let ExtendedOp::Increment(CounterIncrement { delta, result: Some(result), .. }) = op
-            {
+            if let KeyMicroOp::Increment(TxnIncrement { delta, result: Some(result), .. }) = op {
                 *result = result.checked_add(*delta)?;
             }
         }
@@ -163,20 +168,20 @@ impl ExtendedOps {
     }
 
     pub(in crate::transactions) fn has_increments(&self) -> bool {
-        self.transactions.iter().flatten().any(|(_, op)| matches!(op, ExtendedOp::Increment(_)))
+        self.transactions.iter().flatten().any(|(_, op)| matches!(op, KeyMicroOp::Increment(_)))
     }
 
     /// Returns a copy that assumes these initial states.
     pub(in crate::transactions) fn with_initial_states(
         &self,
         initial_states: FxHashMap<TxnKey, TxnKeyState>,
-    ) -> ExtendedOps {
-        ExtendedOps { initial_states, ..self.clone() }
+    ) -> MicroOpTable {
+        MicroOpTable { initial_states, ..self.clone() }
     }
 
-    /// Returns the name and value of the smallest key in `initial_states` as text, and whether that
-    /// key is a counter.
-    pub(in crate::transactions) fn describe_initial_value(
+    /// Picks one entry of `initial_states` to quote in a message: the one with the lowest key ID.
+    /// Returns the key's name, its value as text, and whether the key is a counter.
+    pub(in crate::transactions) fn example_initial_value(
         &self,
         history: &TxnHistory,
         initial_states: &FxHashMap<TxnKey, TxnKeyState>,
@@ -191,37 +196,41 @@ impl ExtendedOps {
             .transactions
             .iter()
             .flatten()
-            .any(|step| matches!(step, (counted, ExtendedOp::Increment(_)) if counted == key));
+            .any(|step| matches!(step, (counted, KeyMicroOp::Increment(_)) if counted == key));
         Some((unquote(history.key_name(*key)).to_owned(), state, is_counter))
     }
 
-    /// Returns the number of reads in successful transactions.
-    pub(in crate::transactions) fn n_reads(&self, history: &TxnHistory) -> usize {
+    /// Counts the reads in committed transactions. An increment that returned the counter's value
+    /// counts as a read.
+    pub(in crate::transactions) fn n_committed_reads(&self, history: &TxnHistory) -> usize {
         let ended = history.transactions.iter().zip(&self.transactions);
         let ended = ended.filter(|(one, _)| one.outcome == Outcome::Ok);
         ended
             .flat_map(|(_, steps)| steps)
-            .filter(|(_, op)| self.observed_state(op).is_some())
+            .filter(|(_, op)| self.state_returned_by(op).is_some())
             .count()
     }
 
-    /// Returns the line and the response of the first increment whose response is ambiguous.
-    pub(super) fn first_ambiguous_increment(&self, history: &TxnHistory) -> Option<(u32, i64)> {
+    /// Finds the first increment whose response may or may not be the counter's value. Returns its
+    /// line number in the file, and the response.
+    pub(super) fn first_unclear_increment_response(
+        &self,
+        history: &TxnHistory,
+    ) -> Option<(u32, i64)> {
         history.transactions.iter().zip(&self.transactions).find_map(|(one, steps)| {
             steps.iter().find_map(|(_, op)| match op {
-                ExtendedOp::Increment(CounterIncrement {
-                    result,
-                    is_result_ambiguous: true,
-                    ..
+                KeyMicroOp::Increment(TxnIncrement {
+                    result, is_result_ambiguous: true, ..
                 }) => Some((one.lines[1], (*result)?)),
                 _ => None,
             })
         })
     }
 
-    /// Returns the keys that have a repeated update or an unsupported operation.
-    pub(super) fn ambiguous_keys(&self) -> Vec<TxnKey> {
-        let mut known: FxHashSet<(TxnKey, &ExtendedOp)> = FxHashSet::default();
+    /// Returns the keys for which the value read does not tell which transaction wrote it. That
+    /// happens if the same update was made twice, or if the key has an unsupported operation.
+    pub(super) fn keys_with_uncertain_writers(&self) -> Vec<TxnKey> {
+        let mut known: FxHashSet<(TxnKey, &KeyMicroOp)> = FxHashSet::default();
         let steps = self.transactions.iter().flatten().filter(|(_, op)| op.is_update());
         let mut keys: Vec<TxnKey> = steps
             .filter(|(key, op)| !known.insert((*key, op)))
@@ -233,7 +242,7 @@ impl ExtendedOps {
         keys
     }
 
-    pub(super) fn ops_of(&self, transaction: u32) -> &[(TxnKey, ExtendedOp)] {
+    pub(super) fn ops_of(&self, transaction: u32) -> &[(TxnKey, KeyMicroOp)] {
         &self.transactions[transaction as usize]
     }
 
@@ -243,12 +252,12 @@ impl ExtendedOps {
     }
 
     /// Returns the state after applying `op` to `state`, or `None` if `op` does not apply to it.
-    pub(super) fn apply(&self, state: &TxnKeyState, op: &ExtendedOp) -> Option<TxnKeyState> {
+    pub(super) fn state_after(&self, state: &TxnKeyState, op: &KeyMicroOp) -> Option<TxnKeyState> {
         Some(match op {
-            ExtendedOp::Read(_) => state.clone(),
-            ExtendedOp::Write(new) => new.clone(),
-            ExtendedOp::Delete => self.deleted_state.clone(),
-            ExtendedOp::Append(value) => {
+            KeyMicroOp::Read(_) => state.clone(),
+            KeyMicroOp::Write(new) => new.clone(),
+            KeyMicroOp::Delete => self.deleted_state.clone(),
+            KeyMicroOp::Append(value) => {
                 let mut list = match state {
                     TxnKeyState::Empty => Vec::new(),
                     TxnKeyState::List(list) => list.to_vec(),
@@ -257,25 +266,27 @@ impl ExtendedOps {
                 list.push(*value);
                 TxnKeyState::List(list.into())
             }
-            ExtendedOp::Increment(CounterIncrement { delta: step, .. }) => {
+            KeyMicroOp::Increment(TxnIncrement { delta: step, .. }) => {
                 let number = match state {
-                    TxnKeyState::Empty => self.zero,
+                    TxnKeyState::Empty => self.counter_initial_value,
                     TxnKeyState::Number(number) => *number,
                     _ => return None,
                 };
-                TxnKeyState::from_counter(number.checked_add(*step)?, self.zero)
+                TxnKeyState::from_counter_value(
+                    number.checked_add(*step)?,
+                    self.counter_initial_value,
+                )
             }
         })
     }
 
-    /// Returns the state that `op` observed, including its own effect, or `None` if it observed
-    /// none.
-    pub(super) fn observed_state(&self, op: &ExtendedOp) -> Option<TxnKeyState> {
+    /// Returns the state of the key that `op` reported: the result of a read, or the counter's
+    /// value after an increment. Returns `None` if it reported none.
+    pub(super) fn state_returned_by(&self, op: &KeyMicroOp) -> Option<TxnKeyState> {
         match op {
-            ExtendedOp::Read(state) => Some(state.clone()),
-            ExtendedOp::Increment(CounterIncrement { result, .. }) => {
-                result.map(|result| TxnKeyState::from_counter(result, self.zero))
-            }
+            KeyMicroOp::Read(state) => Some(state.clone()),
+            KeyMicroOp::Increment(TxnIncrement { result, .. }) => result
+                .map(|result| TxnKeyState::from_counter_value(result, self.counter_initial_value)),
             _ => None,
         }
     }
@@ -290,9 +301,10 @@ impl ExtendedOps {
         self.unsupported.iter().any(may_write_key)
     }
 
-    /// Returns whether `reader` may have observed an unsupported operation on `key`. Under
-    /// real-time order, it cannot observe a transaction that was invoked after it completed.
-    pub(super) fn may_observe_unsupported(
+    /// Returns whether transaction `reader` may have seen a change that an unsupported operation
+    /// made to `key`. If `level` respects real-time order, only transactions invoked before
+    /// `reader` completed count.
+    pub(super) fn may_have_read_unsupported_write(
         &self,
         history: &TxnHistory,
         level: IsolationLevel,
@@ -313,16 +325,16 @@ impl ExtendedOps {
     }
 }
 
-fn to_extended_op(history: &TxnHistory, packed: PackedMicroOp) -> (TxnKey, ExtendedOp) {
+fn unpack_micro_op(history: &TxnHistory, packed: PackedMicroOp) -> (TxnKey, KeyMicroOp) {
     let (key, step) = (packed.key(), packed.op());
     let op = match step {
-        MicroOp::Append(value) => ExtendedOp::Append(value),
-        MicroOp::Write(value) if history.is_null(value) => ExtendedOp::Write(TxnKeyState::Empty),
-        MicroOp::Write(value) => ExtendedOp::Write(TxnKeyState::Value(value)),
-        MicroOp::ReadValue(value) => ExtendedOp::Read(TxnKeyState::Value(value)),
-        MicroOp::ReadNull => ExtendedOp::Read(TxnKeyState::Empty),
+        MicroOp::Append(value) => KeyMicroOp::Append(value),
+        MicroOp::Write(value) if history.is_null(value) => KeyMicroOp::Write(TxnKeyState::Empty),
+        MicroOp::Write(value) => KeyMicroOp::Write(TxnKeyState::Value(value)),
+        MicroOp::ReadValue(value) => KeyMicroOp::Read(TxnKeyState::Value(value)),
+        MicroOp::ReadNull => KeyMicroOp::Read(TxnKeyState::Empty),
         MicroOp::ReadPrefix(_) | MicroOp::ReadDivergent(_) => {
-            ExtendedOp::Read(list_state(history.observed_list(key, step).unwrap_or_default()))
+            KeyMicroOp::Read(list_state(history.observed_list(key, step).unwrap_or_default()))
         }
     };
     (key, op)
@@ -333,16 +345,16 @@ pub(in crate::transactions) fn list_state(list: &[TxnValue]) -> TxnKeyState {
     if list.is_empty() { TxnKeyState::Empty } else { TxnKeyState::List(list.into()) }
 }
 
-/// Formats extended operations for reports, as in `read x: 5, delete y`.
-pub(super) struct ExtendedOpFormatter<'w> {
+/// Formats micro-operations for reports, as in `read x: 5, delete y`.
+pub(super) struct MicroOpFormatter<'w> {
     pub(super) history: &'w TxnHistory,
-    pub(super) ops: &'w ExtendedOps,
+    pub(super) ops: &'w MicroOpTable,
 }
 
 /// Maximum number of operations shown per transaction; the rest are only counted.
 const SHOWN_MAX: usize = 8;
 
-impl ExtendedOpFormatter<'_> {
+impl MicroOpFormatter<'_> {
     pub(super) fn format_transaction(&self, txn: u32) -> String {
         let steps = self.ops.ops_of(txn);
         let mut parts: Vec<String> =
@@ -355,14 +367,16 @@ impl ExtendedOpFormatter<'_> {
         if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
     }
 
-    fn format_op(&self, (key, op): &(TxnKey, ExtendedOp)) -> String {
+    fn format_op(&self, (key, op): &(TxnKey, KeyMicroOp)) -> String {
         let key = unquote(self.history.key_name(*key)).to_owned();
         match op {
-            ExtendedOp::Read(state) => format!("read {key}: {}", self.format_state(state)),
-            ExtendedOp::Write(state) => format!("write {key} = {}", self.format_state(state)),
-            ExtendedOp::Delete => format!("delete {key}"),
-            ExtendedOp::Append(value) => format!("append {} to {key}", self.format_value(*value)),
-            ExtendedOp::Increment(CounterIncrement { delta: step, result, .. }) => {
+            KeyMicroOp::Read(state) => format!("read {key}: {}", self.format_state(state)),
+            KeyMicroOp::Write(state) => format!("write {key} = {}", self.format_state(state)),
+            KeyMicroOp::Delete => format!("delete {key}"),
+            KeyMicroOp::Append(value) => {
+                format!("append {} to {key}", self.format_value(*value))
+            }
+            KeyMicroOp::Increment(TxnIncrement { delta: step, result, .. }) => {
                 let result = result.map(|result| format!(", returning {result}"));
                 format!("add {step} to {key}{}", result.unwrap_or_default())
             }
@@ -378,7 +392,7 @@ impl ExtendedOpFormatter<'_> {
 
     pub(super) fn format_state(&self, state: &TxnKeyState) -> String {
         match state {
-            TxnKeyState::Empty => self.history.initial_text().to_owned(),
+            TxnKeyState::Empty => self.history.describe_initial_value().to_owned(),
             TxnKeyState::Value(value) => self.format_value(*value),
             TxnKeyState::Number(number) => number.to_string(),
             TxnKeyState::List(list) => {

@@ -6,10 +6,10 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;
 
 use super::extended::{
-    CounterIncrement, ExtendedOp, ExtendedOps, TxnKeyState, UnsupportedOp, list_state,
+    KeyMicroOp, MicroOpTable, TxnIncrement, TxnKeyState, UnsupportedOp, list_state,
 };
 use crate::history::History;
-use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, returns_different_value};
+use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, write_value_differs};
 use crate::history::value_text::{REAL_NULL, unquote_name};
 use crate::sorting::LightSort as _;
 use crate::transactions::data::{Outcome, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnKey};
@@ -21,24 +21,26 @@ const READ_ONLY_NAMES: [&str; 8] =
 
 const UNSUPPORTED_REASON: &str = "is not supported";
 
-/// Parses the transactions of `history`. `registers` names the keys that are written.
-pub(in crate::transactions) fn parse_extended_history(
+/// Parses the transactions of `history`, which may contain deletes, increments and unsupported
+/// operations. `written_keys` names the keys that some transaction writes. Returns `None` if a
+/// transaction is malformed.
+pub(in crate::transactions) fn parse_txn_history(
     history: &History,
     builder: TxnHistoryBuilder,
-    registers: &FxHashSet<String>,
+    written_keys: &FxHashSet<String>,
 ) -> Option<Result<TxnHistory, TxnHistoryError>> {
     let zero = history.initial.as_deref().and_then(|text| text.parse().ok()).unwrap_or(0);
-    let mut parser = ExtendedOpParser {
+    let mut parser = TxnOpParser {
         builder,
-        registers,
-        ops: ExtendedOps { zero, ..ExtendedOps::default() },
+        registers: written_keys,
+        ops: MicroOpTable { counter_initial_value: zero, ..MicroOpTable::default() },
         full_scans: Vec::new(),
         increment_responses: FxHashSet::default(),
-        accumulating_keys: FxHashSet::default(),
+        list_and_counter_keys: FxHashSet::default(),
     };
     if history.initial.is_some() {
         parser.ops.deleted_state = TxnKeyState::Value(parser.builder.value(REAL_NULL));
-        parser.accumulating_keys = keys(history);
+        parser.list_and_counter_keys = find_list_and_counter_keys(history);
     }
     let mut operations: Vec<_> = history.operations.iter().collect();
     operations.light_sort_by_key(|operation| operation.invoked_ns);
@@ -53,7 +55,7 @@ pub(in crate::transactions) fn parse_extended_history(
         };
         let ended = completion_of(operation);
         let line = ended.lines[usize::from(is_ok)];
-        let mut txn_ops: Vec<(TxnKey, ExtendedOp)> = Vec::new();
+        let mut txn_ops: Vec<(TxnKey, KeyMicroOp)> = Vec::new();
         for (number, step) in returned.into_iter().enumerate() {
             let requested = requested.get(number).copied().unwrap_or(step);
             let location =
@@ -63,7 +65,7 @@ pub(in crate::transactions) fn parse_extended_history(
         parser.ops.transactions.push(txn_ops);
         parser.builder.end(ended);
     }
-    parser.finish()
+    parser.into_history()
 }
 
 #[derive(Clone, Copy)]
@@ -75,49 +77,52 @@ struct OpLocation {
     is_ok: bool,
 }
 
-/// The result of a predicate read that returned all keys.
-struct FullScan {
+/// The result of a read of the whole table: the state of every key that it returned.
+struct FullTableScan {
     location: OpLocation,
     states: FxHashMap<TxnKey, TxnKeyState>,
 }
 
-struct ExtendedOpParser<'r> {
+struct TxnOpParser<'r> {
     builder: TxnHistoryBuilder,
     registers: &'r FxHashSet<String>,
-    ops: ExtendedOps,
-    full_scans: Vec<FullScan>,
-    /// The responses to increments with an explicit delta, each with whether it differs from that
-    /// delta. If they vary and do not just echo the deltas, they are counter values.
+    ops: MicroOpTable,
+    full_scans: Vec<FullTableScan>,
+    /// The distinct numbers that increments returned. The flag is true if the number differs from
+    /// the amount added.
+    ///
+    /// They show whether the store returns the counter's value. A store that always returns the
+    /// same number, or always the amount added, does not.
     increment_responses: FxHashSet<(i64, bool)>,
-    /// The list and counter keys, if registers have an initial value, which makes deleting them
-    /// ambiguous.
-    accumulating_keys: FxHashSet<String>,
+    /// The keys of lists and counters, collected only if `--init` is given. A delete of such a key
+    /// cannot be checked, because it may leave the key either empty or at the `--init` value.
+    list_and_counter_keys: FxHashSet<String>,
 }
 
-impl ExtendedOpParser<'_> {
-    /// Parses a micro-operation. Returns `Some(None)` if it adds no operation and `None` if it is
-    /// malformed.
+impl TxnOpParser<'_> {
+    /// Parses a micro-operation. Returns `None` if it is malformed, and `Some(None)` if it is valid
+    /// but yields nothing to check, such as a read in a failed transaction.
     fn parse_op(
         &mut self,
         location: OpLocation,
         request @ [_, _, requested]: [&str; 3],
         response @ [function, name, text]: [&str; 3],
-    ) -> Option<Option<(TxnKey, ExtendedOp)>> {
-        if let Some(reason) = self.ambiguity_reason(request, response) {
+    ) -> Option<Option<(TxnKey, KeyMicroOp)>> {
+        if let Some(reason) = self.why_op_cannot_be_checked(request, response) {
             return self.record_unsupported(location, response, reason);
         }
         let op = match MicroOpKind::from_json(function) {
             Some(MicroOpKind::Read) if !location.is_ok => return Some(None),
-            Some(MicroOpKind::Read) => ExtendedOp::Read(self.parse_state(name, text)?),
-            Some(MicroOpKind::Write) => ExtendedOp::Write(self.parse_state(name, text)?),
-            Some(MicroOpKind::Append) => ExtendedOp::Append(self.builder.value(text)),
-            Some(MicroOpKind::Delete) => ExtendedOp::Delete,
+            Some(MicroOpKind::Read) => KeyMicroOp::Read(self.parse_state(name, text)?),
+            Some(MicroOpKind::Write) => KeyMicroOp::Write(self.parse_state(name, text)?),
+            Some(MicroOpKind::Append) => KeyMicroOp::Append(self.builder.value(text)),
+            Some(MicroOpKind::Delete) => KeyMicroOp::Delete,
             Some(MicroOpKind::Add) => match parse_increment(requested, text, location.is_ok) {
                 Some(increment) => {
                     let result = increment.result.filter(|_| increment.is_result_ambiguous);
                     self.increment_responses
                         .extend(result.map(|result| (result, result != increment.delta)));
-                    ExtendedOp::Increment(increment)
+                    KeyMicroOp::Increment(increment)
                 }
                 None => return self.record_unsupported(location, response, UNSUPPORTED_REASON),
             },
@@ -127,7 +132,11 @@ impl ExtendedOpParser<'_> {
     }
 
     /// Returns why a micro-operation with a known name cannot be interpreted safely, if so.
-    fn ambiguity_reason(&self, requested: [&str; 3], returned: [&str; 3]) -> Option<&'static str> {
+    fn why_op_cannot_be_checked(
+        &self,
+        requested: [&str; 3],
+        returned: [&str; 3],
+    ) -> Option<&'static str> {
         match MicroOpKind::from_json(returned[0])? {
             MicroOpKind::Delete if requested[2] != "null" => Some(
                 "is a delete that specifies a value; Squall cannot tell whether it deletes \
@@ -136,11 +145,11 @@ impl ExtendedOpParser<'_> {
             MicroOpKind::Delete if matches!(returned[2], "false" | "0") => {
                 Some("returned `false` or 0, which could mean that the store rejected it")
             }
-            MicroOpKind::Delete if self.accumulating_keys.contains(returned[1]) => Some(
+            MicroOpKind::Delete if self.list_and_counter_keys.contains(returned[1]) => Some(
                 "deletes a list or a counter; Squall cannot tell whether the key is then \
                      empty or back at its `--init` value",
             ),
-            _ if requested[2] != REAL_NULL && returns_different_value(requested, returned) => {
+            _ if requested[2] != REAL_NULL && write_value_differs(requested, returned) => {
                 Some("returned a different value from the one it was asked to write")
             }
             _ => None,
@@ -164,7 +173,7 @@ impl ExtendedOpParser<'_> {
         location: OpLocation,
         [function, name, text]: [&str; 3],
         reason: &'static str,
-    ) -> Option<Option<(TxnKey, ExtendedOp)>> {
+    ) -> Option<Option<(TxnKey, KeyMicroOp)>> {
         let called = unquote_name(function)?;
         let only_reads = READ_ONLY_NAMES.contains(&called);
         // The predicate "true" matches all rows.
@@ -173,7 +182,7 @@ impl ExtendedOpParser<'_> {
                 if location.is_ok { self.parse_rows(text) } else { Some(FxHashMap::default()) };
             if let Some(state) = rows {
                 self.full_scans
-                    .extend(location.is_ok.then_some(FullScan { location, states: state }));
+                    .extend(location.is_ok.then_some(FullTableScan { location, states: state }));
                 return Some(None);
             }
         }
@@ -209,33 +218,33 @@ impl ExtendedOpParser<'_> {
         rows.into_iter().map(row).collect()
     }
 
-    fn finish(mut self) -> Option<Result<TxnHistory, TxnHistoryError>> {
+    fn into_history(mut self) -> Option<Result<TxnHistory, TxnHistoryError>> {
         let n_keys = self.builder.n_keys();
         self.ops.reads_all_keys = !self.full_scans.is_empty();
-        for FullScan { location, states: state } in self.full_scans.into_iter().rev() {
+        for FullTableScan { location, states: state } in self.full_scans.into_iter().rev() {
             let seen = |key: u32| {
                 let state = state.get(&TxnKey(key)).cloned().unwrap_or_default();
-                (TxnKey(key), ExtendedOp::Read(state))
+                (TxnKey(key), KeyMicroOp::Read(state))
             };
             let steps = &mut self.ops.transactions[location.transaction as usize];
             steps.splice(location.op_index..location.op_index, (0..n_keys as u32).map(seen));
         }
-        convert_counter_values(&mut self.ops, &self.builder);
+        parse_counter_values(&mut self.ops, &self.builder);
         let first = self.increment_responses.iter().next().map(|(number, _)| *number);
         let has_results = self.increment_responses.iter().any(|(_, is_other)| *is_other)
             && self.increment_responses.iter().any(|(number, _)| Some(*number) != first);
         for (_, op) in self.ops.transactions.iter_mut().flatten() {
-            if let ExtendedOp::Increment(increment) = op {
+            if let KeyMicroOp::Increment(increment) = op {
                 increment.is_result_ambiguous &= !has_results;
             }
         }
-        self.builder.set_extended_ops(self.ops);
+        self.builder.set_complete_micro_ops(self.ops);
         Some(self.builder.finish())
     }
 }
 
-/// Returns the keys that are appended to or incremented, as JSON text.
-fn keys(history: &History) -> FxHashSet<String> {
+/// Returns the keys that some transaction appends to or increments, as JSON text.
+fn find_list_and_counter_keys(history: &History) -> FxHashSet<String> {
     let mut grown = FxHashSet::default();
     for operation in &history.operations {
         for [function, key, _] in
@@ -252,33 +261,34 @@ fn keys(history: &History) -> FxHashSet<String> {
     grown
 }
 
-/// Converts the values of incremented keys to numbers. The initial number is equivalent to null.
-fn convert_counter_values(ops: &mut ExtendedOps, builder: &TxnHistoryBuilder) {
-    let zero = ops.zero;
+/// Parses the values that were read from or written to counters as integers. The counters' initial
+/// value becomes [`TxnKeyState::Empty`], the same state as null.
+fn parse_counter_values(ops: &mut MicroOpTable, builder: &TxnHistoryBuilder) {
+    let zero = ops.counter_initial_value;
     let steps = ops.transactions.iter().flatten();
     let counted: FxHashSet<TxnKey> = steps
-        .filter(|(_, op)| matches!(op, ExtendedOp::Increment(_)))
+        .filter(|(_, op)| matches!(op, KeyMicroOp::Increment(_)))
         .map(|(key, _)| *key)
         .collect();
     for (key, op) in ops.transactions.iter_mut().flatten() {
-        if let ExtendedOp::Read(state) | ExtendedOp::Write(state) = op
+        if let KeyMicroOp::Read(state) | KeyMicroOp::Write(state) = op
             && let TxnKeyState::Value(value) = state
             && counted.contains(key)
             && let Ok(number) = builder.value_text(*value).parse()
         {
-            *state = TxnKeyState::from_counter(number, zero);
+            *state = TxnKeyState::from_counter_value(number, zero);
         }
     }
 }
 
 /// Parses an increment from its request and response. Returns `None` if either is neither a number
 /// nor null.
-fn parse_increment(requested: &str, returned: &str, is_ok: bool) -> Option<CounterIncrement> {
+fn parse_increment(argument: &str, response: &str, is_committed: bool) -> Option<TxnIncrement> {
     let number = |text: &str| text.parse::<i64>().ok();
-    let delta = if requested == "null" { 1 } else { number(requested)? };
-    if !is_ok || returned == "null" {
-        return Some(CounterIncrement { delta, result: None, is_result_ambiguous: false });
+    let delta = if argument == "null" { 1 } else { number(argument)? };
+    if !is_committed || response == "null" {
+        return Some(TxnIncrement { delta, result: None, is_result_ambiguous: false });
     }
-    let result = Some(number(returned)?);
-    Some(CounterIncrement { delta, result, is_result_ambiguous: requested != "null" })
+    let result = Some(number(response)?);
+    Some(TxnIncrement { delta, result, is_result_ambiguous: argument != "null" })
 }

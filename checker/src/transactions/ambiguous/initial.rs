@@ -2,7 +2,7 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::extended::{CounterIncrement, ExtendedOp, ExtendedOps, TxnKeyState, list_state};
+use super::extended::{KeyMicroOp, MicroOpTable, TxnIncrement, TxnKeyState, list_state};
 use crate::sorting::LightSort as _;
 use crate::transactions::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
 use crate::transactions::facts::{ExternalRead, TxnFacts};
@@ -12,22 +12,23 @@ use crate::transactions::writers::WriterIndex;
 const INITIAL_STATES_MAX: usize = 8;
 
 /// Returns whether a register read returned a value before any write of that value was invoked.
-pub(in crate::transactions) fn has_premature_read(facts: &TxnFacts<'_>) -> bool {
+pub(in crate::transactions) fn has_read_from_future(facts: &TxnFacts<'_>) -> bool {
     let transactions = &facts.history.transactions;
     let is_seen_early = (0..facts.len() as u32).any(|reader| {
         let read_ns = transactions[reader as usize].returned_ns;
         let is_early = |read: &ExternalRead| {
-            let writer = facts.writer(read.version);
+            let writer = facts.writer_of(read.version);
             !facts.keys[read.key.0 as usize].is_list
                 && writer.is_some_and(|writer| transactions[writer as usize].invoked_ns > read_ns)
         };
         facts.reads_of(reader).iter().any(is_early)
     });
-    is_seen_early || facts.anomalies.has_dirty_reads() && has_premature_dirty_read(facts.history)
+    is_seen_early || facts.anomalies.has_dirty_reads() && has_dirty_read_from_future(facts.history)
 }
 
-/// Returns whether a read returned an aborted or intermediate value before its write was invoked.
-fn has_premature_dirty_read(history: &TxnHistory) -> bool {
+/// Returns whether a transaction read a value before the only writer of that value was invoked.
+/// Aborted and intermediate writes count too.
+fn has_dirty_read_from_future(history: &TxnHistory) -> bool {
     let writers = WriterIndex::new(history);
     history.transactions.iter().zip(0..).any(|(transaction, txn)| {
         let is_early = |packed: &PackedMicroOp| match packed.op() {
@@ -46,22 +47,24 @@ fn has_premature_dirty_read(history: &TxnHistory) -> bool {
 /// The candidate initial states of the store.
 #[derive(Default)]
 pub(in crate::transactions) struct InitialStateCandidates {
-    /// The candidates, most likely first. Each maps a register to a value that was read before any
-    /// write of that value was invoked.
+    /// The possible initial states of the store, most likely first. Each maps keys to initial
+    /// values. A value is a candidate if it was read before anything could have written it.
     pub(in crate::transactions) values: Vec<FxHashMap<TxnKey, TxnKeyState>>,
     /// Whether `values` lists every candidate.
     pub(in crate::transactions) is_complete: bool,
 }
 
-/// Returns the candidate initial states. A register from which several values were read prematurely
-/// may have started with any of them.
-pub(in crate::transactions) fn initial_state_candidates(
+/// Returns the possible initial states of the store. A value that was read from a register before
+/// anyone wrote it may be that register's initial value.
+pub(in crate::transactions) fn infer_initial_states(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
 ) -> InitialStateCandidates {
-    let reads = premature_reads(history, ops).into_iter().map(|(key, state)| (key, state.clone()));
+    let reads = values_read_before_written(history, ops)
+        .into_iter()
+        .map(|(key, state)| (key, state.clone()));
     let mut early: Vec<(TxnKey, TxnKeyState)> = reads.collect();
-    early.extend(counter_initial_values(history, ops));
+    early.extend(infer_initial_counter_values(history, ops));
     let mut first: FxHashMap<TxnKey, TxnKeyState> = FxHashMap::default();
     for (key, state) in &early {
         first.entry(*key).or_insert_with(|| state.clone());
@@ -84,9 +87,15 @@ pub(in crate::transactions) fn initial_state_candidates(
     InitialStateCandidates { values, is_complete }
 }
 
-/// Returns candidate initial values for counters whose first observed value the increments so far
-/// cannot explain: that value minus each possible sum of earlier increments.
-fn counter_initial_values(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKey, TxnKeyState)> {
+/// Infers possible initial values of counters whose first observed value is not explained by the
+/// increments before it.
+///
+/// For example, if the first read returns 10 and an increment by 1 may have preceded it, the
+/// counter started at 9 or 10.
+fn infer_initial_counter_values(
+    history: &TxnHistory,
+    ops: &MicroOpTable,
+) -> Vec<(TxnKey, TxnKeyState)> {
     let mut increments: FxHashMap<TxnKey, Vec<(u32, i64)>> = FxHashMap::default();
     let mut is_other: FxHashSet<TxnKey> = FxHashSet::default();
     // The first observation of each counter: its time, its reader, and the value without the
@@ -98,7 +107,7 @@ fn counter_initial_values(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKe
         for (key, op) in steps {
             let own = own.entry(*key).or_default();
             let number = match op {
-                ExtendedOp::Increment(CounterIncrement {
+                KeyMicroOp::Increment(TxnIncrement {
                     delta: step,
                     result,
                     is_result_ambiguous: may_be_step,
@@ -107,8 +116,8 @@ fn counter_initial_values(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKe
                     increments.entry(*key).or_default().push((txn, *step));
                     result.filter(|_| !may_be_step)
                 }
-                ExtendedOp::Read(TxnKeyState::Number(number)) => Some(*number),
-                ExtendedOp::Read(TxnKeyState::Empty) => Some(ops.zero),
+                KeyMicroOp::Read(TxnKeyState::Number(number)) => Some(*number),
+                KeyMicroOp::Read(TxnKeyState::Empty) => Some(ops.counter_initial_value),
                 _ => {
                     is_other.insert(*key);
                     None
@@ -147,7 +156,7 @@ fn counter_initial_values(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKe
                 break;
             }
         }
-        if !starts.contains(&ops.zero) {
+        if !starts.contains(&ops.counter_initial_value) {
             found.extend(starts.into_iter().map(|start| (key, TxnKeyState::Number(start))));
         }
     }
@@ -155,11 +164,12 @@ fn counter_initial_values(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKe
     found
 }
 
-/// Returns the register values that were read before any write of them was invoked, earliest first.
-/// A register that was ever read as null is taken to start empty.
-fn premature_reads<'s>(
+/// Returns the register values that were read before any write of them was invoked, earliest read
+/// first. These may be initial values. A register that was ever read as null is skipped, because it
+/// is assumed to start empty.
+fn values_read_before_written<'s>(
     history: &TxnHistory,
-    ops: &'s ExtendedOps,
+    ops: &'s MicroOpTable,
 ) -> Vec<(TxnKey, &'s TxnKeyState)> {
     let mut written: FxHashMap<(TxnKey, &TxnKeyState), u64> = FxHashMap::default();
     let mut is_other: FxHashSet<TxnKey> = FxHashSet::default();
@@ -168,11 +178,11 @@ fn premature_reads<'s>(
         let mut own: FxHashSet<TxnKey> = FxHashSet::default();
         for (key, op) in steps {
             match op {
-                ExtendedOp::Write(state) => {
+                KeyMicroOp::Write(state) => {
                     let first_ns = written.entry((*key, state)).or_insert(transaction.invoked_ns);
                     *first_ns = transaction.invoked_ns.min(*first_ns);
                 }
-                ExtendedOp::Read(state @ TxnKeyState::Value(_))
+                KeyMicroOp::Read(state @ TxnKeyState::Value(_))
                     if transaction.outcome == Outcome::Ok =>
                 {
                     if !own.contains(key) {
@@ -194,9 +204,9 @@ fn premature_reads<'s>(
     read.into_iter().map(|(_, key, state)| (key, state)).collect()
 }
 
-/// Returns a copy of `history` without reads of the candidate initial values, which have two
-/// possible sources.
-pub(in crate::transactions) fn without_initial_value_reads(
+/// Returns a copy of `history` without the reads whose result is in one of `initial_states`. Such a
+/// read may have seen either the initial state or a write of the same value.
+pub(in crate::transactions) fn drop_reads_of_initial_values(
     history: &TxnHistory,
     initial_states: &[FxHashMap<TxnKey, TxnKeyState>],
 ) -> TxnHistory {
@@ -218,9 +228,9 @@ pub(in crate::transactions) fn without_initial_value_reads(
 }
 
 /// Adds the initial contents of lists to `initial`: leading elements that no transaction appended.
-pub(in crate::transactions) fn with_initial_elements(
+pub(in crate::transactions) fn add_initial_list_contents(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     mut initial: FxHashMap<TxnKey, TxnKeyState>,
 ) -> FxHashMap<TxnKey, TxnKeyState> {
     if history.starts_empty {
@@ -229,12 +239,12 @@ pub(in crate::transactions) fn with_initial_elements(
     let steps = || ops.transactions.iter().flatten();
     let appended: FxHashSet<(TxnKey, TxnValue)> = steps()
         .filter_map(|(key, op)| match op {
-            ExtendedOp::Append(value) => Some((*key, *value)),
+            KeyMicroOp::Append(value) => Some((*key, *value)),
             _ => None,
         })
         .collect();
     for (key, op) in steps() {
-        let ExtendedOp::Read(TxnKeyState::List(list)) = op else { continue };
+        let KeyMicroOp::Read(TxnKeyState::List(list)) = op else { continue };
         let n_first = list.iter().take_while(|value| !appended.contains(&(*key, **value))).count();
         if n_first > 0 {
             initial.entry(*key).or_insert_with(|| list_state(&list[..n_first]));

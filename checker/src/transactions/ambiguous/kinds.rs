@@ -2,7 +2,7 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::extended::{ExtendedOp, ExtendedOps, TxnKeyState, list_state, may_have_committed};
+use super::extended::{KeyMicroOp, MicroOpTable, TxnKeyState, list_state, may_have_committed};
 use crate::transactions::data::{Outcome, TxnHistory, TxnKey, TxnValue};
 use crate::transactions::level::Isolation;
 
@@ -12,24 +12,26 @@ pub(super) enum KeyDataType {
     Register,
     /// An append-only list.
     List,
-    /// A list that is also deleted.
-    DeletedList,
-    /// A key that only the order-enumerating searches can check, such as a counter or a list with a
-    /// repeated element.
+    /// A list that transactions both append to and delete.
+    ListWithDeletes,
+    /// Any other key, such as a counter or a list with a repeated element. It can only be checked
+    /// by searching through the possible orders of transactions.
     Other,
 }
 
 pub(super) struct KeyDataTypes {
     kinds: Vec<KeyDataType>,
-    /// For each element of a deleted list, the observed state of the list just before its append.
+    /// Maps a list's key and an element to the contents of the list just before that element was
+    /// appended, as inferred from reads. Only for lists that some transaction deletes.
     state_before_append: FxHashMap<(TxnKey, TxnValue), TxnKeyState>,
 }
 
 impl KeyDataTypes {
-    /// Classifies the keys for levels with the given `isolation`.
+    /// Determines the data type of each key. That depends on the isolation level: if aborted writes
+    /// may be read, they must be taken into account too.
     pub(super) fn new(
         history: &TxnHistory,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         isolation: Isolation,
     ) -> KeyDataTypes {
         let mut appended = FxHashSet::default();
@@ -41,16 +43,16 @@ impl KeyDataTypes {
                 let number = key.0 as usize;
                 is_dirty[number] |= is_aborted;
                 match op {
-                    ExtendedOp::Append(value) => {
+                    KeyMicroOp::Append(value) => {
                         let is_new = appended.insert((*key, *value));
                         is_other[number] |= !is_new && !is_aborted;
                         is_list[number] = true;
                     }
-                    ExtendedOp::Read(TxnKeyState::List(_)) => is_list[number] = true,
-                    ExtendedOp::Read(_) => {}
-                    ExtendedOp::Write(_) => is_written[number] = true,
-                    ExtendedOp::Delete => is_deleted[number] = true,
-                    ExtendedOp::Increment(_) => is_other[number] = true,
+                    KeyMicroOp::Read(TxnKeyState::List(_)) => is_list[number] = true,
+                    KeyMicroOp::Read(_) => {}
+                    KeyMicroOp::Write(_) => is_written[number] = true,
+                    KeyMicroOp::Delete => is_deleted[number] = true,
+                    KeyMicroOp::Increment(_) => is_other[number] = true,
                 }
             }
         }
@@ -64,27 +66,30 @@ impl KeyDataTypes {
             // A reader of uncommitted data may see the list with or without an aborted append or
             // delete.
             () if is_deleted[number] && is_dirty[number] && sees_aborted => KeyDataType::Other,
-            () if is_deleted[number] => KeyDataType::DeletedList,
+            () if is_deleted[number] => KeyDataType::ListWithDeletes,
             () => KeyDataType::List,
         };
         let kinds = (0..history.n_keys()).map(kind).collect();
         let mut found = KeyDataTypes { kinds, state_before_append: FxHashMap::default() };
-        if found.has(KeyDataType::DeletedList) {
-            found.infer_append_order(history, ops);
+        if found.has(KeyDataType::ListWithDeletes) {
+            found.infer_states_before_appends(history, ops);
         }
         found
     }
 
-    /// Infers from reads which list state each element was appended to. If two reads disagree, the
-    /// first wins, and the other has observed a list that no transaction produced.
-    fn infer_append_order(&mut self, history: &TxnHistory, ops: &ExtendedOps) {
+    /// Infers from reads what a list contained just before each append. For example, a read of
+    /// `[1 2 3]` shows that 3 was appended to `[1 2]`.
+    ///
+    /// If two reads disagree, the first one wins. The second is later reported as a read of a list
+    /// that never existed.
+    fn infer_states_before_appends(&mut self, history: &TxnHistory, ops: &MicroOpTable) {
         for (index, steps) in ops.transactions.iter().enumerate() {
             if history.transactions[index].outcome != Outcome::Ok {
                 continue;
             }
             for (key, op) in steps {
-                let ExtendedOp::Read(TxnKeyState::List(list)) = op else { continue };
-                if self.for_key(*key) != KeyDataType::DeletedList {
+                let KeyMicroOp::Read(TxnKeyState::List(list)) = op else { continue };
+                if self.for_key(*key) != KeyDataType::ListWithDeletes {
                     continue;
                 }
                 for (index, &value) in list.iter().enumerate().rev() {
@@ -105,39 +110,44 @@ impl KeyDataTypes {
         self.kinds.contains(&kind)
     }
 
-    /// Returns the state of a deleted list just before `value` was appended, if a read shows it.
-    pub(super) fn state_before_append(&self, key: TxnKey, value: TxnValue) -> Option<TxnKeyState> {
+    /// Returns the contents of list `key` just before `value` was appended. This is known only if
+    /// some transaction deletes the list and some read returned `value`.
+    pub(super) fn list_before_append(&self, key: TxnKey, value: TxnValue) -> Option<TxnKeyState> {
         self.state_before_append.get(&(key, value)).cloned()
     }
 }
 
-/// Returns whether a list had an element that no transaction appended, so may not have started
-/// empty.
-pub(super) fn has_initial_elements(history: &TxnHistory, ops: &ExtendedOps) -> bool {
-    !prefilled_keys(history, ops).is_empty()
+/// Returns whether some list may have been non-empty before the history began, because a read saw
+/// an element that no transaction appended.
+pub(super) fn has_prefilled_list(history: &TxnHistory, ops: &MicroOpTable) -> bool {
+    !keys_of_prefilled_lists(history, ops).is_empty()
 }
 
-/// Returns whether a list that may have had initial elements is also deleted.
-pub(super) fn deletes_initial_elements(history: &TxnHistory, ops: &ExtendedOps) -> bool {
-    let prefilled = prefilled_keys(history, ops);
+/// Returns whether a transaction deletes a list that may have been non-empty before the history
+/// began.
+pub(super) fn deletes_prefilled_list(history: &TxnHistory, ops: &MicroOpTable) -> bool {
+    let prefilled = keys_of_prefilled_lists(history, ops);
     let mut steps = ops.transactions.iter().flatten();
     !prefilled.is_empty()
-        && steps.any(|(key, op)| *op == ExtendedOp::Delete && prefilled.contains(key))
+        && steps.any(|(key, op)| *op == KeyMicroOp::Delete && prefilled.contains(key))
 }
 
 /// Returns the first observed list element that no transaction appended, with its key.
-pub(in crate::transactions) fn first_unappended_element(
+pub(in crate::transactions) fn first_element_never_appended(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
 ) -> Option<(TxnKey, TxnValue)> {
-    unappended_elements(history, ops).into_iter().next()
+    elements_read_but_never_appended(history, ops).into_iter().next()
 }
 
-fn prefilled_keys(history: &TxnHistory, ops: &ExtendedOps) -> FxHashSet<TxnKey> {
-    unappended_elements(history, ops).into_iter().map(|(key, _)| key).collect()
+fn keys_of_prefilled_lists(history: &TxnHistory, ops: &MicroOpTable) -> FxHashSet<TxnKey> {
+    elements_read_but_never_appended(history, ops).into_iter().map(|(key, _)| key).collect()
 }
 
-fn unappended_elements(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKey, TxnValue)> {
+fn elements_read_but_never_appended(
+    history: &TxnHistory,
+    ops: &MicroOpTable,
+) -> Vec<(TxnKey, TxnValue)> {
     if history.starts_empty {
         return Vec::new();
     }
@@ -145,11 +155,11 @@ fn unappended_elements(history: &TxnHistory, ops: &ExtendedOps) -> Vec<(TxnKey, 
     let appended: FxHashSet<(TxnKey, TxnValue)> =
         steps()
             .filter_map(|(key, op)| {
-                if let ExtendedOp::Append(value) = op { Some((*key, *value)) } else { None }
+                if let KeyMicroOp::Append(value) = op { Some((*key, *value)) } else { None }
             })
             .collect();
-    let element = |(key, op): &(TxnKey, ExtendedOp)| match op {
-        ExtendedOp::Read(TxnKeyState::List(list)) => {
+    let element = |(key, op): &(TxnKey, KeyMicroOp)| match op {
+        KeyMicroOp::Read(TxnKeyState::List(list)) => {
             list.iter().map(|value| (*key, *value)).find(|element| !appended.contains(element))
         }
         _ => None,

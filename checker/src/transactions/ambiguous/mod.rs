@@ -31,11 +31,11 @@ mod timeline;
 mod unique_writes;
 mod visibility;
 
-pub(super) use self::brute_force::holds_by_definition;
-pub(super) use self::from_history::parse_extended_history;
+pub(super) use self::brute_force::level_holds_by_brute_force;
+pub(super) use self::from_history::parse_txn_history;
 pub(super) use self::initial::{
-    has_premature_read, initial_state_candidates, with_initial_elements,
-    without_initial_value_reads,
+    add_initial_list_contents, drop_reads_of_initial_values, has_read_from_future,
+    infer_initial_states,
 };
-pub(super) use self::kinds::first_unappended_element;
+pub(super) use self::kinds::first_element_never_appended;
 pub(super) use self::levels::{AmbiguousHistoryReport, check_levels};

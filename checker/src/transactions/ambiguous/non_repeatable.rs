@@ -5,7 +5,7 @@
 //! write. That violates read atomic and every stronger level, whichever transactions wrote the two
 //! values.
 
-use super::extended::{ExtendedOp, ExtendedOpFormatter, ExtendedOps, TxnKeyState, unquote};
+use super::extended::{KeyMicroOp, MicroOpFormatter, MicroOpTable, TxnKeyState, unquote};
 use crate::transactions::data::{Outcome, TxnHistory, TxnKey};
 use crate::transactions::explain::{IsolationViolation, WitnessTransaction};
 use crate::transactions::level::{Isolation, IsolationLevel};
@@ -20,7 +20,7 @@ impl<'s> NonRepeatableRead<'s> {
     /// Returns the first non-repeatable read of transaction `txn`, if `level` forbids it.
     pub(super) fn find_in_transaction(
         history: &TxnHistory,
-        ops: &'s ExtendedOps,
+        ops: &'s MicroOpTable,
         level: IsolationLevel,
         txn: u32,
     ) -> Option<NonRepeatableRead<'s>> {
@@ -30,9 +30,9 @@ impl<'s> NonRepeatableRead<'s> {
             return None;
         }
         steps.iter().enumerate().skip(1).find_map(|(number, (key, op))| {
-            let ExtendedOp::Read(state) = op else { return None };
+            let KeyMicroOp::Read(state) = op else { return None };
             let mut before = steps[..number].iter().filter(|(other, _)| other == key);
-            let (_, ExtendedOp::Read(first)) = before.next()? else { return None };
+            let (_, KeyMicroOp::Read(first)) = before.next()? else { return None };
             let is_non_repeatable = first != state
                 && before.all(|(_, op)| !op.is_update())
                 // An unsupported operation may have modified the key.
@@ -45,14 +45,14 @@ impl<'s> NonRepeatableRead<'s> {
     /// it.
     pub(super) fn first_violation(
         history: &TxnHistory,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         level: IsolationLevel,
     ) -> Option<(u32, IsolationViolation)> {
         let found =
             |txn| Some((txn, NonRepeatableRead::find_in_transaction(history, ops, level, txn)?));
         let (txn, NonRepeatableRead { key, observed: seen }) =
             (0..history.len() as u32).find_map(found)?;
-        let formatter = ExtendedOpFormatter { history, ops };
+        let formatter = MicroOpFormatter { history, ops };
         let [first, second] = seen.map(|state| formatter.format_state(state));
         let explanation = format!(
             "T1 read `{}` twice and got {first}, then {second}, although it did not write that \

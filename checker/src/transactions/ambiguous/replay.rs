@@ -3,32 +3,35 @@
 use rustc_hash::FxHashMap;
 
 use super::brute_force;
-use super::extended::{ExtendedOps, TxnKeyState, may_have_committed, precedes_in_session};
-use super::subhistory::subhistory;
+use super::extended::{MicroOpTable, TxnKeyState, may_have_committed, precedes_in_session};
+use super::subhistory::restrict_to_transactions;
 use crate::transactions::budget::StepBudget;
 use crate::transactions::data::{Outcome, TxnHistory, TxnKey};
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 
-/// Maximum length of an order that is replayed for levels below prefix consistency, where each read
-/// may see a different snapshot.
+/// Maximum number of transactions in an order that can be verified at a level weaker than prefix
+/// consistency. At those levels each read may see a different snapshot.
 const WEAK_REPLAY_MAX: usize = 200;
 
 /// Step budget for trying all orders of a witness.
 const BRUTE_FORCE_STEPS: u64 = 20_000_000;
 
 /// Returns whether [`verify_order`] can replay an order of this length at `level`.
-pub(in crate::transactions) fn can_replay(level: IsolationLevel, order: &[u32]) -> bool {
+pub(in crate::transactions) fn is_short_enough_to_verify(
+    level: IsolationLevel,
+    order: &[u32],
+) -> bool {
     level.isolation >= Isolation::Prefix || order.len() <= WEAK_REPLAY_MAX
 }
 
-/// Checks that `order` satisfies `level`. For levels with snapshots, it has two vertices per
-/// transaction.
+/// Checks that `order` satisfies the isolation `level`. At levels with snapshots, `order` lists
+/// each transaction twice: at its snapshot and at its commit.
 ///
 /// # Errors
 /// Describes the flaw in the order, in lower case and without a full stop.
 pub(in crate::transactions) fn verify_order(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
     order: &[u32],
 ) -> Result<(), String> {
@@ -38,9 +41,9 @@ pub(in crate::transactions) fn verify_order(
     let events = replay_steps(history, level, order)?;
     if level.isolation >= Isolation::Prefix {
         check_order_constraint(history, level, &events)?;
-        return check_reads(history, ops, level, &events);
+        return replay_and_check_reads(history, ops, level, &events);
     }
-    if !can_replay(level, order) {
+    if !is_short_enough_to_verify(level, order) {
         return Err(format!(
             "{} transactions are too many to verify at this isolation level",
             order.len()
@@ -55,9 +58,10 @@ pub(in crate::transactions) fn verify_order(
     }
 }
 
-/// A step of the replay, at which a transaction reads, writes or does both.
+/// One step in re-executing a transaction order: a transaction performs its reads, its writes, or
+/// both.
 #[derive(Clone, Copy)]
-struct ExtendedReplayStep {
+struct TxnReplayStep {
     transaction: u32,
     reads: bool,
     writes: bool,
@@ -73,20 +77,20 @@ fn replay_steps(
     history: &TxnHistory,
     level: IsolationLevel,
     order: &[u32],
-) -> Result<Vec<ExtendedReplayStep>, String> {
+) -> Result<Vec<TxnReplayStep>, String> {
     let has_snapshots = matches!(level.isolation, Isolation::Prefix | Isolation::SnapshotIsolation);
     let mut done = vec![[false; 2]; history.len()];
     let mut events = Vec::with_capacity(order.len());
     for &vertex in order {
         let event = match has_snapshots {
-            true => ExtendedReplayStep {
+            true => TxnReplayStep {
                 transaction: vertex / 2,
                 reads: vertex.is_multiple_of(2),
                 writes: !vertex.is_multiple_of(2),
             },
-            false => ExtendedReplayStep { transaction: vertex, reads: true, writes: true },
+            false => TxnReplayStep { transaction: vertex, reads: true, writes: true },
         };
-        let ExtendedReplayStep { transaction, reads, writes } = event;
+        let TxnReplayStep { transaction, reads, writes } = event;
         match done.get_mut(transaction as usize) {
             Some([has_read, has_written])
                 if may_have_committed(history, transaction)
@@ -113,13 +117,13 @@ fn replay_steps(
 fn check_order_constraint(
     history: &TxnHistory,
     level: IsolationLevel,
-    events: &[ExtendedReplayStep],
+    events: &[TxnReplayStep],
 ) -> Result<(), String> {
     // Among transactions that commit later: the earliest completion overall, and the first to
     // complete in each session.
     let mut ended_ns = u64::MAX;
     let mut first: FxHashMap<u32, u32> = FxHashMap::default();
-    for &ExtendedReplayStep { transaction, reads, writes } in
+    for &TxnReplayStep { transaction, reads, writes } in
         events.iter().rev().filter(|_| level.order != OrderConstraint::Free)
     {
         let one = &history.transactions[transaction as usize];
@@ -158,32 +162,32 @@ fn check_order_constraint(
 }
 
 /// Executes the transactions in order and compares each read with the state of its key.
-fn check_reads(
+fn replay_and_check_reads(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
-    events: &[ExtendedReplayStep],
+    events: &[TxnReplayStep],
 ) -> Result<(), String> {
     let mut states: Vec<TxnKeyState> =
         (0..history.n_keys() as u32).map(|key| ops.initial_state(TxnKey(key))).collect();
     // The 1-based step at which each key last changed, and at which each transaction read.
     let mut changed = vec![0_u32; history.n_keys()];
     let mut began = vec![0_u32; history.len()];
-    for (number, &ExtendedReplayStep { transaction, reads, writes }) in (1_u32..).zip(events) {
+    for (number, &TxnReplayStep { transaction, reads, writes }) in (1_u32..).zip(events) {
         let steps = ops.ops_of(transaction);
         if reads {
             began[transaction as usize] = number;
             let mut own: FxHashMap<TxnKey, TxnKeyState> = FxHashMap::default();
             for (key, op) in steps {
                 let there = own.get(key).unwrap_or(&states[key.0 as usize]);
-                let after = ops.apply(there, op);
+                let after = ops.state_after(there, op);
                 let after = after.ok_or_else(|| {
                     txn_error(
                         transaction,
                         "has a step that is impossible at its position in the order",
                     )
                 })?;
-                if ops.observed_state(op).is_some_and(|seen| seen != after) {
+                if ops.state_returned_by(op).is_some_and(|seen| seen != after) {
                     return Err(txn_error(
                         transaction,
                         "reads a value that the key does not hold at its position in the order",
@@ -206,7 +210,7 @@ fn check_reads(
                     "writes a key that another transaction changed after its snapshot was taken",
                 ));
             }
-            let after = ops.apply(&states[there], op);
+            let after = ops.state_after(&states[there], op);
             states[there] = after.ok_or_else(|| {
                 txn_error(transaction, "has a step that is impossible at its position in the order")
             })?;
@@ -222,7 +226,7 @@ fn check_reads(
 /// Fails if the transactions do not prove a violation.
 pub(in crate::transactions) fn verify_violation(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
     txns: &[u32],
 ) -> Result<(), String> {
@@ -232,14 +236,14 @@ pub(in crate::transactions) fn verify_violation(
             "the proof's list of transactions is empty, unsorted or out of range".to_owned()
         );
     }
-    let part = subhistory(history, ops, level, txns);
+    let part = restrict_to_transactions(history, ops, level, txns);
     let Some((part, sub_ops)) = part else {
         return Err(
             "the proof's transactions cannot be checked separately from the rest of the history"
                 .to_owned(),
         );
     };
-    match brute_force::level_holds(
+    match brute_force::level_holds_within_budget(
         &part,
         &sub_ops,
         level,

@@ -9,7 +9,7 @@ use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::extended::{ExtendedOp, ExtendedOps, TxnKeyState, precedes_in_session};
+use super::extended::{KeyMicroOp, MicroOpTable, TxnKeyState, precedes_in_session};
 use crate::sorting::LightSort as _;
 use crate::transactions::budget::StepBudget;
 use crate::transactions::data::{Outcome, TxnHistory, TxnKey};
@@ -24,8 +24,9 @@ pub(super) struct SerialSearchResult {
     pub(super) order: Vec<u32>,
 }
 
-/// Maximum number of candidates for the next transaction when real time does not bound them.
-const WINDOW: usize = 64;
+/// Maximum number of transactions tried at each position of the serial order, unless real-time
+/// order already limits them.
+const NEXT_CANDIDATES_MAX: usize = 64;
 
 /// Maximum number of clients for which the search tracks each session separately.
 const CLIENTS_MAX: usize = 256;
@@ -37,7 +38,7 @@ const VISITED_MAX: usize = 4_000_000;
 /// one step of `budget`.
 pub(super) fn search_serial(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     order: OrderConstraint,
     budget: &mut StepBudget<'_>,
 ) -> SerialSearchResult {
@@ -47,7 +48,7 @@ pub(super) fn search_serial(
         // A longer dead-end prefix may have contained more indeterminate transactions.
         search.longest = search.frames.iter().filter_map(|frame| frame.executed).collect();
     } else {
-        search.update_longest();
+        search.update_longest_prefix();
     }
     SerialSearchResult {
         is_possible: found.filter(|is_possible| *is_possible || !search.is_truncated),
@@ -57,44 +58,50 @@ pub(super) fn search_serial(
 
 /// One level of the backtracking stack: the choice of the next transaction.
 struct SerialSearchFrame {
-    /// The untried candidates, most likely last.
+    /// Transactions not yet tried at this position of the serial order. The most promising one is
+    /// last.
     candidates: Vec<u32>,
-    /// Whether the indeterminate transactions need no further consideration here.
+    /// False while `candidates` holds the successful transactions and the indeterminate ones are
+    /// still to be tried; true once nothing remains beyond `candidates`.
     is_fully_expanded: bool,
-    /// The transaction executed at this level; `undo` has the key states that it replaced.
+    /// The transaction currently chosen for this position of the serial order.
     executed: Option<u32>,
     undo: Vec<(TxnKey, TxnKeyState)>,
 }
 
 struct SerialSearch<'s> {
     history: &'s TxnHistory,
-    ops: &'s ExtendedOps,
+    ops: &'s MicroOpTable,
     order: OrderConstraint,
-    /// The successful transactions in invocation order; likewise for the indeterminate ones.
+    /// The successful transactions, in invocation order.
     successful: Vec<u32>,
     indeterminate: Vec<u32>,
-    /// All entries of `successful` before this index have been executed.
+    /// Index in `successful` before which every transaction is already in the serial order.
     first_pending: usize,
-    /// Under session order, each client's successful transactions and how many leading ones have
-    /// been executed. Empty if there are too many clients.
+    /// For each client, `(its successful transactions in order, how many of them the search has
+    /// executed)`. Empty if session order is not required or there are too many clients.
     clients: Vec<(Vec<u32>, usize)>,
     is_done: Vec<bool>,
     n_left: usize,
     states: Vec<TxnKeyState>,
-    /// The lists and counters, whose state depends on their previous state.
+    /// The keys that hold lists or counters. A write to such a key builds on the old value instead
+    /// of replacing it.
     accumulating_keys: FxHashSet<TxnKey>,
     /// Hash of the current configuration: the executed set and all key states.
     config_hash: u128,
     visited: FxHashSet<u128>,
     frames: Vec<SerialSearchFrame>,
-    /// The longest valid prefix so far; its first `n_common` entries match `frames`.
+    /// The longest valid partial serial order found so far. Its first `n_common` transactions are
+    /// the same as on the current search path.
     longest: Vec<u32>,
     n_common: usize,
-    /// Whether a candidate was ever skipped, in which case failure proves nothing.
+    /// True if the search skipped a transaction that could have come next. A failed search then
+    /// does not prove a violation.
     is_truncated: bool,
 }
 
-/// Returns a 128-bit hash, because a collision of configurations could cause a false positive.
+/// Hashes `value` to 128 bits. With fewer, two search states could collide; the search would skip
+/// one and might report a false violation.
 fn hash128(value: impl std::hash::Hash) -> u128 {
     let mixed = |mut number: u64| {
         number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -106,7 +113,8 @@ fn hash128(value: impl std::hash::Hash) -> u128 {
     u128::from(mixed(one)) << 64 | u128::from(mixed(other.rotate_left(17)))
 }
 
-/// Groups the successful transactions by session. Returns no groups if there are too many.
+/// Returns each client's successful transactions, paired with a progress counter that starts at 0.
+/// Returns an empty list if there are more than `CLIENTS_MAX` clients.
 fn group_by_session(history: &TxnHistory) -> Vec<(Vec<u32>, usize)> {
     let n_clients = history.sessions.iter().max().map_or(0, |last| *last as usize + 1);
     if n_clients > CLIENTS_MAX {
@@ -124,7 +132,7 @@ fn group_by_session(history: &TxnHistory) -> Vec<(Vec<u32>, usize)> {
 impl<'s> SerialSearch<'s> {
     fn new(
         history: &'s TxnHistory,
-        ops: &'s ExtendedOps,
+        ops: &'s MicroOpTable,
         order: OrderConstraint,
     ) -> SerialSearch<'s> {
         let with_outcome = |outcome: Outcome| {
@@ -132,8 +140,8 @@ impl<'s> SerialSearch<'s> {
             places.filter(move |&txn| history.transactions[txn as usize].outcome == outcome)
         };
         let successful: Vec<u32> = with_outcome(Outcome::Ok).collect();
-        let grows = |(key, op): &(TxnKey, ExtendedOp)| {
-            matches!(op, ExtendedOp::Append(_) | ExtendedOp::Increment(_)).then_some(*key)
+        let grows = |(key, op): &(TxnKey, KeyMicroOp)| {
+            matches!(op, KeyMicroOp::Append(_) | KeyMicroOp::Increment(_)).then_some(*key)
         };
         SerialSearch {
             n_left: successful.len(),
@@ -156,7 +164,7 @@ impl<'s> SerialSearch<'s> {
             longest: Vec::new(),
             n_common: 0,
             // With this many transactions, a failed search could not yield a witness.
-            is_truncated: order == OrderConstraint::Session && history.len() > WINDOW,
+            is_truncated: order == OrderConstraint::Session && history.len() > NEXT_CANDIDATES_MAX,
             history,
             ops,
             order,
@@ -170,7 +178,7 @@ impl<'s> SerialSearch<'s> {
                 return Some(true);
             }
             let is_new = self.visited.insert(self.config_hash);
-            let next = if is_new { self.next_candidates(false) } else { Vec::new() };
+            let next = if is_new { self.next_transaction_candidates(false) } else { Vec::new() };
             self.frames.push(SerialSearchFrame {
                 candidates: next,
                 is_fully_expanded: !is_new,
@@ -181,7 +189,7 @@ impl<'s> SerialSearch<'s> {
                 return None;
             }
             while !self.advance(budget)? {
-                self.update_longest();
+                self.update_longest_prefix();
                 self.frames.pop();
                 self.n_common = self.n_common.min(self.frames.len().saturating_sub(1));
                 if self.frames.is_empty() {
@@ -192,7 +200,7 @@ impl<'s> SerialSearch<'s> {
         }
     }
 
-    fn update_longest(&mut self) {
+    fn update_longest_prefix(&mut self) {
         let is_last_taken = self.frames.last().is_some_and(|frame| frame.executed.is_some());
         let n_taken = self.frames.len() - usize::from(!is_last_taken && !self.frames.is_empty());
         if n_taken > self.longest.len() {
@@ -203,7 +211,8 @@ impl<'s> SerialSearch<'s> {
         }
     }
 
-    /// Executes the next viable candidate of the top frame. Returns `false` if none is left.
+    /// Extends the serial order by one transaction. Returns `Some(false)` if none fits, and `None`
+    /// if the budget runs out.
     fn advance(&mut self, budget: &mut StepBudget<'_>) -> Option<bool> {
         loop {
             while let Some(txn) = self.frames.last_mut().and_then(|frame| frame.candidates.pop()) {
@@ -216,14 +225,14 @@ impl<'s> SerialSearch<'s> {
             if self.frames.last().is_none_or(|frame| frame.is_fully_expanded) {
                 return Some(false);
             }
-            let next = self.next_candidates(true);
+            let next = self.next_transaction_candidates(true);
             if let Some(frame) = self.frames.last_mut() {
                 (frame.candidates, frame.is_fully_expanded) = (next, true);
             }
         }
     }
 
-    fn replace_state(&mut self, key: TxnKey, state: TxnKeyState) -> TxnKeyState {
+    fn replace_key_state(&mut self, key: TxnKey, state: TxnKeyState) -> TxnKeyState {
         let before = std::mem::replace(&mut self.states[key.0 as usize], state);
         self.config_hash ^= hash128((key, &before)) ^ hash128((key, &self.states[key.0 as usize]));
         before
@@ -234,16 +243,18 @@ impl<'s> SerialSearch<'s> {
         let mut undo: Vec<(TxnKey, TxnKeyState)> = Vec::new();
         let fits = ops.ops_of(txn).iter().all(|(key, op)| {
             if op.is_update() {
-                let Some(after) = ops.apply(&self.states[key.0 as usize], op) else {
+                let Some(after) = ops.state_after(&self.states[key.0 as usize], op) else {
                     return false;
                 };
-                let before = self.replace_state(*key, after);
+                let before = self.replace_key_state(*key, after);
                 undo.push((*key, before));
             }
-            ops.observed_state(op).is_none_or(|seen| seen == self.states[key.0 as usize])
+            ops.state_returned_by(op).is_none_or(|seen| seen == self.states[key.0 as usize])
         });
         if !fits {
-            undo.into_iter().rev().for_each(|(key, state)| drop(self.replace_state(key, state)));
+            undo.into_iter()
+                .rev()
+                .for_each(|(key, state)| drop(self.replace_key_state(key, state)));
             return false;
         }
         self.set_done(txn, true);
@@ -260,7 +271,7 @@ impl<'s> SerialSearch<'s> {
     fn undo_last(&mut self) {
         let Some(frame) = self.frames.last_mut() else { return };
         let (taken, undo) = (frame.executed.take(), std::mem::take(&mut frame.undo));
-        undo.into_iter().rev().for_each(|(key, state)| drop(self.replace_state(key, state)));
+        undo.into_iter().rev().for_each(|(key, state)| drop(self.replace_key_state(key, state)));
         if let Some(txn) = taken {
             self.set_done(txn, false);
         }
@@ -298,13 +309,14 @@ impl<'s> SerialSearch<'s> {
         }
     }
 
-    /// Returns the successful or the indeterminate transactions that may run next, most likely
-    /// last.
-    fn next_candidates(&mut self, indeterminate: bool) -> Vec<u32> {
+    /// Returns the transactions that may come next in the serial order, with the most likely one
+    /// last. These are indeterminate transactions if `wants_indeterminate`, and successful ones
+    /// otherwise.
+    fn next_transaction_candidates(&mut self, wants_indeterminate: bool) -> Vec<u32> {
         let transactions = &self.history.transactions;
         let is_real_time = self.order == OrderConstraint::RealTime;
         let mut latest_ns = u64::MAX;
-        let mut next: Vec<u32> = self.session_heads();
+        let mut next: Vec<u32> = self.next_transactions_per_session();
         let certain =
             if self.clients.is_empty() { &self.successful[self.first_pending..] } else { &[] };
         for &txn in certain {
@@ -312,7 +324,7 @@ impl<'s> SerialSearch<'s> {
             if one.invoked_ns > latest_ns {
                 break;
             }
-            if next.len() >= WINDOW && !is_real_time {
+            if next.len() >= NEXT_CANDIDATES_MAX && !is_real_time {
                 self.is_truncated = true;
                 break;
             }
@@ -329,7 +341,7 @@ impl<'s> SerialSearch<'s> {
             let is_earlier = |other: &u32| precedes_in_session(self.history, *other, *txn);
             self.order == OrderConstraint::Free || !next.iter().any(is_earlier)
         };
-        if !indeterminate {
+        if !wants_indeterminate {
             let mut first: Vec<u32> = next.iter().copied().filter(is_first).collect();
             first.light_sort_by_key(|&txn| {
                 std::cmp::Reverse(transactions[txn as usize].returned_ns)
@@ -338,19 +350,20 @@ impl<'s> SerialSearch<'s> {
         }
         // A transaction beyond the window must wait, as its session predecessors may be unexecuted.
         let is_unwindowed = is_real_time || !self.clients.is_empty();
-        let window_end = next.last().copied().filter(|_| next.len() >= WINDOW && !is_unwindowed);
+        let window_end =
+            next.last().copied().filter(|_| next.len() >= NEXT_CANDIDATES_MAX && !is_unwindowed);
         let may_be_next = |txn: &u32| {
             !self.is_done[*txn as usize]
                 && transactions[*txn as usize].invoked_ns <= latest_ns
                 && window_end.is_none_or(|last| *txn < last)
         };
-        let missing = self.missing(&next);
+        let missing = self.unsatisfied_reads(&next);
         let helps = |txn: &u32| match self.ops.ops_of(*txn) {
             // A lone blind write can wait until some candidate needs to read it.
-            [(key, op @ (ExtendedOp::Write(_) | ExtendedOp::Delete))]
+            [(key, op @ (KeyMicroOp::Write(_) | KeyMicroOp::Delete))]
                 if !self.accumulating_keys.contains(key) =>
             {
-                let after = self.ops.apply(&TxnKeyState::Empty, op);
+                let after = self.ops.state_after(&TxnKeyState::Empty, op);
                 after.is_some_and(|after| missing.contains(&(*key, after)))
             }
             steps => steps.iter().any(|(_, op)| op.is_update()),
@@ -359,8 +372,9 @@ impl<'s> SerialSearch<'s> {
         possible.filter(may_be_next).filter(is_first).filter(helps).collect()
     }
 
-    /// Returns the transactions that may run next in each session; several, if they overlapped.
-    fn session_heads(&self) -> Vec<u32> {
+    /// Returns the next unexecuted transaction of each session. A session contributes several if
+    /// they were concurrent.
+    fn next_transactions_per_session(&self) -> Vec<u32> {
         let mut next: Vec<u32> = Vec::new();
         for (own, n_done) in &self.clients {
             let begin = next.len();
@@ -375,11 +389,12 @@ impl<'s> SerialSearch<'s> {
         next
     }
 
-    /// Returns the key states that the transactions `next` read but that do not currently hold.
-    fn missing(&self, next: &[u32]) -> FxHashSet<(TxnKey, TxnKeyState)> {
+    /// Returns the reads of the transactions `next` that do not match the current state, each as
+    /// its key and the value it returned.
+    fn unsatisfied_reads(&self, next: &[u32]) -> FxHashSet<(TxnKey, TxnKeyState)> {
         let steps = next.iter().flat_map(|&txn| self.ops.ops_of(txn));
         let wanted = steps.filter_map(|(key, op)| match op {
-            ExtendedOp::Read(seen) if *seen != self.states[key.0 as usize] => {
+            KeyMicroOp::Read(seen) if *seen != self.states[key.0 as usize] => {
                 Some((*key, seen.clone()))
             }
             _ => None,

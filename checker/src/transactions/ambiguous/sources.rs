@@ -2,25 +2,27 @@
 
 use rustc_hash::FxHashMap;
 
-use super::extended::{ExtendedOps, TxnKeyState};
+use super::extended::{MicroOpTable, TxnKeyState};
 use crate::transactions::data::{Outcome, Transaction, TxnHistory, TxnKey, TxnValue};
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 
-/// Maximum number of successful, and of indeterminate, earlier writes to consider for one read.
+/// Maximum number of earlier writes to consider as the source of one read. The limit applies
+/// separately to successful and to indeterminate writes.
 const CANDIDATES_MAX: usize = 64;
 
 /// A write that a read may have observed, or the initial state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct CandidateSource {
+pub(super) struct CandidateWrite {
     /// The writing transaction; `None` for the initial state.
     pub(super) writer: Option<u32>,
-    /// The unique value assigned to the write; `None` for the initial state.
+    /// The unique ID that replaces the written value in the rewritten history; `None` for the
+    /// initial state.
     pub(super) value: Option<TxnValue>,
 }
 
 /// A write, with the unique value that identifies it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct IdentifiedWrite {
+pub(super) struct WriteWithUniqueId {
     pub(super) transaction: u32,
     pub(super) value: TxnValue,
     /// Whether this is the transaction's last write to the key.
@@ -29,24 +31,24 @@ pub(super) struct IdentifiedWrite {
 
 /// The writes that produced the same state in one key.
 #[derive(Default)]
-struct EqualWrites {
-    /// Id of the state that the writes produced.
+struct WritesOfSameValue {
+    /// ID of the value that all these writes left in the key.
     value_id: u32,
-    /// Final writes of successful transactions in invocation order, each with the latest completion
-    /// time so far.
-    successful: Vec<(IdentifiedWrite, u64)>,
+    /// The writes of successful transactions, in invocation order, excluding those that the same
+    /// transaction overwrote. The `u64` is the running maximum of the writers' completion times.
+    successful: Vec<(WriteWithUniqueId, u64)>,
     /// Final writes of indeterminate transactions.
-    indeterminate: Vec<IdentifiedWrite>,
+    indeterminate: Vec<WriteWithUniqueId>,
     /// Aborted and intermediate writes, which no read should observe.
-    dirty: Vec<IdentifiedWrite>,
+    dirty: Vec<WriteWithUniqueId>,
 }
 
 /// An index of all writes by key and resulting state.
 #[derive(Default)]
 pub(super) struct WritesByState {
-    writes: FxHashMap<(TxnKey, TxnKeyState), EqualWrites>,
-    /// For each key, the completion times of its writers in order, each with the latest invocation
-    /// time so far.
+    writes: FxHashMap<(TxnKey, TxnKeyState), WritesOfSameValue>,
+    /// For each key, its writers' `(completion time, invocation time)` pairs, sorted by completion.
+    /// After sorting, each invocation time is replaced by the running maximum up to that entry.
     write_times: FxHashMap<TxnKey, Vec<(u64, u64)>>,
 }
 
@@ -58,13 +60,14 @@ impl WritesByState {
         history: &TxnHistory,
         key: TxnKey,
         state: &TxnKeyState,
-        write: IdentifiedWrite,
+        write: WriteWithUniqueId,
     ) -> u32 {
         let txn = &history.transactions[write.transaction as usize];
         let ended_ns = txn.returned_ns.saturating_add(history.clock_error_ns);
         let value_id = self.writes.len() as u32;
         let equal = self.writes.entry((key, state.clone()));
-        let equal = equal.or_insert_with(|| EqualWrites { value_id, ..EqualWrites::default() });
+        let equal =
+            equal.or_insert_with(|| WritesOfSameValue { value_id, ..WritesOfSameValue::default() });
         let value_id = equal.value_id;
         match txn.outcome {
             Outcome::Ok if write.is_last => {
@@ -85,8 +88,8 @@ impl WritesByState {
         self.writes.get(&(key, state.clone())).map(|equal| equal.value_id)
     }
 
-    /// Sorts the write times. Call this once after adding all writes.
-    pub(super) fn finish(&mut self) {
+    /// Sorts `write_times` and computes its running maxima. Call this once after adding all writes.
+    pub(super) fn finish_indexing(&mut self) {
         for ended in self.write_times.values_mut() {
             ended.sort_unstable();
             let mut latest_ns = 0;
@@ -97,35 +100,43 @@ impl WritesByState {
         }
     }
 
-    /// Returns the latest invocation time among the writers of `key` that completed before
-    /// `reader_txn` was invoked.
-    fn latest_prior_write_ns(&self, key: TxnKey, reader_txn: &Transaction) -> Option<u64> {
+    /// Considers the writers of `key` that completed before `reader_txn` began, and returns the
+    /// time at which the last of them was invoked. A write that completed before that time was
+    /// overwritten before the read.
+    fn last_invocation_of_preceding_writers_ns(
+        &self,
+        key: TxnKey,
+        reader_txn: &Transaction,
+    ) -> Option<u64> {
         let ended = self.write_times.get(&key)?;
         let n_ended = ended.partition_point(|&(ended_ns, _)| ended_ns < reader_txn.invoked_ns);
         Some(ended[n_ended.checked_sub(1)?].1)
     }
 
-    /// Returns the candidate sources of a read, most likely first, and whether the list was
-    /// truncated. It is empty if no transaction wrote the state. A dirty write is returned only if
-    /// no other fits.
+    /// Finds the writes that transaction `reader` may have observed when it read `state` from
+    /// `key`.
     ///
-    /// Under real-time order, a write is hidden if another write began after it completed and
-    /// completed before the read began. If all candidates are hidden, the newest is kept.
-    pub(super) fn candidate_sources(
+    /// Returns `(writes, is_truncated)`, with the most likely write first. The list is empty if no
+    /// transaction wrote `state`. Aborted and intermediate writes are used only as a last resort.
+    ///
+    /// Under real-time order, writes that were certainly overwritten before the read began are left
+    /// out. If that leaves none, the newest is kept.
+    pub(super) fn possible_writes_for_read(
         &self,
         history: &TxnHistory,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         level: IsolationLevel,
         (reader, key, state): (u32, TxnKey, &TxnKeyState),
-    ) -> (Vec<CandidateSource>, bool) {
-        let no_writes = EqualWrites::default();
+    ) -> (Vec<CandidateWrite>, bool) {
+        let no_writes = WritesOfSameValue::default();
         let equal = self.writes.get(&(key, state.clone())).unwrap_or(&no_writes);
         let reader_txn = &history.transactions[reader as usize];
-        let txn_of = |write: &IdentifiedWrite| &history.transactions[write.transaction as usize];
+        let txn_of = |write: &WriteWithUniqueId| &history.transactions[write.transaction as usize];
         let is_real_time =
             level.order == OrderConstraint::RealTime && level.isolation >= Isolation::ReadAtomic;
         let latest_ns = reader_txn.returned_ns.saturating_add(history.clock_error_ns);
-        let newest_ns = self.latest_prior_write_ns(key, reader_txn).filter(|_| is_real_time);
+        let newest_ns =
+            self.last_invocation_of_preceding_writers_ns(key, reader_txn).filter(|_| is_real_time);
 
         let n_begun =
             equal.successful.partition_point(|(write, _)| txn_of(write).invoked_ns <= latest_ns);
@@ -143,7 +154,7 @@ impl WritesByState {
         let has_more = is_past_cut
             || !is_real_time && last < equal.successful.len()
             || n_possible.max(equal.indeterminate.len() - n_possible) > CANDIDATES_MAX;
-        let is_visible = |write: &IdentifiedWrite| {
+        let is_visible = |write: &WriteWithUniqueId| {
             let ended_ns = txn_of(write).returned_ns.saturating_add(history.clock_error_ns);
             !is_real_time
                 || txn_of(write).invoked_ns <= latest_ns
@@ -154,27 +165,27 @@ impl WritesByState {
         let later =
             equal.indeterminate[n_possible..].iter().filter(|_| !is_real_time).take(CANDIDATES_MAX);
         let others = certain.chain(possible).chain(later);
-        let mut candidates: Vec<((bool, u64), u32, IdentifiedWrite)> = others
+        let mut candidates: Vec<((bool, u64), u32, WriteWithUniqueId)> = others
             .filter(|write| write.transaction != reader)
-            .map(|write| (likelihood_rank(reader_txn, txn_of(write)), write.transaction, *write))
+            .map(|write| (writer_sort_key(reader_txn, txn_of(write)), write.transaction, *write))
             .collect();
         let stale =
             candidates.iter().min_by_key(|(near, txn, _)| (*near, *txn)).map(|txn_of| txn_of.2);
         candidates.retain(|(.., write)| is_visible(write));
         candidates.sort_unstable_by_key(|(near, txn, _)| (*near, *txn));
-        let candidates: Vec<IdentifiedWrite> =
+        let candidates: Vec<WriteWithUniqueId> =
             candidates.into_iter().map(|(.., write)| write).collect();
 
-        let source = |write: IdentifiedWrite| CandidateSource {
+        let source = |write: WriteWithUniqueId| CandidateWrite {
             writer: Some(write.transaction),
             value: Some(write.value),
         };
-        let mut sources: Vec<CandidateSource> = candidates.iter().copied().map(source).collect();
-        let initial = CandidateSource { writer: None, value: None };
+        let mut sources: Vec<CandidateWrite> = candidates.iter().copied().map(source).collect();
+        let initial = CandidateWrite { writer: None, value: None };
         let is_initial = ops.initial_state(key) == *state;
         if is_initial && newest_ns.is_none() {
             let is_past =
-                |write: &IdentifiedWrite| txn_of(write).invoked_ns <= reader_txn.returned_ns;
+                |write: &WriteWithUniqueId| txn_of(write).invoked_ns <= reader_txn.returned_ns;
             sources.insert(candidates.partition_point(is_past), initial);
         }
         if sources.is_empty() && !has_more {
@@ -197,9 +208,9 @@ impl WritesByState {
     }
 }
 
-/// Returns a sort key that ranks writes completed shortly before the read first and later writes
-/// last.
-fn likelihood_rank(reader_txn: &Transaction, writer_txn: &Transaction) -> (bool, u64) {
+/// Returns a key for sorting writers by how likely it is that the reader observed them. The most
+/// recent writers come first, and writers that began after the reader completed come last.
+fn writer_sort_key(reader_txn: &Transaction, writer_txn: &Transaction) -> (bool, u64) {
     if writer_txn.invoked_ns > reader_txn.returned_ns {
         return (true, writer_txn.invoked_ns);
     }

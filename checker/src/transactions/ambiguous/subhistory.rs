@@ -8,32 +8,35 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::extended::{
-    CounterIncrement, ExtendedOp, ExtendedOps, TxnKeyState, list_state, may_have_committed,
+    KeyMicroOp, MicroOpTable, TxnIncrement, TxnKeyState, list_state, may_have_committed,
 };
 use super::non_repeatable::NonRepeatableRead;
 use crate::transactions::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnKey, TxnValue,
 };
-use crate::transactions::json_lines::format_history_with;
+use crate::transactions::json_lines::format_json_lines;
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 
 /// Returns the sub-history of the transactions `txns`, which must be sorted.
-pub(in crate::transactions) fn subhistory(
+pub(in crate::transactions) fn restrict_to_transactions(
     history: &TxnHistory,
-    ops: &ExtendedOps,
+    ops: &MicroOpTable,
     level: IsolationLevel,
     txns: &[u32],
-) -> Option<(TxnHistory, ExtendedOps)> {
+) -> Option<(TxnHistory, MicroOpTable)> {
     let kept: FxHashSet<u32> = txns.iter().copied().collect();
     let excluded = ExcludedWrites::new(history, ops, level, &kept);
     let mut ids = IdRemapper {
         history,
-        builder: TxnHistoryBuilder::with_settings_of(history),
+        builder: TxnHistoryBuilder::with_same_settings_as(history),
         keys: FxHashMap::default(),
         values: FxHashMap::default(),
     };
-    let mut kept_ops = ExtendedOps { zero: ops.zero, ..ExtendedOps::default() };
-    kept_ops.deleted_state = ids.map_state(&ops.deleted_state);
+    let mut kept_ops = MicroOpTable {
+        counter_initial_value: ops.counter_initial_value,
+        ..MicroOpTable::default()
+    };
+    kept_ops.deleted_state = ids.remap_ids_in_state(&ops.deleted_state);
     for &txn in txns {
         let transaction = history.transactions[txn as usize];
         // A non-repeatable read violates the level whichever writes it observed, so keep it.
@@ -57,7 +60,7 @@ pub(in crate::transactions) fn subhistory(
     }
     for (key, state) in &ops.initial_states {
         if ids.keys.contains_key(key) {
-            let state = ids.map_state(state);
+            let state = ids.remap_ids_in_state(state);
             kept_ops.initial_states.insert(ids.map_key(*key), state);
         }
     }
@@ -66,8 +69,9 @@ pub(in crate::transactions) fn subhistory(
     Some((alone, kept_ops))
 }
 
-/// Formats a history with extended operations as JSON lines.
-pub(super) fn format_extended_history(history: &TxnHistory, ops: &ExtendedOps) -> String {
+/// Formats a transaction history as JSON lines, taking each transaction's micro-operations from
+/// `ops`. Unlike `history`, `ops` can represent deletes and increments.
+pub(super) fn format_history_with_ops(history: &TxnHistory, ops: &MicroOpTable) -> String {
     let state = |state: &TxnKeyState| match state {
         TxnKeyState::Empty => "null".to_owned(),
         TxnKeyState::Value(value) => history.value_text(*value),
@@ -78,29 +82,27 @@ pub(super) fn format_extended_history(history: &TxnHistory, ops: &ExtendedOps) -
             format!("[{}]", elements.join(","))
         }
     };
-    let step = |key: TxnKey, op: &ExtendedOp, is_completion: bool| {
+    let step = |key: TxnKey, op: &KeyMicroOp, is_completion: bool| {
         let name = history.key_name(key);
         match op {
-            ExtendedOp::Read(observed) if is_completion => {
+            KeyMicroOp::Read(observed) if is_completion => {
                 format!(r#"["r",{name},{}]"#, state(observed))
             }
-            ExtendedOp::Read(_) => format!(r#"["r",{name},null]"#),
-            ExtendedOp::Write(new) => format!(r#"["w",{name},{}]"#, state(new)),
-            ExtendedOp::Delete => format!(r#"["delete",{name},null]"#),
-            ExtendedOp::Append(value) => {
+            KeyMicroOp::Read(_) => format!(r#"["r",{name},null]"#),
+            KeyMicroOp::Write(new) => format!(r#"["w",{name},{}]"#, state(new)),
+            KeyMicroOp::Delete => format!(r#"["delete",{name},null]"#),
+            KeyMicroOp::Append(value) => {
                 format!(r#"["append",{name},{}]"#, history.value_text(*value))
             }
-            ExtendedOp::Increment(CounterIncrement { result: Some(result), .. })
-                if is_completion =>
-            {
+            KeyMicroOp::Increment(TxnIncrement { result: Some(result), .. }) if is_completion => {
                 format!(r#"["inc",{name},{result}]"#)
             }
-            ExtendedOp::Increment(CounterIncrement { delta: step, .. }) => {
+            KeyMicroOp::Increment(TxnIncrement { delta: step, .. }) => {
                 format!(r#"["inc",{name},{step}]"#)
             }
         }
     };
-    format_history_with(&history.transactions, |txn, is_completion| {
+    format_json_lines(&history.transactions, |txn, is_completion| {
         ops.ops_of(txn).iter().map(|(key, op)| step(*key, op, is_completion)).collect()
     })
 }
@@ -124,10 +126,10 @@ impl IdRemapper<'_> {
             return value;
         }
         let (history, builder) = (self.history, &mut self.builder);
-        *self.values.entry(value).or_insert_with(|| builder.import_value(history, value))
+        *self.values.entry(value).or_insert_with(|| builder.copy_value_from(history, value))
     }
 
-    fn map_state(&mut self, state: &TxnKeyState) -> TxnKeyState {
+    fn remap_ids_in_state(&mut self, state: &TxnKeyState) -> TxnKeyState {
         match state {
             TxnKeyState::Value(value) => TxnKeyState::Value(self.map_value(*value)),
             TxnKeyState::List(list) => {
@@ -137,25 +139,29 @@ impl IdRemapper<'_> {
         }
     }
 
-    fn map_op(&mut self, op: &ExtendedOp) -> ExtendedOp {
+    fn map_op(&mut self, op: &KeyMicroOp) -> KeyMicroOp {
         match op {
-            ExtendedOp::Read(state) => ExtendedOp::Read(self.map_state(state)),
-            ExtendedOp::Write(state) => ExtendedOp::Write(self.map_state(state)),
-            ExtendedOp::Append(value) => ExtendedOp::Append(self.map_value(*value)),
-            ExtendedOp::Delete | ExtendedOp::Increment(_) => op.clone(),
+            KeyMicroOp::Read(state) => KeyMicroOp::Read(self.remap_ids_in_state(state)),
+            KeyMicroOp::Write(state) => KeyMicroOp::Write(self.remap_ids_in_state(state)),
+            KeyMicroOp::Append(value) => KeyMicroOp::Append(self.map_value(*value)),
+            KeyMicroOp::Delete | KeyMicroOp::Increment(_) => op.clone(),
         }
     }
 }
 
-/// The writes of excluded transactions to the keys that the kept transactions read.
+/// The writes that are lost when a history is cut down to a subset of its transactions. Reads in
+/// the subset may have observed these writes, and must then be adjusted or dropped.
 struct ExcludedWrites<'c> {
     history: &'c TxnHistory,
     level: IsolationLevel,
-    /// For each key, the excluded transactions that modify it, with their operations.
-    by_key: FxHashMap<TxnKey, Vec<(u32, &'c ExtendedOp)>>,
-    /// For each key, the completion and invocation times of its kept, successful writers.
+    /// For each key, the (transaction, micro-operation) pairs that modify it but are left out of
+    /// the sub-history.
+    by_key: FxHashMap<TxnKey, Vec<(u32, &'c KeyMicroOp)>>,
+    /// For each key, one `[completion time, invocation time]` pair per successful writer that
+    /// remains in the sub-history.
     kept_write_times: FxHashMap<TxnKey, Vec<[u64; 2]>>,
-    /// Elements that both a kept and an excluded transaction appended.
+    /// List elements that were appended both inside and outside the sub-history. A read of such an
+    /// element could have observed either append.
     shared_elements: FxHashSet<(TxnKey, TxnValue)>,
     excluded_elements: FxHashSet<(TxnKey, TxnValue)>,
 }
@@ -163,17 +169,17 @@ struct ExcludedWrites<'c> {
 impl<'c> ExcludedWrites<'c> {
     fn new(
         history: &'c TxnHistory,
-        ops: &'c ExtendedOps,
+        ops: &'c MicroOpTable,
         level: IsolationLevel,
-        kept: &FxHashSet<u32>,
+        kept_txns: &FxHashSet<u32>,
     ) -> ExcludedWrites<'c> {
         let steps = |txn: &u32| ops.ops_of(*txn).iter();
         let is_read =
-            |(key, op): &(TxnKey, ExtendedOp)| ops.observed_state(op).is_some().then_some(*key);
+            |(key, op): &(TxnKey, KeyMicroOp)| ops.state_returned_by(op).is_some().then_some(*key);
         let mut excluded = ExcludedWrites {
             history,
             level,
-            by_key: kept
+            by_key: kept_txns
                 .iter()
                 .flat_map(steps)
                 .filter_map(is_read)
@@ -187,7 +193,7 @@ impl<'c> ExcludedWrites<'c> {
         for txn in 0..history.len() as u32 {
             let transaction = &history.transactions[txn as usize];
             let steps = ops.ops_of(txn);
-            if kept.contains(&txn) {
+            if kept_txns.contains(&txn) {
                 for (key, _) in steps.iter().filter(|(_, op)| op.is_update()) {
                     if transaction.outcome == Outcome::Ok {
                         let ended_ns =
@@ -210,19 +216,19 @@ impl<'c> ExcludedWrites<'c> {
                 let Some(others) = excluded.by_key.get_mut(key) else { continue };
                 // A write that its own transaction overwrites is invisible from read committed up.
                 let is_replaced = steps[number + 1..].iter().any(|(other, op)| {
-                    other == key && matches!(op, ExtendedOp::Write(_) | ExtendedOp::Delete)
+                    other == key && matches!(op, KeyMicroOp::Write(_) | KeyMicroOp::Delete)
                 });
                 if !is_replaced || !is_committed {
                     others.push((txn, op));
                 }
-                if let ExtendedOp::Append(value) = op {
+                if let KeyMicroOp::Append(value) = op {
                     excluded.excluded_elements.insert((*key, *value));
                 }
             }
         }
-        for txn in kept {
+        for txn in kept_txns {
             for (key, op) in ops.ops_of(*txn) {
-                if let ExtendedOp::Append(value) = op
+                if let KeyMicroOp::Append(value) = op
                     && excluded.excluded_elements.contains(&(*key, *value))
                 {
                     excluded.shared_elements.insert((*key, *value));
@@ -232,44 +238,45 @@ impl<'c> ExcludedWrites<'c> {
         excluded
     }
 
-    /// Returns `op` without the effects of excluded transactions, or `None` for a read that must be
-    /// dropped.
+    /// Adapts `op` to the sub-history by removing what it observed of the transactions that were
+    /// left out. Returns `None` if `op` is a read that cannot be adapted and must be dropped.
     fn project_op(
         &self,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         reader: u32,
         key: TxnKey,
-        op: &ExtendedOp,
-    ) -> Option<ExtendedOp> {
-        let Some(observed) = ops.observed_state(op) else { return Some(op.clone()) };
+        op: &KeyMicroOp,
+    ) -> Option<KeyMicroOp> {
+        let Some(observed) = ops.state_returned_by(op) else { return Some(op.clone()) };
         if let Some(projected) = self.project_read(ops, reader, key, &observed) {
-            return Some(if op.is_update() { op.clone() } else { ExtendedOp::Read(projected) });
+            return Some(if op.is_update() { op.clone() } else { KeyMicroOp::Read(projected) });
         }
         // Keep an increment, but drop its result.
         let mut op = op.clone();
-        op.clear_result();
+        op.clear_increment_result();
         op.is_update().then_some(op)
     }
 
     fn project_read(
         &self,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         reader: u32,
         key: TxnKey,
         observed: &TxnKeyState,
     ) -> Option<TxnKeyState> {
-        if ops.may_observe_unsupported(self.history, self.level, reader, key) {
+        if ops.may_have_read_unsupported_write(self.history, self.level, reader, key) {
             return None;
         }
         let others = self.by_key.get(&key).map_or(&[][..], Vec::as_slice);
-        let mut others = others.iter().filter(|(txn, _)| self.may_be_visible(*txn, reader, key));
-        let may_be_theirs = |op: &ExtendedOp| match op {
-            ExtendedOp::Write(state) => state == observed,
-            ExtendedOp::Delete => {
+        let mut others =
+            others.iter().filter(|(txn, _)| self.may_have_observed_write(*txn, reader, key));
+        let may_be_theirs = |op: &KeyMicroOp| match op {
+            KeyMicroOp::Write(state) => state == observed,
+            KeyMicroOp::Delete => {
                 ops.deleted_state == *observed || matches!(observed, TxnKeyState::List(_))
             }
-            ExtendedOp::Increment(_) => true,
-            ExtendedOp::Append(_) | ExtendedOp::Read(_) => false,
+            KeyMicroOp::Increment(_) => true,
+            KeyMicroOp::Append(_) | KeyMicroOp::Read(_) => false,
         };
         if others.any(|(_, op)| may_be_theirs(op)) {
             return None;
@@ -286,11 +293,12 @@ impl<'c> ExcludedWrites<'c> {
         Some(list_state(&own))
     }
 
-    /// Returns whether `reader` may have observed the write of `other`. Under real-time order, it
-    /// cannot observe a later transaction or a write that was overwritten before it began.
-    fn may_be_visible(&self, other: u32, reader: u32, key: TxnKey) -> bool {
+    /// Returns whether transaction `reader` may have observed the write of `key` by transaction
+    /// `writer`. With real-time ordering, that is ruled out if `writer` began after `reader`
+    /// completed, or if the write was overwritten before `reader` began.
+    fn may_have_observed_write(&self, writer: u32, reader: u32, key: TxnKey) -> bool {
         let [transaction, reader] =
-            [other, reader].map(|txn| &self.history.transactions[txn as usize]);
+            [writer, reader].map(|txn| &self.history.transactions[txn as usize]);
         let IsolationLevel { isolation, order } = self.level;
         if order != OrderConstraint::RealTime || isolation < Isolation::ReadCommitted {
             return true;

@@ -3,16 +3,18 @@
 
 use rustc_hash::FxHashMap;
 
-use super::extended::{ExtendedOp, ExtendedOps, TxnKeyState};
+use super::extended::{KeyMicroOp, MicroOpTable, TxnKeyState};
 use crate::transactions::data::TxnKey;
 
 /// Maximum number of earlier states of a key to search.
 const LOOKBACK_MAX: usize = 200;
 
-/// Maximum number of rounds of moving a snapshot back until it matches all reads.
-const MOVES_MAX: usize = 50;
+/// Maximum number of earlier snapshots to try when looking for one that matches all of a
+/// transaction's reads.
+const SNAPSHOT_STEPS_MAX: usize = 50;
 
-/// For each key, the position, writer and resulting state of every change.
+/// The changes to each key along an order of transactions. Each change has its position in that
+/// order, the writing transaction and the resulting state.
 #[derive(Default)]
 pub(super) struct KeyTimeline {
     keys: FxHashMap<TxnKey, Vec<(u32, u32, TxnKeyState)>>,
@@ -20,12 +22,12 @@ pub(super) struct KeyTimeline {
 
 impl KeyTimeline {
     /// Records the writes of transaction `txn` at `position`.
-    pub(super) fn record(&mut self, ops: &ExtendedOps, txn: u32, position: u32) {
+    pub(super) fn record(&mut self, ops: &MicroOpTable, txn: u32, position: u32) {
         for (key, op) in ops.ops_of(txn).iter().filter(|(_, op)| op.is_update()) {
             let changes = self.keys.entry(*key).or_default();
             let before =
                 changes.last().map_or_else(|| ops.initial_state(*key), |last| last.2.clone());
-            changes.push((position, txn, ops.apply(&before, op).unwrap_or(before)));
+            changes.push((position, txn, ops.state_after(&before, op).unwrap_or(before)));
         }
     }
 
@@ -36,30 +38,31 @@ impl KeyTimeline {
         Some(changes[n_before.checked_sub(1)?].1)
     }
 
-    /// Returns the latest position up to `position` whose snapshot matches all external reads of
-    /// `txn`, or `position` itself if none is found.
-    pub(super) fn latest_matching_snapshot(
+    /// Finds the newest snapshot that explains everything `txn` read from other transactions. A
+    /// snapshot is identified by a position in the transaction order, up to `max_position`. Returns
+    /// `max_position` if none is found.
+    pub(super) fn find_snapshot_matching_reads(
         &self,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         txn: u32,
-        position: u32,
+        max_position: u32,
     ) -> u32 {
         let steps = ops.ops_of(txn);
         let reads = steps.iter().enumerate().filter_map(|(number, (key, op))| match op {
-            ExtendedOp::Read(state) => {
-                let is_own = |(other, op): &(TxnKey, ExtendedOp)| other == key && op.is_update();
+            KeyMicroOp::Read(state) => {
+                let is_own = |(other, op): &(TxnKey, KeyMicroOp)| other == key && op.is_update();
                 (!steps[..number].iter().any(is_own)).then_some((*key, state))
             }
             _ => None,
         });
         let reads: Vec<(TxnKey, &TxnKeyState)> = reads.collect();
-        let mut latest = position;
-        for _ in 0..MOVES_MAX {
+        let mut latest = max_position;
+        for _ in 0..SNAPSHOT_STEPS_MAX {
             let mut earliest = latest;
             for &(key, state) in &reads {
-                match self.latest_position_with(ops, key, state, earliest) {
+                match self.latest_position_where_key_holds(ops, key, state, earliest) {
                     Some(matching) => earliest = matching,
-                    None => return position,
+                    None => return max_position,
                 }
             }
             if earliest == latest {
@@ -67,13 +70,14 @@ impl KeyTimeline {
             }
             latest = earliest;
         }
-        position
+        max_position
     }
 
-    /// Returns the latest position up to `position` just before which `key` had `state`.
-    fn latest_position_with(
+    /// Returns the latest position in the transaction order, at or before `position`, at which a
+    /// transaction would read `state` from `key`.
+    fn latest_position_where_key_holds(
         &self,
-        ops: &ExtendedOps,
+        ops: &MicroOpTable,
         key: TxnKey,
         state: &TxnKeyState,
         position: u32,

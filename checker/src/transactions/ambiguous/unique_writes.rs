@@ -8,10 +8,10 @@
 use rustc_hash::FxHashMap;
 
 use super::extended::{
-    ExtendedOp, ExtendedOpFormatter, ExtendedOps, TxnKeyState, may_have_committed,
+    KeyMicroOp, MicroOpFormatter, MicroOpTable, TxnKeyState, may_have_committed,
 };
-use super::kinds::{KeyDataType, KeyDataTypes, has_initial_elements};
-use super::sources::{CandidateSource, IdentifiedWrite, WritesByState};
+use super::kinds::{KeyDataType, KeyDataTypes, has_prefilled_list};
+use super::sources::{CandidateWrite, WriteWithUniqueId, WritesByState};
 use crate::transactions::budget::StepBudget;
 use crate::transactions::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnKey, TxnReadResult, TxnValue,
@@ -23,48 +23,51 @@ use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 pub(super) struct AmbiguousRead {
     pub(super) reader: u32,
     pub(super) key: TxnKey,
-    /// Number of micro-operations in the rewritten history that precede the read.
+    /// Where the read belongs in the rewritten history, which omits it: the index of the
+    /// micro-operation that follows it.
     pub(super) op_index: usize,
-    /// Id of the observed state.
+    /// ID of the value that the read observed.
     pub(super) value_id: u32,
     /// The candidate sources, most likely first.
-    pub(super) sources: Vec<CandidateSource>,
-    /// Whether `sources` was truncated.
-    pub(super) has_more: bool,
+    pub(super) sources: Vec<CandidateWrite>,
+    /// Whether the read has more possible writers than `sources` lists.
+    pub(super) is_truncated: bool,
 }
 
 /// A history rewritten so that every write has a distinct value, and its ambiguous reads.
 pub(super) struct UniqueWriteHistory {
     pub(super) history: TxnHistory,
     pub(super) ambiguous_reads: Vec<AmbiguousRead>,
-    /// Whether the rewrite lost no constraint. If it did, only violations carry over to the
-    /// original.
+    /// Whether the rewrite preserved every constraint of the original history. If false, a
+    /// violation found in the rewritten history is still real, but finding none proves nothing.
     pub(super) is_complete: bool,
-    /// The id of the state that each write produced.
+    /// Maps each write's unique value to the ID of the state that it produced in the original
+    /// history. Writes of the same original value share an ID.
     value_ids: FxHashMap<TxnValue, u32>,
     /// The id of each key's initial state.
     initial_value_ids: Vec<u32>,
-    /// Marks indeterminate transactions that are treated as committed because a read may have
-    /// observed them.
+    /// For each transaction, whether it is only assumed to have committed. That is the case if its
+    /// outcome is unknown and a read may have observed it.
     is_tentative: Vec<bool>,
 }
 
-/// The properties of a level that affect the rewrite. Levels that agree on them share one rewritten
-/// history.
+/// The rules for rewriting a history so that every write has a distinct value. They depend on the
+/// isolation level being checked. Levels with the same rules share one rewritten history.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct RewriteCacheKey {
+pub(super) struct UniqueWriteRewriteRules {
     sees_aborted: bool,
     is_real_time: bool,
     append_implies_read: bool,
-    /// The whole level, which matters only if there are unsupported operations.
+    /// The isolation level being checked, if the history has unsupported operations. Otherwise
+    /// `None`, because the other fields then determine the rewrite completely.
     level: Option<IsolationLevel>,
 }
 
-impl RewriteCacheKey {
-    pub(super) fn new(ops: &ExtendedOps, level: IsolationLevel) -> RewriteCacheKey {
+impl UniqueWriteRewriteRules {
+    pub(super) fn new(ops: &MicroOpTable, level: IsolationLevel) -> UniqueWriteRewriteRules {
         let IsolationLevel { isolation, order } = level;
-        let deletes = || ops.transactions.iter().flatten().any(|(_, op)| *op == ExtendedOp::Delete);
-        RewriteCacheKey {
+        let deletes = || ops.transactions.iter().flatten().any(|(_, op)| *op == KeyMicroOp::Delete);
+        UniqueWriteRewriteRules {
             sees_aborted: isolation == Isolation::ReadUncommitted,
             is_real_time: order == OrderConstraint::RealTime && isolation >= Isolation::ReadAtomic,
             append_implies_read: isolation >= Isolation::SnapshotIsolation && deletes(),
@@ -73,22 +76,28 @@ impl RewriteCacheKey {
     }
 }
 
-/// The id of an initial state that no transaction writes.
+/// Placeholder state ID for a key's initial value. It is used if no transaction writes that same
+/// value, which would give it a real ID.
 const UNWRITTEN_INITIAL: u32 = u32::MAX - 1;
 
 impl UniqueWriteHistory {
-    /// Rewrites `original` for `level`, or returns `None` if the budget runs out. Ambiguous reads
-    /// are omitted, so a violation in the result holds whichever writes they observed.
-    /// Indeterminate writers count as committed, and can be ordered last if no read observed them.
+    /// Rewrites `original` so that every write has a distinct value, for checking `level`. Returns
+    /// `None` if the budget runs out.
+    ///
+    /// Reads with several possible writers are left out. A violation in the result is therefore
+    /// real, no matter which writes those reads observed.
+    ///
+    /// Writers with an unknown outcome are treated as committed. That is harmless: if no read
+    /// observed them, they can be ordered last.
     pub(super) fn build(
-        whole: &TxnHistory,
-        ops: &ExtendedOps,
+        original: &TxnHistory,
+        ops: &MicroOpTable,
         level: IsolationLevel,
         budget: &mut StepBudget<'_>,
     ) -> Option<UniqueWriteHistory> {
-        let kinds = KeyDataTypes::new(whole, ops, level.isolation);
-        let is_prefilled = has_initial_elements(whole, ops);
-        let mut builder = TxnHistoryBuilder::with_names_of(whole);
+        let kinds = KeyDataTypes::new(original, ops, level.isolation);
+        let is_prefilled = has_prefilled_list(original, ops);
+        let mut builder = TxnHistoryBuilder::with_same_keys_and_values_as(original);
         if !is_prefilled {
             // The initial register values come from `ops`, not from inference.
             builder.assume_empty_start();
@@ -97,29 +106,29 @@ impl UniqueWriteHistory {
         // list.
         let append_implies_read = level.isolation >= Isolation::SnapshotIsolation;
         let mut rewriter = UniqueWriteRewriter {
-            original: whole,
+            original,
             ops,
             builder,
             sources: WritesByState::default(),
             unwritten: FxHashMap::default(),
-            txn_writes: Vec::with_capacity(whole.len()),
+            txn_writes: Vec::with_capacity(original.len()),
             rewritten: UniqueWriteHistory {
                 history: TxnHistory::default(),
                 ambiguous_reads: Vec::new(),
                 is_complete: !kinds.has(KeyDataType::Other)
                     && ops.unsupported.is_empty()
-                    && (append_implies_read || !kinds.has(KeyDataType::DeletedList)),
+                    && (append_implies_read || !kinds.has(KeyDataType::ListWithDeletes)),
                 value_ids: FxHashMap::default(),
                 initial_value_ids: Vec::new(),
-                is_tentative: vec![false; whole.len()],
+                is_tentative: vec![false; original.len()],
             },
             kinds,
             level,
             append_implies_read,
-            is_prefilled,
+            has_initial_list_elements: is_prefilled,
         };
-        rewriter.index_writes(budget)?;
-        for txn in 0..whole.len() as u32 {
+        rewriter.build_write_index(budget)?;
+        for txn in 0..original.len() as u32 {
             budget.spend(1)?;
             rewriter.rewrite_transaction(txn);
         }
@@ -127,30 +136,37 @@ impl UniqueWriteHistory {
             rewriter.sources.value_id(key, &ops.initial_state(key)).unwrap_or(UNWRITTEN_INITIAL)
         };
         rewriter.rewritten.initial_value_ids =
-            (0..whole.n_keys() as u32).map(|key| initial_id(TxnKey(key))).collect();
+            (0..original.n_keys() as u32).map(|key| initial_id(TxnKey(key))).collect();
         let UniqueWriteRewriter { builder, mut rewritten, .. } = rewriter;
         rewritten.history = builder.finish().ok()?;
-        rewritten.history.sessions.clone_from(&whole.sessions);
+        rewritten.history.sessions.clone_from(&original.sessions);
         Some(rewritten)
     }
 
-    /// Returns the id of the state that `write` produced.
-    pub(super) fn value_id_of(&self, write: TxnValue) -> u32 {
+    /// Returns the ID of the state in which `write` left its key. A read can have observed `write`
+    /// only if the state that it returned has the same ID.
+    pub(super) fn state_id_after(&self, write: TxnValue) -> u32 {
         self.value_ids.get(&write).copied().unwrap_or(u32::MAX)
     }
 
     /// Returns the id of the initial state of `key`.
-    pub(super) fn initial_value_id(&self, key: TxnKey) -> u32 {
+    pub(super) fn initial_state_id(&self, key: TxnKey) -> u32 {
         self.initial_value_ids[key.0 as usize]
     }
 
-    /// Returns an empty literal list for each transaction that may be omitted, and `None` for the
-    /// rest. A transaction may be omitted if it is indeterminate and no unambiguous read observed
-    /// it.
-    pub(super) fn omittable_transactions(&self, facts: &TxnFacts<'_>) -> Vec<Option<Vec<u32>>> {
+    /// Finds the transactions that may have aborted: their outcome is unknown, and no read
+    /// certainly observed them.
+    ///
+    /// Returns one entry per transaction: `Some` of an empty list for these, and `None` for all
+    /// others. The solver later fills each list with its literals for "a read observed this
+    /// transaction".
+    pub(super) fn find_possibly_aborted_transactions(
+        &self,
+        facts: &TxnFacts<'_>,
+    ) -> Vec<Option<Vec<u32>>> {
         let mut omittable: Vec<Option<Vec<u32>>> =
             self.is_tentative.iter().map(|is_tentative| is_tentative.then(Vec::new)).collect();
-        let seen = facts.reads.iter().filter_map(|read| facts.writer(read.version));
+        let seen = facts.reads.iter().filter_map(|read| facts.writer_of(read.version));
         let placed = facts.versions.iter().filter(|version| version.rank != UNORDERED);
         for writer in seen.chain(placed.map(|version| version.transaction)) {
             omittable[writer as usize] = None;
@@ -161,15 +177,16 @@ impl UniqueWriteHistory {
 
 struct UniqueWriteRewriter<'m> {
     original: &'m TxnHistory,
-    ops: &'m ExtendedOps,
+    ops: &'m MicroOpTable,
     kinds: KeyDataTypes,
     level: IsolationLevel,
     append_implies_read: bool,
-    /// Whether lists may have had elements before the first transaction.
-    is_prefilled: bool,
+    /// Whether some list may already have had elements when the history began.
+    has_initial_list_elements: bool,
     builder: TxnHistoryBuilder,
     sources: WritesByState,
-    /// Placeholder values for states that were read but never written.
+    /// Unique values made up for reads that returned something no transaction wrote, by key and
+    /// state read.
     unwritten: FxHashMap<(TxnKey, TxnKeyState), TxnValue>,
     /// The writes of each transaction, in program order.
     txn_writes: Vec<Vec<(TxnKey, TxnValue)>>,
@@ -178,16 +195,15 @@ struct UniqueWriteRewriter<'m> {
 
 impl UniqueWriteRewriter<'_> {
     fn is_register(&self, key: TxnKey) -> bool {
-        matches!(self.kinds.for_key(key), KeyDataType::Register | KeyDataType::DeletedList)
+        matches!(self.kinds.for_key(key), KeyDataType::Register | KeyDataType::ListWithDeletes)
     }
 
-    fn new_value(&mut self, state: &TxnKeyState) -> TxnValue {
-        let text =
-            ExtendedOpFormatter { history: self.original, ops: self.ops }.format_state(state);
-        self.builder.fresh_value(&text)
+    fn allocate_unique_value(&mut self, state: &TxnKeyState) -> TxnValue {
+        let text = MicroOpFormatter { history: self.original, ops: self.ops }.format_state(state);
+        self.builder.add_distinct_value(&text)
     }
 
-    fn index_writes(&mut self, budget: &mut StepBudget<'_>) -> Option<()> {
+    fn build_write_index(&mut self, budget: &mut StepBudget<'_>) -> Option<()> {
         let ops = self.ops;
         for transaction in 0..self.original.len() as u32 {
             budget.spend(1)?;
@@ -198,25 +214,25 @@ impl UniqueWriteRewriter<'_> {
                 }
                 let before = own.iter().rev().find(|(other, ..)| other == key);
                 let before = before.map(|(_, state, _)| state.clone()).or_else(|| match op {
-                    ExtendedOp::Append(value) => self.kinds.state_before_append(*key, *value),
+                    KeyMicroOp::Append(value) => self.kinds.list_before_append(*key, *value),
                     _ => Some(TxnKeyState::Empty),
                 });
                 // The exact contents of a list that no read observed are irrelevant.
-                let state = before.and_then(|before| ops.apply(&before, op));
+                let state = before.and_then(|before| ops.state_after(&before, op));
                 let state =
                     state.unwrap_or_else(|| TxnKeyState::List([TxnValue::UNOBSERVED].into()));
-                let value = self.new_value(&state);
+                let value = self.allocate_unique_value(&state);
                 own.push((*key, state, value));
             }
             for (index, (key, state, value)) in own.iter().enumerate() {
                 let is_last = own[index + 1..].iter().all(|(other, ..)| other != key);
-                let write = IdentifiedWrite { transaction, value: *value, is_last };
+                let write = WriteWithUniqueId { transaction, value: *value, is_last };
                 let value_id = self.sources.add(self.original, *key, state, write);
                 self.rewritten.value_ids.insert(*value, value_id);
             }
             self.txn_writes.push(own.into_iter().map(|(key, _, value)| (key, value)).collect());
         }
-        self.sources.finish();
+        self.sources.finish_indexing();
         Some(())
     }
 
@@ -229,10 +245,15 @@ impl UniqueWriteRewriter<'_> {
         for (number, (key, op)) in steps.iter().enumerate() {
             match (self.kinds.for_key(*key), op) {
                 (KeyDataType::Other, _) => {}
-                (KeyDataType::List, ExtendedOp::Read(_))
-                    if ops.may_observe_unsupported(self.original, self.level, txn, *key) => {}
-                (KeyDataType::List, ExtendedOp::Append(value)) => self.builder.append(*key, *value),
-                (KeyDataType::List, ExtendedOp::Read(TxnKeyState::List(list))) => {
+                (KeyDataType::List, KeyMicroOp::Read(_))
+                    if ops.may_have_read_unsupported_write(
+                        self.original,
+                        self.level,
+                        txn,
+                        *key,
+                    ) => {}
+                (KeyDataType::List, KeyMicroOp::Append(value)) => self.builder.append(*key, *value),
+                (KeyDataType::List, KeyMicroOp::Read(TxnKeyState::List(list))) => {
                     self.builder.read(*key, TxnReadResult::List(list));
                 }
                 (KeyDataType::List, _) => self.builder.read(*key, TxnReadResult::Nothing),
@@ -242,11 +263,11 @@ impl UniqueWriteRewriter<'_> {
                         before.map(|(_, op)| op).filter(|op| op.is_update())
                     };
                     let seen = match op {
-                        ExtendedOp::Read(seen) => classify_read(ops, own(), seen),
-                        ExtendedOp::Append(value)
+                        KeyMicroOp::Read(seen) => classify_read(ops, own(), seen),
+                        KeyMicroOp::Append(value)
                             if append_implies_read && own().next().is_none() =>
                         {
-                            let Some(before) = self.kinds.state_before_append(*key, *value) else {
+                            let Some(before) = self.kinds.list_before_append(*key, *value) else {
                                 continue;
                             };
                             has_implied_read = true;
@@ -270,7 +291,7 @@ impl UniqueWriteRewriter<'_> {
                             self.add_external_read(
                                 txn,
                                 *key,
-                                ops.observed_state(op).unwrap_or_default(),
+                                ops.state_returned_by(op).unwrap_or_default(),
                             );
                         }
                         ReadClassification::MissedOwnWrite => missed.push(*key),
@@ -284,7 +305,7 @@ impl UniqueWriteRewriter<'_> {
             self.builder.write(key, value);
         }
         for key in missed {
-            let value = self.builder.fresh_value("another value");
+            let value = self.builder.add_distinct_value("another value");
             self.builder.read(key, TxnReadResult::Value(value));
         }
         let is_tentative = may_be_seen && !has_implied_read;
@@ -309,12 +330,14 @@ impl UniqueWriteRewriter<'_> {
         self.builder.end(completion);
     }
 
-    /// Adds a read of another transaction's write, or records it as ambiguous.
+    /// Adds a read of `key` that returned `state`, which `reader` did not write itself. If several
+    /// writes could have produced that state, the read goes to `ambiguous_reads` instead of the
+    /// rewritten history.
     fn add_external_read(&mut self, reader: u32, key: TxnKey, state: TxnKeyState) {
-        if self.ops.may_observe_unsupported(self.original, self.level, reader, key) {
+        if self.ops.may_have_read_unsupported_write(self.original, self.level, reader, key) {
             return;
         }
-        let found = self.sources.candidate_sources(
+        let found = self.sources.possible_writes_for_read(
             self.original,
             self.ops,
             self.level,
@@ -336,23 +359,23 @@ impl UniqueWriteRewriter<'_> {
                 op_index: step,
                 value_id: seen,
                 sources,
-                has_more,
+                is_truncated: has_more,
             });
         }
         let seen = match source {
             _ if is_ambiguous => return,
-            Some(CandidateSource { value: Some(value), .. }) => TxnReadResult::Value(value),
-            Some(CandidateSource { value: None, .. }) => TxnReadResult::Nothing,
+            Some(CandidateWrite { value: Some(value), .. }) => TxnReadResult::Value(value),
+            Some(CandidateWrite { value: None, .. }) => TxnReadResult::Nothing,
             None => TxnReadResult::Value(match self.unwritten.get(&(key, state.clone())) {
                 Some(value) => *value,
                 None => {
-                    let value = self.new_value(&state);
+                    let value = self.allocate_unique_value(&state);
                     self.unwritten.insert((key, state), value);
                     value
                 }
             }),
         };
-        if source.is_none() && self.is_prefilled {
+        if source.is_none() && self.has_initial_list_elements {
             // Only lists may have had initial contents beyond those in `ops`.
             self.builder.read(key, TxnReadResult::Nothing);
         }
@@ -360,9 +383,11 @@ impl UniqueWriteRewriter<'_> {
     }
 }
 
-/// What a read reveals about other transactions, after discounting its own transaction's writes.
+/// Whether a read observed other transactions' writes, observed only its own transaction's write,
+/// or missed that write.
 enum ReadClassification {
-    /// Other transactions had left this state.
+    /// The read observed other transactions' writes. Holds the state that it saw, without the
+    /// reader's own appends.
     External(TxnKeyState),
     /// The read observed its own transaction's write and reveals nothing about others.
     Internal,
@@ -370,24 +395,27 @@ enum ReadClassification {
     MissedOwnWrite,
 }
 
-/// Classifies a read of `observed`, given the transaction's earlier updates `own` to the same key.
+/// Classifies a read that returned `observed`, given its transaction's earlier updates to the same
+/// key.
 fn classify_read<'a>(
-    ops: &ExtendedOps,
-    own: impl Iterator<Item = &'a ExtendedOp>,
+    ops: &MicroOpTable,
+    own_earlier_updates: impl Iterator<Item = &'a KeyMicroOp>,
     observed: &TxnKeyState,
 ) -> ReadClassification {
-    let own: Vec<&ExtendedOp> = own.collect();
-    if own.iter().any(|op| !matches!(op, ExtendedOp::Append(_))) {
-        let state = own.iter().try_fold(TxnKeyState::Empty, |state, op| ops.apply(&state, op));
+    let own_earlier_updates: Vec<&KeyMicroOp> = own_earlier_updates.collect();
+    if own_earlier_updates.iter().any(|op| !matches!(op, KeyMicroOp::Append(_))) {
+        let state = own_earlier_updates
+            .iter()
+            .try_fold(TxnKeyState::Empty, |state, op| ops.state_after(&state, op));
         return if state.as_ref() == Some(observed) {
             ReadClassification::Internal
         } else {
             ReadClassification::MissedOwnWrite
         };
     }
-    let appended: Vec<TxnValue> = own
+    let appended: Vec<TxnValue> = own_earlier_updates
         .iter()
-        .filter_map(|op| if let ExtendedOp::Append(value) = op { Some(*value) } else { None })
+        .filter_map(|op| if let KeyMicroOp::Append(value) = op { Some(*value) } else { None })
         .collect();
     let list: &[TxnValue] = if let TxnKeyState::List(list) = observed { list } else { &[] };
     match list.strip_suffix(&appended[..]) {

@@ -18,21 +18,26 @@ pub(super) struct ScanClock {
 const STEP_NS: u64 = 1_000;
 
 impl ScanClock {
-    /// Returns the time of the next line, or `None` if timestamps decrease or only some lines have
-    /// one. In EDN, line order is authoritative, so the times are made strictly increasing.
-    pub(super) fn next_time_ns(&mut self, stated_ns: Option<u64>, is_edn: bool) -> Option<u64> {
-        let has_time = stated_ns.is_some();
+    /// Assigns a time to the next line, given its timestamp, if any. Returns `None` if timestamps
+    /// decrease, or if only some lines have one. For EDN, assigned times strictly increase, because
+    /// the order of the lines defines the order of events.
+    pub(super) fn assign_line_time_ns(
+        &mut self,
+        timestamp_ns: Option<u64>,
+        is_edn: bool,
+    ) -> Option<u64> {
+        let has_time = timestamp_ns.is_some();
         if *self.has_times.get_or_insert(has_time) != has_time {
             return None;
         }
         let step_ns = if has_time { u64::from(is_edn) } else { STEP_NS };
-        let stated_ns = stated_ns.unwrap_or_default();
-        if stated_ns < self.max_stated_ns && !self.is_live {
+        let timestamp_ns = timestamp_ns.unwrap_or_default();
+        if timestamp_ns < self.max_stated_ns && !self.is_live {
             return None;
         }
-        self.max_stated_ns = self.max_stated_ns.max(stated_ns);
+        self.max_stated_ns = self.max_stated_ns.max(timestamp_ns);
         let earliest_ns = self.newest_ns.map_or(0, |newest_ns| newest_ns + step_ns);
-        let time_ns = if self.is_live { stated_ns } else { stated_ns.max(earliest_ns) };
+        let time_ns = if self.is_live { timestamp_ns } else { timestamp_ns.max(earliest_ns) };
         self.newest_ns = self.newest_ns.max(Some(time_ns));
         Some(time_ns)
     }

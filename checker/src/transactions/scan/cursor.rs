@@ -50,15 +50,19 @@ impl<'b> LineCursor<'b> {
     /// Returns whether the collection has another item, consuming the separator or the closing
     /// bracket.
     #[inline]
-    pub(super) fn has_more(&mut self, is_first: bool, close: u8) -> Option<bool> {
+    pub(super) fn advance_to_next_item(
+        &mut self,
+        is_first_item: bool,
+        closing_bracket: u8,
+    ) -> Option<bool> {
         let byte = self.peek()?;
-        if byte == close {
+        if byte == closing_bracket {
             self.at += 1;
             return Some(false);
         }
-        if !self.is_edn && !is_first {
+        if !self.is_edn && !is_first_item {
             self.expect(b',')?;
-            return (self.peek()? != close).then_some(true);
+            return (self.peek()? != closing_bracket).then_some(true);
         }
         Some(true)
     }
@@ -68,9 +72,10 @@ impl<'b> LineCursor<'b> {
         self.peek().is_none()
     }
 
-    /// Reads one token at the current position with the shared scanner.
+    /// Runs `read` on a byte cursor at the current position, and advances past the token if it
+    /// succeeds.
     #[inline]
-    fn token<T>(
+    fn read_token_with<T>(
         &mut self,
         read: impl FnOnce(&mut scanner::ByteCursor<'b>) -> Option<T>,
     ) -> Option<T> {
@@ -83,13 +88,14 @@ impl<'b> LineCursor<'b> {
     /// Parses a string without escapes, starting just after its opening quote.
     #[inline]
     fn parse_string(&mut self) -> Option<&'b [u8]> {
-        self.token(scanner::ByteCursor::text_bytes)
+        self.read_token_with(scanner::ByteCursor::parse_string_bytes)
     }
 
     /// Parses a symbol, or a keyword whose colon is already consumed.
     #[inline]
     fn parse_symbol(&mut self) -> Option<&'b [u8]> {
-        self.token(scanner::ByteCursor::symbol).filter(|_| self.expect_token_end().is_some())
+        self.read_token_with(scanner::ByteCursor::parse_symbol)
+            .filter(|_| self.expect_token_end().is_some())
     }
 
     /// Returns `Some` if the cursor is at a delimiter or the end of the line.
@@ -113,7 +119,8 @@ impl<'b> LineCursor<'b> {
     /// Parses a non-negative decimal integer.
     #[inline]
     pub(super) fn parse_number(&mut self) -> Option<u64> {
-        self.token(scanner::ByteCursor::parse_u64).filter(|_| self.expect_token_end().is_some())
+        self.read_token_with(scanner::ByteCursor::parse_u64)
+            .filter(|_| self.expect_token_end().is_some())
     }
 
     #[inline]
@@ -140,10 +147,10 @@ impl<'b> LineCursor<'b> {
         })
     }
 
-    /// Fast path for list elements: parses numbers of up to nine digits, as long as another number
-    /// follows. If it parsed any, the cursor is left at an item.
+    /// Fast path for lists of integers with up to nine digits. Appends each integer that is
+    /// followed by another to `into`, and leaves the last element to the general parser.
     #[inline]
-    pub(super) fn parse_small_numbers(&mut self, into: &mut Vec<TxnValue>) {
+    pub(super) fn parse_leading_small_integers(&mut self, into: &mut Vec<TxnValue>) {
         let mut bytes = &self.bytes[self.at..];
         loop {
             let (mut number, mut rest) = (0_u64, bytes);
@@ -165,7 +172,9 @@ impl<'b> LineCursor<'b> {
                 break;
             }
             let is_canonical = length == 1 || (length > 1 && bytes[0] != b'0');
-            let Some(value) = TxnValue::small(number).filter(|_| is_canonical) else { break };
+            let Some(value) = TxnValue::from_small_integer(number).filter(|_| is_canonical) else {
+                break;
+            };
             into.push(value);
             bytes = next;
         }

@@ -2,9 +2,10 @@
 
 use rustc_hash::FxHashMap;
 
-/// The raw nemesis events and errors of a scanned file, for the general parsers to interpret.
+/// The nemesis events and transaction errors that the fast scanner found in a file. They are kept
+/// as unparsed bytes, and the full JSON or EDN parser decodes them later.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ScanExtras {
+pub(crate) struct RawEventsAndErrors {
     /// The line number, time and bytes of each non-client event.
     pub(crate) marks: Vec<(u32, u64, Vec<u8>)>,
     /// For each failed or indeterminate transaction, its completion line and an index into
@@ -15,7 +16,7 @@ pub(crate) struct ScanExtras {
     error_indexes: FxHashMap<Vec<u8>, u32>,
 }
 
-impl ScanExtras {
+impl RawEventsAndErrors {
     /// Records the error of the transaction that completes on `line`.
     pub(super) fn record_error(&mut self, line: u32, error: &[u8]) {
         let index = match self.error_indexes.get(error) {

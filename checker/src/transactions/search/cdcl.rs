@@ -16,7 +16,8 @@ pub(in crate::transactions) fn negate(literal: Literal) -> Literal {
 
 /// A set of literals that cannot all be true; the negation of a learned clause.
 struct Nogood {
-    /// The first two literals are watched: while neither is true, the nogood implies nothing.
+    /// The literals that cannot all be true. The first two are the watched literals: propagation
+    /// can skip this nogood until one of them becomes true.
     literals: Vec<Literal>,
     reason: u32,
 }
@@ -35,7 +36,8 @@ struct VariableState {
     level: u32,
     /// The nogood that implied the assignment; [`NONE`] for a decision.
     implied_by: u32,
-    /// For an assignment at level 0, the id of the reason that proves it.
+    /// If the variable was assigned at decision level 0, the index of the `ConflictReason` that
+    /// proves the assignment.
     reason: u32,
     is_seen: bool,
 }
@@ -44,7 +46,7 @@ struct VariableState {
 pub(in crate::transactions) enum ConflictResolution {
     /// The solver backjumped to this decision level and assigned the asserting literal.
     Backjump(u32),
-    /// No order exists, as the reasons with these ids prove.
+    /// The problem is unsatisfiable. Holds the ids of the conflict reasons that prove it.
     Impossible(Vec<u32>),
 }
 
@@ -60,7 +62,7 @@ pub(in crate::transactions) struct CdclSolver {
     decisions: Vec<usize>,
     /// Index of the first trail entry that has not been propagated.
     propagation_head: usize,
-    /// Number of nogoods visited since the last call of `take_work`.
+    /// Number of nogoods visited since the last call of `take_propagation_cost`.
     n_visited: u64,
     reasons: Vec<ConflictReason>,
 }
@@ -99,7 +101,7 @@ impl CdclSolver {
             let others = nogood.literals.iter().filter(|&&nogood| nogood / 2 != literal / 2);
             let antecedents = others.map(|&other| self.variables[other as usize / 2].reason);
             let antecedents = antecedents.chain([nogood.reason]).collect();
-            reason = self.add_reason(Vec::new(), antecedents);
+            reason = self.add_proof_step(Vec::new(), antecedents);
         }
         let variable = &mut self.variables[literal as usize / 2];
         (variable.assigned, variable.level, variable.implied_by, variable.reason) =
@@ -107,7 +109,7 @@ impl CdclSolver {
         self.trail.push(literal);
     }
 
-    fn add_reason(&mut self, vertices: Vec<u32>, antecedents: Vec<u32>) -> u32 {
+    fn add_proof_step(&mut self, vertices: Vec<u32>, antecedents: Vec<u32>) -> u32 {
         self.reasons.push(ConflictReason { vertices, antecedents });
         self.reasons.len() as u32 - 1
     }
@@ -153,8 +155,8 @@ impl CdclSolver {
         conflict.map_or(Ok(Some(literal)), Err)
     }
 
-    /// Returns and resets the number of nogoods visited.
-    pub(in crate::transactions) fn take_work(&mut self) -> u64 {
+    /// Returns the number of nogoods that propagation has examined since the last call.
+    pub(in crate::transactions) fn take_propagation_cost(&mut self) -> u64 {
         std::mem::take(&mut self.n_visited)
     }
 
@@ -170,7 +172,7 @@ impl CdclSolver {
         vertices: Vec<u32>,
         literals: &[Literal],
     ) -> ConflictResolution {
-        let reason = self.add_reason(vertices, Vec::new());
+        let reason = self.add_proof_step(vertices, Vec::new());
         self.analyze_conflict(literals, vec![reason])
     }
 
@@ -184,7 +186,13 @@ impl CdclSolver {
         let level_of = |literal: &Literal| self.variables[*literal as usize / 2].level;
         let level = literals.iter().map(level_of).max().unwrap_or(0);
         let (mut learned, mut n_unresolved) = (Vec::new(), 0);
-        self.mark_seen(literals, level, &mut learned, &mut n_unresolved, &mut antecedents);
+        self.visit_conflict_literals(
+            literals,
+            level,
+            &mut learned,
+            &mut n_unresolved,
+            &mut antecedents,
+        );
         if level == 0 {
             return ConflictResolution::Impossible(antecedents);
         }
@@ -205,7 +213,13 @@ impl CdclSolver {
             antecedents.push(*reason);
             let others: Vec<Literal> =
                 literals.iter().copied().filter(|other| other / 2 != literal / 2).collect();
-            self.mark_seen(&others, level, &mut learned, &mut n_unresolved, &mut antecedents);
+            self.visit_conflict_literals(
+                &others,
+                level,
+                &mut learned,
+                &mut n_unresolved,
+                &mut antecedents,
+            );
         };
         learned.iter().for_each(|&literal| self.variables[literal as usize / 2].is_seen = false);
         // Watch the UIP and the literal with the next highest decision level.
@@ -215,7 +229,7 @@ impl CdclSolver {
         let backjump_level =
             learned.first().map_or(0, |&literal| self.variables[literal as usize / 2].level);
         learned.insert(0, uip);
-        let reason = self.add_reason(Vec::new(), antecedents);
+        let reason = self.add_proof_step(Vec::new(), antecedents);
         let number = self.nogoods.len() as u32;
         if learned.len() > 1 {
             learned[..2].iter().for_each(|&literal| self.watches[literal as usize].push(number));
@@ -226,13 +240,16 @@ impl CdclSolver {
         ConflictResolution::Backjump(backjump_level)
     }
 
-    /// Marks unseen literals during conflict analysis. Counts those of the conflict level and
-    /// collects those of lower levels.
-    fn mark_seen(
+    /// Visits `literals` as one step of conflict analysis, skipping those already seen.
+    ///
+    /// Literals assigned at `conflict_level` are counted in `n_unresolved`, and those from earlier
+    /// levels go to `lower_level_literals`. For a literal at level 0, its proof goes to
+    /// `antecedents`.
+    fn visit_conflict_literals(
         &mut self,
         literals: &[Literal],
-        level: u32,
-        older: &mut Vec<Literal>,
+        conflict_level: u32,
+        lower_level_literals: &mut Vec<Literal>,
         n_unresolved: &mut usize,
         antecedents: &mut Vec<u32>,
     ) {
@@ -241,7 +258,11 @@ impl CdclSolver {
             if variable.level == 0 {
                 antecedents.push(variable.reason);
             } else if !std::mem::replace(&mut variable.is_seen, true) {
-                if variable.level == level { *n_unresolved += 1 } else { older.push(literal) }
+                if variable.level == conflict_level {
+                    *n_unresolved += 1
+                } else {
+                    lower_level_literals.push(literal)
+                }
             }
         }
     }
@@ -261,9 +282,10 @@ impl CdclSolver {
         self.decisions.len()
     }
 
-    /// Makes the first `n_decisions` decisions permanent. After that, unsatisfiability proves
-    /// nothing, because it may depend on them.
-    pub(in crate::transactions) fn freeze_decisions(&mut self, n_decisions: usize) {
+    /// Moves the first `n_decisions` decisions to level 0, so that the solver never backtracks over
+    /// them. A later "unsatisfiable" result is then inconclusive, because one of these decisions
+    /// may have been wrong.
+    pub(in crate::transactions) fn make_decisions_permanent(&mut self, n_decisions: usize) {
         let Some(&begin) = self.decisions.first() else { return };
         let end = self.decisions.get(n_decisions).copied().unwrap_or(self.trail.len());
         for literal in &self.trail[begin..end] {
@@ -276,7 +298,8 @@ impl CdclSolver {
         self.decisions.drain(..n_decisions.min(self.decisions.len()));
     }
 
-    /// Returns the vertices on all cycles from which these reasons were derived.
+    /// Returns the vertices of every dependency cycle that contributed to the given conflict
+    /// reasons, directly or through earlier reasons.
     pub(in crate::transactions) fn involved_vertices(&self, mut reasons: Vec<u32>) -> Vec<u32> {
         let mut is_known = vec![false; self.reasons.len()];
         let mut involved = Vec::new();

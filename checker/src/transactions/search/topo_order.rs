@@ -7,10 +7,12 @@ const NONE: u32 = u32::MAX;
 /// A directed edge, as its source and target vertex.
 pub(in crate::transactions) type VertexPair = (u32, u32);
 
-/// An edge that the search added to the graph of certain edges.
+/// An edge that the search assumes, in addition to the known edges of the dependency graph.
+/// Backtracking removes it again.
 struct AddedEdge {
     edge: VertexPair,
-    /// The previous added edge with the same source, and the previous one with the same target.
+    /// Links of two adjacency lists: `[0]` is the index of the previously added edge with the same
+    /// source, and `[1]` of that with the same target.
     previous: [u32; 2],
     /// The caller's tag for the edge, which identifies the literals that imply it.
     tag: u32,
@@ -26,7 +28,8 @@ pub(in crate::transactions) enum AddEdgeError {
 /// The cycle that a new edge would close.
 pub(in crate::transactions) struct ConflictCycle {
     pub(in crate::transactions) vertices: Vec<u32>,
-    /// The tags of the added edges on the cycle. Certain edges have no tag.
+    /// The caller's tags of the cycle's edges. Only edges that the search added have a tag; those
+    /// of the original graph do not.
     pub(in crate::transactions) tags: Vec<u32>,
 }
 
@@ -41,11 +44,13 @@ pub(in crate::transactions) struct IncrementalTopoOrder<'s> {
     /// The index of each vertex in `order`.
     pub(in crate::transactions) position: Vec<u32>,
     added: Vec<AddedEdge>,
-    /// For each vertex, the newest added edge that leaves it and the newest that enters it.
+    /// Heads of the adjacency lists of added edges. `[0][v]` is the index of the newest edge that
+    /// leaves vertex `v`, and `[1][v]` of the newest that enters it.
     newest: [Vec<u32>; 2],
     visited: Vec<u32>,
     visit: u32,
-    /// The vertex and the added edge through which the search reached each vertex.
+    /// For each vertex that the graph traversal visited, its predecessor and the index of the added
+    /// edge between them. Used to reconstruct a cycle.
     reached_by: Vec<(u32, u32)>,
     /// The remaining number of edge visits.
     pub(in crate::transactions) budget: u64,
@@ -83,7 +88,7 @@ impl<'s> IncrementalTopoOrder<'s> {
     }
 
     /// Returns the number of added edges.
-    pub(in crate::transactions) fn n_added(&self) -> usize {
+    pub(in crate::transactions) fn n_added_edges(&self) -> usize {
         self.added.len()
     }
 
@@ -97,8 +102,11 @@ impl<'s> IncrementalTopoOrder<'s> {
         }
     }
 
-    /// Adds an edge and returns the reordered vertices: those that moved earlier in ascending
-    /// order, then the others in descending order. Callers can thus re-sort them one at a time.
+    /// Adds an edge, repairs the topological order, and returns the vertices that were reordered.
+    ///
+    /// The result first lists the vertices that moved earlier, in topological order, and then those
+    /// that moved later, in reverse. This lets callers update their own sorted lists one vertex at
+    /// a time.
     pub(in crate::transactions) fn insert_edge(
         &mut self,
         edge: VertexPair,
@@ -107,8 +115,8 @@ impl<'s> IncrementalTopoOrder<'s> {
         let (from, to) = edge;
         let mut moved = Vec::new();
         if self.position[from as usize] >= self.position[to as usize] {
-            let mut later = self.reachable_between(0, to, from)?;
-            moved = self.reachable_between(1, from, to)?;
+            let mut later = self.reachable_vertices_between(0, to, from)?;
+            moved = self.reachable_vertices_between(1, from, to)?;
             let mut positions: Vec<u32> =
                 moved.iter().chain(&later).map(|&vertex| self.position[vertex as usize]).collect();
             positions.sort_unstable();
@@ -127,12 +135,15 @@ impl<'s> IncrementalTopoOrder<'s> {
         Ok(moved)
     }
 
-    /// Deducts `edges` visits from the budget.
+    /// Deducts `n_steps` from the search budget. One step is the cost of visiting one edge.
     ///
     /// # Errors
-    /// Fails if too few remain or the caller has cancelled.
-    pub(in crate::transactions) fn spend(&mut self, edges: u64) -> Result<(), AddEdgeError> {
-        self.budget = self.budget.checked_sub(edges).ok_or(AddEdgeError::Budget)?;
+    /// If the budget is exhausted or the caller has cancelled the search.
+    pub(in crate::transactions) fn spend_budget(
+        &mut self,
+        n_steps: u64,
+    ) -> Result<(), AddEdgeError> {
+        self.budget = self.budget.checked_sub(n_steps).ok_or(AddEdgeError::Budget)?;
         if self.budget < self.next_poll_at {
             self.next_poll_at = self.budget.saturating_sub(STOP_POLL_EDGES);
             if self.stop.is_some_and(|stop| stop()) {
@@ -142,11 +153,14 @@ impl<'s> IncrementalTopoOrder<'s> {
         Ok(())
     }
 
-    /// Returns the vertices between `start` and `goal` that `start` reaches, in order. With `side`
-    /// 1, it follows edges backwards. Reaching `goal` is a cycle.
-    fn reachable_between(
+    /// Returns the vertices reachable from `start` without passing the position of `goal` in the
+    /// topological order. They are sorted by that order.
+    ///
+    /// `direction` is 0 to follow edges forwards and 1 to follow them backwards. If `goal` itself
+    /// is reachable, the new edge would close a cycle, which is returned as the error.
+    fn reachable_vertices_between(
         &mut self,
-        side: usize,
+        direction: usize,
         start: u32,
         goal: u32,
     ) -> Result<Vec<u32>, AddEdgeError> {
@@ -155,24 +169,29 @@ impl<'s> IncrementalTopoOrder<'s> {
         self.visited[start as usize] = self.visit;
         let (mut found, mut next, mut n_edges) = (vec![start], 0, 0);
         while let Some(&vertex) = found.get(next) {
-            self.spend(std::mem::take(&mut n_edges))?;
+            self.spend_budget(std::mem::take(&mut n_edges))?;
             next += 1;
-            let graph = if side == 0 { self.forward } else { &self.backward };
-            let mut edge = self.newest[side][vertex as usize];
+            let graph = if direction == 0 { self.forward } else { &self.backward };
+            let mut edge = self.newest[direction][vertex as usize];
             let mut more = std::iter::from_fn(|| {
                 let added = self.added.get(edge as usize)?;
-                let to = if side == 0 { added.edge.1 } else { added.edge.0 };
-                Some((to, std::mem::replace(&mut edge, added.previous[side])))
+                let to = if direction == 0 { added.edge.1 } else { added.edge.0 };
+                Some((to, std::mem::replace(&mut edge, added.previous[direction])))
             });
             let mut certain = graph.successors(vertex).map(|(to, _)| (to, NONE));
             while let Some((to, by)) = certain.next().or_else(|| more.next()) {
                 n_edges += 1;
                 if to == goal {
-                    return Err(AddEdgeError::Cycle(self.trace_cycle(start, vertex, goal, by)));
+                    return Err(AddEdgeError::Cycle(
+                        self.reconstruct_cycle(start, vertex, goal, by),
+                    ));
                 }
                 let position = self.position[to as usize];
-                let is_between =
-                    if side == 0 { position < goal_position } else { position > goal_position };
+                let is_between = if direction == 0 {
+                    position < goal_position
+                } else {
+                    position > goal_position
+                };
                 if is_between && self.visited[to as usize] != self.visit {
                     self.visited[to as usize] = self.visit;
                     self.reached_by[to as usize] = (vertex, by);
@@ -180,18 +199,24 @@ impl<'s> IncrementalTopoOrder<'s> {
                 }
             }
         }
-        self.spend(n_edges)?;
+        self.spend_budget(n_edges)?;
         found.sort_unstable_by_key(|&vertex| self.position[vertex as usize]);
         Ok(found)
     }
 
-    fn trace_cycle(&self, start: u32, mut vertex: u32, goal: u32, by: u32) -> ConflictCycle {
+    fn reconstruct_cycle(
+        &self,
+        start: u32,
+        mut vertex: u32,
+        goal: u32,
+        via_edge: u32,
+    ) -> ConflictCycle {
         let mut vertices = vec![goal, vertex];
-        let mut added = vec![by];
+        let mut added = vec![via_edge];
         while vertex != start {
-            let (previous, by) = self.reached_by[vertex as usize];
+            let (previous, via_edge) = self.reached_by[vertex as usize];
             vertices.push(previous);
-            added.push(by);
+            added.push(via_edge);
             vertex = previous;
         }
         let added = added.into_iter().filter_map(|added| self.added.get(added as usize));

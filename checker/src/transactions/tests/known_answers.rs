@@ -33,7 +33,7 @@ impl KnownIsolationCase {
 
     fn assert_levels(&self, transactions: &TxnHistory, source: &str) {
         let facts = TxnFacts::from_history(transactions).expect("values are unique");
-        let answers = LevelResults::from_facts(&facts, 1_000_000);
+        let answers = LevelResults::check_all_levels(&facts, 1_000_000);
         for (names, expected) in [(&self.holds, true), (&self.breaks, false)] {
             for name in names {
                 let level: IsolationLevel = name.parse().expect("a level");
@@ -98,7 +98,7 @@ fn a_list_to_which_nobody_appended_is_empty() {
         for transactions in [scanned, read] {
             let transactions = transactions.expect("transactions").expect("a history");
             let facts = TxnFacts::from_history(&transactions).expect("values are unique");
-            let answers = LevelResults::from_facts(&facts, 1_000);
+            let answers = LevelResults::check_all_levels(&facts, 1_000);
             assert_eq!(answers.holds(IsolationLevel::STRICT_SERIALIZABLE), Some(true), "{seen}");
         }
     }

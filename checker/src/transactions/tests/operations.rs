@@ -5,7 +5,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::reference;
-use crate::check::{AvailableTraces, CheckOptions, CheckResult, check_interpretations_at};
+use crate::check::{
+    CheckOptions, CheckResult, NodeTraceAvailability, check_interpretations_at_level,
+};
 use crate::formats::{EdnValue, ReadOptions, read_interpretations};
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation, Outcome};
@@ -155,9 +157,9 @@ fn check_text_at_level(text: &str, level: IsolationLevel) -> CheckResult {
     let read = read_interpretations(text.as_bytes(), &options, None)
         .unwrap_or_else(|error| panic!("{error}\n{text}"));
     let check_options = CheckOptions::default();
-    check_interpretations_at(
+    check_interpretations_at_level(
         &read.interpretations,
-        AvailableTraces::Missing,
+        NodeTraceAvailability::Missing,
         &check_options,
         Some(level),
     )
@@ -302,7 +304,7 @@ fn an_object_without_isolation_levels_is_named_in_an_unknown_verdict() {
     ] {
         let result = check_at_level(&[(0, f, "x", value, seen)], "si");
         assert_eq!(result.verdict, Unknown, "{f}");
-        let message = &result.decisive_finding().expect("a finding").message;
+        let message = &result.most_severe_finding().expect("a finding").message;
         assert!(message.contains(name), "{message}");
     }
 }

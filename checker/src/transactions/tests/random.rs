@@ -5,12 +5,12 @@ use rand_chacha::ChaCha8Rng;
 
 use super::notation::add_micro_op;
 use super::reference;
-use crate::transactions::ambiguous::holds_by_definition;
+use crate::transactions::ambiguous::level_holds_by_brute_force;
 use crate::transactions::data::{Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder};
 use crate::transactions::facts::TxnFacts;
 use crate::transactions::level::IsolationLevel;
 use crate::transactions::levels::LevelResults;
-use crate::transactions::saturation::has_cycle;
+use crate::transactions::saturation::is_level_provably_violated;
 use crate::transactions::witness::{WitnessEvidence, find_evidence, find_witness};
 use crate::transactions::{IsolationReport, Options, replay};
 
@@ -114,7 +114,7 @@ fn every_level_agrees_with_its_definition() {
             );
         }
         let facts = TxnFacts::from_history(&transactions).expect("values are unique");
-        let answers = LevelResults::from_facts(&facts, 1_000_000);
+        let answers = LevelResults::check_all_levels(&facts, 1_000_000);
         for (level, cause) in answers.weakest_violated() {
             let text = text.join("\n");
             let witness = find_witness(&facts, level, cause)
@@ -127,7 +127,7 @@ fn every_level_agrees_with_its_definition() {
             let proof = find_evidence(&witness.subhistory, level).expect("a reason");
             if let WitnessEvidence::Cycle(edges) = &proof {
                 assert!(
-                    has_cycle(&witness.subhistory, level),
+                    is_level_provably_violated(&witness.subhistory, level),
                     "seed {seed}, {level}\n{text}\n{edges:?}"
                 );
                 for (edge, next) in edges.iter().zip(edges.iter().cycle().skip(1)) {
@@ -136,13 +136,13 @@ fn every_level_agrees_with_its_definition() {
             }
         }
         for level in IsolationLevel::all() {
-            let is_refuted = has_cycle(&transactions, level);
+            let is_refuted = is_level_provably_violated(&transactions, level);
             assert!(
                 !is_refuted || answers.holds(level) == Some(false),
                 "seed {seed}, {level}\n{text:#?}"
             );
             assert_eq!(
-                [answers.holds(level), Some(holds_by_definition(&transactions, level))],
+                [answers.holds(level), Some(level_holds_by_brute_force(&transactions, level))],
                 [Some(reference::level_holds(&transactions, level)); 2],
                 "seed {seed}, {level}\n{}",
                 text.join("\n")
@@ -158,7 +158,7 @@ fn results_and_proofs_agree_with_the_definition_under_a_clock_error() {
         history.clock_error_ns = 1 << (seed % 5);
         let report = IsolationReport::check(&history, &Options::default()).unwrap();
         for level in IsolationLevel::all() {
-            let expected = holds_by_definition(&history, level);
+            let expected = level_holds_by_brute_force(&history, level);
             assert_eq!(report.holds(level), Some(expected), "seed {seed}, {level}\n{text:#?}");
         }
         for proof in report.proofs() {

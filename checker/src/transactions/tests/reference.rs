@@ -6,7 +6,7 @@
 use rustc_hash::FxHashMap;
 
 use crate::transactions::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
-use crate::transactions::initial::{InitialKeyState, states};
+use crate::transactions::initial::{InitialKeyState, infer_initial_states};
 use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 
 /// A transaction whose list reads are expanded to full lists.
@@ -61,7 +61,7 @@ pub(in crate::transactions) fn level_holds(history: &TxnHistory, level: Isolatio
         txns.iter().filter(|txn| outcome(txn) == Outcome::Unknown).collect();
     let failed: Vec<&ExpandedTxn> =
         txns.iter().filter(|txn| outcome(txn) == Outcome::Fail).collect();
-    let starts = states(history);
+    let starts = infer_initial_states(history);
     (0..1_u32 << optional.len()).any(|chosen| {
         let mut committed = certain.clone();
         let is_chosen = |index: usize| chosen >> index & 1 == 1;

@@ -11,12 +11,12 @@ use crate::options::program;
 use crate::plan::Plan;
 use crate::report::stdout;
 
-/// Reproductions required on the bad revision before the search starts, to estimate the failure
-/// rate.
-const INITIAL_HITS: u32 = 2;
+/// Number of times that the violation must reproduce on the bad revision before bisecting starts.
+/// These runs give a first estimate of how often it reproduces.
+const INITIAL_REPRODUCTIONS: u32 = 2;
 
-/// Maximum number of runs for the initial reproductions. Bisecting a rate below 5 % would take
-/// days.
+/// Maximum number of runs to confirm that the bad revision shows the violation. If it reproduces in
+/// fewer than 5 % of runs, bisecting would take days.
 const INITIAL_RUNS_MAX: u32 = 40;
 
 /// Number of consecutive inconclusive runs after which a revision is skipped.
@@ -25,7 +25,8 @@ const INCONCLUSIVE_MAX: u32 = 3;
 /// The violation, revision range and build command of a bisection.
 pub(crate) struct BisectOptions {
     pub(crate) plan: Plan,
-    /// Name of the failure group that counts as a reproduction.
+    /// Identifies the failure to look for. A run reproduces it if the run's failure has the same
+    /// group name, which consists of the system, the violated rule and the normalised message.
     pub(crate) target_group: String,
     pub(crate) repository: PathBuf,
     pub(crate) good: String,
@@ -41,15 +42,16 @@ pub(crate) struct BisectOptions {
 /// The result of a bisection.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum BisectOutcome {
-    /// One of the revisions in `first` introduced the violation, with probability `certainty`.
+    /// The violation was introduced by one of the `candidates`, with probability `certainty`.
     Found {
-        first: Vec<GitRevision>,
+        candidates: Vec<GitRevision>,
         certainty: f64,
         runs: u32,
         skipped: Vec<(GitRevision, String)>,
     },
-    /// The bad revision could not be tested or reproduced too rarely, for the given reason.
-    NotBad(String),
+    /// The revision given as bad could not be tested, or showed the violation too rarely. The
+    /// string explains which.
+    NotReproduced(String),
     /// The user interrupted the bisection.
     Interrupted,
 }
@@ -105,24 +107,24 @@ impl BisectDriver<'_> {
     fn run(&mut self) -> Result<BisectOutcome> {
         let bad = self.revisions.len() - 1;
         let mut hits = 0;
-        while hits < INITIAL_HITS {
+        while hits < INITIAL_REPRODUCTIONS {
             match self.test_revision(bad)? {
                 RevisionTestResult::Interrupted => return Ok(BisectOutcome::Interrupted),
                 RevisionTestResult::Skipped => {
                     let reason = self.skipped.pop().map(|(_, reason)| reason).unwrap_or_default();
-                    return Ok(BisectOutcome::NotBad(format!(
+                    return Ok(BisectOutcome::NotReproduced(format!(
                         "the bad revision cannot be tested: {reason}"
                     )));
                 }
                 RevisionTestResult::Ran(seen) => hits += u32::from(seen == AttemptOutcome::Hit),
             }
-            if self.trials.runs >= INITIAL_RUNS_MAX && hits < INITIAL_HITS {
+            if self.trials.runs >= INITIAL_RUNS_MAX && hits < INITIAL_REPRODUCTIONS {
                 let runs = self.trials.runs;
                 let message = format!(
                     "the violation reproduced in only {hits} of {runs} runs of the bad revision, \
                      so it is too rare to bisect"
                 );
-                return Ok(BisectOutcome::NotBad(message));
+                return Ok(BisectOutcome::NotReproduced(message));
             }
         }
         loop {
@@ -130,7 +132,7 @@ impl BisectDriver<'_> {
                 BisectAction::Run(index) => index,
                 BisectAction::Found(first, certainty) => {
                     return Ok(BisectOutcome::Found {
-                        first: self.revisions[first].to_vec(),
+                        candidates: self.revisions[first].to_vec(),
                         certainty,
                         runs: self.trials.runs,
                         skipped: std::mem::take(&mut self.skipped),
@@ -143,7 +145,8 @@ impl BisectDriver<'_> {
         }
     }
 
-    /// Builds a revision if necessary, and runs it until a run is conclusive.
+    /// Tests the revision at `index`, building it first if necessary. A run that gives no verdict
+    /// is repeated, up to [`INCONCLUSIVE_MAX`] runs in all.
     fn test_revision(&mut self, index: usize) -> Result<RevisionTestResult> {
         let revision = self.revisions[index].clone();
         let name = revision.label();

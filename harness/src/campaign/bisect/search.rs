@@ -9,19 +9,24 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-/// Posterior probability at which the search stops. It exceeds the documented 0.99 because real
-/// failure rates are lower than the uniform prior assumes.
+/// The bisection stops once one candidate is the first bad revision with this probability.
+///
+/// The manual promises 0.99. The margin is needed because real bugs reproduce less often than the
+/// search's uniform prior assumes.
 pub(super) const CERTAINTY: f64 = 0.995;
 
-/// Weight of the information gain of the revision that is already built.
+/// Factor by which the search prefers to rerun the revision that is already built, which saves a
+/// build. It multiplies that revision's expected information gain.
 const BUILT_REVISION_WEIGHT: f64 = 3.0;
 
-/// State of a bisection. Index 0 is the first revision after the good one, and the last index is
-/// the bad one.
+/// A search for the first bad revision, when a bad revision fails only in some runs.
+///
+/// Revisions are numbered from 0, which directly follows the known good one. The last is the known
+/// bad one.
 #[derive(Debug, Clone)]
 pub(super) struct BayesianBisection {
-    /// Number of runs without the violation, per revision.
-    clean: Vec<u32>,
+    /// For each revision, the number of runs that did not reproduce the violation.
+    n_passing_runs: Vec<u32>,
     hits: u32,
     /// Index of the earliest revision known to be bad.
     bad: usize,
@@ -34,8 +39,8 @@ pub(super) struct BayesianBisection {
 pub(super) enum BisectAction {
     /// Run the revision with this index.
     Run(usize),
-    /// The first bad revision is in this range, with this probability. No run can narrow it
-    /// further.
+    /// The search is over: the first bad revision is in this range, with this probability. The
+    /// range has several revisions only if some could not be tested.
     Found(RangeInclusive<usize>, f64),
 }
 
@@ -43,7 +48,7 @@ impl BayesianBisection {
     /// Starts a search over `n_revisions` revisions, of which the last is bad.
     pub(super) fn new(n_revisions: usize) -> BayesianBisection {
         BayesianBisection {
-            clean: vec![0; n_revisions],
+            n_passing_runs: vec![0; n_revisions],
             hits: 0,
             bad: n_revisions - 1,
             skipped: BTreeSet::new(),
@@ -51,12 +56,12 @@ impl BayesianBisection {
     }
 
     /// Records whether a run of `revision` reproduced the violation.
-    pub(super) fn record_run(&mut self, revision: usize, is_hit: bool) {
-        if is_hit {
+    pub(super) fn record_run(&mut self, revision: usize, has_reproduced: bool) {
+        if has_reproduced {
             self.hits += 1;
             self.bad = self.bad.min(revision);
         } else {
-            self.clean[revision] += 1;
+            self.n_passing_runs[revision] += 1;
         }
     }
 
@@ -65,9 +70,9 @@ impl BayesianBisection {
         self.skipped.insert(revision);
     }
 
-    /// Returns the next revision to run, or the result. `built` is the revision that is currently
-    /// built.
-    pub(super) fn next_action(&self, built: Option<usize>) -> BisectAction {
+    /// Returns the next revision to run, or the result. `built_revision` is the revision that is
+    /// currently built.
+    pub(super) fn next_action(&self, built_revision: Option<usize>) -> BisectAction {
         let first_bad = self.posterior();
         // Skipped revisions cannot be told apart from the next testable one, so group them with it.
         let (mut from, mut groups) = (0, Vec::new());
@@ -87,7 +92,7 @@ impl BayesianBisection {
         for (group, probability) in &groups {
             p_bad += probability;
             let index = *group.end();
-            let weight = if built == Some(index) { BUILT_REVISION_WEIGHT } else { 1.0 };
+            let weight = if built_revision == Some(index) { BUILT_REVISION_WEIGHT } else { 1.0 };
             let gain = weight * (binary_entropy(rate * p_bad) - p_bad * binary_entropy(rate));
             if gain > best.0 {
                 best = (gain, index);
@@ -100,7 +105,7 @@ impl BayesianBisection {
     fn posterior(&self) -> Vec<f64> {
         // Number of clean runs on bad revisions, assuming that the current candidate is the first
         // bad one.
-        let mut clean: u32 = self.clean.iter().sum();
+        let mut clean: u32 = self.n_passing_runs.iter().sum();
         let ln_factorials = ln_factorials(self.hits + clean + 1);
         // The Beta function: the likelihood of the hits and clean runs under a uniform prior on the
         // rate.
@@ -108,8 +113,8 @@ impl BayesianBisection {
             let ln_factorial = |number: u32| ln_factorials[number as usize];
             ln_factorial(self.hits) + ln_factorial(clean) - ln_factorial(self.hits + clean + 1)
         };
-        let mut weights = vec![f64::NEG_INFINITY; self.clean.len()];
-        for (weight, own) in weights.iter_mut().zip(&self.clean).take(self.bad + 1) {
+        let mut weights = vec![f64::NEG_INFINITY; self.n_passing_runs.len()];
+        for (weight, own) in weights.iter_mut().zip(&self.n_passing_runs).take(self.bad + 1) {
             *weight = ln_likelihood(clean);
             clean -= own;
         }
@@ -119,9 +124,9 @@ impl BayesianBisection {
         weights.into_iter().map(|weight| weight / sum).collect()
     }
 
-    /// Estimates the failure rate from the revisions that are known to be bad.
+    /// Estimates the probability that one run of a bad revision reproduces the violation.
     fn failure_rate(&self) -> f64 {
-        let clean: u32 = self.clean[self.bad..].iter().sum();
+        let clean: u32 = self.n_passing_runs[self.bad..].iter().sum();
         (f64::from(self.hits) + 0.5) / (f64::from(self.hits + clean) + 1.0)
     }
 }

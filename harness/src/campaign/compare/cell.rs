@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use super::measurements::{MeasuredWitness, RunMeasurements};
-use super::theory::SettingPrediction;
+use super::measurements::{RunMeasurements, SavedWitnessSummary};
+use super::theory::PredictedGuarantees;
 use crate::statistics::wilson_interval;
 
 /// The minimum, median and maximum of one metric over several runs.
@@ -24,8 +24,10 @@ impl MetricRange {
         Some(MetricRange { least, median: values[values.len() / 2], most, runs: values.len() })
     }
 
-    /// Returns whether this metric is significantly lower than `other`: the ranges are disjoint,
-    /// and with this many runs that has a probability below 5 % by chance.
+    /// Returns whether this metric is significantly lower than `other`.
+    ///
+    /// All its values must be below all of `other`'s. There must also be enough runs that such a
+    /// separation has less than a 5 % probability by chance.
     pub(crate) fn is_significantly_below(&self, other: &MetricRange) -> bool {
         let (own, all) = (self.runs as u32, (self.runs + other.runs) as u32);
         let orders: f64 = (0..own).map(|i| f64::from(all - i) / f64::from(i + 1)).product();
@@ -33,24 +35,25 @@ impl MetricRange {
     }
 }
 
-/// All runs of one setting under one fault profile.
+/// One cell of the `squall compare` table: the runs of one system configuration under one fault
+/// profile.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct ComparisonCell {
     pub(crate) setting: String,
     pub(crate) faults: String,
-    pub(crate) theory: SettingPrediction,
+    pub(crate) theory: PredictedGuarantees,
     pub(crate) runs: Vec<RunMeasurements>,
     /// The directory of a run with a violation, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) example: Option<String>,
-    /// The reason for the first inconclusive run, if there was one.
+    /// The reason why a run gave no verdict. Only the first such reason is kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trouble: Option<String>,
 }
 
 impl ComparisonCell {
     /// Returns the number of runs with a violation and the number of conclusive runs.
-    pub(crate) fn violation_counts(&self) -> (u32, u32) {
+    pub(crate) fn count_violating_and_conclusive_runs(&self) -> (u32, u32) {
         let count = |violated: Option<bool>| {
             u32::try_from(self.runs.iter().filter(|run| run.violated == violated).count())
                 .unwrap_or(u32::MAX)
@@ -61,34 +64,40 @@ impl ComparisonCell {
 
     /// Returns the 95 % confidence interval of the share of runs with a violation.
     pub(crate) fn violation_rate_interval(&self) -> (f64, f64) {
-        let (n_invalid, all) = self.violation_counts();
+        let (n_invalid, all) = self.count_violating_and_conclusive_runs();
         wilson_interval(n_invalid, all)
     }
 
     /// Sums a per-run count over all runs.
-    pub(crate) fn sum(&self, count: impl Fn(&RunMeasurements) -> u64) -> u64 {
+    pub(crate) fn sum_over_runs(&self, count: impl Fn(&RunMeasurements) -> u64) -> u64 {
         self.runs.iter().map(count).sum()
     }
 
     /// Returns the share of reads that were definitely stale, or `None` without reads.
     pub(crate) fn stale_read_share(&self) -> Option<f64> {
-        let reads = self.sum(|run| run.staleness.reads);
-        (reads > 0).then(|| self.sum(|run| run.staleness.stale_reads) as f64 / reads as f64)
+        let reads = self.sum_over_runs(|run| run.staleness.reads);
+        (reads > 0)
+            .then(|| self.sum_over_runs(|run| run.staleness.stale_reads) as f64 / reads as f64)
     }
 
-    /// Returns the number of values whose reads fit no write order, per 10,000 operations.
+    /// Returns the number of consistency violations per 10,000 operations. A written value counts
+    /// as one violation if no order of the writes can explain the reads that returned it.
     pub(crate) fn violations_per_10k_ops(&self) -> Option<f64> {
-        let operations = self.sum(|run| run.operations);
-        let violations = self.sum(|run| run.staleness.violations);
+        let operations = self.sum_over_runs(|run| run.operations);
+        let violations = self.sum_over_runs(|run| run.staleness.violations);
         (operations > 0).then(|| violations as f64 * 1e4 / operations as f64)
     }
 
     /// Returns the witness with the fewest operations.
-    pub(crate) fn smallest_witness(&self) -> Option<&MeasuredWitness> {
+    pub(crate) fn smallest_witness(&self) -> Option<&SavedWitnessSummary> {
         self.runs.iter().filter_map(|run| run.witness.as_ref()).min_by_key(|it| it.operations)
     }
 
-    /// Returns the worst k-atomicity level of any run, or `None` if nothing was measured.
+    /// Returns the worst k-atomicity of any run, where k means that reads return one of the k
+    /// latest writes.
+    ///
+    /// The result is `"1"` (linearizable), `"2"`, `"at least 3"` or `"none"` (no k suffices), or
+    /// `None` if nothing was measured.
     pub(crate) fn worst_k_atomicity(&self) -> Option<&'static str> {
         const ORDER: [&str; 4] = ["none", "at least 3", "2", "1"];
         ORDER.into_iter().find(|k| self.runs.iter().any(|run| run.staleness.k == *k))
@@ -101,29 +110,29 @@ impl ComparisonCell {
         MetricRange::from_values(self.runs.iter().filter_map(metric).collect())
     }
 
-    /// Returns whether a run had a violation although theory predicts linearizability.
-    pub(crate) fn contradicts_theory(&self) -> bool {
-        self.theory.linearizable == Some(true) && self.violation_counts().0 > 0
+    /// Returns whether a run found a violation in a configuration that should be linearizable.
+    pub(crate) fn violates_predicted_linearizability(&self) -> bool {
+        self.theory.linearizable == Some(true) && self.count_violating_and_conclusive_runs().0 > 0
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::campaign::compare::load::CorrectedLatency;
+    use crate::campaign::compare::load::LatencySummary;
     use crate::campaign::compare::measurements::StalenessMetrics;
     use crate::campaign::compare::theory::tests::quorum_prediction;
 
     pub(crate) fn sample_run(violated: Option<bool>, p50_ms: f64) -> RunMeasurements {
         let tail = |p50_ms: f64| {
             let mean_ms = p50_ms * 1.2;
-            Some(CorrectedLatency { p50_ms, p99_ms: p50_ms * 5.0, p999_ms: p50_ms * 9.0, mean_ms })
+            Some(LatencySummary { p50_ms, p99_ms: p50_ms * 5.0, p999_ms: p50_ms * 9.0, mean_ms })
         };
         let is_broken = violated == Some(true);
         RunMeasurements {
             violated,
             witness: is_broken
-                .then(|| MeasuredWitness { operations: 3, sentence: "2 was lost".into() }),
+                .then(|| SavedWitnessSummary { operations: 3, sentence: "2 was lost".into() }),
             operations: 2_000,
             staleness: StalenessMetrics {
                 reads: 1_000,
@@ -162,8 +171,8 @@ pub(crate) mod tests {
         let runs =
             vec![sample_run(Some(true), 1.0), sample_run(Some(false), 3.0), sample_run(None, 2.0)];
         let cell = sample_cell("R=2", true, runs);
-        assert_eq!(cell.violation_counts(), (1, 2));
-        assert!(cell.contradicts_theory());
+        assert_eq!(cell.count_violating_and_conclusive_runs(), (1, 2));
+        assert!(cell.violates_predicted_linearizability());
         assert_eq!(cell.stale_read_share(), Some(25.0 / 3_000.0));
         assert_eq!(
             (cell.worst_k_atomicity(), cell.violations_per_10k_ops()),

@@ -9,32 +9,33 @@ use serde::Serialize;
 use super::cell::{ComparisonCell, MetricRange};
 use super::measurements::{RunMeasurements, measure_latest_run};
 use super::predict;
-use super::theory::{ScalingFits, ScalingPoint};
+use super::theory::{ScalingLawParameters, ScalingPoint};
 use crate::campaign::{ChildRunSpec, RunPool};
 use crate::options::plan::{is_cluster_file, plan_from_args};
 use crate::report::stdout;
 use crate::results::LATEST;
-use crate::seed::derived_seed;
 use crate::seed::generator;
+use crate::seed::seed_for_run;
 use crate::seed::shuffle;
 
-/// One of the settings being compared.
+/// A configuration of the system under test, to be measured against others by `squall compare`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SettingVariant {
-    /// The setting's name in reports.
+pub(crate) struct ComparedConfiguration {
+    /// The configuration's name in reports.
     pub(crate) name: String,
-    /// The `squall run` arguments that select the setting.
+    /// The `squall run` arguments that select the configuration.
     pub(crate) args: Vec<String>,
 }
 
-/// The settings, faults and run parameters of a comparison.
+/// The system configurations, faults and run parameters of a comparison.
 #[derive(Debug, Clone)]
 pub(crate) struct CompareOptions {
-    pub(crate) variants: Vec<SettingVariant>,
+    pub(crate) variants: Vec<ComparedConfiguration>,
     /// Fault profiles, in the syntax of `--faults`.
     pub(crate) faults: Vec<String>,
-    /// Client counts at which each setting is also run without a rate limit or faults.
-    pub(crate) concurrency: Vec<u32>,
+    /// Numbers of clients at which to measure throughput. Each configuration gets an extra run per
+    /// number, without faults or a rate limit.
+    pub(crate) client_counts: Vec<u32>,
     pub(crate) time_ms: u64,
     pub(crate) repetitions: u32,
     pub(crate) seed: u64,
@@ -43,36 +44,38 @@ pub(crate) struct CompareOptions {
     pub(crate) keep_runs: bool,
 }
 
-/// One setting's throughput and latency as the number of clients grows.
+/// The throughput and latency of one system configuration as the number of clients grows.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct ScalingSeries {
+pub(crate) struct ClientScalingSeries {
     pub(crate) setting: String,
     /// One measurement per run.
     pub(crate) points: Vec<ScalingPoint>,
-    /// The fitted scaling laws; `None` if there are too few client counts.
-    pub(crate) fits: Option<ScalingFits>,
+    /// Scaling laws, such as Amdahl's and the Universal Scalability Law, fitted to `points`. `None`
+    /// if too few different numbers of clients were measured.
+    pub(crate) fits: Option<ScalingLawParameters>,
 }
 
 /// All measurements of a comparison.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ComparisonResults {
-    /// The cells, ordered by setting and then by fault profile.
+    /// The cells of the comparison table, ordered by system configuration and then by fault
+    /// profile.
     pub(crate) cells: Vec<ComparisonCell>,
-    pub(crate) scaling: Vec<ScalingSeries>,
+    pub(crate) scaling: Vec<ClientScalingSeries>,
     /// Whether the user interrupted the comparison.
     pub(crate) interrupted: bool,
 }
 
-/// Clients per key in the scaling runs.
+/// Number of clients that share a key in the runs that measure how throughput scales.
 const CLIENTS_PER_KEY: u32 = 5;
 
-/// One run to execute in each repetition.
+/// Identifies one run to execute. A comparison executes each of them once per repetition.
 #[derive(Debug, Clone, Copy)]
-enum CompareJob {
-    /// A run for the cell with this index.
+enum ComparisonRun {
+    /// A run whose results go into the comparison table, in the cell with this index.
     Cell(usize),
-    /// A scaling run: the setting's index and the number of clients.
-    Load(usize, u32),
+    /// A run that measures throughput, given as (index of the configuration, number of clients).
+    Scaling(usize, u32),
 }
 
 /// Executes all runs of a comparison.
@@ -81,10 +84,11 @@ enum CompareJob {
 /// If a setting cannot be run or its directory cannot be written.
 pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResults> {
     let mut results = ComparisonResults::new(options)?;
-    let loads =
-        |index| options.concurrency.iter().map(move |clients| CompareJob::Load(index, *clients));
-    let jobs: Vec<CompareJob> = (0..results.cells.len())
-        .map(CompareJob::Cell)
+    let loads = |index| {
+        options.client_counts.iter().map(move |clients| ComparisonRun::Scaling(index, *clients))
+    };
+    let jobs: Vec<ComparisonRun> = (0..results.cells.len())
+        .map(ComparisonRun::Cell)
         .chain((0..results.scaling.len()).flat_map(loads))
         .collect();
     let mut pool = RunPool::new()?;
@@ -95,9 +99,9 @@ pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResul
         for (index, job) in order.into_iter().enumerate() {
             let number = repetition as usize * jobs.len() + index + 1;
             let out = options.out.join(format!("run-{number}"));
-            let args = job.to_args(options, &results.cells, repetition);
+            let args = job.to_run_args(options, &results.cells, repetition);
             let args = args.into_iter().map(Into::into).collect();
-            pool.start((), out.clone(), ChildRunSpec { args, ..ChildRunSpec::default() })?;
+            pool.spawn((), out.clone(), ChildRunSpec { args, ..ChildRunSpec::default() })?;
             if pool.wait_next()?.is_some_and(|done| done.interrupted) {
                 results.interrupted = true;
                 return Ok(results);
@@ -109,13 +113,14 @@ pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResul
         }
     }
     for scaling in &mut results.scaling {
-        scaling.fits = ScalingFits::from_points(&scaling.points);
+        scaling.fits = ScalingLawParameters::from_points(&scaling.points);
     }
     Ok(results)
 }
 
 impl ComparisonResults {
-    /// Creates the cells and scaling series, all still empty.
+    /// Creates empty results: one table cell per setting and fault profile, and one scaling series
+    /// per setting if client counts were given.
     fn new(options: &CompareOptions) -> Result<ComparisonResults> {
         let mut results = ComparisonResults::default();
         for variant in &options.variants {
@@ -130,20 +135,26 @@ impl ComparisonResults {
                     trouble: None,
                 });
             }
-            if !options.concurrency.is_empty() {
+            if !options.client_counts.is_empty() {
                 let setting = variant.name.clone();
-                results.scaling.push(ScalingSeries { setting, points: Vec::new(), fits: None });
+                results.scaling.push(ClientScalingSeries {
+                    setting,
+                    points: Vec::new(),
+                    fits: None,
+                });
             }
         }
         Ok(results)
     }
 
-    /// Records a run and returns a one-line summary. Unless all runs are kept, deletes the run
-    /// directory except for a cell's first violation.
-    fn record_run(&mut self, job: CompareJob, measured: RunMeasurements, out: &Path) -> String {
+    /// Adds a finished run's measurements to the results, and returns a one-line summary.
+    ///
+    /// Deletes the run's directory, unless the user asked to keep all runs or it is the first run
+    /// with a violation in its table cell.
+    fn record_run(&mut self, job: ComparisonRun, measured: RunMeasurements, out: &Path) -> String {
         let index = match job {
-            CompareJob::Cell(index) => index,
-            CompareJob::Load(index, clients) => {
+            ComparisonRun::Cell(index) => index,
+            ComparisonRun::Scaling(index, clients) => {
                 if measured.folder.is_none() {
                     let _ = fs::remove_dir_all(out);
                 }
@@ -190,19 +201,19 @@ impl ComparisonResults {
     }
 }
 
-impl CompareJob {
-    fn to_args(
+impl ComparisonRun {
+    fn to_run_args(
         self,
         options: &CompareOptions,
         cells: &[ComparisonCell],
         repetition: u32,
     ) -> Vec<String> {
         match self {
-            CompareJob::Cell(index) => {
+            ComparisonRun::Cell(index) => {
                 let variant = &options.variants[index / options.faults.len()];
                 build_run_args(options, variant, &cells[index].faults, repetition)
             }
-            CompareJob::Load(index, clients) => {
+            ComparisonRun::Scaling(index, clients) => {
                 let mut args =
                     build_run_args(options, &options.variants[index], "none", repetition);
                 let per_key = clients.min(CLIENTS_PER_KEY);
@@ -218,10 +229,12 @@ impl CompareJob {
 }
 
 impl CompareOptions {
-    /// Returns the longest default run time of any setting whose cluster file has `returns` or
-    /// `takes_over`, or 0. Settings that cannot be planned are reported later, when they run.
-    pub(crate) fn time_for_slow_stores_ms(&self) -> u64 {
-        let default_ms = |variant: &SettingVariant, faults: &String| {
+    /// Returns how long the slowest configuration would run by default, without `--time`.
+    ///
+    /// Only configurations whose cluster file declares a restart or failover time count; without
+    /// any, the result is 0. Invalid configurations are skipped here and reported when they run.
+    pub(crate) fn longest_default_duration_ms(&self) -> u64 {
+        let default_ms = |variant: &ComparedConfiguration, faults: &String| {
             let mut args = build_run_args(self, variant, faults, 0);
             args.retain(|arg| !arg.starts_with("--time="));
             let plan = plan_from_args(&args).ok().filter(|plan| !plan.schedule.is_empty())?;
@@ -233,15 +246,15 @@ impl CompareOptions {
     }
 }
 
-/// Builds the `squall run` arguments. All settings of a repetition share a seed, and so get the
-/// same operations and faults.
+/// Builds the `squall run` arguments for one run. The seed depends on `repetition` but not on
+/// `variant`, so that every configuration faces the same operations and faults.
 fn build_run_args(
     options: &CompareOptions,
-    variant: &SettingVariant,
+    variant: &ComparedConfiguration,
     faults: &str,
     repetition: u32,
 ) -> Vec<String> {
-    let seed = derived_seed(options.seed, repetition.into());
+    let seed = seed_for_run(options.seed, repetition.into());
     let common = [
         format!("--faults={faults}"),
         format!("--time={}ms", options.time_ms),
@@ -254,12 +267,15 @@ fn build_run_args(
     variant.args.iter().cloned().chain(default_workload).chain(common).collect()
 }
 
-impl ScalingSeries {
+impl ClientScalingSeries {
     /// Returns the ranges of throughput and mean latency over the runs with this many clients.
-    pub(crate) fn ranges_for_clients(&self, clients: u32) -> Option<(MetricRange, MetricRange)> {
+    pub(crate) fn throughput_and_latency_ranges(
+        &self,
+        n_clients: u32,
+    ) -> Option<(MetricRange, MetricRange)> {
         let range = |metric: fn(&ScalingPoint) -> f64| {
             MetricRange::from_values(
-                self.points.iter().filter(|it| it.clients == clients).map(metric).collect(),
+                self.points.iter().filter(|it| it.clients == n_clients).map(metric).collect(),
             )
         };
         Some((range(|point| point.per_second)?, range(|point| point.mean_ms)?))

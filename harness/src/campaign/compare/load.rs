@@ -23,48 +23,55 @@ const WINDOWS: u64 = 60;
 
 /// Latency quantiles and mean of successful operations, corrected for coordinated omission.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct CorrectedLatency {
+pub(crate) struct LatencySummary {
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
     pub(crate) mean_ms: f64,
 }
 
-/// The numbers of successful and scheduled operations in one category.
+/// How many operations succeeded (`ok`) out of those that the request rate called for (`due`), in
+/// one part of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct SuccessCount {
-    /// The category: a phase of the run, or the contacted node's side of a fault.
+pub(crate) struct OpSuccessCounts {
+    /// Label of the operations counted: the name of a run phase, or the situation of the node that
+    /// they went to, such as `on the side of a minority`.
     pub(crate) of: String,
     pub(crate) ok: u64,
     pub(crate) due: f64,
 }
 
-/// Availability during one window of the fault phase.
+/// The success rates of reads and writes during one time slice of the fault phase.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(crate) struct AvailabilityWindow {
     /// Share of the scheduled reads that succeeded; `None` if none were scheduled.
     pub(crate) reads: Option<f64>,
     pub(crate) writes: Option<f64>,
-    /// Whether a fault was active in the middle of the window.
+    /// Whether any fault was active at the midpoint of this time window.
     pub(crate) is_faulty: bool,
 }
 
-/// How much of the fault phase the nodes were running and reachable.
+/// Availability statistics of the nodes while faults were being injected.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct NodeUptime {
-    /// Share of the time in which a client's coordinator was running.
+    /// Fraction of the time for which a node was running and so could coordinate client requests,
+    /// averaged over all nodes.
     pub(crate) coordinator: f64,
-    /// Share of the time in which a running coordinator could reach a given replica.
+    /// Fraction of the time for which a running node could reach a replica, averaged over all
+    /// pairs.
     pub(crate) replica: f64,
-    /// A replica's mean time between failures, as seen by a coordinator. `mttr_ms` is the mean time
-    /// to repair.
+    /// Mean time between failures: how long a replica stays reachable from another node, on
+    /// average.
     pub(crate) mtbf_ms: f64,
+    /// Mean time to repair: how long a replica stays unreachable from another node, on average.
     pub(crate) mttr_ms: f64,
 }
 
-/// The client operations of a history, each weighted by the scheduled operations that it
-/// represents.
-pub(super) struct ScheduledLoad<'a> {
+/// The client operations of a history, each with a weight that corrects for coordinated omission.
+///
+/// The weight is the number of requests that the client should have sent before its next operation.
+/// For example, an operation that blocks a client for 1 s at 10 requests per second has weight 10.
+pub(super) struct WeightedOperations<'a> {
     history: &'a History,
     timeline: Timeline,
     nodes: Vec<String>,
@@ -76,7 +83,7 @@ pub(super) struct ScheduledLoad<'a> {
 
 /// The nodes and links that are faulty at one moment.
 #[derive(Default)]
-struct FaultSnapshot {
+struct FaultsAtInstant {
     /// Nodes whose process is killed.
     killed: BTreeSet<String>,
     paused: BTreeSet<String>,
@@ -85,8 +92,8 @@ struct FaultSnapshot {
     is_faulty: bool,
 }
 
-impl<'a> ScheduledLoad<'a> {
-    pub(super) fn from_history(history: &'a History) -> ScheduledLoad<'a> {
+impl<'a> WeightedOperations<'a> {
+    pub(super) fn from_history(history: &'a History) -> WeightedOperations<'a> {
         let timeline = Timeline::from_history(history);
         let header = history.header.as_ref();
         let nodes = header.map(|header| header.nodes.clone()).unwrap_or_default();
@@ -121,7 +128,7 @@ impl<'a> ScheduledLoad<'a> {
                 operations.push((*operation, due));
             }
         }
-        ScheduledLoad { history, timeline, nodes, interval_ns, operations, fault_phase_ns }
+        WeightedOperations { history, timeline, nodes, interval_ns, operations, fault_phase_ns }
     }
 
     fn fault_phase_operations(&self) -> impl Iterator<Item = &(&'a Operation, f64)> {
@@ -129,16 +136,18 @@ impl<'a> ScheduledLoad<'a> {
         self.operations.iter().filter(move |(it, _)| (from_ns..to_ns).contains(&it.invoked_ns))
     }
 
-    fn matches_function(&self, f: Option<&str>, operation: &Operation) -> bool {
-        f.is_none_or(|f| self.history.function(operation) == f)
+    fn is_op_of_function(&self, function: Option<&str>, operation: &Operation) -> bool {
+        function.is_none_or(|function| self.history.function(operation) == function)
     }
 
-    /// Returns the latencies of successful `f` operations in the fault phase.
-    pub(super) fn latency(&self, f: &str) -> Option<CorrectedLatency> {
+    /// Returns the latencies of the successful `function` operations, such as reads, in the fault
+    /// phase.
+    pub(super) fn latency_summary(&self, function: &str) -> Option<LatencySummary> {
         let mut histogram = Histogram::<u64>::new(3).ok()?;
         let interval_us = self.interval_ns.map_or(0, |interval_ns| interval_ns / 1_000);
         for (operation, _) in self.fault_phase_operations() {
-            if operation.outcome == Outcome::Ok && self.matches_function(Some(f), operation) {
+            if operation.outcome == Outcome::Ok && self.is_op_of_function(Some(function), operation)
+            {
                 let latency_ns = operation.returned_ns()?.saturating_sub(operation.invoked_ns);
                 // Widen the interval for absurd latencies, or the correction would add millions of
                 // samples.
@@ -147,7 +156,7 @@ impl<'a> ScheduledLoad<'a> {
             }
         }
         let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
-        (!histogram.is_empty()).then(|| CorrectedLatency {
+        (!histogram.is_empty()).then(|| LatencySummary {
             p50_ms: at(0.5),
             p99_ms: at(0.99),
             p999_ms: at(0.999),
@@ -162,19 +171,22 @@ impl<'a> ScheduledLoad<'a> {
         (to_ns > from_ns).then(|| ok as f64 * 1e3 / ns_to_ms(to_ns - from_ns))
     }
 
-    /// Returns the share of scheduled operations that succeeded in the fault phase, optionally only
-    /// for function `f`.
-    pub(super) fn success_share(&self, f: Option<&str>) -> Option<f64> {
-        weighted_success_share(
+    /// Returns the fraction of requests that succeeded in the fault phase, out of all that the
+    /// clients should have sent. If `function` is given, such as `read`, only those operations
+    /// count.
+    pub(super) fn success_ratio(&self, function: Option<&str>) -> Option<f64> {
+        weighted_success_ratio(
             self.fault_phase_operations()
-                .filter(|(operation, _)| self.matches_function(f, operation)),
+                .filter(|(operation, _)| self.is_op_of_function(function, operation)),
         )
     }
 
-    /// Returns the success counts per phase and per side of a fault.
-    pub(super) fn success_counts(&self) -> Vec<SuccessCount> {
+    /// Counts the successful operations in two ways: by phase of the run, and by the situation of
+    /// the node that received them. That node may be down or paused, or on the majority or minority
+    /// side of a partition.
+    pub(super) fn success_counts_by_category(&self) -> Vec<OpSuccessCounts> {
         let mut sums: BTreeMap<(usize, String), (u64, f64)> = BTreeMap::new();
-        let states = self.fault_lookup();
+        let states = self.fault_timeline();
         for (operation, due) in &self.operations {
             let phase = self.timeline.phases.partition_point(|it| it.0 <= operation.invoked_ns);
             let mut add = |index: usize, of: &str| {
@@ -185,46 +197,47 @@ impl<'a> ScheduledLoad<'a> {
                 add(index, &self.timeline.phases[index].1);
             }
             let node = self.history.node(operation);
-            let state = states.snapshot_at(operation.invoked_ns);
-            if let Some(side) = node.and_then(|node| state.partition_side(node, &self.nodes)) {
+            let state = states.faults_at(operation.invoked_ns);
+            if let Some(side) =
+                node.and_then(|node| state.describe_node_situation(node, &self.nodes))
+            {
                 add(usize::MAX, side);
             }
         }
-        let share = |((_, of), (ok, due))| SuccessCount { of, ok, due };
+        let share = |((_, of), (ok, due))| OpSuccessCounts { of, ok, due };
         sums.into_iter().map(share).collect()
     }
 
     /// Returns the availability in equal windows of the fault phase.
-    pub(super) fn availability_windows(&self) -> Vec<AvailabilityWindow> {
+    pub(super) fn availability_over_time(&self) -> Vec<AvailabilityWindow> {
         let (from_ns, to_ns) = self.fault_phase_ns;
         let length_ns = (to_ns.saturating_sub(from_ns) / WINDOWS).max(1);
-        let states = self.fault_lookup();
+        let states = self.fault_timeline();
         let window = |index: u64| {
             let begin_ns = from_ns + index * length_ns;
             let share_for = |f: &str| {
                 let inside = begin_ns..begin_ns + length_ns;
-                weighted_success_share(self.fault_phase_operations().filter(|(operation, _)| {
+                weighted_success_ratio(self.fault_phase_operations().filter(|(operation, _)| {
                     inside.contains(&operation.invoked_ns)
-                        && self.matches_function(Some(f), operation)
+                        && self.is_op_of_function(Some(f), operation)
                 }))
             };
-            let is_faulty = states.snapshot_at(begin_ns + length_ns / 2).is_faulty;
+            let is_faulty = states.faults_at(begin_ns + length_ns / 2).is_faulty;
             AvailabilityWindow { reads: share_for("read"), writes: share_for("write"), is_faulty }
         };
         (0..WINDOWS).map(window).collect()
     }
 
-    /// Returns the largest number of nodes that were killed at the same time.
-    pub(super) fn max_killed_nodes(&self) -> u64 {
+    pub(super) fn max_simultaneously_killed_nodes(&self) -> u64 {
         let began = self.timeline.injections.iter().filter_map(|it| it.applied_ns);
         began
-            .map(|at_ns| self.fault_lookup().snapshot_at(at_ns).killed.len() as u64)
+            .map(|at_ns| self.fault_timeline().faults_at(at_ns).killed.len() as u64)
             .max()
             .unwrap_or(0)
     }
 
-    /// Samples node reachability over the fault phase. Returns `None` with fewer than two nodes or
-    /// an empty phase.
+    /// Estimates how much of the fault phase the nodes were running and reachable, by sampling at
+    /// regular intervals. Returns `None` if there are fewer than two nodes or the phase is empty.
     pub(super) fn uptime(&self) -> Option<NodeUptime> {
         let (from_ns, to_ns) = self.fault_phase_ns;
         let count = self.nodes.len() as f64;
@@ -233,12 +246,12 @@ impl<'a> ScheduledLoad<'a> {
         }
         let (mut coordinators, mut reached, mut failures, mut before) = (0.0, 0.0, 0.0, None);
         const SAMPLES: u64 = 400;
-        let states = self.fault_lookup();
+        let states = self.fault_timeline();
         for sample in 0..SAMPLES {
             let at_ns = from_ns + (to_ns - from_ns) * sample / SAMPLES;
-            let state = states.snapshot_at(at_ns);
+            let state = states.faults_at(at_ns);
             let up: Vec<&String> =
-                self.nodes.iter().filter(|it| !state.is_unavailable(it)).collect();
+                self.nodes.iter().filter(|it| !state.is_killed_or_paused(it)).collect();
             let pairs = up.iter().flat_map(|one| up.iter().map(move |other| (one, other)));
             let linked =
                 pairs.filter(|(one, other)| state.are_connected(one, other)).count() as f64;
@@ -261,17 +274,17 @@ impl<'a> ScheduledLoad<'a> {
         Some(NodeUptime { coordinator, replica, mtbf_ms: per_failure(replica), mttr_ms })
     }
 
-    fn fault_lookup(&self) -> FaultLookup<'_> {
-        FaultLookup(&self.timeline)
+    fn fault_timeline(&self) -> FaultTimeline<'_> {
+        FaultTimeline(&self.timeline)
     }
 }
 
 /// Looks up the active faults at any time of a run.
-struct FaultLookup<'a>(&'a Timeline);
+struct FaultTimeline<'a>(&'a Timeline);
 
-impl FaultLookup<'_> {
-    fn snapshot_at(&self, at_ns: u64) -> FaultSnapshot {
-        let mut state = FaultSnapshot::default();
+impl FaultTimeline<'_> {
+    fn faults_at(&self, at_ns: u64) -> FaultsAtInstant {
+        let mut state = FaultsAtInstant::default();
         for injection in &self.0.injections {
             let until_ns = injection.healed_ns.or(injection.heal_asked_ns).unwrap_or(u64::MAX);
             if injection.applied_ns.is_none_or(|from_ns| !(from_ns..until_ns).contains(&at_ns)) {
@@ -293,8 +306,8 @@ impl FaultLookup<'_> {
     }
 }
 
-impl FaultSnapshot {
-    fn is_unavailable(&self, node: &str) -> bool {
+impl FaultsAtInstant {
+    fn is_killed_or_paused(&self, node: &str) -> bool {
         self.killed.contains(node) || self.paused.contains(node)
     }
 
@@ -304,28 +317,30 @@ impl FaultSnapshot {
         one == other || self.cuts.is_empty() || !cut(one, other) && !cut(other, one)
     }
 
-    /// Classifies `node` as unavailable, or as on the majority or minority side of a partition.
-    /// Returns `None` if neither applies.
-    fn partition_side(&self, node: &str, nodes: &[String]) -> Option<&'static str> {
-        if self.is_unavailable(node) {
+    /// Returns a report label that says whether `node` is down or paused, on the majority side of a
+    /// partition, or on the minority side. Returns `None` if the node is running and there is no
+    /// partition.
+    fn describe_node_situation(&self, node: &str, all_nodes: &[String]) -> Option<&'static str> {
+        if self.is_killed_or_paused(node) {
             return Some("at a node that is away");
         }
         if self.cuts.is_empty() {
             return None;
         }
         let reached =
-            |other: &&String| !self.is_unavailable(other) && self.are_connected(node, other);
-        let is_majority = nodes.iter().filter(reached).count() > nodes.len() / 2;
+            |other: &&String| !self.is_killed_or_paused(other) && self.are_connected(node, other);
+        let is_majority = all_nodes.iter().filter(reached).count() > all_nodes.len() / 2;
         Some(if is_majority { "on the side of a majority" } else { "on the side of a minority" })
     }
 }
 
-/// Returns the share of scheduled operations that succeeded, capped at 1.
-fn weighted_success_share<'a>(
-    operations: impl Iterator<Item = &'a (&'a Operation, f64)>,
+/// Returns the number of successful operations divided by the total weight, capped at 1. An
+/// operation's weight is the number of requests that its client should have sent in its place.
+fn weighted_success_ratio<'a>(
+    weighted_ops: impl Iterator<Item = &'a (&'a Operation, f64)>,
 ) -> Option<f64> {
     let (mut ok, mut all) = (0.0, 0.0);
-    for (operation, due) in operations {
+    for (operation, due) in weighted_ops {
         ok += f64::from(u8::from(operation.outcome == Outcome::Ok));
         all += due;
     }
@@ -356,11 +371,11 @@ mod tests {
     #[test]
     fn scheduled_operations_that_were_never_sent_are_counted() {
         let history = History::read(HISTORY.as_bytes()).unwrap();
-        let load = ScheduledLoad::from_history(&history);
-        assert_eq!(load.success_share(None), Some(0.5), "four of eight");
-        let tail = load.latency("read").unwrap();
+        let load = WeightedOperations::from_history(&history);
+        assert_eq!(load.success_ratio(None), Some(0.5), "four of eight");
+        let tail = load.latency_summary("read").unwrap();
         assert!((99.0..102.0).contains(&tail.p50_ms), "{tail:?}: 1, 1, 1, 100, 200 to 500 ms");
-        let shares = load.success_counts();
+        let shares = load.success_counts_by_category();
         let away = shares.iter().find(|share| share.of == "at a node that is away").unwrap();
         assert_eq!((away.ok, away.due), (1, 5.0));
         let uptime = load.uptime().unwrap();
@@ -372,11 +387,11 @@ mod tests {
     fn a_node_is_on_the_majority_or_minority_side_of_a_partition() {
         let names = ["n1", "n2", "n3"].map(str::to_owned);
         let cut = |from: &str, to: &str| (from.to_owned(), to.to_owned());
-        let state = FaultSnapshot {
+        let state = FaultsAtInstant {
             cuts: [cut("n1", "n2"), cut("n3", "n1")].into(),
-            ..FaultSnapshot::default()
+            ..FaultsAtInstant::default()
         };
-        assert_eq!(state.partition_side("n1", &names), Some("on the side of a minority"));
-        assert_eq!(state.partition_side("n2", &names), Some("on the side of a majority"));
+        assert_eq!(state.describe_node_situation("n1", &names), Some("on the side of a minority"));
+        assert_eq!(state.describe_node_situation("n2", &names), Some("on the side of a majority"));
     }
 }

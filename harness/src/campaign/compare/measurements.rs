@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::staleness::{
-    KAtomicity, KeyRegisters, atomicity, client_of, delta_gamma, session_violations, stale_reads,
+    KAtomicity, RegistersByKey, atomicity, client_of, delta_gamma, session_violations, stale_reads,
 };
 use squall_checker::verdict::Verdict;
 
-use super::load::{AvailabilityWindow, NodeUptime, ScheduledLoad, SuccessCount};
+use super::load::{AvailabilityWindow, NodeUptime, OpSuccessCounts, WeightedOperations};
 use super::trace_metrics::TraceMetrics;
-use crate::campaign::compare::load::CorrectedLatency;
+use crate::campaign::compare::load::LatencySummary;
 use crate::codec;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
-use crate::report::stats::{FirstSuccess, RunStats};
-use crate::results::saved_verdict::{SavedFinding, read_last_error};
+use crate::report::stats::{RunStats, TimeToFirstSuccess};
+use crate::results::saved_verdict::{SavedFinding, read_last_error_line};
 use crate::results::{self, LATEST, RunDirectory};
 
 /// The metrics of one run. Times are in milliseconds, and infinite if the event never happened.
@@ -26,18 +26,19 @@ use crate::results::{self, LATEST, RunDirectory};
 pub(crate) struct RunMeasurements {
     /// Whether the run had a violation; `None` if it was inconclusive.
     pub(crate) violated: Option<bool>,
-    /// The run directory, if all runs are kept.
+    /// Path of the run's directory. It is set only if the user asked to keep all run directories.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
     /// The reason why the run was inconclusive, if it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    /// The last output of a node that failed to become ready before any fault.
+    /// The last output of a node that failed to start, before any fault was injected. `None` if all
+    /// nodes started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unstarted: Option<String>,
     /// The witness of the violation, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) witness: Option<MeasuredWitness>,
+    pub(crate) witness: Option<SavedWitnessSummary>,
     pub(crate) operations: u64,
     /// Whether the run used an unoptimised build.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -45,29 +46,30 @@ pub(crate) struct RunMeasurements {
     #[serde(flatten)]
     pub(crate) staleness: StalenessMetrics,
     /// Latency of successful reads in the fault phase.
-    pub(crate) read: Option<CorrectedLatency>,
-    pub(crate) write: Option<CorrectedLatency>,
+    pub(crate) read: Option<LatencySummary>,
+    pub(crate) write: Option<LatencySummary>,
     /// Successful operations per second in the fault phase.
     pub(crate) per_second: Option<f64>,
-    /// Share of the operations scheduled in the fault phase that succeeded.
+    /// Success rate during the fault phase: successful operations divided by scheduled operations.
     pub(crate) served: Option<f64>,
     pub(crate) served_reads: Option<f64>,
     pub(crate) served_writes: Option<f64>,
-    /// Success counts per phase and per side of a fault.
-    pub(crate) shares: Vec<SuccessCount>,
-    /// The longest time from a fault's start to the next success of any client. `after_heal_ms`
-    /// measures from the heal.
+    /// Counts of successful and scheduled operations per category. A category is either a phase of
+    /// the run, or the side of a fault that the contacted node was on.
+    pub(crate) shares: Vec<OpSuccessCounts>,
+    /// The longest time from the injection of a fault to the next successful operation by any
+    /// client.
     pub(crate) outage_ms: Option<f64>,
     pub(crate) after_heal_ms: Option<f64>,
     /// The longest time without a response to any read.
     pub(crate) read_outage_ms: Option<f64>,
     pub(crate) write_outage_ms: Option<f64>,
-    /// Share of the time without a read outage.
+    /// Fraction of the observed time during which the store served reads, from 0 to 1.
     pub(crate) read_availability: Option<f64>,
     pub(crate) write_availability: Option<f64>,
-    /// Number of planned faults that were not injected.
+    /// Number of faults that the plan scheduled but the nemesis skipped.
     pub(crate) skipped: u64,
-    /// The largest number of nodes that were down at the same time.
+    /// Peak number of nodes that were down simultaneously during the run.
     pub(crate) crashed: u64,
     /// Time from the last heal until all replicas held every earlier write.
     pub(crate) converged_ms: Option<f64>,
@@ -88,9 +90,10 @@ impl RunMeasurements {
     }
 }
 
-/// The size and description of a violation's smallest witness.
+/// Summary of the minimal set of operations that proves a violation: their number, and a sentence
+/// that explains it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MeasuredWitness {
+pub(crate) struct SavedWitnessSummary {
     #[serde(rename = "n_operations")]
     pub(crate) operations: u64,
     pub(crate) sentence: String,
@@ -99,33 +102,40 @@ pub(crate) struct MeasuredWitness {
 /// Metrics of how far a run's registers were from linearizable.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub(crate) struct StalenessMetrics {
-    /// Number of values whose reads fit no order of the writes.
+    /// Number of linearizability anomalies: ordering conflicts between values, lost writes, and
+    /// reads of values that had not been written yet.
     pub(crate) violations: u64,
     pub(crate) reads: u64,
     pub(crate) stale_reads: u64,
     /// Element k − 1 is the number of reads that missed at least k newer writes.
     pub(crate) missed: Vec<u64>,
-    /// Histogram of reads by the time since the newest write was acknowledged.
+    /// Numbers of reads and of stale reads, grouped by how long after the latest acknowledged write
+    /// the read began.
     pub(crate) visibility: Vec<StaleReadBucket>,
-    /// Number of acknowledged writes that were never read, although older values were.
+    /// Number of lost writes. An acknowledged write is lost if no read ever returned it, and a
+    /// later read returned an older value.
     pub(crate) lost_writes: u64,
     /// Number of reads of a value that had not been written yet.
     pub(crate) impossible_reads: u64,
-    /// The k-atomicity level: `1`, `2`, `at least 3` or `none`.
+    /// The smallest k for which every read returned one of the k latest writes (k-atomicity). One
+    /// of `1` (linearizable), `2`, `at least 3` or `none`.
     pub(crate) k: &'static str,
-    /// Δ-atomicity: how much earlier reads must start for the history to be linearizable.
-    /// `gamma_ms` (Γ) is the same for stretching all operations.
+    /// Δ-atomicity: how much earlier all reads would have to start for the history to be
+    /// linearizable.
     pub(crate) delta_ms: f64,
+    /// The Γ (gamma) staleness metric. Widening the time interval of every operation by this much
+    /// would make the history linearizable.
     pub(crate) gamma_ms: f64,
-    /// Number of reads that violated read-your-writes. The next fields count the other session
-    /// guarantees.
+    /// Number of reads that violated read-your-writes.
     pub(crate) read_your_writes: u64,
     pub(crate) monotonic_reads: u64,
     pub(crate) monotonic_writes: u64,
     pub(crate) writes_follow_reads: u64,
 }
 
-/// A histogram bucket of reads that began at least `from_ms` after a write was acknowledged.
+/// One bucket of a staleness histogram: how many reads it has, and how many were stale. Reads are
+/// bucketed by their delay after the latest acknowledged write; `from_ms` is the bucket's lower
+/// bound.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct StaleReadBucket {
     pub(crate) from_ms: f64,
@@ -135,7 +145,7 @@ pub(crate) struct StaleReadBucket {
 
 impl StalenessMetrics {
     fn from_history(history: &History) -> StalenessMetrics {
-        let registers = KeyRegisters::new(history);
+        let registers = RegistersByKey::new(history);
         let (reads, gaps) = (stale_reads(&registers), delta_gamma(&registers));
         let sessions = session_violations(&registers, client_of(history));
         let largest = |gaps: &[u64]| gaps.last().map_or(0.0, |gap_ns| ns_to_ms(*gap_ns));
@@ -171,20 +181,21 @@ impl StalenessMetrics {
 
 /// The fields of `verdict.json` that a comparison needs.
 #[derive(Deserialize)]
-struct VerdictExcerpt {
+struct VerdictFileFields {
     verdict: Verdict,
     #[serde(default)]
-    witness: Option<MeasuredWitness>,
+    witness: Option<SavedWitnessSummary>,
     #[serde(default)]
     findings: Vec<SavedFinding>,
 }
 
-/// Measures the latest run in `out`. A run without readable results is inconclusive.
+/// Computes the metrics of the latest run in the output directory `out`. A run without readable
+/// results counts as inconclusive.
 pub(crate) fn measure_latest_run(out: &Path) -> RunMeasurements {
     let run = results::open(Path::new(LATEST), out).ok();
     let measured = run.as_ref().and_then(|run| run.run_dir()).and_then(measure_run_dir);
     measured.unwrap_or_else(|| {
-        let output = read_last_error(out);
+        let output = read_last_error_line(out);
         let reason = output.strip_prefix("error: ").map(str::to_owned);
         RunMeasurements { reason, ..RunMeasurements::default() }
     })
@@ -192,7 +203,7 @@ pub(crate) fn measure_latest_run(out: &Path) -> RunMeasurements {
 
 fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
     let text = fs::read_to_string(dir.verdict()).ok()?;
-    let file: VerdictExcerpt = codec::from_json(&text).ok()?;
+    let file: VerdictFileFields = codec::from_json(&text).ok()?;
     let history = std::io::BufReader::new(File::open(dir.history()).ok()?);
     let history = History::read(history).ok()?;
     let violated = match file.verdict {
@@ -216,7 +227,7 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
 
 fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasurements {
     let numbers = RunStats::from_history(history, false);
-    let load = ScheduledLoad::from_history(history);
+    let load = WeightedOperations::from_history(history);
     let Outages { reads, writes } =
         Outages::from_history(history, &Timeline::from_history(history));
     let operations = numbers.outcomes.total();
@@ -231,53 +242,55 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         operations,
         debug_build: debug_build::is_from_debug_build(history.header.as_ref()),
         staleness: StalenessMetrics::from_history(history),
-        read: load.latency("read"),
-        write: load.latency("write"),
+        read: load.latency_summary("read"),
+        write: load.latency_summary("write"),
         per_second: load.throughput(),
-        served: load.success_share(None),
-        served_reads: load.success_share(Some("read")),
-        served_writes: load.success_share(Some("write")),
-        shares: load.success_counts(),
-        outage_ms: longest_wait_ms(impacts().map(|impacts| impacts.first_success)),
-        after_heal_ms: longest_wait_ms(impacts().map(|impacts| impacts.first_success_healed)),
+        served: load.success_ratio(None),
+        served_reads: load.success_ratio(Some("read")),
+        served_writes: load.success_ratio(Some("write")),
+        shares: load.success_counts_by_category(),
+        outage_ms: max_time_to_success_ms(impacts().map(|impacts| impacts.first_success)),
+        after_heal_ms: max_time_to_success_ms(
+            impacts().map(|impacts| impacts.first_success_healed),
+        ),
         read_outage_ms: reads.map(|reads| reads.longest_ms as f64),
         write_outage_ms: writes.map(|writes| writes.longest_ms as f64),
         read_availability: reads.and_then(OutageStats::available_fraction),
         write_availability: writes.and_then(OutageStats::available_fraction),
         skipped: numbers.faults.iter().filter(|fault| fault.skipped.is_some()).count() as u64,
-        crashed: load.max_killed_nodes(),
+        crashed: load.max_simultaneously_killed_nodes(),
         converged_ms: trace_metrics.converged_ms,
         messages_per_operation: per_operation(
             trace_metrics.messages.map(|messages| messages as f64),
         ),
         fsyncs_per_operation: per_operation(estimate_fsyncs(&numbers)),
         uptime: load.uptime(),
-        over_time: load.availability_windows(),
+        over_time: load.availability_over_time(),
         inside: trace_metrics,
     }
 }
 
 /// Returns the longest time to a first success; infinite if a success never came.
-fn longest_wait_ms(firsts: impl Iterator<Item = FirstSuccess>) -> Option<f64> {
-    let times = firsts.filter_map(|first| match first {
-        FirstSuccess::NothingTried => None,
-        FirstSuccess::AfterMs(time_ms) => Some(time_ms as f64),
-        FirstSuccess::Never => Some(f64::INFINITY),
+fn max_time_to_success_ms(delays: impl Iterator<Item = TimeToFirstSuccess>) -> Option<f64> {
+    let times = delays.filter_map(|first| match first {
+        TimeToFirstSuccess::NothingTried => None,
+        TimeToFirstSuccess::AfterMs(time_ms) => Some(time_ms as f64),
+        TimeToFirstSuccess::Never => Some(f64::INFINITY),
     });
     times.reduce(f64::max)
 }
 
-/// Estimates the total fsyncs of all nodes. A restart resets a node's counter, so restarted nodes
-/// are assigned the average of the others.
-fn estimate_fsyncs(numbers: &RunStats) -> Option<f64> {
-    let counts: Vec<u64> = numbers
+/// Estimates the total number of fsyncs on all nodes. A restart resets a node's counter, so each
+/// restarted node is assumed to have made the average number of the others.
+fn estimate_fsyncs(stats: &RunStats) -> Option<f64> {
+    let counts: Vec<u64> = stats
         .nodes
         .values()
         .filter(|counters| counters.get("incarnation").is_none_or(|incarnation| *incarnation == 1))
         .filter_map(|counters| counters.get("fsyncs").copied())
         .collect();
     let average = counts.iter().sum::<u64>() as f64 / counts.len() as f64;
-    (!counts.is_empty()).then_some(average * numbers.nodes.len() as f64)
+    (!counts.is_empty()).then_some(average * stats.nodes.len() as f64)
 }
 
 pub(super) fn ns_to_ms(time_ns: u64) -> f64 {
@@ -303,7 +316,9 @@ mod tests {
         assert_eq!((staleness.k, staleness.delta_ms, staleness.violations), ("2", 3.0, 1));
         assert_eq!(staleness.missed, [1]);
         assert_eq!(
-            longest_wait_ms([FirstSuccess::AfterMs(7), FirstSuccess::Never].into_iter()),
+            max_time_to_success_ms(
+                [TimeToFirstSuccess::AfterMs(7), TimeToFirstSuccess::Never].into_iter()
+            ),
             Some(f64::INFINITY)
         );
     }

@@ -22,11 +22,11 @@ mod trace_metrics;
 pub(crate) use self::cell::tests as samples;
 pub(crate) use self::cell::{ComparisonCell, MetricRange};
 pub(crate) use self::driver::{
-    CompareOptions, ComparisonResults, ScalingSeries, SettingVariant, run_comparison,
+    ClientScalingSeries, CompareOptions, ComparedConfiguration, ComparisonResults, run_comparison,
 };
 pub(crate) use self::measurements::{RunMeasurements, measure_latest_run};
 pub(crate) use self::predictions::{
-    MetricComparison, PredictionKind, VisibilityPoint, compare_with_theory, visibility_curve,
+    MetricComparison, PredictionKind, VisibilityPoint, compare_with_theory, stale_read_curve,
 };
 pub(crate) use self::recommendation::{Recommendation, RequiredGuarantee};
 pub(crate) use self::theory::{

@@ -5,18 +5,19 @@ use squall_checker::sorting::LightSort as _;
 
 use super::cell::ComparisonCell;
 use super::theory::{
-    k_staleness_bound, predict_availability, predict_median_latency_ms, predict_stale_share,
+    k_staleness_bound, predict_availability, predict_median_latency_ms, predict_stale_read_fraction,
 };
-use super::trace_metrics::WriteTiming;
+use super::trace_metrics::ReplicationDelays;
 use crate::seed::generator;
 use crate::statistics::wilson_interval;
 
-/// Factor by which a latency may differ from its prediction. The model treats delays as
-/// independent, and clients share CPUs with the nodes.
-const LATENCY_FACTOR: f64 = 3.0;
+/// A measured latency may be this many times higher or lower than predicted before it is flagged.
+/// The prediction is rough: it assumes independent delays, and ignores that clients and nodes share
+/// CPUs.
+const LATENCY_TOLERANCE_FACTOR: f64 = 3.0;
 
-/// Margin by which measured availability may exceed its prediction, because faults start and end
-/// between samples.
+/// Measured availability may exceed the prediction by this much before it is flagged. Some slack is
+/// needed because sampling misses the exact start and end of a fault.
 const AVAILABILITY_TOLERANCE: f64 = 0.05;
 
 /// Whether a prediction is an upper bound or an estimate.
@@ -25,7 +26,7 @@ const AVAILABILITY_TOLERANCE: f64 = 0.05;
 pub(crate) enum PredictionKind {
     /// The prediction is an upper bound.
     AtMost,
-    /// The prediction is an estimate.
+    /// The measurement should be close to the prediction, but may be higher or lower.
     About,
 }
 
@@ -36,11 +37,12 @@ pub(crate) struct MetricComparison {
     pub(crate) relation: PredictionKind,
     pub(crate) predicted: f64,
     pub(crate) measured: f64,
-    /// Whether the difference is too large to be random.
+    /// Whether the measured value differs significantly from the predicted one.
     pub(crate) parts: bool,
 }
 
-/// The measured and predicted share of stale reads at one delay after a write.
+/// The measured and the predicted share of stale reads, among the reads that start a given time
+/// after a write.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct VisibilityPoint {
     pub(crate) from_ms: f64,
@@ -53,15 +55,17 @@ pub(crate) struct VisibilityPoint {
     pub(crate) reads: u64,
 }
 
-/// Returns the write timings and message delays from all runs of `cell`.
-fn measured_delays(cell: &ComparisonCell) -> (Vec<WriteTiming>, Vec<f64>) {
+/// Collects two kinds of samples from all runs in `cell`: the timing of each write, and the delay
+/// of each message in milliseconds.
+fn write_timings_and_message_delays(cell: &ComparisonCell) -> (Vec<ReplicationDelays>, Vec<f64>) {
     let all_metrics = || cell.runs.iter().map(|run| &run.inside);
     let writes = all_metrics().flat_map(|metrics| metrics.writes.iter().cloned()).collect();
     (writes, all_metrics().flat_map(|metrics| &metrics.messages_ms).copied().collect())
 }
 
-/// Returns the share of stale reads by the time since the last write (*t-visibility*).
-pub(crate) fn visibility_curve(cell: &ComparisonCell) -> Vec<VisibilityPoint> {
+/// Returns how the fraction of stale reads changes with the time since the last write, both
+/// measured and predicted. This is known as *t-visibility*.
+pub(crate) fn stale_read_curve(cell: &ComparisonCell) -> Vec<VisibilityPoint> {
     let mut ranges: Vec<(f64, u64, u64)> = Vec::new();
     for range in cell.runs.iter().flat_map(|run| &run.staleness.visibility) {
         match ranges.iter_mut().find(|(from_ms, ..)| *from_ms == range.from_ms) {
@@ -72,14 +76,14 @@ pub(crate) fn visibility_curve(cell: &ComparisonCell) -> Vec<VisibilityPoint> {
         }
     }
     ranges.light_sort_by(|one, other| one.0.total_cmp(&other.0));
-    let (writes, messages_ms) = measured_delays(cell);
+    let (writes, messages_ms) = write_timings_and_message_delays(cell);
     let mut rng = generator(1, "wars");
     let point = |(from_ms, reads, stale): (f64, u64, u64)| VisibilityPoint {
         from_ms,
         measured: stale as f64 / reads as f64,
         interval: confidence_interval(stale, reads),
         // Bucket bounds roughly double, so a bucket's midpoint is about 1.5 times its lower bound.
-        predicted: predict_stale_share(
+        predicted: predict_stale_read_fraction(
             cell.theory.waits,
             from_ms * 1.5,
             (&writes, &messages_ms),
@@ -97,10 +101,11 @@ fn confidence_interval(hits: u64, total: u64) -> (f64, f64) {
     (if hits == 0 { 0.0 } else { from }, to)
 }
 
-/// Compares every metric of `cell` that has a prediction.
+/// Pairs each metric measured in `cell` (the runs of one store setting and fault profile) with the
+/// value that theory predicts. Metrics without a prediction are omitted.
 pub(crate) fn compare_with_theory(cell: &ComparisonCell) -> Vec<MetricComparison> {
     let mut comparisons = Vec::new();
-    let (n_violations, runs) = cell.violation_counts();
+    let (n_violations, runs) = cell.count_violating_and_conclusive_runs();
     if cell.theory.linearizable == Some(true) && runs > 0 {
         let measured = f64::from(n_violations) / f64::from(runs);
         comparisons.push(MetricComparison {
@@ -118,8 +123,9 @@ pub(crate) fn compare_with_theory(cell: &ComparisonCell) -> Vec<MetricComparison
 }
 
 fn compare_staleness(cell: &ComparisonCell) -> Vec<MetricComparison> {
-    let reads = cell.sum(|run| run.staleness.reads);
-    let missed = |k: usize| cell.sum(|run| run.staleness.missed.get(k - 1).copied().unwrap_or(0));
+    let reads = cell.sum_over_runs(|run| run.staleness.reads);
+    let missed =
+        |k: usize| cell.sum_over_runs(|run| run.staleness.missed.get(k - 1).copied().unwrap_or(0));
     if reads == 0 {
         return Vec::new();
     }
@@ -140,7 +146,7 @@ fn compare_staleness(cell: &ComparisonCell) -> Vec<MetricComparison> {
             });
         }
     }
-    let curve = visibility_curve(cell);
+    let curve = stale_read_curve(cell);
     let sum = |figure: fn(&VisibilityPoint) -> Option<f64>| -> Option<f64> {
         curve.iter().map(|point| Some(figure(point)? * point.reads as f64)).sum()
     };
@@ -155,21 +161,22 @@ fn compare_staleness(cell: &ComparisonCell) -> Vec<MetricComparison> {
             relation: PredictionKind::AtMost,
             predicted,
             measured: stale / counted as f64,
-            parts: was_always_reachable(cell)
+            parts: had_full_replica_uptime(cell)
                 && confidence_interval(stale.round() as u64, counted).0 > predicted + 0.01,
         });
     }
     comparisons
 }
 
-/// Returns whether all replicas were always reachable, as the delay-based predictions assume.
-fn was_always_reachable(cell: &ComparisonCell) -> bool {
+/// Returns whether the replicas were reachable practically all the time (over 99.9 %) in every run.
+/// Predictions from message delays are valid only then.
+fn had_full_replica_uptime(cell: &ComparisonCell) -> bool {
     cell.runs.iter().all(|run| run.uptime.is_none_or(|uptime| uptime.replica > 0.999))
 }
 
 fn compare_latency(cell: &ComparisonCell) -> Vec<MetricComparison> {
-    let (writes, messages_ms) = measured_delays(cell);
-    let writes_ms: Vec<f64> = writes.into_iter().flat_map(|write| write.held_ms).collect();
+    let (writes, messages_ms) = write_timings_and_message_delays(cell);
+    let writes_ms: Vec<f64> = writes.into_iter().flat_map(|write| write.durable_ms).collect();
     let write_backs =
         cell.metric_range(|run| Some(run.inside.write_backs)).map_or(0.0, |it| it.median);
     let delays = (&writes_ms[..], &messages_ms[..]);
@@ -183,8 +190,9 @@ fn compare_latency(cell: &ComparisonCell) -> Vec<MetricComparison> {
         relation: PredictionKind::About,
         predicted,
         measured: span.median,
-        parts: was_always_reachable(cell)
-            && (span.least > predicted * LATENCY_FACTOR || span.most * LATENCY_FACTOR < predicted),
+        parts: had_full_replica_uptime(cell)
+            && (span.least > predicted * LATENCY_TOLERANCE_FACTOR
+                || span.most * LATENCY_TOLERANCE_FACTOR < predicted),
     };
     pairs.into_iter().filter_map(|(what, pair)| Some(compare((what, pair?)))).collect()
 }
@@ -239,7 +247,7 @@ mod tests {
     fn estimates_are_marked_when_they_are_far_off() {
         let mut weak = sample_cell("R=1 W=1", false, vec![sample_run(Some(true), 4.0)]);
         let run = &mut weak.runs[0];
-        let write = WriteTiming { held_ms: vec![1.0, 9.0, 9.0], acknowledged_ms: 2.0 };
+        let write = ReplicationDelays { durable_ms: vec![1.0, 9.0, 9.0], acknowledged_ms: 2.0 };
         (run.inside.writes, run.inside.messages_ms) = (vec![write], vec![1.0, 1.1]);
         run.staleness.visibility = vec![StaleReadBucket { from_ms: 0.0, reads: 1_000, stale: 400 }];
         run.staleness.missed = vec![400];

@@ -6,7 +6,7 @@ use squall_checker::sorting::LightSort as _;
 use super::cell::{ComparisonCell, MetricRange};
 use crate::report::formatting::plural;
 
-/// What the store must promise.
+/// The guarantee that the store must provide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum RequiredGuarantee {
     /// Every operation appears to take effect at one instant between its invocation and its
@@ -21,7 +21,8 @@ pub(crate) enum RequiredGuarantee {
 /// The recommended setting and the reason for it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Recommendation {
-    /// Name of the recommended setting; `None` if no setting qualifies.
+    /// Name of the recommended store configuration, such as `N=3 R=2 W=2`; `None` if none
+    /// qualifies.
     pub(crate) setting: Option<String>,
     /// The justification, without a final full stop.
     pub(crate) reason: String,
@@ -30,15 +31,15 @@ pub(crate) struct Recommendation {
 }
 
 impl RequiredGuarantee {
-    fn adjective(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             RequiredGuarantee::Linearizable => "linearizable",
             RequiredGuarantee::FreshReads => "free of stale reads",
         }
     }
 
-    /// Returns whether the cell's setting meets the guarantee in theory; `None` if there is no
-    /// model.
+    /// Returns whether theory predicts that the store setting tested in `cell` provides this
+    /// guarantee. Returns `None` if there is no prediction for that store.
     fn holds_in_theory(self, cell: &ComparisonCell) -> Option<bool> {
         match self {
             RequiredGuarantee::Linearizable => cell.theory.linearizable,
@@ -47,12 +48,12 @@ impl RequiredGuarantee {
     }
 
     /// Returns whether a run in `cell` violated the guarantee.
-    fn is_refuted(self, cell: &ComparisonCell) -> bool {
+    fn was_violated_in(self, cell: &ComparisonCell) -> bool {
         let missed =
             |run: &super::RunMeasurements| run.staleness.stale_reads + run.staleness.lost_writes;
         match self {
-            RequiredGuarantee::Linearizable => cell.violation_counts().0 > 0,
-            RequiredGuarantee::FreshReads => cell.sum(missed) > 0,
+            RequiredGuarantee::Linearizable => cell.count_violating_and_conclusive_runs().0 > 0,
+            RequiredGuarantee::FreshReads => cell.sum_over_runs(missed) > 0,
         }
     }
 }
@@ -63,15 +64,16 @@ impl Recommendation {
         cells: &[ComparisonCell],
         guarantee: RequiredGuarantee,
     ) -> Recommendation {
-        let name = guarantee.adjective();
-        let candidates = unrefuted_settings(cells, guarantee, Some(true));
+        let name = guarantee.label();
+        let candidates = settings_without_violations(cells, guarantee, Some(true));
         let Some((_, least)) = candidates.first() else {
-            let why = summarise_without_theory(cells, guarantee).unwrap_or_else(|| {
-                format!(
-                    "no setting was shown to be {name}: each one is ruled out by theory, had a \
+            let why =
+                summarise_settings_without_prediction(cells, guarantee).unwrap_or_else(|| {
+                    format!(
+                        "no setting was shown to be {name}: each one is ruled out by theory, had a \
                  violation, or had only inconclusive runs"
-                )
-            });
+                    )
+                });
             return Recommendation { setting: None, reason: why, runs: 0 };
         };
         // Among settings of similar speed, prefer the most fault-tolerant, then the fastest.
@@ -79,7 +81,8 @@ impl Recommendation {
             .iter()
             .filter(|(_, cost)| !least.is_significantly_below(cost))
             .map(|(name, _)| *name);
-        let best = tied.clone().rev().max_by_key(|setting| tolerated_failures(cells, setting));
+        let best =
+            tied.clone().rev().max_by_key(|setting| min_and_max_tolerated_failures(cells, setting));
         let best = best.unwrap_or_default();
         let others: Vec<&str> = tied.filter(|setting| *setting != best).collect();
         let mut why = if candidates.len() == 1 {
@@ -89,15 +92,15 @@ impl Recommendation {
                 "it is the fastest of the settings that are {name} in theory and had no violation"
             )
         } else {
-            let tolerated = plural(tolerated_failures(cells, best).0.into(), "node");
+            let tolerated = plural(min_and_max_tolerated_failures(cells, best).0.into(), "node");
             format!(
                 "it is {name} in theory, had no violation, and stays available with {tolerated} down. \
                  There were too few runs to tell whether it is faster or slower than {}",
                 others.join("; ")
             )
         };
-        let inconclusive =
-            cells_for_setting(cells, best).filter(|cell| cell.violation_counts().1 == 0);
+        let inconclusive = cells_for_setting(cells, best)
+            .filter(|cell| cell.count_violating_and_conclusive_runs().1 == 0);
         let inconclusive: Vec<&str> = inconclusive.map(|cell| cell.faults.as_str()).collect();
         if !inconclusive.is_empty() {
             why.push_str(&format!(
@@ -105,7 +108,9 @@ impl Recommendation {
                 inconclusive.join("; ")
             ));
         }
-        let runs = cells_for_setting(cells, best).map(|cell| cell.violation_counts().1).sum();
+        let runs = cells_for_setting(cells, best)
+            .map(|cell| cell.count_violating_and_conclusive_runs().1)
+            .sum();
         Recommendation { setting: Some(best.to_owned()), reason: why, runs }
     }
 }
@@ -116,23 +121,24 @@ fn setting_names(cells: &[ComparisonCell]) -> Vec<&str> {
     settings
 }
 
-/// Summarises the runs of stores that have no theoretical model. Returns `None` if every such
-/// setting had a violation or only inconclusive runs.
-fn summarise_without_theory(
+/// Summarises the results of the store settings for which theory makes no prediction. Returns
+/// `None` unless at least one of them had a conclusive run and never violated `guarantee`.
+fn summarise_settings_without_prediction(
     cells: &[ComparisonCell],
     guarantee: RequiredGuarantee,
 ) -> Option<String> {
-    let unrefuted: Vec<&str> = unrefuted_settings(cells, guarantee, None)
+    let unrefuted: Vec<&str> = settings_without_violations(cells, guarantee, None)
         .into_iter()
         .map(|(setting, _)| setting)
         .collect();
     let runs: u32 = unrefuted
         .iter()
         .flat_map(|it| cells_for_setting(cells, it))
-        .map(|it| it.violation_counts().1)
+        .map(|it| it.count_violating_and_conclusive_runs().1)
         .sum();
-    let is_refuted =
-        |setting: &&str| cells_for_setting(cells, setting).any(|cell| guarantee.is_refuted(cell));
+    let is_refuted = |setting: &&str| {
+        cells_for_setting(cells, setting).any(|cell| guarantee.was_violated_in(cell))
+    };
     let refuted: Vec<&str> = setting_names(cells).into_iter().filter(is_refuted).collect();
     let first = unrefuted.first()?;
     let others: String = unrefuted[1..].iter().map(|other| format!("; {other}")).collect();
@@ -147,32 +153,37 @@ fn summarise_without_theory(
     ))
 }
 
-/// Returns the settings without a violation whose prediction equals `holds_in_theory`, with their
-/// latencies, fastest first.
-fn unrefuted_settings(
+/// Returns the store settings that never violated `guarantee`, with their latencies, fastest first.
+///
+/// `prediction` filters them by what theory says about the guarantee: that it holds (`Some(true)`),
+/// that it may fail (`Some(false)`), or nothing (`None`).
+fn settings_without_violations(
     cells: &[ComparisonCell],
     guarantee: RequiredGuarantee,
-    by_theory: Option<bool>,
+    prediction: Option<bool>,
 ) -> Vec<(&str, MetricRange)> {
     let is_kept = |cell: &ComparisonCell| {
-        guarantee.holds_in_theory(cell) == by_theory && !guarantee.is_refuted(cell)
+        guarantee.holds_in_theory(cell) == prediction && !guarantee.was_violated_in(cell)
     };
     let mut sound: Vec<(&str, MetricRange)> = setting_names(cells)
         .into_iter()
         .filter(|setting| cells_for_setting(cells, setting).all(is_kept))
         // A setting needs at least one conclusive run.
         .filter(|setting| {
-            cells_for_setting(cells, setting).any(|cell| cell.violation_counts().1 > 0)
+            cells_for_setting(cells, setting)
+                .any(|cell| cell.count_violating_and_conclusive_runs().1 > 0)
         })
-        .filter_map(|setting| Some((setting, combined_latency(cells_for_setting(cells, setting))?)))
+        .filter_map(|setting| {
+            Some((setting, read_plus_write_latency(cells_for_setting(cells, setting))?))
+        })
         .collect();
     sound.light_sort_by(|one, other| one.1.median.total_cmp(&other.1.median));
     sound
 }
 
-/// Returns how many nodes may fail with both reads and writes available, and with at least one of
-/// them.
-fn tolerated_failures(cells: &[ComparisonCell], setting: &str) -> (u32, u32) {
+/// Returns how many node failures `setting` survives in theory, as `(min, max)`. Up to `min`
+/// failures, both reads and writes work. Up to `max`, either reads or writes still work.
+fn min_and_max_tolerated_failures(cells: &[ComparisonCell], setting: &str) -> (u32, u32) {
     let theory = cells_for_setting(cells, setting).next().map(|cell| cell.theory);
     theory.map_or((0, 0), |theory| {
         let (reads, writes) = (theory.reads_survive, theory.writes_survive);
@@ -180,7 +191,7 @@ fn tolerated_failures(cells: &[ComparisonCell], setting: &str) -> (u32, u32) {
     })
 }
 
-/// Returns the cells of `setting`, one per fault profile.
+/// Returns the results of the store configuration named `setting`, one per fault profile.
 fn cells_for_setting<'a>(
     cells: &'a [ComparisonCell],
     setting: &'a str,
@@ -188,8 +199,11 @@ fn cells_for_setting<'a>(
     cells.iter().filter(move |cell| cell.setting == setting)
 }
 
-/// Returns the range of read p50 plus write p50 over all runs in `cells`.
-fn combined_latency<'a>(cells: impl Iterator<Item = &'a ComparisonCell>) -> Option<MetricRange> {
+/// Adds the median read latency and the median write latency of each run, and returns the range of
+/// these sums.
+fn read_plus_write_latency<'a>(
+    cells: impl Iterator<Item = &'a ComparisonCell>,
+) -> Option<MetricRange> {
     let runs = cells.flat_map(|cell| &cell.runs);
     MetricRange::from_values(
         runs.filter_map(|run| Some(run.read?.p50_ms + run.write?.p50_ms)).collect(),

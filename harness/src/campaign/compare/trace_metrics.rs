@@ -26,18 +26,18 @@ pub(crate) struct TraceMetrics {
     pub(crate) converged_ms: Option<f64>,
     /// Number of messages between replicas, including a coordinator's messages to itself.
     pub(crate) messages: Option<u64>,
-    pub(crate) writes: Vec<WriteTiming>,
+    pub(crate) writes: Vec<ReplicationDelays>,
     /// Sampled one-way delays of small messages.
     pub(crate) messages_ms: Vec<f64>,
-    /// Share of the reads that needed a write-back.
+    /// Fraction of reads that had to write their value back to the replicas before returning it.
     pub(crate) write_backs: f64,
 }
 
 /// The timings of one write, in milliseconds since its coordinator sent it.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct WriteTiming {
-    /// The times at which the write became durable on each replica, ascending.
-    pub(crate) held_ms: Vec<f64>,
+pub(crate) struct ReplicationDelays {
+    /// For each replica, how long the write took to become durable there, shortest first.
+    pub(crate) durable_ms: Vec<f64>,
     pub(crate) acknowledged_ms: f64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct WriteTiming {
 type VersionTuple = (u64, String, u64, u64);
 
 #[derive(Deserialize)]
-struct MetricsTraceLine<'a> {
+struct RawTraceEventFields<'a> {
     #[serde(borrow)]
     node: Cow<'a, str>,
     mono_ns: u64,
@@ -80,7 +80,7 @@ struct MetricsTraceLine<'a> {
 /// A trace line with its time relative to the start of the history.
 struct TimedTraceLine<'a> {
     at_ns: u64,
-    line: MetricsTraceLine<'a>,
+    line: RawTraceEventFields<'a>,
 }
 
 impl TraceMetrics {
@@ -97,10 +97,10 @@ impl TraceMetrics {
         let is_quorum = events.iter().any(|event| event.line.kind == "start");
         let metrics = if is_quorum { quorum_metrics(&events) } else { raft_metrics(&events) };
         let converged_ms = healed.and_then(|healed_ns| match is_quorum {
-            true => convergence_ms(&events, healed_ns, "put", &|line| {
+            true => convergence_time_ms(&events, healed_ns, "put", &|line| {
                 Some((line.key.clone()?, line.version.clone()?))
             }),
-            false => convergence_ms(&events, healed_ns, "apply", &|line| {
+            false => convergence_time_ms(&events, healed_ns, "apply", &|line| {
                 Some((String::new(), (line.index?, String::new(), 0, 0)))
             }),
         });
@@ -113,8 +113,9 @@ fn parse_events<'a>(files: &'a [String], origin_ns: u64) -> Vec<TimedTraceLine<'
     for file in files {
         let mut offset_ns = 0;
         // Skip unparsable lines; the checker reports them.
-        for line in
-            file.lines().filter_map(|line| serde_json::from_str::<MetricsTraceLine<'a>>(line).ok())
+        for line in file
+            .lines()
+            .filter_map(|line| serde_json::from_str::<RawTraceEventFields<'a>>(line).ok())
         {
             if line.kind == "start" || line.kind == "raft_start" {
                 offset_ns = line.mono_offset_ns;
@@ -127,19 +128,20 @@ fn parse_events<'a>(files: &'a [String], origin_ns: u64) -> Vec<TimedTraceLine<'
     events
 }
 
-/// Returns the time from the heal until every holder of a key had at least the newest version that
-/// existed at the heal.
-fn convergence_ms(
+/// Returns how long the replicas took to catch up after faults were healed at `healed_ns`. A
+/// replica has caught up on a key once it holds the newest version written before the heal, or a
+/// later one.
+fn convergence_time_ms(
     events: &[TimedTraceLine<'_>],
     healed_ns: u64,
-    kind: &str,
-    held: &dyn Fn(&MetricsTraceLine<'_>) -> Option<(String, VersionTuple)>,
+    put_event_kind: &str,
+    key_and_version: &dyn Fn(&RawTraceEventFields<'_>) -> Option<(String, VersionTuple)>,
 ) -> Option<f64> {
     let mut newest: BTreeMap<String, VersionTuple> = BTreeMap::new();
     // The time at which each holder of a key caught up.
     let mut caught_up: BTreeMap<(String, &str), Option<u64>> = BTreeMap::new();
-    let puts = events.iter().filter(|event| event.line.kind == kind);
-    let puts: Vec<_> = puts.filter_map(|it| Some((it, held(&it.line)?))).collect();
+    let puts = events.iter().filter(|event| event.line.kind == put_event_kind);
+    let puts: Vec<_> = puts.filter_map(|it| Some((it, key_and_version(&it.line)?))).collect();
     for (event, (key, version)) in puts.iter().filter(|(event, _)| event.at_ns <= healed_ns) {
         let known = newest.entry(key.clone()).or_insert_with(|| version.clone());
         *known = known.clone().max(version.clone());
@@ -164,7 +166,7 @@ fn quorum_metrics(events: &[TimedTraceLine<'_>]) -> TraceMetrics {
     let w = start.and_then(|line| line.w).unwrap_or(1);
     let reads_versions_first = start.is_none_or(|line| line.versions.as_deref() == Some("quorum"));
     let (mut calls, mut reads, mut write_backs) = (0, 0_u64, 0_u64);
-    let mut sent: BTreeMap<&VersionTuple, WriteTimestamps> = BTreeMap::new();
+    let mut sent: BTreeMap<&VersionTuple, ReplicatedWriteTimes> = BTreeMap::new();
     let mut version_by_op: HashMap<&str, &VersionTuple> = HashMap::new();
     for TimedTraceLine { at_ns, line } in events {
         match (&*line.kind, &line.version) {
@@ -172,7 +174,7 @@ fn quorum_metrics(events: &[TimedTraceLine<'_>]) -> TraceMetrics {
                 calls += if reads_versions_first { 2 * n } else { n };
                 sent.insert(
                     version,
-                    WriteTimestamps { at_ns: *at_ns, ..WriteTimestamps::default() },
+                    ReplicatedWriteTimes { at_ns: *at_ns, ..ReplicatedWriteTimes::default() },
                 );
                 version_by_op.extend(line.op.as_deref().map(|op| (op, version)));
             }
@@ -201,9 +203,12 @@ fn quorum_metrics(events: &[TimedTraceLine<'_>]) -> TraceMetrics {
             _ => {}
         }
     }
-    let writes: Vec<WriteTiming> = sent.values().filter_map(WriteTimestamps::to_timing).collect();
+    let writes: Vec<ReplicationDelays> =
+        sent.values().filter_map(ReplicatedWriteTimes::to_delays).collect();
     // Estimate a one-way delay as the time from the W-th durable copy to the response.
-    let last = |write: &WriteTiming| Some(write.acknowledged_ms - write.held_ms.get(w.max(1) - 1)?);
+    let last = |write: &ReplicationDelays| {
+        Some(write.acknowledged_ms - write.durable_ms.get(w.max(1) - 1)?)
+    };
     TraceMetrics {
         converged_ms: None,
         messages: Some(2 * calls),
@@ -215,17 +220,17 @@ fn quorum_metrics(events: &[TimedTraceLine<'_>]) -> TraceMetrics {
 
 /// The raw timestamps of a write that is being replicated.
 #[derive(Default)]
-struct WriteTimestamps {
+struct ReplicatedWriteTimes {
     at_ns: u64,
     held_ns: Vec<u64>,
     done_ns: Option<u64>,
 }
 
-impl WriteTimestamps {
-    fn to_timing(&self) -> Option<WriteTiming> {
+impl ReplicatedWriteTimes {
+    fn to_delays(&self) -> Option<ReplicationDelays> {
         let since = |at_ns: u64| ns_to_ms(at_ns.saturating_sub(self.at_ns));
         let held_ms = self.held_ns.iter().map(|at_ns| since(*at_ns)).collect();
-        Some(WriteTiming { held_ms, acknowledged_ms: since(self.done_ns?) })
+        Some(ReplicationDelays { durable_ms: held_ms, acknowledged_ms: since(self.done_ns?) })
     }
 }
 
@@ -260,7 +265,7 @@ mod tests {
     fn metrics_from_lines(lines: &str) -> TraceMetrics {
         let files: Vec<String> = lines.split("\n\n").map(str::to_owned).collect();
         let events = parse_events(&files, 0);
-        let converged_ms = convergence_ms(&events, 10_000_000, "put", &|line| {
+        let converged_ms = convergence_time_ms(&events, 10_000_000, "put", &|line| {
             Some((line.key.clone()?, line.version.clone()?))
         });
         TraceMetrics { converged_ms, ..quorum_metrics(&events) }
@@ -284,7 +289,7 @@ mod tests {
         );
         assert_eq!(
             metrics.writes,
-            [WriteTiming { held_ms: vec![1.0, 3.0, 16.0], acknowledged_ms: 4.0 }]
+            [ReplicationDelays { durable_ms: vec![1.0, 3.0, 16.0], acknowledged_ms: 4.0 }]
         );
         assert_eq!(metrics.messages_ms, [1.0], "from the second replica to the answer");
         assert_eq!(metrics.messages, Some(2 * (6 + 3 + 2)));

@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use crate::results::group::normalized;
+use crate::results::group::normalize_message;
 use crate::sim::explore::SimRunSummary;
 
 /// Number of simulated runs per process, which takes a few seconds.
 pub(super) const BATCH_SIZE: u64 = 100;
 
-/// Maximum number of failures per group that a batch lists. All failures are counted.
+/// Maximum number of similar failures whose details a batch record keeps. Further ones are only
+/// counted.
 const LISTED_FAILURES_MAX: usize = 2;
 
 /// The purpose of a batch of simulated runs.
@@ -21,9 +22,11 @@ const LISTED_FAILURES_MAX: usize = 2;
 pub(crate) enum BatchPurpose {
     /// Search for new failures.
     Search,
-    /// Try to reproduce a real run's failure in the simulator. The batch has that run's number.
+    /// Tries to reproduce in the simulator a failure that was found on real processes. The batch
+    /// has the same number as the run that failed.
     Trial,
-    /// Test a deliberately broken setting.
+    /// Runs a store configuration that is known to be broken, to confirm that violations are
+    /// detected.
     Canary,
 }
 
@@ -35,15 +38,17 @@ pub(crate) type BatchId = (BatchPurpose, u64);
 pub(crate) struct BatchRecord {
     pub(crate) task: BatchPurpose,
     pub(crate) number: u64,
-    /// See [`RunRecord::guided`](super::RunRecord::guided).
+    /// Whether coverage feedback guided the choice of faults, as in releases before 0.2. Otherwise
+    /// they were chosen at random.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guided: bool,
     pub(crate) took_ms: u64,
     /// The counts for each system, by name.
     pub(crate) systems: BTreeMap<String, BatchCounts>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) hits: Vec<SimulatedFailure>,
-    /// The command of the run during which the process died or hung, if it did.
+    pub(crate) hits: Vec<FailedSimulation>,
+    /// If the simulator process crashed or hung, the command that repeats the run that it was
+    /// executing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) died_in: Option<String>,
 }
@@ -59,27 +64,28 @@ pub(crate) struct BatchCounts {
     /// Number of faults that took effect, by kind.
     #[serde(default)]
     pub(crate) faults: BTreeMap<String, u64>,
-    /// Number of runs that reached each rare state.
+    /// Number of runs that reached each noteworthy situation, such as `two leaders at once`.
     #[serde(default)]
     pub(crate) rare: BTreeMap<String, u64>,
-    /// Number of runs that reached each abstract state, for states that were rarely seen before.
+    /// Number of runs that reached each coverage point. A coverage point is a hashed cluster state
+    /// or a fault situation. Points that earlier runs have often reached are omitted.
     #[serde(default)]
     pub(crate) sights: BTreeMap<String, u32>,
-    /// Sum over all runs of the number of abstract states reached.
+    /// Total number of coverage points reached. A point counts once for every run that reached it.
     #[serde(default)]
     pub(crate) n_sights: u64,
 }
 
 /// A simulated run that had a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SimulatedFailure {
+pub(crate) struct FailedSimulation {
     /// The run's number among all simulated runs with the same purpose.
     pub(crate) number: u64,
-    /// The `squall sim` or `squall run` arguments that reproduce the run.
+    /// The command-line arguments that reproduce this run with `squall sim` or `squall run`.
     pub(crate) words: Vec<String>,
     pub(crate) group: String,
     pub(crate) message: String,
-    /// The faults that were active at the time of the violation.
+    /// The faults that were active when the violation occurred, such as `kill of the leader`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) scene: BTreeSet<String>,
 }
@@ -96,7 +102,7 @@ impl BatchCounts {
     }
 }
 
-impl SimulatedFailure {
+impl FailedSimulation {
     /// Returns the command that reproduces the run deterministically.
     pub(crate) fn command(&self) -> String {
         format!("squall sim {} --runs 1", self.words.join(" "))
@@ -108,8 +114,9 @@ impl BatchRecord {
         (self.task, self.number)
     }
 
-    /// Summarises a simulator process's outcomes. `run_args` lists all requested runs; if there are
-    /// fewer outcomes, the process died in the first run without one.
+    /// Builds the record from the results that a simulator process reported. `run_args` has the
+    /// arguments of every requested run. If `outcomes` ends early, the process is recorded as
+    /// having died in the next run.
     pub(super) fn from_outcomes(
         (task, number): BatchId,
         run_args: &[Vec<String>],
@@ -153,7 +160,7 @@ impl BatchRecord {
                 counts.invalid += 1;
                 if self.hits.iter().filter(|hit| hit.group == group).count() < LISTED_FAILURES_MAX {
                     let (message, scene) = (outcome.message, outcome.coverage.scene);
-                    self.hits.push(SimulatedFailure {
+                    self.hits.push(FailedSimulation {
                         number,
                         words: args.to_vec(),
                         group,
@@ -165,7 +172,7 @@ impl BatchRecord {
             (Some(Verdict::Valid), None) => counts.valid += 1,
             (verdict, None) => {
                 let verdict = verdict.unwrap_or(Verdict::HarnessError);
-                let reason = format!("{verdict}: {}", normalized(&outcome.message));
+                let reason = format!("{verdict}: {}", normalize_message(&outcome.message));
                 *counts.undecided.entry(reason).or_default() += 1;
             }
         }

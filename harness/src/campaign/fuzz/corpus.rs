@@ -22,8 +22,8 @@ const FAILED_MAX: usize = 2;
 /// Maximum number of plans kept for new coverage. The oldest are evicted first.
 const NOVEL_MAX: usize = 200;
 
-/// A directory of saved plans. A campaign replays the plans present at its start, and adds plans
-/// for the next campaign.
+/// A directory of test plans that is kept from one fuzzing campaign to the next. A campaign replays
+/// the plans that it finds there, and saves new ones for later campaigns.
 #[derive(Debug)]
 pub(super) struct Corpus {
     dir: PathBuf,
@@ -36,17 +36,19 @@ pub(super) struct Corpus {
 /// A plan saved by an earlier campaign.
 #[derive(Debug, Clone)]
 pub(super) struct CorpusEntry {
-    /// A hash of the file name, so that the number is the same on every machine and after a
-    /// restart.
+    /// The number that identifies this plan's replay among the campaign's runs. It is a hash of the
+    /// file name, so it is the same on every machine and after a restart.
     pub(super) number: u64,
-    /// The plan's system, as the current campaign names it.
+    /// The system that the plan tests: the name of a built-in system, or the path of a cluster
+    /// file.
     pub(super) system: String,
     pub(super) path: PathBuf,
 }
 
 impl CorpusEntry {
-    /// Returns the arguments that replay the plan. They use the current cluster file rather than
-    /// the saved copy, because the failure may have been fixed there.
+    /// Returns the `squall run` arguments that replay the plan. They point to the current cluster
+    /// file, not the copy saved in the plan, because the user may have fixed the failure by editing
+    /// it.
     pub(super) fn run_args(&self) -> Vec<String> {
         let file = Some(&self.system).filter(|system| is_cluster_file(system));
         let plan = format!("--plan={}", self.path.display());
@@ -78,15 +80,16 @@ impl Corpus {
         plans.light_sort_by(|one, other| one.path.cmp(&other.path));
         let corpus =
             Corpus { dir: dir.to_owned(), plans, known: KnownFailureList::from_corpus_dir(dir) };
-        if !corpus.known.exists() {
-            corpus.known.initialise(&corpus.failures_from_file_names())?;
+        if !corpus.known.file_exists() {
+            corpus.known.initialise(&corpus.known_failures_from_file_names())?;
         }
         Ok(corpus)
     }
 
-    /// Derives failure hashes and placeholder names from the plan files, for a corpus from an older
-    /// version that has no list of known failures.
-    fn failures_from_file_names(&self) -> Vec<(String, String)> {
+    /// Reconstructs the known failures from the names of the plan files, as pairs of hash and
+    /// placeholder description. This is for corpora from older versions, which have no list of
+    /// failures.
+    fn known_failures_from_file_names(&self) -> Vec<(String, String)> {
         let names = self.plans.iter().filter_map(|entry| {
             let name = entry.path.file_name()?.to_str()?;
             let hash = name.strip_prefix("failed-")?.split('-').next()?;
@@ -96,38 +99,42 @@ impl Corpus {
         all.into_iter().collect()
     }
 
-    /// Returns the name of the known failure whose plan `record` replayed, if any.
-    pub(super) fn replayed_failure(&self, record: &RunRecord) -> Option<String> {
+    /// If `record` is a replay of a plan saved for a known failure, returns the name of that
+    /// failure.
+    pub(super) fn replayed_failure_name(&self, record: &RunRecord) -> Option<String> {
         let plan = record.plan_file().filter(|_| record.why == RunPurpose::Corpus)?;
         let known = self.known.read().unwrap_or_default();
-        known.into_iter().find(|known| known.owns_plan(plan)).map(|known| known.name)
+        known.into_iter().find(|known| known.has_plan_file(plan)).map(|known| known.name)
     }
 
-    /// Returns the plans of known failures that still need clean runs and have not recurred in this
-    /// campaign.
-    pub(super) fn unresolved_plans(
+    /// Returns the plans that must be replayed to find out whether a known failure is fixed. A
+    /// failure needs no replay if this campaign has already hit it again, which `has_recurred`
+    /// tells.
+    pub(super) fn plans_of_unresolved_failures(
         &self,
-        is_seen: impl Fn(&KnownFailure) -> bool,
+        has_recurred: impl Fn(&KnownFailure) -> bool,
     ) -> impl Iterator<Item = &CorpusEntry> {
         let known = self.known.read().unwrap_or_default().into_iter();
         let open: Vec<_> =
-            known.filter(|it| it.clean_runs_remaining() > 0 && !is_seen(it)).collect();
-        self.plans.iter().filter(move |entry| open.iter().any(|known| known.owns_plan(&entry.path)))
+            known.filter(|it| it.clean_runs_remaining() > 0 && !has_recurred(it)).collect();
+        self.plans
+            .iter()
+            .filter(move |entry| open.iter().any(|known| known.has_plan_file(&entry.path)))
     }
 
     /// Returns the unresolved failures that have no readable plan, and so cannot be confirmed as
     /// fixed.
-    pub(super) fn failures_without_plan<'a>(
+    pub(super) fn unreplayable_failures<'a>(
         &self,
         known: &'a [KnownFailure],
     ) -> impl Iterator<Item = &'a KnownFailure> {
         let has_plan =
-            |known: &KnownFailure| self.plans.iter().any(|entry| known.owns_plan(&entry.path));
+            |known: &KnownFailure| self.plans.iter().any(|entry| known.has_plan_file(&entry.path));
         known.iter().filter(move |known| known.clean_runs_remaining() > 0 && !has_plan(known))
     }
 
-    /// Saves the plan of a run that failed or covered a new combination of fault, role and phase. A
-    /// write error is only logged.
+    /// Saves a run's plan in the corpus if the run failed or reached new coverage. New coverage is
+    /// a new combination of fault, node role and phase. If saving fails, the error is only logged.
     pub(super) fn save_if_interesting(&self, record: &RunRecord) {
         let combinations = record.coverage.sights.iter().filter(|state| state.contains(' '));
         let names: Vec<String> = match &record.group {
@@ -145,12 +152,12 @@ impl Corpus {
             fs::write(self.dir.join(name), plan.to_json())
                 .context("cannot write a plan to the corpus")
         });
-        if let Err(error) = written.and_then(|()| self.evict_oldest_novel()) {
+        if let Err(error) = written.and_then(|()| self.evict_oldest_coverage_plans()) {
             tracing::warn!(%error, "cannot save a plan in the corpus");
         }
     }
 
-    fn evict_oldest_novel(&self) -> Result<()> {
+    fn evict_oldest_coverage_plans(&self) -> Result<()> {
         let novel =
             list_plan_files(&self.dir)?.into_iter().filter(|name| name.starts_with("novel-"));
         let mut novel: Vec<_> = novel
@@ -191,13 +198,14 @@ fn load_entry(dir: &Path, name: &str, systems: &[String]) -> Option<CorpusEntry>
     }
 }
 
-/// Returns the campaign's name for the plan's system: its cluster file if that still exists,
-/// otherwise the system's own name.
+/// Returns the `squall run` argument that selects the plan's system. That is the path of its
+/// cluster file if the file still exists, and otherwise the system's name.
 fn system_name_for_plan(plan: &Plan, systems: &[String]) -> String {
     let name = plan.system.name();
     let uses_cluster_file = matches!(plan.system, SystemPlan::ClusterFile(_));
     let matches = |system: &&String| {
-        is_cluster_file(system) && ClusterFileSettings::name_for_path(system.as_ref()) == name
+        is_cluster_file(system)
+            && ClusterFileSettings::system_name_for_path(system.as_ref()) == name
     };
     let current = systems.iter().find(matches).filter(|_| uses_cluster_file).cloned();
     current.or_else(|| cluster_file_path(plan)).unwrap_or_else(|| name.to_owned())

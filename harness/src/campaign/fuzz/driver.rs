@@ -10,7 +10,7 @@ use super::corpus::Corpus;
 use super::evaluation::CampaignResult;
 use super::executor::CampaignExecutor;
 use super::scheduler::JobScheduler;
-use super::store::{CampaignManifest, CampaignStart, CampaignStore, kept_run_path};
+use super::store::{CampaignManifest, CampaignStartInfo, CampaignStore, saved_run_path};
 use crate::exit::usage;
 use crate::report::stdout;
 
@@ -24,9 +24,9 @@ pub struct FuzzOptions {
     pub systems: Vec<String>,
     /// Additional `squall run` arguments for every run.
     pub with: Vec<String>,
-    /// Time after which no new search run is started.
+    /// Time budget of the campaign. After it, no new randomly generated run is started.
     pub budget: Option<Duration>,
-    /// Total number of search runs across all shards.
+    /// Number of randomly generated runs, summed over all shards. Replays and reruns do not count.
     pub runs: Option<u64>,
     /// Number of concurrent jobs.
     pub jobs: usize,
@@ -38,13 +38,16 @@ pub struct FuzzOptions {
     pub out: PathBuf,
 }
 
-/// Advanced campaign options: simulation, corpus and disk limit.
+/// Further options of a fuzzing campaign: whether to simulate, where to keep plans and how much
+/// disk space to use.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct FuzzTuning {
-    /// Whether all runs are simulated. Otherwise the simulator gets only part of the time.
+pub struct AdvancedFuzzOptions {
+    /// Whether to use only the simulator. If false, the time is shared between simulated runs and
+    /// runs on real processes.
     pub simulated: bool,
-    /// Ignored. Choosing faults by earlier coverage did not find bugs any sooner.
+    /// Has no effect. Coverage-guided fault selection did not find bugs any sooner than random
+    /// selection.
     pub guided: bool,
     /// Directory in which plans are kept between campaigns.
     pub corpus: Option<PathBuf>,
@@ -52,9 +55,14 @@ pub struct FuzzTuning {
     pub keep_bytes: u64,
 }
 
-impl Default for FuzzTuning {
-    fn default() -> FuzzTuning {
-        FuzzTuning { simulated: false, guided: false, corpus: None, keep_bytes: KEEP_BYTES_DEFAULT }
+impl Default for AdvancedFuzzOptions {
+    fn default() -> AdvancedFuzzOptions {
+        AdvancedFuzzOptions {
+            simulated: false,
+            guided: false,
+            corpus: None,
+            keep_bytes: KEEP_BYTES_DEFAULT,
+        }
     }
 }
 
@@ -75,7 +83,8 @@ impl CampaignShard {
 /// The outcome of running one shard of a campaign.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CampaignOutcome {
-    /// The result, which is only complete if this is the only shard.
+    /// The campaign's verdict and statistics. With several shards, they are incomplete until the
+    /// shards' records are merged.
     pub(crate) result: CampaignResult,
     /// Whether the user interrupted the campaign.
     pub interrupted: bool,
@@ -86,15 +95,18 @@ pub struct CampaignOutcome {
 /// # Errors
 /// If the output directory is not writable, or no run is compatible with the additional arguments.
 pub fn run_campaign(options: &FuzzOptions) -> Result<CampaignOutcome> {
-    run_campaign_tuned(options, &FuzzTuning::default())
+    run_campaign_tuned(options, &AdvancedFuzzOptions::default())
 }
 
-/// Runs or resumes a fuzzing campaign with explicit tuning.
+/// Runs or resumes a fuzzing campaign with advanced options.
 ///
 /// # Errors
-/// As for [`run_campaign`], or if the corpus is not writable or a system cannot be simulated as
-/// requested.
-pub fn run_campaign_tuned(options: &FuzzOptions, tuning: &FuzzTuning) -> Result<CampaignOutcome> {
+/// If the output directory or corpus is not writable, no run is compatible with the additional
+/// arguments, or a system cannot be simulated as requested.
+pub fn run_campaign_tuned(
+    options: &FuzzOptions,
+    tuning: &AdvancedFuzzOptions,
+) -> Result<CampaignOutcome> {
     let corpus = tuning.corpus.as_deref();
     let corpus = corpus.map(|dir| Corpus::open(dir, &options.systems)).transpose()?;
     let mut scheduler = JobScheduler::new(options, tuning, corpus.as_ref());
@@ -108,8 +120,9 @@ pub fn run_campaign_tuned(options: &FuzzOptions, tuning: &FuzzTuning) -> Result<
     }
     // Reject incompatible arguments before the first run. If only the simulator cannot handle them,
     // continue without it.
-    scheduler.run_generator(tuning.simulated).run_args(0)?;
-    if !scheduler.simulated_systems.is_empty() && scheduler.run_generator(true).run_args(0).is_err()
+    scheduler.new_run_generator(tuning.simulated).run_args(0)?;
+    if !scheduler.simulated_systems.is_empty()
+        && scheduler.new_run_generator(true).run_args(0).is_err()
     {
         scheduler.simulated_systems.clear();
     }
@@ -122,13 +135,13 @@ pub fn run_campaign_tuned(options: &FuzzOptions, tuning: &FuzzTuning) -> Result<
         simulated: tuning.simulated,
         shard: options.share.index,
         of: options.share.of,
-        began: CampaignStart::now(),
+        began: CampaignStartInfo::capture(),
         complete: false,
     };
     let store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
     if let Some(corpus) = &corpus {
         let known = corpus.known.read()?;
-        for lost in corpus.failures_without_plan(&known) {
+        for lost in corpus.unreplayable_failures(&known) {
             stdout::print_note(&format!(
                 "the corpus has no plan that reproduces the known failure `{}`, so Squall cannot \
                  confirm a fix; once the bug is fixed, comment out the failure's line in {} with \
@@ -152,11 +165,11 @@ pub fn run_campaign_tuned(options: &FuzzOptions, tuning: &FuzzTuning) -> Result<
         interrupted.then_some(0),
     );
     for dir in result.groups.iter_mut().filter_map(|group| group.folder.as_mut()) {
-        *dir = kept_run_path(&options.out.join(&*dir));
+        *dir = saved_run_path(&options.out.join(&*dir));
     }
     let shrinks = store.shrinks.values().cloned().map(|it| it.with_paths_under(&options.out));
     let result = result
-        .with_shrinks(&shrinks.collect::<Vec<_>>(), !interrupted)
-        .with_known_failures(store.known_failures()?, store.records.values());
+        .with_shrink_results(&shrinks.collect::<Vec<_>>(), !interrupted)
+        .with_unresolved_failures(store.known_failures()?, store.records.values());
     Ok(CampaignOutcome { result, interrupted })
 }

@@ -11,14 +11,14 @@ use super::groups::{FailureGroup, group_failures};
 use super::known::KnownFailure;
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignManifest;
-use super::systems::{SystemRuns, tally_by_release};
+use super::systems::{SystemRunStats, tally_by_release};
 use super::{RunPurpose, RunRecord};
-use crate::report::RunCard;
+use crate::report::RunListEntry;
 use crate::report::formatting::plural;
 use crate::results::RunDirectory;
-use crate::results::group::normalized;
+use crate::results::group::normalize_message;
 
-/// Maximum percentage of inconclusive runs before the campaign's verdict becomes unknown.
+/// If more than this percentage of runs is inconclusive, the campaign's verdict is unknown.
 const INCONCLUSIVE_PERCENT_MAX: usize = 1;
 
 /// The verdict, failure groups and statistics of a fuzzing campaign.
@@ -28,14 +28,16 @@ pub(crate) struct CampaignResult {
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
-    /// The reason why the campaign is not valid, apart from any violations.
+    /// Why the campaign could not be declared valid even if it had found no violation, such as a
+    /// missing shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
     pub(crate) groups: Vec<FailureGroup>,
-    pub(crate) systems: Vec<SystemRuns>,
+    pub(crate) systems: Vec<SystemRunStats>,
     /// Number of inconclusive runs, by reason.
     pub(crate) undecided: BTreeMap<String, u32>,
-    /// The 1-based attempt in which the canary was detected; `None` if it never was.
+    /// The attempt, from 1, on which the campaign caught its canary: a known-broken setup that it
+    /// runs as a self-test. `None` if it was never caught.
     pub(crate) canary_found_in: Option<u32>,
     pub(crate) missing_shards: Vec<u32>,
     /// Unresolved failures from earlier campaigns that did not recur in this one.
@@ -43,36 +45,39 @@ pub(crate) struct CampaignResult {
     pub(crate) not_seen: Vec<UnresolvedFailure>,
 }
 
-/// A known failure that did not recur in this campaign but is not confirmed as fixed.
+/// A failure from an earlier campaign that did not recur in this one, but needs more passing
+/// replays to count as fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct UnresolvedFailure {
     #[serde(flatten)]
     pub(crate) known: KnownFailure,
     /// Number of further clean runs needed to confirm the fix.
     pub(crate) to_go: u32,
-    /// The reason why this campaign added no clean runs, if it added none.
+    /// Why this campaign could not test whether the failure is fixed. Either none of the failure's
+    /// saved plans was replayed, or the replays were inconclusive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
 }
 
 impl CampaignResult {
-    /// Evaluates the records and batches of the given shards. `expected` overrides the shard count.
+    /// Computes a campaign's result from its shards' records of real runs and simulated batches. If
+    /// `expected_shards` is given, it overrides the shard count in the manifests.
     pub(crate) fn from_records<'a>(
         manifests: &[CampaignManifest],
         (records, batches): (
             impl IntoIterator<Item = &'a RunRecord>,
             impl IntoIterator<Item = &'a BatchRecord>,
         ),
-        expected: Option<u32>,
+        expected_shards: Option<u32>,
     ) -> CampaignResult {
         let records = drop_retried_runs(records.into_iter());
         let batches: Vec<&BatchRecord> = batches.into_iter().collect();
         let first = manifests.first();
         let version = first.map_or_else(String::new, |manifest| manifest.version.clone());
         let groups = group_failures(&records, &batches);
-        let systems = tally_by_release(&records, search_batches(&batches), &version);
-        let canary_found_in = canary_attempt(&records, &batches);
-        let missing_shards = find_missing_shards(manifests, expected);
+        let systems = tally_by_release(&records, bug_search_batches(&batches), &version);
+        let canary_found_in = attempts_until_canary_caught(&records, &batches);
+        let missing_shards = find_missing_shards(manifests, expected_shards);
         let inconclusive = count_inconclusive(&records, &batches);
         let reason = inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive);
         let verdict = match (&reason, groups.is_empty()) {
@@ -97,9 +102,10 @@ impl CampaignResult {
 }
 
 impl CampaignResult {
-    /// Accounts for the failures of earlier campaigns. While one is unresolved, the verdict is at
-    /// best unknown, because the bug may still exist.
-    pub(crate) fn with_known_failures<'a>(
+    /// Adds the failures from earlier campaigns that are still unresolved: they did not recur, but
+    /// need more passing replays to count as fixed. Any such failure prevents a valid verdict,
+    /// because the bug may still exist.
+    pub(crate) fn with_unresolved_failures<'a>(
         mut self,
         known: Vec<KnownFailure>,
         records: impl Iterator<Item = &'a RunRecord> + Clone,
@@ -107,7 +113,7 @@ impl CampaignResult {
         let is_seen =
             |known: &KnownFailure| self.groups.iter().any(|group| known.matches_group(&group.name));
         let unresolved = known.into_iter().filter(|known| !is_seen(known)).filter_map(|known| {
-            let (known, why) = known.with_clean_runs(records.clone());
+            let (known, why) = known.add_passing_reruns(records.clone());
             let to_go = known.clean_runs_remaining();
             (to_go > 0).then_some(UnresolvedFailure { known, to_go, why })
         });
@@ -125,18 +131,19 @@ impl CampaignResult {
         self
     }
 
-    /// Fills in missing summaries from the kept run directories, for records of older releases.
-    pub(crate) fn with_summaries(mut self) -> CampaignResult {
+    /// Gives a one-sentence summary to each failure group that lacks one, by reading its run
+    /// directory. Older Squall releases did not store the summary in their records.
+    pub(crate) fn fill_missing_failure_summaries(mut self) -> CampaignResult {
         for group in self.groups.iter_mut().filter(|group| group.sentence.is_none()) {
             let run = group.folder.as_ref().map(RunDirectory::from_path);
             group.sentence =
-                run.and_then(|run| RunCard::from_run_dir(&run)).map(|card| card.sentence);
+                run.and_then(|run| RunListEntry::from_run_dir(&run)).map(|card| card.sentence);
         }
         self
     }
 
-    /// Marks each group as new or known, and sorts the new ones first. `is_known` returns whether
-    /// an earlier campaign found a group of that name.
+    /// Marks each failure group as new or already known, and moves the new ones to the front.
+    /// `is_known` takes a group's name and returns whether an earlier campaign found it.
     pub(crate) fn with_new_failures_marked(
         mut self,
         is_known: impl Fn(&str) -> bool,
@@ -148,9 +155,12 @@ impl CampaignResult {
         self
     }
 
-    /// Lowers the verdict to at best unknown if any record is unreadable, because it may have been
-    /// a violation.
-    pub(crate) fn with_damaged_lines(mut self, locations: &[String]) -> CampaignResult {
+    /// Changes a valid verdict to unknown if some run records could not be read, because one of
+    /// them may have reported a violation. `locations` says where those records are.
+    pub(crate) fn downgrade_for_unreadable_records(
+        mut self,
+        locations: &[String],
+    ) -> CampaignResult {
         if let Some(first) = locations.first() {
             let others = locations.len() - 1;
             let more = if others > 0 { format!(", and {others} more") } else { String::new() };
@@ -161,7 +171,7 @@ impl CampaignResult {
     }
 
     /// Attaches the shrink results. `is_complete` says whether the campaign ran to its end.
-    pub(crate) fn with_shrinks(
+    pub(crate) fn with_shrink_results(
         mut self,
         shrinks: &[ShrinkRecord],
         is_complete: bool,
@@ -171,7 +181,8 @@ impl CampaignResult {
     }
 }
 
-/// Drops the inconclusive search runs that were retried, and keeps all other records.
+/// Removes the first attempt of each randomly generated run that was retried after being
+/// inconclusive, so that the run counts only once.
 fn drop_retried_runs<'a>(records: impl Iterator<Item = &'a RunRecord>) -> Vec<&'a RunRecord> {
     let records: Vec<&RunRecord> = records.collect();
     let second =
@@ -183,23 +194,24 @@ fn drop_retried_runs<'a>(records: impl Iterator<Item = &'a RunRecord>) -> Vec<&'
     records.into_iter().filter(counts).collect()
 }
 
-fn search_batches<'a>(batches: &[&'a BatchRecord]) -> impl Iterator<Item = &'a BatchRecord> {
+fn bug_search_batches<'a>(batches: &[&'a BatchRecord]) -> impl Iterator<Item = &'a BatchRecord> {
     batches.iter().copied().filter(|batch| batch.task == BatchPurpose::Search)
 }
 
-/// Counts inconclusive runs by verdict and reason. Reasons that differ only in numbers and names
-/// are merged under the first one.
+/// Counts the inconclusive runs, grouped by verdict and reason. Reasons that differ only in numbers
+/// or names form one group, which is labelled with the first of them.
 fn count_inconclusive(records: &[&RunRecord], batches: &[&BatchRecord]) -> BTreeMap<String, u32> {
     let mut undecided = BTreeMap::new();
     let mut firsts: BTreeMap<String, &str> = BTreeMap::new();
-    let found =
-        records.iter().filter(|record| record.why.yields_findings() && record.is_inconclusive());
+    let found = records
+        .iter()
+        .filter(|record| record.why.is_search_or_corpus() && record.is_inconclusive());
     for record in found {
         let verdict = record.verdict.map_or_else(|| "no verdict".into(), |it| it.to_string());
-        let first = firsts.entry(normalized(&record.message)).or_insert(&record.message);
+        let first = firsts.entry(normalize_message(&record.message)).or_insert(&record.message);
         *undecided.entry(format!("{verdict}: {first}")).or_default() += 1;
     }
-    for batch in search_batches(batches) {
+    for batch in bug_search_batches(batches) {
         for (why, runs) in batch.systems.values().flat_map(|counts| &counts.undecided) {
             *undecided.entry(format!("simulated, {why}")).or_default() += runs;
         }
@@ -210,8 +222,9 @@ fn count_inconclusive(records: &[&RunRecord], batches: &[&BatchRecord]) -> BTree
     undecided
 }
 
-/// Returns the 1-based attempt in which the canary was first detected.
-fn canary_attempt(records: &[&RunRecord], batches: &[&BatchRecord]) -> Option<u32> {
+/// Returns the attempt, from 1, on which the campaign first caught its canary: a known-broken setup
+/// that it runs as a self-test.
+fn attempts_until_canary_caught(records: &[&RunRecord], batches: &[&BatchRecord]) -> Option<u32> {
     let real = records.iter().filter(|record| {
         record.why == RunPurpose::Canary && record.verdict == Some(Verdict::Invalid)
     });
@@ -230,15 +243,16 @@ fn find_missing_shards(manifests: &[CampaignManifest], expected: Option<u32>) ->
     (0..n_shards).filter(|k| !here.contains(k)).collect()
 }
 
-/// Returns the reason why a campaign cannot be valid even without a violation, if there is one.
+/// Returns why the campaign's results are insufficient for a valid verdict, such as a missing shard
+/// or too many inconclusive runs. Returns `None` if they suffice.
 fn inconclusive_reason(
-    systems: &[SystemRuns],
-    canary: Option<u32>,
-    missing: &[u32],
-    undecided_by_reason: &BTreeMap<String, u32>,
+    systems: &[SystemRunStats],
+    canary_caught_on_attempt: Option<u32>,
+    missing_shards: &[u32],
+    inconclusive_by_reason: &BTreeMap<String, u32>,
 ) -> Option<String> {
-    if !missing.is_empty() {
-        let shards: Vec<String> = missing.iter().map(ToString::to_string).collect();
+    if !missing_shards.is_empty() {
+        let shards: Vec<String> = missing_shards.iter().map(ToString::to_string).collect();
         return Some(format!("these shards are missing or incomplete: {}", shards.join(", ")));
     }
     // Count the tiers separately, so that many simulated runs cannot mask inconclusive real ones.
@@ -249,11 +263,11 @@ fn inconclusive_reason(
     };
     let tiers = [tally(false), tally(true)];
     if tiers.iter().all(|(undecided, all)| undecided == all) {
-        let most = undecided_by_reason.iter().max_by_key(|(_, runs)| **runs);
+        let most = inconclusive_by_reason.iter().max_by_key(|(_, runs)| **runs);
         let why = most.map(|(why, _)| format!(": {why}")).unwrap_or_default();
         return Some(format!("all runs were inconclusive{why}"));
     }
-    if canary.is_none() {
+    if canary_caught_on_attempt.is_none() {
         return Some(
             "the campaign did not detect the canary (a deliberately broken configuration)".into(),
         );
@@ -311,7 +325,7 @@ mod tests {
             ..KnownFailure::default()
         };
         let with = |runs: &[RunRecord], clean| {
-            evaluate(runs).with_known_failures(vec![known("raft: rule", clean)], runs.iter())
+            evaluate(runs).with_unresolved_failures(vec![known("raft: rule", clean)], runs.iter())
         };
         let result = with(&good, 0);
         assert_eq!(result.verdict, Verdict::Unknown);
@@ -335,7 +349,7 @@ mod tests {
         assert!(with(&bad, 0).not_seen.is_empty(), "it was seen");
         // A corpus from an older version identifies a failure only by the hash of its group.
         for (name, n_open) in [(hash.as_str(), 0), ("0123456789abcdef", 1)] {
-            let result = evaluate(&bad).with_known_failures(vec![known(name, 0)], bad.iter());
+            let result = evaluate(&bad).with_unresolved_failures(vec![known(name, 0)], bad.iter());
             assert_eq!(result.not_seen.len(), n_open, "{name}");
         }
     }
@@ -345,11 +359,14 @@ mod tests {
         let good = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
         let bad = [sample_record(0, Verdict::Invalid), canary_record(Verdict::Invalid)];
         let place = ["part-0/runs.jsonl, line 7".to_owned()];
-        assert_eq!(evaluate(&good).with_damaged_lines(&[]).verdict, Verdict::Valid);
-        let unknown = evaluate(&good).with_damaged_lines(&place);
+        assert_eq!(evaluate(&good).downgrade_for_unreadable_records(&[]).verdict, Verdict::Valid);
+        let unknown = evaluate(&good).downgrade_for_unreadable_records(&place);
         assert_eq!(unknown.verdict, Verdict::Unknown);
         assert_eq!(unknown.reason.unwrap(), "cannot read part-0/runs.jsonl, line 7");
-        assert_eq!(evaluate(&bad).with_damaged_lines(&place).verdict, Verdict::Invalid);
+        assert_eq!(
+            evaluate(&bad).downgrade_for_unreadable_records(&place).verdict,
+            Verdict::Invalid
+        );
     }
 
     #[test]

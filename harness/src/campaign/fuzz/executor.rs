@@ -16,27 +16,28 @@ use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
 use crate::campaign::{ChildRun, ChildRunSpec, ExitedRun, RunPool, read_batch_outcomes};
 use crate::options::plan::is_cluster_file;
-use crate::report::{RunCard, stdout};
+use crate::report::{RunListEntry, stdout};
 use crate::results::coverage::{self, RunCoverage};
 use crate::results::group;
-use crate::results::saved_verdict::{SavedVerdict, read_last_error};
+use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
 use crate::results::{self, LATEST};
 use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Time without output after which a batch of simulated runs counts as hung.
 const SIMULATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Maximum duration of a simulated batch in a campaign that also has real runs, so that those still
-/// get their turn on a loaded machine.
+/// Time limit for one batch of simulated runs, if the campaign also runs real processes. Without
+/// it, slow batches on a loaded machine would crowd out the real runs.
 const BATCH_DURATION_MAX: Duration = Duration::from_secs(20);
 
-/// A batch may take at most the campaign's time budget divided by this number.
+/// One batch of simulated runs may take at most the campaign's time budget divided by this number.
 const BATCH_BUDGET_DIVISOR: u32 = 20;
 
-/// The campaign is abandoned if this many runs all exit early without a verdict.
+/// The campaign gives up after this many runs if every run so far has exited early without a
+/// verdict.
 const EARLY_EXITS_MAX: usize = 10;
 
-/// The campaign is abandoned if this many runs all fail because the nodes never become ready.
+/// The campaign gives up after this many runs if the nodes have failed to start in every one.
 const FAILED_STARTS_MAX: usize = 4;
 
 /// Prefix of the message of a run whose nodes never became ready. The program's last output
@@ -55,8 +56,9 @@ pub(super) struct CampaignExecutor<'a> {
     store: CampaignStore,
     began: Instant,
     next_progress_at: Duration,
-    /// Whether only search batches remain, which would otherwise continue indefinitely.
-    is_ending: bool,
+    /// Whether all runs on real processes have finished. The campaign then ends, because it would
+    /// otherwise keep starting simulated runs for ever.
+    only_simulations_remain: bool,
 }
 
 impl<'a> CampaignExecutor<'a> {
@@ -66,7 +68,7 @@ impl<'a> CampaignExecutor<'a> {
             store,
             began: Instant::now(),
             next_progress_at: PROGRESS_INTERVAL,
-            is_ending: false,
+            only_simulations_remain: false,
         }
     }
 
@@ -87,9 +89,9 @@ impl<'a> CampaignExecutor<'a> {
                 return Ok(false);
             }
             // A free slot means that the scheduler has no other job to start.
-            self.is_ending = !self.scheduler.tuning.simulated
+            self.only_simulations_remain = !self.scheduler.tuning.simulated
                 && pool.len() < self.scheduler.options.jobs
-                && pool.labels().all(FuzzJob::is_search_batch);
+                && pool.running_tags().all(FuzzJob::is_exploration_batch);
             if pool.signals().wait()? > 0 {
                 self.stop_all(&mut pool)?;
                 return Ok(true);
@@ -109,12 +111,12 @@ impl<'a> CampaignExecutor<'a> {
     /// Returns whether the campaign has stopped starting new search runs.
     fn is_winding_down(&self) -> bool {
         let budget = self.scheduler.options.budget;
-        self.is_ending || budget.is_some_and(|budget| self.began.elapsed() >= budget)
+        self.only_simulations_remain || budget.is_some_and(|budget| self.began.elapsed() >= budget)
     }
 
     fn next_job(&self, pool: &RunPool<FuzzJob>) -> Result<Option<FuzzJob>> {
         let mut active = ActiveJobs::default();
-        for job in pool.labels() {
+        for job in pool.running_tags() {
             match job {
                 FuzzJob::Run { id, .. } => active.runs.push(*id),
                 FuzzJob::Batch { id, .. } => active.batches.push(*id),
@@ -134,17 +136,19 @@ impl<'a> CampaignExecutor<'a> {
         };
         fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
         let child = match &job {
-            FuzzJob::Shrink { shrink, limit } => match shrink.spawn(&self.store, *limit) {
-                Ok(child) => child,
-                Err(error) => return self.store.record_shrink(shrink.with_error(&error)),
-            },
+            FuzzJob::Shrink { shrink, limit } => {
+                match shrink.spawn_shrink_process(&self.store, *limit) {
+                    Ok(child) => child,
+                    Err(error) => return self.store.record_shrink(shrink.with_error(&error)),
+                }
+            }
             FuzzJob::Batch { run_args: args, .. } => ChildRun::spawn_simulator(&out, args)?,
             FuzzJob::Run { args, .. } => {
                 let args = args.iter().map(Into::into).collect();
-                return pool.start(job, out, ChildRunSpec { args, ..ChildRunSpec::default() });
+                return pool.spawn(job, out, ChildRunSpec { args, ..ChildRunSpec::default() });
             }
         };
-        pool.adopt(job, out, child);
+        pool.add_without_time_limit(job, out, child);
         Ok(())
     }
 
@@ -181,7 +185,7 @@ impl<'a> CampaignExecutor<'a> {
         match (&seen.small, seen.explain_early_stop()) {
             (Some(minimised), _) => {
                 print_with_command(&format!("minimized: {}", minimised.size), &minimised.command);
-                seen.write_summary_to_run(minimised);
+                seen.write_minimised_plan_summary(minimised);
             }
             (None, Some(reason)) => print_with_command(&reason, &shrink.command),
             (None, None) => {}
@@ -192,13 +196,13 @@ impl<'a> CampaignExecutor<'a> {
     /// Records the jobs that have finished, and kills those that hang or are out of time.
     fn reap_jobs(&mut self, pool: &mut RunPool<FuzzJob>) -> Result<()> {
         pool.kill_hung_runs()?;
-        let longest_run = pool.longest_limit();
+        let longest_run = pool.longest_time_limit();
         pool.kill_if(|job, elapsed| {
-            self.is_hung(job, elapsed, longest_run) || self.is_batch_expired(job, elapsed)
+            self.is_hung(job, elapsed, longest_run) || self.should_stop_batch(job, elapsed)
         });
         while let Some(run) = pool.try_next()? {
             // A batch that is cut short still counts with the runs that it finished.
-            let is_expired = self.is_batch_expired(&run.tag, run.elapsed);
+            let is_expired = self.should_stop_batch(&run.tag, run.elapsed);
             let took_ms = u64::try_from(run.elapsed.as_millis()).unwrap_or(u64::MAX);
             match run.tag {
                 FuzzJob::Shrink { shrink, .. } => {
@@ -206,7 +210,7 @@ impl<'a> CampaignExecutor<'a> {
                 }
                 FuzzJob::Run { id, args, system } => {
                     let missed_limit = run.missed_limit.filter(|_| !run.was_cut_off_with_violation);
-                    let mut record = self.build_record(id, args, system, missed_limit);
+                    let mut record = self.build_run_record(id, args, system, missed_limit);
                     record.took_ms = took_ms;
                     self.record_run(record)?;
                 }
@@ -252,9 +256,9 @@ impl<'a> CampaignExecutor<'a> {
         let repeated = match record.why {
             RunPurpose::Canary | RunPurpose::FromSimulator => return,
             RunPurpose::Search => None,
-            RunPurpose::Corpus => corpus.replayed_failure(record),
+            RunPurpose::Corpus => corpus.replayed_failure_name(record),
             RunPurpose::Again => {
-                self.store.original_failure(record.number).and_then(|first| first.group.clone())
+                self.store.first_failure_record(record.number).and_then(|first| first.group.clone())
             }
         };
         // The corpus may name the repeated failure in the wording of an earlier release.
@@ -274,12 +278,13 @@ impl<'a> CampaignExecutor<'a> {
         }
     }
 
-    /// Returns whether `run` is a simulated batch that has used up its time.
-    fn is_batch_expired(&self, job: &FuzzJob, elapsed: Duration) -> bool {
+    /// Returns whether `job` is a batch of simulated runs that should be stopped. That is so if it
+    /// has exceeded its time limit or the campaign is ending.
+    fn should_stop_batch(&self, job: &FuzzJob, elapsed: Duration) -> bool {
         if !matches!(job, FuzzJob::Batch { .. }) {
             return false;
         }
-        let is_over = job.is_search_batch() && self.is_winding_down();
+        let is_over = job.is_exploration_batch() && self.is_winding_down();
         is_over || (!self.scheduler.tuning.simulated && elapsed > self.batch_time_limit())
     }
 
@@ -294,7 +299,7 @@ impl<'a> CampaignExecutor<'a> {
         match *job {
             // The pool enforces the time limit of a real run.
             FuzzJob::Run { .. } => false,
-            FuzzJob::Shrink { limit, .. } => elapsed > limit.timeout(longest_run),
+            FuzzJob::Shrink { limit, .. } => elapsed > limit.hang_timeout(longest_run),
             FuzzJob::Batch { id, .. } => self.is_batch_stalled(id) && elapsed > SIMULATOR_TIMEOUT,
         }
     }
@@ -308,17 +313,17 @@ impl<'a> CampaignExecutor<'a> {
         ages.min().is_none_or(|age| age > SIMULATOR_TIMEOUT)
     }
 
-    /// Builds the record of a finished run from its output directory. `missed_limit` is the time
-    /// limit of a run that hung without a verdict.
-    fn build_record(
+    /// Builds the record of a finished run from its output directory. `exceeded_timeout` is the
+    /// time limit of a run that hung without a verdict.
+    fn build_run_record(
         &self,
         id: RunId,
         args: Vec<String>,
         system: String,
-        missed_limit: Option<Duration>,
+        exceeded_timeout: Option<Duration>,
     ) -> RunRecord {
         let out = self.store.run_scratch_dir(id);
-        let results = SavedVerdict::from_latest_run(&out).filter(|_| missed_limit.is_none());
+        let results = SavedVerdict::from_latest_run(&out).filter(|_| exceeded_timeout.is_none());
         let system_name = canonical_system_name(&system);
         let found =
             results.as_ref().and_then(|results| group::classify_failure(&system_name, results));
@@ -326,17 +331,16 @@ impl<'a> CampaignExecutor<'a> {
         let unstarted = unstarted.map(|args| format!("{START_FAILURE_PREFIX}{args}"));
         let (purpose, number, attempt) = id;
         let decisive = || results.as_ref().and_then(|results| results.findings.first());
-        let message = match (&found, missed_limit) {
+        let message = match (&found, exceeded_timeout) {
             (Some((_, message)), _) => message.clone(),
             (None, None) if unstarted.is_some() => unstarted.unwrap_or_default(),
             (None, Some(limit)) => format!("the run did not finish within {} s", limit.as_secs()),
-            (None, None) => {
-                decisive().map_or_else(|| read_last_error(&out), |finding| finding.message.clone())
-            }
+            (None, None) => decisive()
+                .map_or_else(|| read_last_error_line(&out), |finding| finding.message.clone()),
         };
         let (release, coverage) = results
             .as_ref()
-            .and_then(|results| read_release_and_coverage(&out, results))
+            .and_then(|results| read_system_version_and_coverage(&out, results))
             .unwrap_or_default();
         let summary = found.as_ref().and_then(|_| read_run_summary(&out));
         RunRecord {
@@ -360,15 +364,15 @@ impl<'a> CampaignExecutor<'a> {
 
     /// Prints a run immediately if it found a new failure or ended without a verdict.
     fn report_run(&self, record: &RunRecord) {
-        match (&record.group, record.why.yields_findings()) {
+        match (&record.group, record.why.is_search_or_corpus()) {
             (_, false) => {}
-            (Some(group), _) if !self.store.has_found(group) => {
-                print_with_command(&format!("found a failure: {group}"), &record.command());
+            (Some(group), _) if !self.store.has_similar_failure(group) => {
+                print_with_command(&format!("found a failure: {group}"), &record.rerun_command());
             }
             _ if record.verdict.is_none() => {
                 print_with_command(
                     &format!("a run ended without a verdict: {}", record.message),
-                    &record.command(),
+                    &record.rerun_command(),
                 );
             }
             _ => {}
@@ -379,7 +383,8 @@ impl<'a> CampaignExecutor<'a> {
         if batch.task != super::batch::BatchPurpose::Search {
             return;
         }
-        if let Some(hit) = batch.hits.iter().find(|hit| !self.store.has_found(&hit.group)) {
+        if let Some(hit) = batch.hits.iter().find(|hit| !self.store.has_similar_failure(&hit.group))
+        {
             print_with_command(
                 &format!("found a failure in the simulator: {}", hit.group),
                 &hit.command(),
@@ -417,10 +422,11 @@ impl<'a> CampaignExecutor<'a> {
     }
 }
 
-/// Returns the system name used in failure groups, however the cluster file's path was written.
+/// Returns the name under which a system's failures are grouped. For a cluster file, different
+/// spellings of its path give the same name.
 fn canonical_system_name(system: &str) -> String {
     if is_cluster_file(system) {
-        ClusterFileSettings::name_for_path(system.as_ref())
+        ClusterFileSettings::system_name_for_path(system.as_ref())
     } else {
         system.to_owned()
     }
@@ -435,11 +441,14 @@ fn print_with_command(message: &str, command: &str) {
 /// Returns the one-sentence summary from the report of the latest run in `out`.
 fn read_run_summary(out: &Path) -> Option<String> {
     let input = results::open(Path::new(LATEST), out).ok()?;
-    Some(RunCard::from_run_dir(input.run_dir()?)?.sentence)
+    Some(RunListEntry::from_run_dir(input.run_dir()?)?.sentence)
 }
 
 /// Returns the tested system's release and the coverage of the latest run in `out`.
-fn read_release_and_coverage(out: &Path, results: &SavedVerdict) -> Option<(String, RunCoverage)> {
+fn read_system_version_and_coverage(
+    out: &Path,
+    results: &SavedVerdict,
+) -> Option<(String, RunCoverage)> {
     let input = results::open(Path::new(LATEST), out).ok()?;
     let dir = input.run_dir()?;
     let history = History::read(File::open(dir.history()).ok()?).ok()?;
@@ -452,14 +461,14 @@ fn read_release_and_coverage(out: &Path, results: &SavedVerdict) -> Option<(Stri
         .is_some_and(|word| word.starts_with(is_digit) || word.starts_with('('));
     let release = match is_release {
         true => name.to_owned(),
-        false => history.header.as_ref().and_then(build_label).unwrap_or_default(),
+        false => history.header.as_ref().and_then(format_build_id).unwrap_or_default(),
     };
     Some((release, RunCoverage::from_run(dir, &history, results.broke_ns)))
 }
 
-/// Identifies the build of a cluster file's own programs by their hashes, as in
-/// `mystore, build 2d051a78`.
-fn build_label(header: &HistoryHeader) -> Option<String> {
+/// Returns a label for the version of the store under test, such as `mystore, build 2d051a78`. The
+/// hash covers the store's own programs, which are those in the cluster file's directory.
+fn format_build_id(header: &HistoryHeader) -> Option<String> {
     let cluster_file = header.extra.get("plan")?.pointer("/system/cluster-file")?;
     let (name, files) = (cluster_file.get("name")?.as_str()?, cluster_file.get("files")?.as_str()?);
     let programs = cluster_file.get("programs")?.as_object()?;

@@ -15,15 +15,16 @@ use crate::sandbox::disks;
 use crate::seed::generator;
 use crate::systems::SystemPlan;
 
-/// Maximum attempts to generate a compatible combination of options. For example, deletes need a
-/// register workload.
+/// Maximum number of attempts at drawing random options that work together. A draw is rejected if,
+/// for example, it asks for deletes without a register workload.
 const TRIES_MAX: u64 = 100;
 
 /// A relative weight and the arguments or fault profile that it selects.
 pub(crate) type WeightedChoice = (u32, &'static str);
 
-/// Weights of the fault profiles. A short `storm` run has two or three of its five fault kinds, so
-/// these weights make clock and power faults as frequent as each of those.
+/// Fault profiles and their relative weights. `skew` and `blackout` are weighted so that clock and
+/// power faults occur as often as each fault kind of `storm`, a short run of which has two or three
+/// of its five kinds.
 const FAULTS: &[WeightedChoice] = &[
     (30, "storm"),
     (15, "swarm"),
@@ -49,8 +50,9 @@ const CLIENTS: &[WeightedChoice] = &[
     (10, "--operation-timeout 300ms"),
 ];
 
-/// Client options for simulated runs. The lower rate allows several times as many runs; with even
-/// less, a run would have too few operations before its first fault for a verdict.
+/// Choices of client options for simulated runs. Their request rate is low, so that several times
+/// as many runs fit in the same time. At a still lower rate, too few operations would precede the
+/// first fault for a verdict.
 const SIMULATED_CLIENTS: &[WeightedChoice] = &[
     (40, "--rate 200"),
     (20, "--rate 200 --clients 20"),
@@ -60,7 +62,8 @@ const SIMULATED_CLIENTS: &[WeightedChoice] = &[
 ];
 
 /// Fault profiles that the simulator supports only partly or not at all.
-const REAL_ONLY: &[&str] = &["swarm", "blackout", "disk", "links", "crash-points", "combos"];
+const UNSIMULATED_PROFILES: &[&str] =
+    &["swarm", "blackout", "disk", "links", "crash-points", "combos"];
 
 const QUORUM: &[WeightedChoice] = &[
     (40, ""),
@@ -98,8 +101,8 @@ const TRANSACTIONS: &[WeightedChoice] = &[
     (15, "--workload write-skew"),
 ];
 
-/// Transactional workloads that can be checked at any isolation level. The others need snapshot
-/// isolation.
+/// The transactional workloads that can be checked at any isolation level. Those that need snapshot
+/// isolation are left out.
 const TRANSACTIONS_OF_ANY_LEVEL: &[WeightedChoice] = &[
     (50, "--workload list-append"),
     (30, "--workload rw-register"),
@@ -129,7 +132,7 @@ impl RunGenerator<'_> {
     /// If no generated run is compatible with the user's arguments.
     pub(crate) fn run_args(&self, number: u64) -> Result<Vec<String>> {
         // Derive the run's seed in the same way as `--runs`.
-        let seed = crate::seed::derived_seed(self.base_seed(), number);
+        let seed = crate::seed::seed_for_run(self.base_seed(), number);
         let fitting = (0..TRIES_MAX).find_map(|attempt| {
             let mut rng = generator(seed ^ attempt.rotate_right(8), "fuzz.run");
             let mut args = self.sample_args(&mut rng, seed);
@@ -140,7 +143,10 @@ impl RunGenerator<'_> {
                 return None;
             }
             let is_possible = match self.simulated {
-                true => crate::sim::check_supported(&plan).is_ok() && has_simulatable_faults(&plan),
+                true => {
+                    crate::sim::ensure_plan_can_be_simulated(&plan).is_ok()
+                        && has_simulatable_faults(&plan)
+                }
                 false => is_supported_on_host(&plan),
             };
             is_possible.then_some(args)
@@ -148,24 +154,25 @@ impl RunGenerator<'_> {
         fitting.ok_or_else(|| self.incompatible_args_error(seed))
     }
 
-    /// Returns whether the plan's workload can be checked. Transactions need a store that declares
-    /// an isolation level, or an explicit `--workload` from the user.
+    /// Returns whether this generator may use the plan's workload. A transactional workload is
+    /// allowed only if the store declares an isolation level or the user passed `--workload`.
     fn supports_workload(&self, plan: &Plan) -> bool {
         let is_explicit = || self.extra_args.iter().any(|arg| arg.starts_with("--workload"));
-        plan.workload.transactions().is_none()
+        plan.workload.transaction_workload_kind().is_none()
             || plan.system.isolation_level().is_some()
             || is_explicit()
     }
 
-    /// Returns false if the plan overrides a cluster file's node count without the user asking for
-    /// it.
+    /// Returns whether this generator may use the plan's number of nodes. A number that is set in a
+    /// cluster file must be kept, unless the user passed `--nodes`.
     fn has_supported_node_count(&self, plan: &Plan) -> bool {
         let SystemPlan::ClusterFile(settings) = &plan.system else { return true };
         settings.cluster.usual.nodes.is_none_or(|nodes| nodes == settings.nodes)
             || self.extra_args.iter().any(|arg| arg.starts_with("--nodes"))
     }
 
-    /// Returns the seed from which run seeds are derived. Simulated runs use a separate one.
+    /// Returns the seed from which each run's seed is derived. It differs for simulated and real
+    /// runs.
     fn base_seed(&self) -> u64 {
         match self.simulated {
             true => generator(self.seed, "fuzz.simulated").random_range(0..1 << 53),
@@ -232,8 +239,8 @@ impl RunGenerator<'_> {
     }
 }
 
-/// Returns false if the plan has only disk faults and this machine cannot inject them. Unsupported
-/// clock faults never appear in a plan.
+/// Returns whether this machine can inject any of the plan's faults; true if the plan has none.
+/// Only disk faults need checking, because unsupported clock faults are never put into a plan.
 fn is_supported_on_host(plan: &Plan) -> bool {
     static HAS_DISKS: LazyLock<bool> = LazyLock::new(|| disks::unavailable_reason().is_none());
     let is_disk_fault =
@@ -242,8 +249,11 @@ fn is_supported_on_host(plan: &Plan) -> bool {
     kinds.is_empty() || *HAS_DISKS || !kinds.iter().all(is_disk_fault)
 }
 
-/// Returns whether the plan has no faults or the simulator supports some of them. Plans with crash
-/// points are rejected, because only their membership changes would be simulated.
+/// Returns whether the plan is worth simulating: either it has no faults, or the simulator supports
+/// at least one of them.
+///
+/// A plan that crashes nodes at chosen disk operations is never worth it. The simulator would skip
+/// the crashes and perform only the plan's membership changes.
 fn has_simulatable_faults(plan: &Plan) -> bool {
     let (kinds, refused) = (plan.fault_kinds(), crate::sim::unsupported_faults(plan));
     let is_supported = |kind: &&str| !refused.contains_key(*kind);
@@ -252,12 +262,13 @@ fn has_simulatable_faults(plan: &Plan) -> bool {
 
 /// Returns the fault profiles to choose from, with their weights.
 pub(crate) fn fault_profiles(simulated: bool) -> Vec<WeightedChoice> {
-    let fits = |(_, profile): &&WeightedChoice| !simulated || !REAL_ONLY.contains(profile);
+    let fits =
+        |(_, profile): &&WeightedChoice| !simulated || !UNSIMULATED_PROFILES.contains(profile);
     FAULTS.iter().filter(fits).copied().collect()
 }
 
-/// Returns whether the user's arguments override the generated `--flag=value`, such as `--faults`
-/// or `--time`. Other conflicts are resolved by generating another run.
+/// Returns whether `extra_args` sets the same flag as the generated argument `arg`, which has the
+/// form `--flag=value`. Other conflicts are resolved by generating a different run.
 fn is_overridden(arg: &str, extra_args: &[String]) -> bool {
     let flag = arg.split_once('=').map(|(flag, _)| flag);
     flag.is_some_and(|flag| {
@@ -273,7 +284,7 @@ fn pick_weighted(rng: &mut ChaCha8Rng, choices: &[WeightedChoice]) -> &'static s
             None => return args,
         }
     }
-    unreachable!("the weights were summed up")
+    unreachable!("the sample is below the sum of the weights")
 }
 
 #[cfg(test)]

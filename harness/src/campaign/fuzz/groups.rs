@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
 
-use super::batch::{BatchPurpose, BatchRecord, SimulatedFailure};
+use super::batch::{BatchPurpose, BatchRecord, FailedSimulation};
 use super::shrink_record::MinimisedPlan;
 use super::{RunPurpose, RunRecord};
 use crate::report::hints::shell_quote_path;
@@ -27,20 +27,23 @@ pub(crate) struct FailureGroup {
     pub(crate) is_new: Option<bool>,
     /// Number of real runs that had this failure.
     pub(crate) hits: u32,
-    /// Number of listed simulated runs that had this failure.
+    /// Number of simulator runs that were recorded with this failure.
     pub(crate) simulated_hits: u32,
-    /// The faults that were active at the violation, each with its number of runs.
+    /// Maps each fault to the number of failing runs in which it was active at the time of the
+    /// violation.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) scenes: BTreeMap<String, u32>,
-    /// How often the first failure reproduced in real reruns: `(hits, runs)`.
+    /// Result of rerunning the first failing run on real processes, as (reruns that failed again,
+    /// total reruns).
     pub(crate) again: (u32, u32),
-    /// The 95 % confidence interval of the reproduction rate.
+    /// The 95 % confidence interval of the probability that a rerun fails again.
     pub(crate) again_rate: (f64, f64),
     /// The command that repeats the failing run.
     pub(crate) command: String,
     /// Duration of the failing run; 0 if unknown.
     pub(crate) took_ms: u64,
-    /// The command that reproduces the failure deterministically in the simulator.
+    /// The `squall sim` command that reproduces the failure every time. `None` if the failure was
+    /// not found in the simulator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) for_ever: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,7 +51,8 @@ pub(crate) struct FailureGroup {
     /// The minimised plan that reproduces the failure, if shrinking found one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) small: Option<MinimisedPlan>,
-    /// The reason why `small` is missing or may not be minimal.
+    /// A note for the user if shrinking stopped early or did not run. It explains why the plan is
+    /// missing or may not be minimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) how_far: Option<String>,
 }
@@ -59,7 +63,8 @@ impl FailureGroup {
         self.sentence.clone().unwrap_or_else(|| to_sentence(&self.message.replace('`', "")))
     }
 
-    /// Returns the command that reproduces the failure and, for a rare one, the expected effort.
+    /// Returns the command that reproduces the failure. For a failure that rarely reproduces, also
+    /// returns a hint such as "expect about 20 runs, 5 min".
     pub(crate) fn reproduce_command(&self) -> (String, Option<String>) {
         let (n_hits, n_reruns) = self.again;
         let Some(dir) = self.folder.as_ref().filter(|_| n_reruns > 0 && n_hits * 2 < n_reruns)
@@ -84,7 +89,7 @@ impl FailureGroup {
 #[derive(Default)]
 struct FailureOccurrences<'a> {
     real: Vec<&'a RunRecord>,
-    simulated: Vec<&'a SimulatedFailure>,
+    simulated: Vec<&'a FailedSimulation>,
 }
 
 /// Groups the violations of a campaign, most frequent first.
@@ -93,7 +98,7 @@ pub(super) fn group_failures(
     batches: &[&BatchRecord],
 ) -> Vec<FailureGroup> {
     let mut by_name: BTreeMap<&str, FailureOccurrences<'_>> = BTreeMap::new();
-    for record in records.iter().filter(|record| is_finding(record, records)) {
+    for record in records.iter().filter(|record| counts_as_separate_failure(record, records)) {
         if let Some(name) = &record.group {
             by_name.entry(name).or_default().real.push(record);
         }
@@ -114,14 +119,14 @@ pub(super) fn group_failures(
     groups
 }
 
-/// Returns whether a run's failure counts as a separate occurrence. A rerun counts only if it fails
-/// differently from the original run.
-fn is_finding(record: &RunRecord, records: &[&RunRecord]) -> bool {
+/// Returns whether a run's failure should be counted when failures are grouped. A rerun that fails
+/// in the same way as its original run is not counted again.
+fn counts_as_separate_failure(record: &RunRecord, all_records: &[&RunRecord]) -> bool {
     match record.why {
         RunPurpose::Canary => false,
         RunPurpose::Search | RunPurpose::Corpus => true,
-        RunPurpose::Again | RunPurpose::FromSimulator => !records.iter().any(|first| {
-            first.why.yields_findings()
+        RunPurpose::Again | RunPurpose::FromSimulator => !all_records.iter().any(|first| {
+            first.why.is_search_or_corpus()
                 && first.number == record.number
                 && first.group == record.group
         }),
@@ -134,8 +139,10 @@ fn build_group(
     records: &[&RunRecord],
 ) -> FailureGroup {
     // Choose by run number, so that the result does not depend on the order of the records.
-    let first =
-        occurrences.real.iter().min_by_key(|record| (!record.why.yields_findings(), record.number));
+    let first = occurrences
+        .real
+        .iter()
+        .min_by_key(|record| (!record.why.is_search_or_corpus(), record.number));
     let simulated = occurrences.simulated.iter().min_by_key(|hit| hit.number);
     // A rerun has the same number as the run that it repeats.
     let (purpose, number) = match (first, simulated) {
@@ -168,7 +175,10 @@ fn build_group(
         scenes: active_faults,
         again: (n_hits, n_reruns),
         again_rate: wilson_interval(n_hits, n_reruns),
-        command: first.map(|first| first.command()).or(sim_command.clone()).unwrap_or_default(),
+        command: first
+            .map(|first| first.rerun_command())
+            .or(sim_command.clone())
+            .unwrap_or_default(),
         took_ms: first.map_or(0, |first| first.took_ms),
         for_ever: sim_command,
         // The first run's directory may have been deleted, so fall back to any kept one.
@@ -243,7 +253,7 @@ mod tests {
 
     #[test]
     fn a_simulated_failure_is_reported_with_its_rate_on_real_processes() {
-        let hit = SimulatedFailure {
+        let hit = FailedSimulation {
             number: 105,
             words: vec!["raft".into(), "--seed=5".into()],
             group: "raft: rule".into(),

@@ -18,14 +18,14 @@ use crate::codec;
 use crate::exit::usage;
 use crate::results::coverage;
 use crate::results::group::stable_group_id;
-use crate::statistics::{runs_to_refute, wilson_interval};
+use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 
 /// Name of the known-failures file in a corpus directory.
 const LIST_FILE: &str = "known.jsonl";
 
-/// Lower limit on the assumed reproduction rate, because no number of clean runs refutes a rate of
-/// 0.
-const RATE_MIN: f64 = 0.01;
+/// The lowest reproduction rate assumed when computing how many passing reruns confirm a fix. With
+/// a rate of 0, no number of reruns would be enough.
+const REPRODUCTION_RATE_MIN: f64 = 0.01;
 
 /// A failure that a campaign found, with its reproduction statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,11 +34,11 @@ pub(crate) struct KnownFailure {
     pub(crate) name: String,
     #[serde(default)]
     pub(crate) message: String,
-    /// Reproductions among the `runs` reruns up to the last occurrence, not counting the original
-    /// run.
+    /// Number of reruns that reproduced the failure, out of `runs`. The run that first found it is
+    /// not counted.
     pub(crate) hits: u32,
     pub(crate) runs: u32,
-    /// Number of clean reruns since the last occurrence.
+    /// Number of reruns that have passed since the failure last occurred.
     pub(crate) clean: u32,
     /// Hashes of the other names that this failure has had. Its plan files may use any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -50,26 +50,28 @@ impl KnownFailure {
         KnownFailure { name: name.into(), message: message.into(), ..KnownFailure::default() }
     }
 
-    /// Returns how many consecutive clean runs refute the failure's reproduction rate.
+    /// Returns how many consecutive passing reruns are needed to conclude that the failure is
+    /// fixed, given how often it used to reproduce.
     pub(crate) fn clean_runs_needed(&self) -> u32 {
         let (rate_min, _) = wilson_interval(self.hits, self.runs);
-        runs_to_refute(rate_min.max(RATE_MIN))
+        runs_needed_to_rule_out_rate(rate_min.max(REPRODUCTION_RATE_MIN))
     }
 
-    /// Returns how many more clean runs are needed to confirm a fix.
+    /// Returns how many more reruns must pass before the failure is considered fixed.
     pub(crate) fn clean_runs_remaining(&self) -> u32 {
         self.clean_runs_needed().saturating_sub(self.clean)
     }
 
-    /// Records a recurrence, which moves the clean runs since the last one into the rate.
+    /// Updates the statistics when the failure occurs again. The reruns that passed in the meantime
+    /// no longer suggest a fix, so they are moved from `clean` to `runs`.
     fn record_recurrence(&mut self, is_rerun: bool) {
         self.runs += self.clean + u32::from(is_rerun);
         self.hits += u32::from(is_rerun);
         self.clean = 0;
     }
 
-    /// Returns whether the failure has exactly this name, or its hash if the list was built from
-    /// plan files.
+    /// Returns whether the failure is called exactly `name`. A failure that is known only from its
+    /// plan files stores a hash of its name, which matches too.
     fn has_name(&self, name: &str) -> bool {
         self.name == name || self.name == coverage::short_hash(name)
     }
@@ -80,7 +82,7 @@ impl KnownFailure {
     }
 
     /// Returns whether the corpus file `plan` is one of this failure's plans.
-    pub(super) fn owns_plan(&self, plan: &Path) -> bool {
+    pub(super) fn has_plan_file(&self, plan: &Path) -> bool {
         let file = plan.file_name().unwrap_or_default().to_string_lossy();
         let hash = file.strip_prefix("failed-").and_then(|rest| rest.split('-').next());
         hash.is_some_and(|hash| self.has_hash(hash))
@@ -92,15 +94,18 @@ impl KnownFailure {
             || self.aliases.iter().any(|alias| alias == hash)
     }
 
-    /// Returns whether `record` is a replay of one of this failure's plans.
-    fn is_replayed_by(&self, record: &RunRecord) -> bool {
-        record.why == RunPurpose::Corpus
-            && record.plan_file().is_some_and(|plan| self.owns_plan(plan))
+    /// Returns whether `run` replayed one of this failure's plans.
+    fn is_rerun_in(&self, run: &RunRecord) -> bool {
+        run.why == RunPurpose::Corpus
+            && run.plan_file().is_some_and(|plan| self.has_plan_file(plan))
     }
 
-    /// If only the hash of the name is known, takes the name from a replay that reproduced the
-    /// failure. A hash alone stops matching once a release rewords the message.
-    pub(super) fn recover_name<'a>(
+    /// Replaces a name that is only a hash with the full name, taken from a run that reproduced the
+    /// failure.
+    ///
+    /// The full name can still be matched after a new Squall version rewords the violation message,
+    /// whereas the hash cannot.
+    pub(super) fn recover_name_from_runs<'a>(
         &mut self,
         records: impl Iterator<Item = &'a RunRecord> + Clone,
     ) {
@@ -109,18 +114,20 @@ impl KnownFailure {
         if !is_hash || groups.any(|group| self.has_name(group)) {
             return;
         }
-        let replays = records.filter(|record| self.is_replayed_by(record));
+        let replays = records.filter(|record| self.is_rerun_in(record));
         if let Some(group) = replays.filter_map(|record| record.group.clone()).next() {
             self.aliases.push(std::mem::replace(&mut self.name, group));
         }
     }
 
-    /// Adds a campaign's clean replays. Also returns the reason if there were none to add.
-    pub(super) fn with_clean_runs<'a>(
+    /// Adds the passing reruns in `records` to this failure's count, and returns the updated
+    /// failure. The second value is a message for the user if the failure was not rerun, or its
+    /// reruns were inconclusive.
+    pub(super) fn add_passing_reruns<'a>(
         mut self,
         records: impl Iterator<Item = &'a RunRecord>,
     ) -> (KnownFailure, Option<String>) {
-        let runs: Vec<&RunRecord> = records.filter(|record| self.is_replayed_by(record)).collect();
+        let runs: Vec<&RunRecord> = records.filter(|record| self.is_rerun_in(record)).collect();
         let n_clean = runs.iter().filter(|run| run.verdict == Some(Verdict::Valid)).count();
         let reason = match (runs.last(), n_clean) {
             (None, _) => Some("this campaign did not rerun any plan of the known failure".into()),
@@ -160,7 +167,8 @@ impl KnownFailureLine {
     }
 }
 
-/// Finds the failure with exactly this name, or else with another release's wording of it.
+/// Finds the known failure called `name`. If there is no exact match, accepts a name that another
+/// version of Squall worded differently.
 fn find_by_name<'a>(lines: &'a mut [KnownFailureLine], name: &str) -> Option<&'a mut KnownFailure> {
     let find = |predicate: fn(&KnownFailure, &str) -> bool| {
         lines.iter().position(
@@ -201,19 +209,19 @@ impl KnownFailureList {
     /// Returns the known failure that the corpus file `plan` belongs to, and the list that has it.
     pub(crate) fn find_for_plan(plan: &Path) -> Option<(KnownFailureList, KnownFailure)> {
         let list = KnownFailureList::from_corpus_dir(plan.parent()?);
-        let known = list.read().ok()?.into_iter().find(|known| known.owns_plan(plan))?;
+        let known = list.read().ok()?.into_iter().find(|known| known.has_plan_file(plan))?;
         Some((list, known))
     }
 
     /// Returns whether the file exists. Corpora from older versions have none.
-    pub(super) fn exists(&self) -> bool {
+    pub(super) fn file_exists(&self) -> bool {
         self.path().exists()
     }
 
     /// Reads all failures that are not commented out.
     ///
     /// # Errors
-    /// If a line cannot be parsed, because it may have been a failure.
+    /// If a line cannot be parsed. Skipping it could silently drop a known failure.
     pub(crate) fn read(&self) -> Result<Vec<KnownFailure>> {
         let mut all = Vec::new();
         for (number, line) in (1..).zip(self.read_lines()?) {
@@ -251,31 +259,39 @@ impl KnownFailureList {
     }
 
     /// Creates the list from pairs of name and message.
-    pub(super) fn initialise(&self, failures: &[(String, String)]) -> Result<()> {
+    pub(super) fn initialise(&self, names_and_messages: &[(String, String)]) -> Result<()> {
         let known = |(name, message): &(String, String)| {
             KnownFailureLine::Known(KnownFailure::new(name, message))
         };
-        self.update(|lines| lines.extend(failures.iter().map(known)))
+        self.update(|lines| lines.extend(names_and_messages.iter().map(known)))
     }
 
-    /// Updates the list with a run's result. `repeated` names the failure whose plan the run
-    /// replayed, if any.
-    pub(super) fn record_run(&self, repeated: Option<&str>, record: &RunRecord) -> Result<()> {
+    /// Updates the list with the result of a run. If the run replayed the plan of a known failure,
+    /// `replayed_failure` is that failure's name.
+    pub(super) fn record_run(
+        &self,
+        replayed_failure: Option<&str>,
+        record: &RunRecord,
+    ) -> Result<()> {
         let is_hit = record.group.is_some();
-        let is_clean = repeated.is_some() && record.verdict == Some(Verdict::Valid);
-        let Some(name) = record.group.as_deref().or(repeated).filter(|_| is_hit || is_clean) else {
+        let is_clean = replayed_failure.is_some() && record.verdict == Some(Verdict::Valid);
+        let Some(name) =
+            record.group.as_deref().or(replayed_failure).filter(|_| is_hit || is_clean)
+        else {
             return Ok(());
         };
         self.update(|lines| {
             if find_by_name(lines, name).is_none()
-                && let Some(known) = repeated.and_then(|repeated| find_by_name(lines, repeated))
+                && let Some(known) = replayed_failure
+                    .and_then(|replayed_failure| find_by_name(lines, replayed_failure))
             {
-                known.recover_name(std::iter::once(record));
+                known.recover_name_from_runs(std::iter::once(record));
             }
             match find_by_name(lines, name) {
                 Some(known) if is_hit => {
                     known.record_recurrence(
-                        repeated.is_some_and(|it| known.matches_group(it) || known.has_hash(it)),
+                        replayed_failure
+                            .is_some_and(|it| known.matches_group(it) || known.has_hash(it)),
                     );
                     known.message.clone_from(&record.message);
                     // A reworded failure keeps its old name, because its plan files are named after
@@ -393,10 +409,10 @@ mod tests {
             let known = only_failure(&list);
             assert_eq!((known.hits, known.runs, known.clean), (16, 20, 0), "{stored}");
             assert!(
-                [old, new].iter().all(|name| known.owns_plan(Path::new(&plan(name)))),
+                [old, new].iter().all(|name| known.has_plan_file(Path::new(&plan(name)))),
                 "{known:?}"
             );
-            assert!(!known.owns_plan(Path::new(&plan("store: crash: SIGSEGV"))));
+            assert!(!known.has_plan_file(Path::new(&plan("store: crash: SIGSEGV"))));
         }
     }
 

@@ -35,7 +35,8 @@ mod systems;
 
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
 pub use self::driver::{
-    CampaignOutcome, CampaignShard, FuzzOptions, FuzzTuning, run_campaign, run_campaign_tuned,
+    AdvancedFuzzOptions, CampaignOutcome, CampaignShard, FuzzOptions, run_campaign,
+    run_campaign_tuned,
 };
 pub(crate) use self::evaluation::CampaignResult;
 pub(crate) use self::groups::FailureGroup;
@@ -43,12 +44,12 @@ pub(crate) use self::read::{CampaignRecords, read_known_failures, read_manifest,
 pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
 #[cfg(test)]
 pub(crate) use self::shrink_record::MinimisedPlan;
-pub(crate) use self::store::{CampaignManifest, CampaignStart};
-pub(crate) use self::systems::SystemRuns;
+pub(crate) use self::store::{CampaignManifest, CampaignStartInfo};
+pub(crate) use self::systems::SystemRunStats;
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    CampaignOutcome as Played, CampaignShard as Share, FuzzOptions as Options,
-    FuzzTuning as Tuning, run_campaign as play, run_campaign_tuned as play_tuned,
+    AdvancedFuzzOptions as Tuning, CampaignOutcome as Played, CampaignShard as Share,
+    FuzzOptions as Options, run_campaign as play, run_campaign_tuned as play_tuned,
 };

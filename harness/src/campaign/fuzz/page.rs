@@ -5,20 +5,20 @@ use std::path::Path;
 use maud::{Markup, html};
 
 use crate::campaign::fuzz::report::{
-    describe_active_faults, describe_canary, describe_reproduction_rate, headline,
+    describe_active_faults, describe_canary_detection, describe_reproduction_rate, headline,
 };
-use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRuns};
-use crate::report::formatting::{escape_text, format_count, plural, significant_percent};
+use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
+use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
 use crate::report::links::{relative_url, run_links};
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
 use crate::report::run_page::{verdict_badge, verdict_style};
-use crate::results::coverage::{describe_rare, rare_states};
+use crate::results::coverage::{rare_state_display_name, rare_state_names};
 
 /// Renders the HTML report, with links to the failed runs relative to the directory `out`.
 pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
     let sections = [
         ("Failures", "failures", failures_section(campaign, out)),
-        ("Upper bounds on the violation rate", "proof", rate_bounds_section(campaign)),
+        ("Upper bounds on the violation rate", "proof", violation_rates_section(campaign)),
         ("Faults that took effect", "faults", faults_section(campaign)),
         ("Rare states", "states", rare_states_section(campaign)),
         ("Inconclusive runs", "undecided", inconclusive_section(campaign)),
@@ -68,7 +68,11 @@ fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, Strin
         ("Failures", format_count(campaign.groups.len() as u64), "distinct".into()),
         ("Failed runs", format_count(failed.sum()), out_of(runs(false))),
         ("Inconclusive", format_count(n_inconclusive), out_of(runs(false) + runs(true))),
-        ("Canary", describe_canary(campaign), "a deliberately broken configuration".into()),
+        (
+            "Canary",
+            describe_canary_detection(campaign),
+            "a deliberately broken configuration".into(),
+        ),
     ];
     if runs(true) > 0 {
         facts.push(("Simulated", format_count(runs(true)), "runs".into()));
@@ -98,7 +102,10 @@ fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
     let run =
         group.folder.as_deref().or(minimised.and_then(|minimised| minimised.example.as_deref()));
     html! {
-        h3 { @if group.is_new == Some(true) { span.pill.bad { "new" } " " } (escape_text(&group.summary())) }
+        h3 {
+            @if group.is_new == Some(true) { span.pill.bad { "new" } " " }
+            (escape_text(&group.summary()))
+        }
         p.links {
             @if let Some(run) = run { (run_links(out, Path::new(run))) }
             @if let Some(plan) = plan { a href=(plan) { "minimized plan" } }
@@ -106,10 +113,17 @@ fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
         p.why { "Rule: " (escape_text(&group.name)) }
         @if group.sentence.is_some() { p.why { (to_sentence(&escape_text(&group.message))) } }
         p.why { (to_sentence(&describe_reproduction_rate(group))) }
-        @if let Some(scenes) = describe_active_faults(group) { p.why { (to_sentence(&escape_text(&scenes))) } }
+        @if let Some(scenes) = describe_active_faults(group) {
+            p.why { (to_sentence(&escape_text(&scenes))) }
+        }
         @if let Some(minimised) = minimised {
-            p.why { "The minimized plan has " (minimised.size) ". It failed in " (minimised.rate.describe()) "." }
-            @for line in minimised.faults.iter().chain(&minimised.witness) { p.why { (escape_text(line)) } }
+            p.why {
+                "The minimized plan has " (minimised.size)
+                ". It failed in " (minimised.rate.describe()) "."
+            }
+            @for line in minimised.faults.iter().chain(&minimised.witness) {
+                p.why { (escape_text(line)) }
+            }
         }
         @if let Some(effort) = effort { p.why { "To reproduce this failure, " (effort) "." } }
         @if let Some(how_far) = &group.how_far { p.why { (to_sentence(&escape_text(how_far))) } }
@@ -126,12 +140,12 @@ fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
     }
 }
 
-fn system_label(runs: &SystemRuns) -> String {
+fn system_label(runs: &SystemRunStats) -> String {
     format!("{}{}", escape_text(&runs.release), if runs.simulated { ", simulated" } else { "" })
 }
 
 /// Renders the table of upper bounds on each system's violation rate.
-fn rate_bounds_section(campaign: &CampaignResult) -> Markup {
+fn violation_rates_section(campaign: &CampaignResult) -> Markup {
     let titles = [
         "system",
         "valid",
@@ -147,11 +161,11 @@ fn rate_bounds_section(campaign: &CampaignResult) -> Markup {
             format_count(runs.valid.into()),
             format_count(runs.invalid.into()),
             format_count(runs.undecided.into()),
-            format!("below {}", significant_percent(runs.rate_at_most)),
-            format!("below {}", significant_percent(runs.rate_at_most_with_undecided)),
+            format!("below {}", format_percent_two_digits(runs.rate_at_most)),
+            format!("below {}", format_percent_two_digits(runs.rate_at_most_with_undecided)),
             runs.unseen.map_or_else(
                 || "unknown".into(),
-                |unseen| format!("about {}", significant_percent(unseen)),
+                |unseen| format!("about {}", format_percent_two_digits(unseen)),
             ),
         ];
         (text_cells(texts), runs.invalid > 0)
@@ -178,15 +192,18 @@ fn faults_section(campaign: &CampaignResult) -> Markup {
 }
 
 fn rare_states_section(campaign: &CampaignResult) -> Markup {
-    let rows_for = |runs: &SystemRuns| -> Vec<([Markup; 3], bool)> {
+    let rows_for = |runs: &SystemRunStats| -> Vec<([Markup; 3], bool)> {
         let row = |state: &&str| {
             let times = match runs.rare.get(*state) {
                 Some(times) => format!("in {}", plural(*times, "run")),
                 None => "never".to_owned(),
             };
-            (text_cells([system_label(runs), describe_rare(state).to_owned(), times]), false)
+            (
+                text_cells([system_label(runs), rare_state_display_name(state).to_owned(), times]),
+                false,
+            )
         };
-        rare_states(&runs.system).iter().map(row).collect()
+        rare_state_names(&runs.system).iter().map(row).collect()
     };
     let rows: Vec<_> = campaign.systems.iter().flat_map(rows_for).collect();
     if rows.is_empty() {

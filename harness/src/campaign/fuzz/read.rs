@@ -13,7 +13,7 @@ use super::batch::{BatchId, BatchRecord};
 use super::known::KnownFailure;
 use super::shrink_record::{ShrinkId, ShrinkRecord};
 use super::store::{
-    BATCHES, CampaignManifest, FORMAT, KNOWN, MANIFEST, RECORDS, SHRINKS, kept_run_path,
+    BATCHES, CampaignManifest, FORMAT, KNOWN, MANIFEST, RECORDS, SHRINKS, saved_run_path,
 };
 use super::{RunId, RunRecord};
 use crate::codec;
@@ -29,14 +29,15 @@ pub(crate) struct CampaignRecords {
     pub(crate) known: Vec<KnownFailure>,
     /// Locations of the unreadable lines, any of which may have recorded a violation.
     pub(crate) damaged: Vec<String>,
-    /// The damaged lines that are not the last of their file, which a power loss cannot explain.
+    /// Locations of the unreadable lines in the middle of a file. A power loss can damage only a
+    /// file's last line, so these indicate corruption.
     pub(super) corrupt: Vec<String>,
 }
 
 impl CampaignRecords {
     /// Recovers the names of the known failures for which the corpus had only a hash.
-    fn recover_known_names(&mut self) {
-        self.known.iter_mut().for_each(|known| known.recover_name(self.records.values()));
+    fn resolve_hashed_failure_names(&mut self) {
+        self.known.iter_mut().for_each(|known| known.recover_name_from_runs(self.records.values()));
     }
 }
 
@@ -84,7 +85,7 @@ pub(crate) fn read_shards(dirs: &[PathBuf]) -> Result<(Vec<CampaignManifest>, Ca
         let new: Vec<KnownFailure> = lines.known.into_iter().filter(is_new).collect();
         all.known.extend(new);
         for (id, mut record) in lines.records {
-            record.folder = record.folder.map(|name| kept_run_path(&dir.join(name)));
+            record.folder = record.folder.map(|name| saved_run_path(&dir.join(name)));
             all.records.entry(id).or_insert(record);
         }
         for (id, batch) in lines.batches {
@@ -95,7 +96,7 @@ pub(crate) fn read_shards(dirs: &[PathBuf]) -> Result<(Vec<CampaignManifest>, Ca
         }
         manifests.push(manifest);
     }
-    all.recover_known_names();
+    all.resolve_hashed_failure_names();
     Ok((manifests, all))
 }
 
@@ -141,7 +142,7 @@ pub(super) fn read_records(root: &Path) -> Result<CampaignRecords> {
         damaged,
         corrupt,
     };
-    lines.recover_known_names();
+    lines.resolve_hashed_failure_names();
     Ok(lines)
 }
 
@@ -150,10 +151,12 @@ pub(crate) fn read_known_failures(root: &Path) -> Option<Vec<KnownFailure>> {
     root.join(KNOWN).exists().then(|| read_records(root).unwrap_or_default().known)
 }
 
-/// Locations of unreadable lines: all of them, and those that are not the last of their file.
+/// Locations of the lines of a campaign's record files that could not be parsed.
 #[derive(Default)]
 struct DamagedLines {
     all: Vec<String>,
+    /// The unreadable lines in the middle of a file. These indicate corruption, because a power
+    /// loss can damage only the last line.
     corrupt: Vec<String>,
 }
 

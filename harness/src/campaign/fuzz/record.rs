@@ -13,9 +13,10 @@ use crate::results::coverage::RunCoverage;
 pub(crate) enum RunPurpose {
     /// A search for new failures. Only these runs count towards violation rates.
     Search,
-    /// A rerun that measures a failure's reproduction rate.
+    /// A rerun of a failed run, to measure how often the failure reproduces.
     Again,
-    /// A run of a deliberately broken setting.
+    /// A run of a deliberately broken configuration, to confirm that the campaign can detect
+    /// violations.
     Canary,
     /// A replay of a plan that failed or reached new coverage in an earlier campaign.
     Corpus,
@@ -24,8 +25,9 @@ pub(crate) enum RunPurpose {
 }
 
 impl RunPurpose {
-    /// Returns whether a failure in such a run is a finding in its own right.
-    pub(crate) fn yields_findings(self) -> bool {
+    /// Returns whether runs with this purpose look for failures, rather than confirm a known one or
+    /// test the campaign itself.
+    pub(crate) fn is_search_or_corpus(self) -> bool {
         matches!(self, RunPurpose::Search | RunPurpose::Corpus)
     }
 }
@@ -39,16 +41,16 @@ pub(crate) struct RunRecord {
     /// The attempt number, which distinguishes reruns and retries of one run.
     #[serde(default)]
     pub(crate) attempt: u32,
-    /// The `squall run` arguments that repeat the run.
+    /// The command-line arguments to pass to `squall run` to repeat this run.
     pub(crate) words: Vec<String>,
-    /// The tested system; empty if it is the first argument.
+    /// Name of the tested system; empty if the name is the first element of `words`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) system: String,
     /// The system's name and version, such as `etcd 3.5.0`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) release: String,
-    /// Whether the faults were chosen by coverage, as in releases before 0.2. Such runs do not
-    /// count towards rates.
+    /// Whether the faults were chosen by coverage feedback instead of at random, as Squall did
+    /// before version 0.2. Such runs are left out of violation rates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guided: bool,
     /// The run's verdict; `None` if it ended without one.
@@ -56,7 +58,8 @@ pub(crate) struct RunRecord {
     /// Name of the failure group, if the run had a violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
-    /// The decisive finding's message, or else the run's last output.
+    /// The message of the finding that determined the verdict or, if there is none, the last output
+    /// of the run.
     #[serde(default)]
     pub(crate) message: String,
     /// The plain-language summary from the run's own report.
@@ -64,13 +67,15 @@ pub(crate) struct RunRecord {
     pub(crate) sentence: Option<String>,
     /// The run's wall-clock duration.
     pub(crate) took_ms: u64,
-    /// The run's coverage, listing only the abstract states that were rarely seen before.
+    /// The cluster states that the run reached, which guide the fuzzer. Only states that are rarely
+    /// seen are stored.
     #[serde(default)]
     pub(crate) coverage: RunCoverage,
-    /// Total number of abstract states that the run reached.
+    /// Number of coverage states that the run reached, including the common ones that `coverage`
+    /// omits.
     #[serde(default)]
     pub(crate) n_sights: u32,
-    /// The run directory, relative to the campaign's, if it was kept.
+    /// Path of the run directory relative to the campaign directory; `None` if it was not kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
 }
@@ -92,7 +97,7 @@ impl RunRecord {
     }
 
     /// Returns the command that repeats this run.
-    pub(crate) fn command(&self) -> String {
+    pub(crate) fn rerun_command(&self) -> String {
         format!("squall run {}", self.words.join(" "))
     }
 
@@ -101,21 +106,23 @@ impl RunRecord {
         self.words.iter().find_map(|arg| arg.strip_prefix("--plan=")).map(Path::new)
     }
 
-    /// Returns whether the run is an unbiased random sample, and so counts towards rates.
-    pub(crate) fn is_random_sample(&self) -> bool {
+    /// Returns whether the run counts towards violation rates, which requires that its faults were
+    /// chosen at random.
+    pub(crate) fn counts_towards_rates(&self) -> bool {
         self.why == RunPurpose::Search && !self.guided
     }
 
-    /// Returns whether the run directory may be worth keeping: the run is a search or corpus run,
-    /// or it reproduced a simulated failure.
-    pub(super) fn is_worth_keeping(&self) -> bool {
-        self.why.yields_findings()
+    /// Returns whether the run's output directory may be worth keeping. That is so for runs that
+    /// search for new failures or replay the corpus, and for runs that reproduced a simulator
+    /// failure on real processes.
+    pub(super) fn is_worth_keeping_on_disk(&self) -> bool {
+        self.why.is_search_or_corpus()
             || (self.why == RunPurpose::FromSimulator && self.group.is_some())
     }
 
-    /// Returns whether this run failed under faults that were active in none of `others`. That
-    /// hints at a different bug with the same message.
-    pub(super) fn has_disjoint_faults<'a>(
+    /// Returns whether this run failed under faults that none of the runs in `others` failed under.
+    /// That hints at a different bug with the same message.
+    pub(super) fn shares_no_fault_with<'a>(
         &self,
         others: impl Iterator<Item = &'a RunRecord>,
     ) -> bool {

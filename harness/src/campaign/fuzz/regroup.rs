@@ -8,8 +8,10 @@ use squall_checker::sorting;
 use super::groups::FailureGroup;
 use super::shrink_record::{MinimisedPlan, ShrinkRecord};
 
-/// A failure group and the witness shapes of its shrunk plans.
-struct GroupShapes<'a> {
+/// The kinds of witness that one failure group produced after shrinking. A witness's kind is its
+/// description with the numbers masked. A failure with a different kind of witness is moved to a
+/// new group.
+struct WitnessKindsOfGroup<'a> {
     /// Name of the group that the failures were originally assigned to.
     group: &'a str,
     /// Index of the group in the list of all groups.
@@ -17,15 +19,16 @@ struct GroupShapes<'a> {
     shapes: BTreeSet<&'a str>,
 }
 
-/// Attaches shrink results to their groups. A result with a different witness shape starts a new
-/// group, as does another violation found while shrinking. `is_complete` says whether the campaign
-/// ran to its end.
+/// Stores each shrunk plan in its failure group.
+///
+/// A failure gets a new group if its shrunk witness looks different from the group's other
+/// witnesses. So does a different violation that was found while shrinking.
 pub(super) fn apply_shrink_results(
     groups: &mut Vec<FailureGroup>,
     shrinks: &[ShrinkRecord],
-    is_complete: bool,
+    campaign_finished: bool,
 ) {
-    let mut known: Vec<GroupShapes<'_>> = Vec::new();
+    let mut known: Vec<WitnessKindsOfGroup<'_>> = Vec::new();
     for shrink in shrinks {
         let Some(index) = groups.iter().position(|group| group.name == shrink.group) else {
             continue;
@@ -37,7 +40,7 @@ pub(super) fn apply_shrink_results(
         };
         let shapes: BTreeSet<&str> = sorting::collect_set(shrunk.shapes.iter().map(String::as_str));
         // Violations without a witness cannot be told apart.
-        let is_same = |known: &&mut GroupShapes<'_>| {
+        let is_same = |known: &&mut WitnessKindsOfGroup<'_>| {
             known.group == shrink.group
                 && (known.shapes.is_empty()
                     || shapes.is_empty()
@@ -46,16 +49,16 @@ pub(super) fn apply_shrink_results(
         };
         if let Some(same) = known.iter_mut().find(is_same) {
             same.shapes.extend(shapes);
-            keep_best_plan(&mut groups[same.index], shrink, shrunk);
+            store_plan_if_better(&mut groups[same.index], shrink, shrunk);
             continue;
         }
         let is_first = known.iter().all(|known| known.group != shrink.group);
         let index = if is_first { index } else { groups.len() };
         if !is_first {
-            groups.push(split_off_group(shrink, shrunk));
+            groups.push(new_group_from_shrunk_plan(shrink, shrunk));
         }
-        keep_best_plan(&mut groups[index], shrink, shrunk);
-        known.push(GroupShapes { group: &shrink.group, index, shapes });
+        store_plan_if_better(&mut groups[index], shrink, shrunk);
+        known.push(WitnessKindsOfGroup { group: &shrink.group, index, shapes });
     }
     for other in shrinks.iter().flat_map(|shrink| &shrink.others) {
         if groups.iter().all(|group| group.name != other.group) {
@@ -71,41 +74,49 @@ pub(super) fn apply_shrink_results(
         }
     }
     for group in groups.iter_mut().filter(|it| it.small.is_none() && it.how_far.is_none()) {
-        group.how_far = Some(explain_not_shrunk(group, is_complete));
+        group.how_far = Some(explain_why_not_shrunk(group, campaign_finished));
     }
 }
 
-/// Stores `shrunk` in `group` if it is the best so far: prefers plans that reproduced, then real
-/// over simulated ones, then the shortest.
-fn keep_best_plan(group: &mut FailureGroup, shrink: &ShrinkRecord, shrunk: &MinimisedPlan) {
+/// Returns whether a joining node exited before it served its first request. Healing a fault will
+/// not restart such a node, so the membership change must.
+fn store_plan_if_better(
+    group: &mut FailureGroup,
+    shrink_record: &ShrinkRecord,
+    shrunk: &MinimisedPlan,
+) {
     let rank = |shrunk: &MinimisedPlan| {
         let is_simulated = shrunk.command.starts_with("squall sim ");
         (shrunk.rate.hits == 0, is_simulated, shrunk.lasts_ms, shrunk.faults.len())
     };
     if group.small.as_ref().is_none_or(|current| rank(shrunk) < rank(current)) {
         group.small = Some(shrunk.clone());
-        group.how_far = shrink.explain_early_stop();
+        group.how_far = shrink_record.explain_early_stop();
     }
 }
 
-/// Creates a new group for a failure whose shrunk witness differs from that of its original group.
-fn split_off_group(shrink: &ShrinkRecord, shrunk: &MinimisedPlan) -> FailureGroup {
+/// Creates a separate failure group for a failure that turned out, once shrunk, to look different
+/// from the rest of its group.
+fn new_group_from_shrunk_plan(
+    shrink_record: &ShrinkRecord,
+    shrunk: &MinimisedPlan,
+) -> FailureGroup {
     let shapes: Vec<&str> = shrunk.shapes.iter().map(String::as_str).collect();
     FailureGroup {
-        name: format!("{}, but {}", shrink.group, shapes.join(" or ")),
+        name: format!("{}, but {}", shrink_record.group, shapes.join(" or ")),
         message: shrunk.witness.clone().unwrap_or_default(),
         hits: 1,
-        command: shrink.command.clone(),
-        folder: shrink.run.clone().or_else(|| shrunk.example.clone()),
+        command: shrink_record.command.clone(),
+        folder: shrink_record.run.clone().or_else(|| shrunk.example.clone()),
         ..FailureGroup::default()
     }
 }
 
 /// Explains why no failure of `group` was shrunk.
-fn explain_not_shrunk(group: &FailureGroup, is_complete: bool) -> String {
+fn explain_why_not_shrunk(group: &FailureGroup, campaign_finished: bool) -> String {
     let hint = group.folder.as_ref().map(|run| format!("; run `squall shrink {run}` to shrink it"));
     let hint = hint.unwrap_or_default();
-    match (group.hits, is_complete, &group.folder) {
+    match (group.hits, campaign_finished, &group.folder) {
         (0, ..) => {
             "the failure appeared only in the simulator, and there was not enough time to shrink \
              it"
@@ -124,7 +135,7 @@ fn explain_not_shrunk(group: &FailureGroup, is_complete: bool) -> String {
 mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::shrink_record::{IncidentalViolation, ShrinkStopReason};
+    use super::super::shrink_record::{OtherViolationFound, ShrinkStopReason};
     use super::super::store::tests::sample_record;
     use super::*;
     use crate::campaign::shrink::ReproductionRate;
@@ -179,7 +190,7 @@ mod tests {
     fn another_violation_on_the_way_opens_a_group() {
         let mut groups = vec![group()];
         let other =
-            |group: &str| IncidentalViolation { group: group.into(), seen: 2, folder: None };
+            |group: &str| OtherViolationFound { group: group.into(), seen: 2, folder: None };
         let mut one = shrink(0, 3_000, &[]);
         one.others = vec![other("raft: rule"), other("raft: other rule")];
         apply_shrink_results(&mut groups, &[one], true);

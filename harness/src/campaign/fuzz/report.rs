@@ -9,12 +9,12 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use squall_checker::sorting::LightSort as _;
 
 use crate::campaign::fuzz::known::KnownFailure;
-use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRuns};
+use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{
-    confidence_interval, escape_text, format_count, plural, significant_percent, wrap_line,
+    confidence_interval, escape_text, format_count, format_percent_two_digits, plural, wrap_line,
     wrap_text,
 };
-use crate::sim::report::coverage_lines;
+use crate::sim::report::format_coverage;
 
 /// Maximum number of active faults listed for a failure.
 const LISTED_FAULTS_MAX: usize = 4;
@@ -25,7 +25,7 @@ pub(crate) fn render_text(campaign: &CampaignResult) -> String {
     let verdict = campaign.verdict.to_string().to_uppercase();
     text.push_str(&wrap_line(&format!("{verdict}  {}", headline(campaign))));
     for group in &campaign.groups {
-        let _ = writeln!(text, "  {}{}", new_prefix(group), escape_text(&group.name));
+        let _ = writeln!(text, "  {}{}", label_if_new_failure(group), escape_text(&group.name));
         text.push_str(&wrap_text(&escape_text(&group.summary()), "    ", "    "));
         // The plain-language summary does not name the rule, so print the rule's message too.
         if group.sentence.is_some() {
@@ -58,7 +58,7 @@ pub(crate) fn render_text(campaign: &CampaignResult) -> String {
 }
 
 /// Returns the prefix that marks a failure as new, or an empty string.
-fn new_prefix(group: &FailureGroup) -> &'static str {
+fn label_if_new_failure(group: &FailureGroup) -> &'static str {
     if group.is_new == Some(true) { "new: " } else { "" }
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
             let cells = [
                 format!(
                     "{}{}<br>{}",
-                    new_prefix(group),
+                    label_if_new_failure(group),
                     escape_table_cell(&group.name),
                     escape_table_cell(&group.summary())
                 ),
@@ -134,18 +134,18 @@ fn parenthesise(text: Option<String>) -> String {
 /// (<https://github.com/actions/toolkit/blob/main/docs/problem-matchers.md>).
 const ANNOTATIONS_MAX: usize = 10;
 
-/// Renders one GitHub Actions error annotation per failure group. If there are too many, the last
-/// one counts the rest.
+/// Renders one GitHub Actions error annotation per kind of failure. If that exceeds GitHub's limit,
+/// the last annotation says how many were left out.
 ///
-/// A message has three characters escaped, and a title two more (`UnescapeData` and
-/// `UnescapeProperty` in `ActionCommand.cs` of actions/runner).
+/// GitHub requires `%`, CR and LF to be escaped, and in a title also `:` and `,`. See
+/// `UnescapeData` and `UnescapeProperty` in `ActionCommand.cs` of actions/runner.
 pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
     let message = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let title = |text: &str| message(text).replace(':', "%3A").replace(',', "%2C");
     let line = |group: &FailureGroup| {
         let summary =
             format!("{} ({})", escape_text(&group.summary()), group.reproduce_command().0);
-        let name = format!("{}{}", new_prefix(group), escape_text(&group.name));
+        let name = format!("{}{}", label_if_new_failure(group), escape_text(&group.name));
         format!("::error title={}::{}\n", title(&name), message(&summary))
     };
     let n_groups = campaign.groups.len();
@@ -158,8 +158,8 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
     lines
 }
 
-/// Renders JUnit XML with a test case per failure group, per system without a violation, and for
-/// whether the campaign was conclusive.
+/// Renders the campaign's result as JUnit XML. Each kind of failure is a test case, and so is each
+/// system without a violation. One more test case says whether the campaign was conclusive.
 ///
 /// # Errors
 /// If the XML cannot be serialised.
@@ -171,7 +171,8 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
             None => TestCaseStatus::success(),
         };
         if let Some((kind, message)) = failure {
-            // GitLab shows the content (`lib/gitlab/ci/parsers/test/junit.rb`), others the attribute.
+            // GitLab shows the content (`lib/gitlab/ci/parsers/test/junit.rb`), others the
+            // attribute.
             let message = escape_text(&message);
             status.set_type(kind).set_message(&*message).set_description(&*message);
         }
@@ -211,7 +212,7 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
     };
     match (campaign.groups.len() as u64, &campaign.reason) {
         (0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
-        (0, None) => format!("no violation in {runs}{}", few_runs_warning(campaign)),
+        (0, None) => format!("no violation in {runs}{}", too_few_runs_warning(campaign)),
         (groups, _) => format!("{} in {runs}", format_failure_count(campaign, groups)),
     }
 }
@@ -229,11 +230,12 @@ fn format_failure_count(campaign: &CampaignResult, total: u64) -> String {
     }
 }
 
-/// Bound on the violation rate above which the headline warns that there were too few runs.
+/// The summary warns that there were too few runs if the true failure rate could still be above
+/// this value.
 const RATE_BOUND_WARNING_THRESHOLD: f64 = 0.3;
 
 /// Returns a warning if there were too few runs to rule out a frequent failure, or an empty string.
-fn few_runs_warning(campaign: &CampaignResult) -> String {
+fn too_few_runs_warning(campaign: &CampaignResult) -> String {
     let real = campaign.systems.iter().filter(|runs| !runs.simulated);
     let rate_bound = real.map(|runs| runs.rate_at_most).fold(0.0, f64::max);
     if rate_bound <= RATE_BOUND_WARNING_THRESHOLD {
@@ -241,7 +243,7 @@ fn few_runs_warning(campaign: &CampaignResult) -> String {
     }
     format!(
         "; with so few runs, even a failure that occurs in {} of runs could have been missed",
-        significant_percent(rate_bound.min(0.99))
+        format_percent_two_digits(rate_bound.min(0.99))
     )
 }
 
@@ -281,15 +283,15 @@ pub(crate) fn describe_active_faults(group: &FailureGroup) -> Option<String> {
 }
 
 /// Describes the upper bound on one system's violation rate.
-pub(crate) fn describe_rate_bound(runs: &SystemRuns) -> String {
+pub(crate) fn describe_rate_bound(runs: &SystemRunStats) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
     let decided = plural(u64::from(runs.valid + runs.invalid), "run");
-    let bound = significant_percent(runs.rate_at_most);
+    let bound = format_percent_two_digits(runs.rate_at_most);
     let worst_case = match runs.undecided {
         0 => String::new(),
         undecided => format!(
             ", or below {} if the result is assumed to be a violation in the {}",
-            significant_percent(runs.rate_at_most_with_undecided),
+            format_percent_two_digits(runs.rate_at_most_with_undecided),
             plural(undecided.into(), "inconclusive run")
         ),
     };
@@ -313,24 +315,26 @@ pub(crate) fn describe_rate_bound(runs: &SystemRuns) -> String {
     }
 }
 
-/// Describes whether the canary was detected, and on which attempt.
-pub(crate) fn describe_canary(campaign: &CampaignResult) -> String {
+/// Describes whether the campaign caught the canary, a deliberately broken store that tests the
+/// checker, and on which attempt.
+pub(crate) fn describe_canary_detection(campaign: &CampaignResult) -> String {
     match campaign.canary_found_in {
         Some(number) => format!("detected on attempt {number}"),
         None => "not detected".into(),
     }
 }
 
-/// Returns the report's closing statistics, each with its indented detail lines.
+/// Returns the statistics at the end of the campaign report, each as a main line and its detail
+/// lines.
 fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
-    let system_item = |runs: &SystemRuns| {
-        let mut details = coverage_lines(&runs.system, &runs.faults, &runs.rare);
+    let system_item = |runs: &SystemRunStats| {
+        let mut details = format_coverage(&runs.system, &runs.faults, &runs.rare);
         let unseen = runs.unseen.filter(|_| runs.valid + runs.invalid > 0);
         details.extend(unseen.map(|unseen| {
             format!(
                 "coverage estimate: if one more run were made, {} of the cluster states that it \
                  reached would be new",
-                significant_percent(unseen)
+                format_percent_two_digits(unseen)
             )
         }));
         (describe_rate_bound(runs), details)
@@ -359,7 +363,10 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
     for (why, runs) in &campaign.undecided {
         push(format!("inconclusive: {} ({})", plural((*runs).into(), "run"), escape_text(why)));
     }
-    push(format!("canary (a deliberately broken configuration): {}", describe_canary(campaign)));
+    push(format!(
+        "canary (a deliberately broken configuration): {}",
+        describe_canary_detection(campaign)
+    ));
     push(format!("seed {}, Squall {}", campaign.seed, campaign.version));
     facts
 }
@@ -394,7 +401,7 @@ pub(crate) mod tests {
             verdict,
             reason: reason.map(str::to_owned),
             groups,
-            systems: vec![SystemRuns {
+            systems: vec![SystemRunStats {
                 system: "raft".into(),
                 release: "raft 0.1.0".into(),
                 simulated: false,

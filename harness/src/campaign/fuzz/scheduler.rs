@@ -11,7 +11,7 @@ use squall_checker::verdict::Verdict;
 
 use super::batch::{BATCH_SIZE, BatchId, BatchPurpose};
 use super::corpus::{Corpus, CorpusEntry};
-use super::driver::{CampaignShard, FuzzOptions, FuzzTuning};
+use super::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
 use super::generate::RunGenerator;
 use super::known::KnownFailure;
 use super::shrink_queue::ShrinkBudget;
@@ -20,31 +20,36 @@ use super::store::CampaignStore;
 use super::{RunId, RunPurpose, RunRecord};
 use crate::sim::is_supported_system;
 
-/// Number of reruns of a group's first failure, to estimate its reproduction rate.
-pub(super) const REPETITIONS: u32 = 5;
+/// Number of times the first run with a new kind of failure is rerun, to estimate how often the
+/// failure reproduces.
+pub(super) const FIRST_FAILURE_RERUNS: u32 = 5;
 
-/// Every n-th failure of a group is also rerun, because two bugs can look alike.
-pub(super) const HITS_PER_REPETITION: usize = 10;
+/// One in this many runs with the same kind of failure is rerun, in addition to the first. The
+/// reason is that two different bugs can look alike.
+pub(super) const FAILURES_PER_RERUN: usize = 10;
 
-/// Number of reruns of a later failure of a group.
-const LATER_REPETITIONS: u32 = 2;
+/// Number of reruns for a run whose kind of failure has already occurred in this campaign.
+const REPEAT_FAILURE_RERUNS: u32 = 2;
 
-/// Maximum number of failure groups that get reruns.
+/// Maximum number of distinct kinds of failure that a campaign reruns or shrinks.
 pub(super) const GROUPS_MAX: usize = 20;
 
-/// Number of attempts within which the canary must be detected.
+/// Number of attempts that the checker gets to find a violation in the canary, a deliberately
+/// broken store.
 const CANARY_TRIES: u64 = 5;
 
-/// A deliberately broken setting whose read and write quorums need not intersect.
+/// Arguments for the canary run, which must fail: a quorum store whose read and write quorums need
+/// not intersect.
 const CANARY_ARGS: &str = "quorum --r 1 --w 1 --no-write-back --time 6s";
 
 /// Percentage of the time that goes to the simulator, if it supports any of the systems.
 const SIMULATED_PERCENT: u64 = 20;
 
-/// One in this many search and corpus runs is a corpus replay.
+/// One in this many runs replays a saved plan from the corpus; the others explore new plans.
 const REPLAY_INTERVAL: usize = 7;
 
-/// The replay interval while a known failure is unresolved.
+/// One in this many runs replays a saved plan while an earlier campaign's failure is unresolved. A
+/// failure is resolved once it recurs, or once enough replays pass.
 const UNRESOLVED_REPLAY_INTERVAL: usize = 4;
 
 /// A unit of a campaign's work, executed by one child process.
@@ -58,8 +63,9 @@ pub(super) enum FuzzJob {
 }
 
 impl FuzzJob {
-    /// Returns whether this is a search batch, of which there is an unlimited supply.
-    pub(super) fn is_search_batch(&self) -> bool {
+    /// Returns whether this job is a batch of simulated runs of newly generated plans. The
+    /// scheduler can always create another such job.
+    pub(super) fn is_exploration_batch(&self) -> bool {
         matches!(self, FuzzJob::Batch { id: (BatchPurpose::Search, _), .. })
     }
 }
@@ -70,14 +76,14 @@ pub(super) struct ActiveJobs {
     pub(super) runs: Vec<RunId>,
     pub(super) batches: Vec<BatchId>,
     pub(super) is_shrinking: bool,
-    /// Time left for starting new work; `None` if there is no time budget.
+    /// Time left in the campaign's budget; `None` if the campaign has no time limit.
     pub(super) time_left: Option<Duration>,
 }
 
 /// Picks the next job of a campaign.
 pub(super) struct JobScheduler<'a> {
     pub(super) options: &'a FuzzOptions,
-    pub(super) tuning: &'a FuzzTuning,
+    pub(super) tuning: &'a AdvancedFuzzOptions,
     pub(super) corpus: Option<&'a Corpus>,
     /// The systems that the simulator supports.
     pub(super) simulated_systems: Vec<String>,
@@ -86,7 +92,7 @@ pub(super) struct JobScheduler<'a> {
 impl<'a> JobScheduler<'a> {
     pub(super) fn new(
         options: &'a FuzzOptions,
-        tuning: &'a FuzzTuning,
+        tuning: &'a AdvancedFuzzOptions,
         corpus: Option<&'a Corpus>,
     ) -> JobScheduler<'a> {
         let simulated_systems =
@@ -94,7 +100,7 @@ impl<'a> JobScheduler<'a> {
         JobScheduler { options, tuning, corpus, simulated_systems }
     }
 
-    pub(super) fn run_generator(&self, simulated: bool) -> RunGenerator<'_> {
+    pub(super) fn new_run_generator(&self, simulated: bool) -> RunGenerator<'_> {
         RunGenerator {
             seed: self.options.seed,
             systems: if simulated { &self.simulated_systems } else { &self.options.systems },
@@ -103,47 +109,49 @@ impl<'a> JobScheduler<'a> {
         }
     }
 
-    /// Returns the next job to start. If `is_over`, only the canary and follow-ups of earlier runs
-    /// are scheduled.
+    /// Returns the next job to start. If `is_campaign_ending`, no new plans are explored: only the
+    /// canary (a run that must fail) and follow-ups of earlier runs are scheduled.
     pub(super) fn next_job(
         &self,
         store: &CampaignStore,
         active: &ActiveJobs,
-        is_over: bool,
+        is_campaign_ending: bool,
     ) -> Result<Option<FuzzJob>> {
-        if let Some(job) = self.canary_job(store, active) {
+        if let Some(job) = self.next_canary_job(store, active) {
             return Ok(Some(job));
         }
-        if let Some(job) = self.rerun_job(store, active) {
+        if let Some(job) = self.next_failure_rerun_job(store, active) {
             return Ok(Some(job));
         }
-        if let Some(job) = self.simulator_trial_job(store, active) {
+        if let Some(job) = self.simulator_reproduction_job(store, active) {
             return Ok(Some(job));
         }
-        if let Some(job) = self.retry_job(store, active) {
+        if let Some(job) = self.next_inconclusive_retry_job(store, active) {
             return Ok(Some(job));
         }
-        if is_over {
+        if is_campaign_ending {
             return Ok(None);
         }
-        if let Some(job) = self.next_shrink(store, active) {
+        if let Some(job) = self.next_shrink_job(store, active) {
             return Ok(Some(job));
         }
         if self.tuning.simulated || self.is_simulation_due(store, active) {
-            return self.search_batch_job(store, active);
+            return self.next_exploration_batch_job(store, active);
         }
-        if let Some(job) = self.corpus_job(store, active) {
+        if let Some(job) = self.next_corpus_replay_job(store, active) {
             return Ok(Some(job));
         }
         self.search_job(store, active)
     }
 
-    fn canary_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+    /// Returns a run of the canary, a deliberately broken store that tests the checker, if one is
+    /// due.
+    fn next_canary_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
         let CampaignShard { index, of: n_shards } = self.options.share;
         let numbers =
             (0..CANARY_TRIES).map(|attempt| attempt * u64::from(n_shards) + u64::from(index));
         let args = |number: u64| -> Vec<String> {
-            let seed = format!("--seed={}", crate::seed::derived_seed(self.options.seed, number));
+            let seed = format!("--seed={}", crate::seed::seed_for_run(self.options.seed, number));
             CANARY_ARGS.split(' ').map(str::to_owned).chain([seed]).collect()
         };
         if self.tuning.simulated {
@@ -158,38 +166,46 @@ impl<'a> JobScheduler<'a> {
             return None;
         }
         let mut ids = numbers.map(|number| (RunPurpose::Canary, number, 0));
-        let id = ids.find(|id| is_unstarted(store, active, id))?;
+        let id = ids.find(|id| is_run_not_started(store, active, id))?;
         Some(FuzzJob::Run { id, args: args(id.1), system: "quorum".into() })
     }
 
     /// Returns a retry of an inconclusive run, with twice the duration. On a loaded machine, the
     /// clients may complete too few operations before the first fault.
-    fn retry_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+    fn next_inconclusive_retry_job(
+        &self,
+        store: &CampaignStore,
+        active: &ActiveJobs,
+    ) -> Option<FuzzJob> {
         let needs_retry = |record: &&RunRecord| {
             let second = (RunPurpose::Search, record.number, 1);
             let is_first = record.why == RunPurpose::Search && record.attempt == 0;
-            is_first && record.is_inconclusive() && is_unstarted(store, active, &second)
+            is_first && record.is_inconclusive() && is_run_not_started(store, active, &second)
         };
         let record = store.records.values().find(needs_retry)?;
         Some(FuzzJob::Run {
             id: (RunPurpose::Search, record.number, 1),
-            args: record.words.iter().map(|arg| double_time_arg(arg)).collect(),
+            args: record.words.iter().map(|arg| double_duration_in_arg(arg)).collect(),
             system: record.system().to_owned(),
         })
     }
 
     /// Returns a rerun of a real or simulated failure on real processes, if one is due.
-    fn rerun_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+    fn next_failure_rerun_job(
+        &self,
+        store: &CampaignStore,
+        active: &ActiveJobs,
+    ) -> Option<FuzzJob> {
         if self.tuning.simulated {
             return None;
         }
-        let real = hits_by_group(store).into_values().take(GROUPS_MAX).flat_map(|hits| {
-            let first = hits.iter().take(1).map(|hit| (*hit, REPETITIONS));
+        let real = failing_runs_by_group(store).into_values().take(GROUPS_MAX).flat_map(|hits| {
+            let first = hits.iter().take(1).map(|hit| (*hit, FIRST_FAILURE_RERUNS));
             let later = hits.iter().enumerate().skip(1).filter(|(index, hit)| {
-                (index + 1).is_multiple_of(HITS_PER_REPETITION)
-                    || hit.has_disjoint_faults(hits[..*index].iter().copied())
+                (index + 1).is_multiple_of(FAILURES_PER_RERUN)
+                    || hit.shares_no_fault_with(hits[..*index].iter().copied())
             });
-            let later = later.map(|(_, hit)| (*hit, LATER_REPETITIONS));
+            let later = later.map(|(_, hit)| (*hit, REPEAT_FAILURE_RERUNS));
             first.chain(later).collect::<Vec<_>>()
         });
         let real = real.flat_map(|(hit, times)| {
@@ -204,19 +220,23 @@ impl<'a> JobScheduler<'a> {
         }
         let simulated = first_simulated.into_values().take(GROUPS_MAX).flat_map(|hit| {
             let system = hit.words.first().map_or("", String::as_str);
-            (1..=REPETITIONS).map(move |attempt| {
+            (1..=FIRST_FAILURE_RERUNS).map(move |attempt| {
                 ((RunPurpose::FromSimulator, hit.number, attempt), &hit.words, system)
             })
         });
         let (id, args, system) =
-            real.chain(simulated).find(|(id, ..)| is_unstarted(store, active, id))?;
+            real.chain(simulated).find(|(id, ..)| is_run_not_started(store, active, id))?;
         Some(FuzzJob::Run { id, args: args.clone(), system: system.to_owned() })
     }
 
-    /// Returns a batch that tries a real failure in the simulator, with its own seed and then
-    /// others.
-    fn simulator_trial_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
-        let firsts = hits_by_group(store).into_values().take(GROUPS_MAX);
+    /// Returns a job that tries to reproduce a real failure in the simulator. Its first run uses
+    /// the failing run's seed, and its other runs use new seeds.
+    fn simulator_reproduction_job(
+        &self,
+        store: &CampaignStore,
+        active: &ActiveJobs,
+    ) -> Option<FuzzJob> {
+        let firsts = failing_runs_by_group(store).into_values().take(GROUPS_MAX);
         let mut firsts = firsts.filter_map(|hits| hits.into_iter().next());
         let first = firsts.find(|hit| {
             let id = (BatchPurpose::Trial, hit.number);
@@ -227,7 +247,7 @@ impl<'a> JobScheduler<'a> {
         })?;
         let seed = crate::options::plan::plan_from_args(&first.words).ok()?.seed;
         let reseeded = |number| {
-            let seed = format!("--seed={}", crate::seed::derived_seed(seed, number));
+            let seed = format!("--seed={}", crate::seed::seed_for_run(seed, number));
             let is_other = |arg: &&String| !arg.starts_with("--seed=");
             first.words.iter().filter(is_other).cloned().chain([seed]).collect()
         };
@@ -243,7 +263,7 @@ impl<'a> JobScheduler<'a> {
             && simulated * 100 < (simulated + real) * SIMULATED_PERCENT
     }
 
-    fn search_batch_job(
+    fn next_exploration_batch_job(
         &self,
         store: &CampaignStore,
         active: &ActiveJobs,
@@ -260,23 +280,27 @@ impl<'a> JobScheduler<'a> {
         if n_runs == 0 {
             return Ok(None);
         }
-        let generator = self.run_generator(true);
+        let generator = self.new_run_generator(true);
         let args = (0..n_runs).map(|run| generator.run_args(number * BATCH_SIZE + run));
         let args = args.collect::<Result<_>>()?;
         Ok(Some(FuzzJob::Batch { id: (BatchPurpose::Search, number), run_args: args }))
     }
 
     /// Returns a replay of a corpus plan, if one is due.
-    fn corpus_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+    fn next_corpus_replay_job(
+        &self,
+        store: &CampaignStore,
+        active: &ActiveJobs,
+    ) -> Option<FuzzJob> {
         let begun = |why: RunPurpose| {
             let done = store.records.keys().filter(|id| id.0 == why).count();
             done + active.runs.iter().filter(|id| id.0 == why).count()
         };
         let corpus = self.corpus?;
         let n_begun = begun(RunPurpose::Corpus);
-        let seen = hits_by_group(store);
+        let seen = failing_runs_by_group(store);
         let is_seen = |known: &KnownFailure| seen.keys().any(|name| known.matches_group(name));
-        let unresolved: Vec<&CorpusEntry> = corpus.unresolved_plans(is_seen).collect();
+        let unresolved: Vec<&CorpusEntry> = corpus.plans_of_unresolved_failures(is_seen).collect();
         let interval =
             if unresolved.is_empty() { REPLAY_INTERVAL } else { UNRESOLVED_REPLAY_INTERVAL };
         if n_begun * (interval - 1) > begun(RunPurpose::Search) {
@@ -288,7 +312,8 @@ impl<'a> JobScheduler<'a> {
         let replay_unresolved = || {
             let all = unresolved.iter().flat_map(|entry| {
                 let id = |attempt| (RunPurpose::Corpus, entry.number, attempt * n_shards + index);
-                let attempt = (1..).find(|attempt| is_unstarted(store, active, &id(*attempt)))?;
+                let attempt =
+                    (1..).find(|attempt| is_run_not_started(store, active, &id(*attempt)))?;
                 Some((id(attempt), *entry))
             });
             all.min_by_key(|(id, _)| id.2).map(|(id, entry)| self.replay_job(id, entry))
@@ -300,7 +325,7 @@ impl<'a> JobScheduler<'a> {
         }
         let shard_plans = corpus.plans.iter().skip(index as usize).step_by(n_shards as usize);
         let is_new = |entry: &&CorpusEntry| {
-            is_unstarted(store, active, &(RunPurpose::Corpus, entry.number, 0))
+            is_run_not_started(store, active, &(RunPurpose::Corpus, entry.number, 0))
         };
         match shard_plans.into_iter().find(is_new) {
             Some(entry) => Some(self.replay_job((RunPurpose::Corpus, entry.number, 0), entry)),
@@ -319,30 +344,31 @@ impl<'a> JobScheduler<'a> {
     fn search_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Result<Option<FuzzJob>> {
         let CampaignShard { index, of: n_shards } = self.options.share;
         let mut numbers = (0..).map(|turn| turn * u64::from(n_shards) + u64::from(index));
-        let number =
-            numbers.find(|number| is_unstarted(store, active, &(RunPurpose::Search, *number, 0)));
+        let number = numbers
+            .find(|number| is_run_not_started(store, active, &(RunPurpose::Search, *number, 0)));
         let is_within_limit = |number: &u64| self.options.runs.is_none_or(|limit| *number < limit);
         let Some(number) = number.filter(is_within_limit) else { return Ok(None) };
-        let args = self.run_generator(false).run_args(number)?;
+        let args = self.new_run_generator(false).run_args(number)?;
         let system = args.first().cloned().unwrap_or_default();
         Ok(Some(FuzzJob::Run { id: (RunPurpose::Search, number, 0), args, system }))
     }
 }
 
 /// Doubles the duration in an argument such as `--time=8s`. Other arguments are unchanged.
-fn double_time_arg(arg: &str) -> String {
+fn double_duration_in_arg(arg: &str) -> String {
     let seconds = arg.strip_prefix("--time=").and_then(|time| time.strip_suffix('s')?.parse().ok());
     seconds.map_or_else(|| arg.to_owned(), |seconds: u64| format!("--time={}s", 2 * seconds))
 }
 
-fn is_unstarted(store: &CampaignStore, active: &ActiveJobs, id: &RunId) -> bool {
+fn is_run_not_started(store: &CampaignStore, active: &ActiveJobs, id: &RunId) -> bool {
     !store.records.contains_key(id) && !active.runs.contains(id)
 }
 
-/// Returns the search and corpus runs that found each failure group, in id order.
-fn hits_by_group(store: &CampaignStore) -> BTreeMap<&str, Vec<&RunRecord>> {
+/// Groups the failing runs by kind of failure, in id order. Only runs of new or corpus plans count,
+/// not reruns.
+fn failing_runs_by_group(store: &CampaignStore) -> BTreeMap<&str, Vec<&RunRecord>> {
     let mut groups: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
-    for record in store.records.values().filter(|record| record.why.yields_findings()) {
+    for record in store.records.values().filter(|record| record.why.is_search_or_corpus()) {
         if let Some(group) = &record.group {
             groups.entry(group).or_default().push(record);
         }
@@ -371,7 +397,7 @@ mod tests {
     /// Drives the scheduler for `steps` jobs and returns the run ids. `fails` selects the search
     /// runs that have a violation.
     fn run_scheduler(
-        tuning: &FuzzTuning,
+        tuning: &AdvancedFuzzOptions,
         steps: usize,
         fails: impl Fn(u64) -> bool,
     ) -> Vec<(RunPurpose, u64, u32)> {
@@ -419,7 +445,7 @@ mod tests {
 
     #[test]
     fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
-        let order = run_scheduler(&FuzzTuning::default(), 80, |_| true);
+        let order = run_scheduler(&AdvancedFuzzOptions::default(), 80, |_| true);
         assert_eq!(
             order[..3],
             [(RunPurpose::Canary, 0, 0), (RunPurpose::Search, 0, 0), (RunPurpose::Again, 0, 1)]
@@ -442,13 +468,13 @@ mod tests {
             })
             .collect();
         let are_disjoint: Vec<bool> =
-            (1..4).map(|index| hits[index].has_disjoint_faults(hits[..index].iter())).collect();
+            (1..4).map(|index| hits[index].shares_no_fault_with(hits[..index].iter())).collect();
         assert_eq!(are_disjoint, [true, false, false]);
     }
 
     #[test]
     fn a_simulated_campaign_starts_no_real_process() {
-        let tuning = FuzzTuning { simulated: true, ..FuzzTuning::default() };
+        let tuning = AdvancedFuzzOptions { simulated: true, ..AdvancedFuzzOptions::default() };
         assert!(run_scheduler(&tuning, 3, |_| false).is_empty());
     }
 }

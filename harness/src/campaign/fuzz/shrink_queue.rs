@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use squall_checker::sorting::LightSort as _;
 
-use super::batch::{BatchPurpose, SimulatedFailure};
-use super::scheduler::{ActiveJobs, FuzzJob, GROUPS_MAX, JobScheduler, REPETITIONS};
+use super::batch::{BatchPurpose, FailedSimulation};
+use super::scheduler::{ActiveJobs, FIRST_FAILURE_RERUNS, FuzzJob, GROUPS_MAX, JobScheduler};
 use super::shrink_record::ShrinkRecord;
 use super::store::{CampaignStore, EXAMPLES_MAX};
 use super::{RunPurpose, RunRecord};
@@ -15,7 +15,8 @@ use super::{RunPurpose, RunRecord};
 /// Shrinking may use at most `1 / BUDGET_DIVISOR` of the campaign's budget.
 const BUDGET_DIVISOR: u32 = 5;
 
-/// Fewest runs that can shrink a plan: two must fail, some try cuts, and some measure the result.
+/// Minimum number of runs that makes shrinking worthwhile. Two runs must reproduce the failure, and
+/// the rest try smaller plans and measure how often the result fails.
 const RUNS_MIN: u32 = 6;
 
 /// Longest shrink session in the simulator.
@@ -35,16 +36,17 @@ pub(super) enum ShrinkBudget {
 }
 
 impl ShrinkBudget {
-    /// Returns the time after which the shrink counts as hung. Its last runs may exceed the budget.
-    pub(super) fn timeout(self, run_max: Duration) -> Duration {
+    /// Returns the time after which `squall shrink` is considered hung. It allows for the runs that
+    /// are still in progress when the budget ends.
+    pub(super) fn hang_timeout(self, run_duration_max: Duration) -> Duration {
         match self {
-            ShrinkBudget::Time(time) => time + 4 * run_max,
-            ShrinkBudget::Runs(runs) => run_max * runs,
+            ShrinkBudget::Time(time) => time + 4 * run_duration_max,
+            ShrinkBudget::Runs(runs) => run_duration_max * runs,
         }
     }
 
     /// Returns the budget as arguments of `squall shrink`.
-    pub(super) fn args(self) -> Vec<String> {
+    pub(super) fn to_cli_args(self) -> Vec<String> {
         match self {
             ShrinkBudget::Time(time) => vec![format!("--budget={}ms", time.as_millis().max(1))],
             ShrinkBudget::Runs(runs) => vec!["--budget=24h".into(), format!("--runs={runs}")],
@@ -54,59 +56,62 @@ impl ShrinkBudget {
 
 impl JobScheduler<'_> {
     /// Returns the next shrink job, if a failure is waiting and enough budget remains.
-    pub(super) fn next_shrink(
+    pub(super) fn next_shrink_job(
         &self,
         store: &CampaignStore,
-        under_way: &ActiveJobs,
+        active: &ActiveJobs,
     ) -> Option<FuzzJob> {
-        if under_way.is_shrinking {
+        if active.is_shrinking {
             return None;
         }
         let real = pending_shrinks(store).into_iter().find_map(|(hit, shrink)| {
-            let limit = self.session_budget(store, under_way, hit)?;
+            let limit = self.budget_for_shrinking(store, active, hit)?;
             Some(FuzzJob::Shrink { shrink: Box::new(shrink), limit })
         });
         real.or_else(|| {
-            let shrink = self.next_simulated_shrink(store)?;
-            let left = under_way
+            let shrink = self.next_simulated_failure_to_shrink(store)?;
+            let left = active
                 .time_left
                 .map_or(SIMULATED_SESSION_MAX, |left| left.min(SIMULATED_SESSION_MAX));
             Some(FuzzJob::Shrink { shrink: Box::new(shrink), limit: ShrinkBudget::Time(left) })
         })
     }
 
-    /// Finds a simulated failure that did not reproduce on real processes, if those are in use.
-    fn next_simulated_shrink(&self, store: &CampaignStore) -> Option<ShrinkRecord> {
+    /// Returns the next failure to shrink among those seen only in the simulator. If the campaign
+    /// also runs real processes, a failure qualifies only after they have failed to reproduce it.
+    fn next_simulated_failure_to_shrink(&self, store: &CampaignStore) -> Option<ShrinkRecord> {
         let runs = || store.records.values();
         let is_real = |group: &str| runs().any(|run| run.group.as_deref() == Some(group));
-        let was_tried = |hit: &SimulatedFailure| {
+        let was_tried = |hit: &FailedSimulation| {
             let tries = runs()
                 .filter(|run| run.why == RunPurpose::FromSimulator && run.number == hit.number);
-            self.tuning.simulated || tries.count() >= REPETITIONS as usize
+            self.tuning.simulated || tries.count() >= FIRST_FAILURE_RERUNS as usize
         };
         let known = |group: &str| store.shrinks.values().any(|shrink| shrink.group == group);
         let searches = store.batches.values().filter(|batch| batch.task == BatchPurpose::Search);
         let mut hits = searches.flat_map(|batch| &batch.hits);
         let done = store.shrinks.values().filter(|shrink| shrink.simulated).count();
         let hit = hits.find(|hit| was_tried(hit) && !is_real(&hit.group) && !known(&hit.group));
-        hit.filter(|_| done < GROUPS_MAX).map(ShrinkRecord::from_simulated)
+        hit.filter(|_| done < GROUPS_MAX).map(ShrinkRecord::from_simulated_failure)
     }
 
-    /// Allots half of the remaining shrink budget, so that the next failure group gets some too.
-    fn session_budget(
+    /// Returns the budget for the next `squall shrink` process on `failing_run`, or `None` if too
+    /// little is left. It gets half of the campaign's remaining shrink budget, which leaves some
+    /// for the next failure.
+    fn budget_for_shrinking(
         &self,
         store: &CampaignStore,
-        under_way: &ActiveJobs,
-        hit: &RunRecord,
+        active: &ActiveJobs,
+        failing_run: &RunRecord,
     ) -> Option<ShrinkBudget> {
         let shrinks = || store.shrinks.values();
         if let Some(budget) = self.options.budget {
             let jobs = u32::try_from(self.options.jobs).unwrap_or(u32::MAX);
             let spent = Duration::from_millis(shrinks().map(|shrink| shrink.took_ms).sum());
             let left = (budget.saturating_mul(jobs) / BUDGET_DIVISOR).saturating_sub(spent);
-            let minimum = Duration::from_millis(hit.took_ms) * RUNS_MIN;
+            let minimum = Duration::from_millis(failing_run.took_ms) * RUNS_MIN;
             let session =
-                (left / 2).min(SESSION_MAX).max(minimum).min(under_way.time_left.unwrap_or(left));
+                (left / 2).min(SESSION_MAX).max(minimum).min(active.time_left.unwrap_or(left));
             return (minimum <= session && session <= left).then_some(ShrinkBudget::Time(session));
         }
         let total =
@@ -118,11 +123,15 @@ impl JobScheduler<'_> {
     }
 }
 
-/// Returns the failed runs that are waiting to be shrunk, with their shrink records. Those with
-/// fewer sessions come first, and a group's first hit precedes later ones.
+/// Returns the failing runs that are waiting to be shrunk, with their shrink records.
+///
+/// They are sorted by how often their shrinking has been started, fewest first. The first example
+/// of each kind of failure goes ahead of later examples.
 fn pending_shrinks(store: &CampaignStore) -> Vec<(&RunRecord, ShrinkRecord)> {
     let mut groups: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
-    for run in store.records.values().filter(|run| run.is_worth_keeping() && run.folder.is_some()) {
+    for run in
+        store.records.values().filter(|run| run.is_worth_keeping_on_disk() && run.folder.is_some())
+    {
         if let Some(group) = &run.group {
             groups.entry(group).or_default().push(run);
         }
@@ -134,13 +143,13 @@ fn pending_shrinks(store: &CampaignStore) -> Vec<(&RunRecord, ShrinkRecord)> {
             let known = store.shrinks.get(&(hit.why, hit.number));
             // The store keeps a third run directory for every tenth hit.
             let is_later =
-                index >= EXAMPLES_MAX || hit.has_disjoint_faults(kept[..index].iter().copied());
+                index >= EXAMPLES_MAX || hit.shares_no_fault_with(kept[..index].iter().copied());
             let is_new = if is_first { index == 0 } else { is_later };
             let shrink = match known {
                 Some(known) => {
                     Some(known).filter(|it| it.is_resumable() && it.goes < SESSIONS_MAX).cloned()
                 }
-                None => is_new.then(|| ShrinkRecord::new(hit, shrink_dir(hit))),
+                None => is_new.then(|| ShrinkRecord::new(hit, shrink_output_dir(hit))),
             };
             waiting.extend(shrink.map(|shrink| (!is_first, hit, shrink)));
         }
@@ -149,9 +158,9 @@ fn pending_shrinks(store: &CampaignStore) -> Vec<(&RunRecord, ShrinkRecord)> {
     waiting.into_iter().map(|(_, hit, shrink)| (hit, shrink)).collect()
 }
 
-/// Returns the output directory for shrinking `hit`, relative to the campaign directory.
-fn shrink_dir(hit: &RunRecord) -> String {
-    format!("smaller/{:?}-{}", hit.why, hit.number).to_lowercase()
+/// Returns the output directory for shrinking `failing_run`, relative to the campaign directory.
+fn shrink_output_dir(failing_run: &RunRecord) -> String {
+    format!("smaller/{:?}-{}", failing_run.why, failing_run.number).to_lowercase()
 }
 
 #[cfg(test)]
@@ -160,7 +169,7 @@ mod tests {
 
     use squall_checker::verdict::Verdict;
 
-    use super::super::driver::{CampaignShard, FuzzOptions, FuzzTuning};
+    use super::super::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
     use super::super::shrink_record::ShrinkStopReason;
     use super::super::store::tests::{sample_manifest, sample_record};
     use super::*;
@@ -198,10 +207,10 @@ mod tests {
         store: &mut CampaignStore,
         end: &ShrinkStopReason,
     ) -> Vec<(u64, ShrinkBudget)> {
-        let tuning = FuzzTuning::default();
+        let tuning = AdvancedFuzzOptions::default();
         let chooser = JobScheduler::new(options, &tuning, None);
         let mut order = Vec::new();
-        while let Some(job) = chooser.next_shrink(store, &ActiveJobs::default()) {
+        while let Some(job) = chooser.next_shrink_job(store, &ActiveJobs::default()) {
             let FuzzJob::Shrink { mut shrink, limit } = job else { panic!("it is no shrink") };
             order.push((shrink.number, limit));
             match limit {

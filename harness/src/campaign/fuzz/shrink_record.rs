@@ -10,10 +10,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::batch::SimulatedFailure;
+use super::batch::FailedSimulation;
 use super::compress::compress_run;
 use super::shrink_queue::ShrinkBudget;
-use super::store::{CampaignStore, kept_run_path};
+use super::store::{CampaignStore, saved_run_path};
 use super::{RunPurpose, RunRecord};
 use crate::campaign::ChildRun;
 use crate::campaign::shrink::report::{describe_fault, describe_size};
@@ -22,7 +22,7 @@ use crate::checking;
 use crate::options::plan::plan_from_args;
 use crate::report::formatting::escape_text;
 use crate::results::RunDirectory;
-use crate::results::saved_verdict::{read_last_error, read_witness_sentence};
+use crate::results::saved_verdict::{read_last_error_line, read_witness_summary};
 
 /// Identifies the run being shrunk by its purpose and number.
 pub(crate) type ShrinkId = (RunPurpose, u64);
@@ -43,7 +43,8 @@ pub(crate) struct ShrinkRecord {
     pub(crate) run: Option<String>,
     /// Output directory of `squall shrink`.
     pub(crate) folder: String,
-    /// Number of times shrinking was started or resumed.
+    /// Number of `squall shrink` processes that have worked on this failure. It exceeds 1 if
+    /// shrinking was resumed.
     pub(crate) goes: u32,
     /// Total time spent shrinking, over all sessions.
     pub(crate) took_ms: u64,
@@ -51,7 +52,7 @@ pub(crate) struct ShrinkRecord {
     pub(crate) end: ShrinkStopReason,
     pub(crate) small: Option<MinimisedPlan>,
     /// Different violations found while shrinking.
-    pub(crate) others: Vec<IncidentalViolation>,
+    pub(crate) others: Vec<OtherViolationFound>,
 }
 
 /// The reason why shrinking stopped.
@@ -60,11 +61,11 @@ pub(crate) struct ShrinkRecord {
 pub(crate) enum ShrinkStopReason {
     /// The plan cannot be reduced further.
     Finished,
-    /// The time or run budget was exhausted.
+    /// Shrinking used up its time limit or its allowed number of runs.
     Spent,
     /// The user interrupted the campaign.
     Interrupted,
-    /// The violation did not reproduce.
+    /// Rerunning the original plan did not reproduce the violation, so there was nothing to shrink.
     Gone,
     /// Shrinking failed with this error message.
     Failed(String),
@@ -84,9 +85,10 @@ pub(crate) struct MinimisedPlan {
     pub(crate) lasts_ms: u64,
     /// Reproduction rate, from runs made only to measure it.
     pub(crate) rate: ReproductionRate,
-    /// One-sentence witness of the last failing run.
+    /// A one-sentence description of the violation in the last failing run.
     pub(crate) witness: Option<String>,
-    /// Witnesses of all failing runs, with the numbers masked.
+    /// The distinct descriptions of the violations in the failing runs. Numbers are masked, so
+    /// descriptions that differ only in numbers count as one.
     pub(crate) shapes: BTreeSet<String>,
     /// Directory of the last failing run.
     pub(crate) example: Option<String>,
@@ -94,7 +96,7 @@ pub(crate) struct MinimisedPlan {
 
 /// A violation found while shrinking a different one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IncidentalViolation {
+pub(crate) struct OtherViolationFound {
     pub(crate) group: String,
     pub(crate) seen: u32,
     /// Directory of the first run that had this violation.
@@ -103,14 +105,14 @@ pub(crate) struct IncidentalViolation {
 
 impl ShrinkRecord {
     /// Creates the record of a shrink that has not started yet.
-    pub(super) fn new(hit: &RunRecord, dir: String) -> ShrinkRecord {
+    pub(super) fn new(failing_run: &RunRecord, dir: String) -> ShrinkRecord {
         ShrinkRecord {
-            why: hit.why,
-            number: hit.number,
-            group: hit.group.clone().unwrap_or_default(),
+            why: failing_run.why,
+            number: failing_run.number,
+            group: failing_run.group.clone().unwrap_or_default(),
             simulated: false,
-            command: hit.command(),
-            run: hit.folder.clone(),
+            command: failing_run.rerun_command(),
+            run: failing_run.folder.clone(),
             folder: dir,
             goes: 0,
             took_ms: 0,
@@ -121,15 +123,15 @@ impl ShrinkRecord {
         }
     }
 
-    /// Creates the record of a pending shrink for a failure that only occurred in the simulator.
-    pub(super) fn from_simulated(hit: &SimulatedFailure) -> ShrinkRecord {
-        let name = format!("simulated-{}", hit.number);
+    /// Creates the record for a failure seen only in the simulator, before shrinking has started.
+    pub(super) fn from_simulated_failure(failure: &FailedSimulation) -> ShrinkRecord {
+        let name = format!("simulated-{}", failure.number);
         ShrinkRecord {
             why: RunPurpose::FromSimulator,
-            number: hit.number,
-            group: hit.group.clone(),
+            number: failure.number,
+            group: failure.group.clone(),
             simulated: true,
-            command: hit.command(),
+            command: failure.command(),
             run: Some(format!("failures/{name}")),
             folder: format!("smaller/{name}"),
             goes: 0,
@@ -141,7 +143,8 @@ impl ShrinkRecord {
         }
     }
 
-    /// Recreates the directory of the simulated run, since batches keep no run directories.
+    /// Repeats the failing simulated run to write its run directory. The original was part of a
+    /// batch, which saves no run directories.
     fn recreate_run_dir(&self, store: &CampaignStore, run: &Path) -> Result<()> {
         let hits = store.batches.values().flat_map(|batch| &batch.hits);
         let hit = hits.into_iter().find(|hit| hit.number == self.number && hit.group == self.group);
@@ -151,15 +154,19 @@ impl ShrinkRecord {
     }
 
     /// Spawns `squall shrink` to start or resume shrinking.
-    pub(super) fn spawn(&self, store: &CampaignStore, limit: ShrinkBudget) -> Result<ChildRun> {
+    pub(super) fn spawn_shrink_process(
+        &self,
+        store: &CampaignStore,
+        budget: ShrinkBudget,
+    ) -> Result<ChildRun> {
         let output_file = File::create(store.shrink_scratch_dir().join("says.txt"));
         let run = store.root().join(self.run.as_deref().unwrap_or_default());
         if self.simulated && !run.is_dir() {
             self.recreate_run_dir(store, &run)?;
         }
-        let mut args: Vec<OsString> = vec![kept_run_path(&run).into(), "--to".into()];
+        let mut args: Vec<OsString> = vec![saved_run_path(&run).into(), "--to".into()];
         args.push(store.root().join(&self.folder).into());
-        args.extend(limit.args().into_iter().map(Into::into));
+        args.extend(budget.to_cli_args().into_iter().map(Into::into));
         args.extend(self.simulated.then(|| "--simulator".into()));
         ChildRun::spawn_shrink(
             args,
@@ -172,7 +179,8 @@ impl ShrinkRecord {
         ShrinkRecord { end: ShrinkStopReason::Failed(format!("{error:#}")), ..self.clone() }
     }
 
-    /// Updates the record after the shrink process has exited, and packs its run directories.
+    /// Updates the record after `squall shrink` has exited, and compresses the directories of the
+    /// example runs.
     pub(super) fn record_exit(
         mut self,
         store: &CampaignStore,
@@ -181,7 +189,7 @@ impl ShrinkRecord {
     ) -> ShrinkRecord {
         self.goes += 1;
         self.took_ms += u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        self.load_result(store.root(), &store.shrink_scratch_dir(), interrupted);
+        self.load_shrink_result(store.root(), &store.shrink_scratch_dir(), interrupted);
         let dir = store.root().join(&self.folder);
         // A killed process leaves the directory of its current run behind.
         let _ = fs::remove_dir_all(dir.join("running"));
@@ -212,12 +220,12 @@ impl ShrinkRecord {
         matches!(self.end, ShrinkStopReason::Spent | ShrinkStopReason::Interrupted)
     }
 
-    /// Loads the shrink's result from the campaign directory `root`. If there is none, takes the
-    /// error message from the process output in `output_dir`.
-    fn load_result(&mut self, root: &Path, output_dir: &Path, interrupted: bool) {
-        let dir = root.join(&self.folder);
+    /// Loads the result that `squall shrink` wrote under `campaign_dir`. If it wrote none, records
+    /// the error message from its output in `output_dir`.
+    fn load_shrink_result(&mut self, campaign_dir: &Path, output_dir: &Path, interrupted: bool) {
+        let dir = campaign_dir.join(&self.folder);
         let Some((state, plan)) = shrink::read_progress(&dir) else {
-            let why = read_last_error(output_dir);
+            let why = read_last_error_line(output_dir);
             let why = why.trim_start_matches("error: ").to_owned();
             self.end = match (interrupted, why.is_empty()) {
                 (true, _) => ShrinkStopReason::Interrupted,
@@ -234,7 +242,7 @@ impl ShrinkRecord {
             _ => ShrinkStopReason::Spent,
         };
         let subpath = |name: &str| format!("{}/{name}", self.folder);
-        let others = state.others.into_iter().map(|(group, other)| IncidentalViolation {
+        let others = state.others.into_iter().map(|(group, other)| OtherViolationFound {
             group,
             seen: other.seen,
             folder: other.folder.as_deref().map(subpath),
@@ -253,7 +261,7 @@ impl ShrinkRecord {
             rate: if state.after.runs > 0 { state.after } else { state.before },
             witness: example
                 .as_ref()
-                .and_then(|path| read_witness_sentence(&RunDirectory::from_path(path))),
+                .and_then(|path| read_witness_summary(&RunDirectory::from_path(path))),
             shapes: state.witnesses.into_keys().filter(|shape| !shape.is_empty()).collect(),
             example: example.map(|_| subpath(EXAMPLE)),
         });
@@ -265,7 +273,7 @@ impl ShrinkRecord {
         let existing_dir =
             |name: &String| Some(full_path(name)).filter(|path| Path::new(path).is_dir());
         self.run =
-            self.run.as_ref().and_then(existing_dir).map(|kept| kept_run_path(kept.as_ref()));
+            self.run.as_ref().and_then(existing_dir).map(|kept| saved_run_path(kept.as_ref()));
         self.folder = full_path(&self.folder);
         for other in &mut self.others {
             other.folder = other.folder.as_ref().and_then(existing_dir);
@@ -285,9 +293,10 @@ impl ShrinkRecord {
     }
 
     /// Writes `smaller.txt`, which describes the minimised plan, to the original run's directory.
-    pub(super) fn write_summary_to_run(&self, small: &MinimisedPlan) {
+    pub(super) fn write_minimised_plan_summary(&self, minimised: &MinimisedPlan) {
         let Some(run) = &self.run else { return };
-        let lines = [&small.size].into_iter().chain(&small.faults).chain([&small.command]);
+        let lines =
+            [&minimised.size].into_iter().chain(&minimised.faults).chain([&minimised.command]);
         let text: String = lines.map(|line| format!("{}\n", escape_text(line))).collect();
         if let Err(error) = fs::write(Path::new(run).join("smaller.txt"), text) {
             tracing::warn!(%error, run, "cannot write smaller.txt to the run directory");

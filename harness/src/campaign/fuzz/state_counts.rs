@@ -9,77 +9,89 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::batch::BatchRecord;
 use super::record::RunRecord;
 
-/// Number of occurrences after which a state is no longer listed in records.
+/// Only this many occurrences of each cluster state are written to the run records. Omitting the
+/// rest keeps the output small.
 const LISTED_OCCURRENCES_MAX: u32 = 2;
 
-/// Saturating occurrence counts of the abstract states that a campaign has reached.
+/// Counts how often a campaign has reached each abstract cluster state, to measure coverage. Counts
+/// stop at two.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StateCounts {
-    /// Occurrences in randomly sampled runs.
+    /// Number of times each state occurred in runs whose faults were chosen at random.
     sampled: BTreeMap<String, u32>,
     /// The states reached by any run.
     all: BTreeSet<String>,
 }
 
 impl StateCounts {
-    /// Counts a run's states and removes the frequently seen ones from `record`. Returns the number
-    /// of new states.
+    /// Counts the cluster states that a run reached, and returns how many are new. To keep the
+    /// output small, it removes the states already seen often from `record`.
     pub(super) fn record_run(&mut self, record: &mut RunRecord) -> usize {
         let prefix = format!("{} ", record.system());
-        let is_sample = record.is_random_sample();
+        let is_sample = record.counts_towards_rates();
         record.n_sights = u32::try_from(record.coverage.sights.len()).unwrap_or(u32::MAX);
         let mut n_new = 0;
         record.coverage.sights.retain(|state| {
-            let (is_new, is_listed) = self.observe(&format!("{prefix}{state}"), 1, is_sample);
+            let (is_new, is_listed) =
+                self.add_occurrences(&format!("{prefix}{state}"), 1, is_sample);
             n_new += usize::from(is_new);
             is_listed
         });
         n_new
     }
 
-    /// Counts a batch's states and removes the frequently seen ones from `batch`.
-    pub(super) fn record_batch(&mut self, batch: &mut BatchRecord) {
+    /// Counts the cluster states that a batch of simulated runs reached. To keep the output small,
+    /// it removes the states already seen often from `batch`.
+    pub(super) fn record_batch_states(&mut self, batch: &mut BatchRecord) {
         let is_sample = !batch.guided;
         for (system, counts) in &mut batch.systems {
             counts.sights.retain(|state, times| {
                 *times = (*times).min(LISTED_OCCURRENCES_MAX);
                 let name = format!("simulated {system} {state}");
-                self.observe(&name, *times, is_sample).1
+                self.add_occurrences(&name, *times, is_sample).1
             });
         }
     }
 
-    /// Restores the counts from stored records when a campaign resumes.
-    pub(super) fn restore<'a>(
+    /// Rebuilds the counts from the saved run and batch records, so that a campaign can resume.
+    pub(super) fn restore_from_records<'a>(
         &mut self,
         records: impl Iterator<Item = &'a RunRecord>,
         batches: impl Iterator<Item = &'a BatchRecord>,
     ) {
         for record in records {
             for state in &record.coverage.sights {
-                self.observe(&format!("{} {state}", record.system()), 1, record.is_random_sample());
+                self.add_occurrences(
+                    &format!("{} {state}", record.system()),
+                    1,
+                    record.counts_towards_rates(),
+                );
             }
         }
         for batch in batches {
             for (system, counts) in &batch.systems {
                 for (state, times) in &counts.sights {
-                    self.observe(&format!("simulated {system} {state}"), *times, !batch.guided);
+                    self.add_occurrences(
+                        &format!("simulated {system} {state}"),
+                        *times,
+                        !batch.guided,
+                    );
                 }
             }
         }
     }
 
-    /// Counts `times` occurrences of a state. Returns whether it is new, and whether to list it in
-    /// the record.
-    fn observe(&mut self, name: &str, times: u32, is_sample: bool) -> (bool, bool) {
-        let is_new = !self.all.contains(name);
+    /// Adds `times` occurrences of a cluster state, and returns `(is_new, is_listed)`. `is_listed`
+    /// is true if the state is still rare enough to be written to the run's record.
+    fn add_occurrences(&mut self, state: &str, times: u32, is_random_sample: bool) -> (bool, bool) {
+        let is_new = !self.all.contains(state);
         if is_new {
-            self.all.insert(name.to_owned());
+            self.all.insert(state.to_owned());
         }
-        if !is_sample {
+        if !is_random_sample {
             return (is_new, is_new);
         }
-        let seen = self.sampled.entry(name.to_owned()).or_default();
+        let seen = self.sampled.entry(state.to_owned()).or_default();
         let is_listed = *seen < LISTED_OCCURRENCES_MAX;
         *seen = (*seen + times).min(LISTED_OCCURRENCES_MAX);
         (is_new, is_listed)
@@ -88,7 +100,7 @@ impl StateCounts {
 
 /// Returns the Good-Turing estimate (Good 1953) of the probability of an unseen state: the share of
 /// all observations whose state occurred only once.
-pub(super) fn good_turing_unseen(
+pub(super) fn unseen_state_probability(
     state_counts: &BTreeMap<&str, u32>,
     n_observations: u64,
 ) -> Option<f64> {
@@ -125,9 +137,9 @@ mod tests {
             *counts.entry(state.as_str()).or_default() += 1;
         }
         let sightings = runs.iter().map(|run| u64::from(run.n_sights)).sum();
-        assert_eq!(good_turing_unseen(&counts, sightings), Some(2.0 / 6.0), "b and c of six");
+        assert_eq!(unseen_state_probability(&counts, sightings), Some(2.0 / 6.0), "b and c of six");
         let mut later = StateCounts::default();
-        later.restore(runs.iter(), std::iter::empty());
+        later.restore_from_records(runs.iter(), std::iter::empty());
         assert_eq!(
             later.record_run(&mut record_with_states(9, &["a", "b", "d"])),
             1,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::batch::{BatchId, BatchRecord};
 use super::known::KnownFailure;
 use super::read::{CampaignRecords, read_manifest, read_records};
-use super::scheduler::HITS_PER_REPETITION;
+use super::scheduler::FAILURES_PER_RERUN;
 use super::shrink_record::{ShrinkId, ShrinkRecord};
 use super::state_counts::StateCounts;
 use super::{RunId, RunRecord, compress};
@@ -35,7 +35,8 @@ const RUNNING: &str = "running";
 /// File with the campaign's parameters.
 pub(super) const MANIFEST: &str = "night.json";
 
-/// Run directories kept per failure group: one to inspect and one to compare it with.
+/// Maximum number of run directories kept for each distinct failure: one to inspect and one to
+/// compare it with.
 pub(super) const EXAMPLES_MAX: usize = 2;
 
 /// Format version of a campaign directory.
@@ -54,21 +55,22 @@ pub(crate) struct CampaignManifest {
     /// Whether all runs are simulated.
     #[serde(default)]
     pub(crate) simulated: bool,
-    /// Index of the shard that wrote this directory, out of `of` shards.
+    /// Index of the shard that wrote this directory. The field `of` holds the total number of
+    /// shards.
     pub(crate) shard: u32,
     pub(crate) of: u32,
     /// Start time and tested commit.
     #[serde(flatten)]
-    pub(crate) began: CampaignStart,
+    pub(crate) began: CampaignStartInfo,
     /// Whether this shard has finished.
     #[serde(default)]
     pub(crate) complete: bool,
 }
 
-/// The start time of a campaign and, if CI provides it, the commit of the tested project. Releases
-/// before 0.2 recorded neither.
+/// When a fuzzing campaign started and, in CI, which commit it tested. Both are missing from files
+/// written before Squall 0.2.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct CampaignStart {
+pub(crate) struct CampaignStartInfo {
     /// Unix time in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) began_s: Option<u64>,
@@ -76,21 +78,22 @@ pub(crate) struct CampaignStart {
     pub(crate) commit: Option<String>,
 }
 
-/// Always equal, because the shards of one campaign start at different times.
-impl PartialEq for CampaignStart {
-    fn eq(&self, _: &CampaignStart) -> bool {
+/// Treats any two values as equal, so that the manifests of a campaign's shards match although the
+/// shards start at different times.
+impl PartialEq for CampaignStartInfo {
+    fn eq(&self, _: &CampaignStartInfo) -> bool {
         true
     }
 }
 
-impl Eq for CampaignStart {}
+impl Eq for CampaignStartInfo {}
 
-impl CampaignStart {
+impl CampaignStartInfo {
     /// Captures the current time, and the commit from the CI environment.
-    pub(super) fn now() -> CampaignStart {
+    pub(super) fn capture() -> CampaignStartInfo {
         // These variables are set by GitHub Actions and GitLab CI.
         let commits = ["GITHUB_SHA", "CI_COMMIT_SHA"].map(|name| std::env::var(name).ok());
-        CampaignStart {
+        CampaignStartInfo {
             began_s: u64::try_from(chrono::Utc::now().timestamp()).ok(),
             commit: commits.into_iter().flatten().find(|commit| !commit.is_empty()),
         }
@@ -150,7 +153,7 @@ impl CampaignStore {
             ));
         }
         let mut rarity = StateCounts::default();
-        rarity.restore(records.values(), batches.values());
+        rarity.restore_from_records(records.values(), batches.values());
         let lines = rewrite_records(root, records.values())?;
         // Rewrite the file, since a power failure may have left a partial line.
         let text: String = batches.values().map(json_line).collect();
@@ -170,17 +173,23 @@ impl CampaignStore {
         Ok(store)
     }
 
-    /// Returns whether the search has already found a failure of this group.
-    pub(crate) fn has_found(&self, group: &str) -> bool {
-        let mut found = self.records.values().filter(|record| record.why.yields_findings());
-        found.any(|record| record.group.as_deref() == Some(group))
-            || self.batches.values().flat_map(|batch| &batch.hits).any(|hit| hit.group == group)
+    /// Returns whether the campaign has already found a failure in `failure_group`, a class of
+    /// failures that look alike.
+    pub(crate) fn has_similar_failure(&self, failure_group: &str) -> bool {
+        let mut found = self.records.values().filter(|record| record.why.is_search_or_corpus());
+        found.any(|record| record.group.as_deref() == Some(failure_group))
+            || self
+                .batches
+                .values()
+                .flat_map(|batch| &batch.hits)
+                .any(|hit| hit.group == failure_group)
     }
 
-    /// Returns the failed attempt of run `number`, which reproduction attempts repeat.
-    pub(super) fn original_failure(&self, number: u64) -> Option<&RunRecord> {
-        let mut all = self.records.values().filter(|record| record.number == number);
-        all.find(|record| record.why.yields_findings() && record.group.is_some())
+    /// Returns the record of the failure that run `run_number` found, as opposed to the later
+    /// attempts to reproduce it.
+    pub(super) fn first_failure_record(&self, run_number: u64) -> Option<&RunRecord> {
+        let mut all = self.records.values().filter(|record| record.number == run_number);
+        all.find(|record| record.why.is_search_or_corpus() && record.group.is_some())
     }
 
     /// Reads the failures that were already known when this campaign started.
@@ -224,7 +233,7 @@ impl CampaignStore {
     /// # Errors
     /// Fails if the record cannot be written.
     pub(crate) fn record_batch(&mut self, mut batch: BatchRecord) -> Result<()> {
-        self.rarity.record_batch(&mut batch);
+        self.rarity.record_batch_states(&mut batch);
         let _ = fs::remove_dir_all(self.batch_scratch_dir(batch.id()));
         let path = self.root.join(BATCHES);
         append(&path, &json_line(&batch))
@@ -242,10 +251,10 @@ impl CampaignStore {
         let scratch = self.run_scratch_dir(record.id());
         let same = |other: &&RunRecord| other.group == record.group && other.folder.is_some();
         // The canary fails like a buggy store, but must not displace the example of a real failure.
-        let is_example =
-            record.is_worth_keeping() && (record.group.is_some() || record.verdict.is_none());
+        let is_example = record.is_worth_keeping_on_disk()
+            && (record.group.is_some() || record.verdict.is_none());
         // Keep one extra directory for a run that is going to be shrunk.
-        let examples_max = EXAMPLES_MAX + usize::from(self.may_be_distinct_bug(&record));
+        let examples_max = EXAMPLES_MAX + usize::from(self.may_be_new_bug(&record));
         if is_example && self.records.values().filter(same).count() < examples_max {
             compress::compress_latest_run(&scratch);
             let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
@@ -265,16 +274,19 @@ impl CampaignStore {
         Ok(())
     }
 
-    /// Returns whether `record` may stem from a different bug than the earlier hits of its group:
-    /// true for every tenth hit, and for the first under different faults.
-    fn may_be_distinct_bug(&self, record: &RunRecord) -> bool {
-        let same = |other: &&RunRecord| other.why.yields_findings() && other.group == record.group;
+    /// Returns whether a failure that looks like earlier ones should be treated as a possible new
+    /// bug. This applies to every tenth similar failure, and to one that shares no active fault
+    /// with any of them.
+    fn may_be_new_bug(&self, record: &RunRecord) -> bool {
+        let same =
+            |other: &&RunRecord| other.why.is_search_or_corpus() && other.group == record.group;
         let before = || self.records.values().filter(same);
-        let is_tenth = (before().count() + 1).is_multiple_of(HITS_PER_REPETITION);
-        record.group.is_some() && (is_tenth || record.has_disjoint_faults(before()))
+        let is_tenth = (before().count() + 1).is_multiple_of(FAILURES_PER_RERUN);
+        record.group.is_some() && (is_tenth || record.shares_no_fault_with(before()))
     }
 
-    /// Records a shrink result. Deletes the directory of a third example once it is fully shrunk.
+    /// Records the result of shrinking a failure. If the run's directory was kept only for
+    /// shrinking, and shrinking has finished, deletes the directory.
     ///
     /// # Errors
     /// Fails if the record cannot be written.
@@ -371,11 +383,12 @@ impl CampaignStore {
     }
 }
 
-/// Returns the path that the user can pass to a command for the run saved in `kept`.
-pub(super) fn kept_run_path(kept: &Path) -> String {
-    let latest = kept.join(LATEST);
+/// Returns the path to show the user for a failed run that was saved in `saved_dir`. The path can
+/// be passed to other `squall` commands.
+pub(super) fn saved_run_path(saved_dir: &Path) -> String {
+    let latest = saved_dir.join(LATEST);
     // A run that never started has no `latest` link, only its output.
-    let run = if latest.exists() { latest } else { kept.to_owned() };
+    let run = if latest.exists() { latest } else { saved_dir.to_owned() };
     run.display().to_string()
 }
 
@@ -421,7 +434,7 @@ pub(super) mod tests {
             simulated: false,
             shard,
             of: n_shards,
-            began: CampaignStart::default(),
+            began: CampaignStartInfo::default(),
             complete: false,
         }
     }
@@ -484,9 +497,9 @@ pub(super) mod tests {
         let mut store =
             CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         store.record_run(sample_record(3, Verdict::Vacuous)).unwrap();
-        assert!(store.original_failure(3).is_none());
+        assert!(store.first_failure_record(3).is_none());
         store.record_run(RunRecord { attempt: 1, ..sample_record(3, Verdict::Invalid) }).unwrap();
-        assert_eq!(store.original_failure(3).map(|first| first.attempt), Some(1));
+        assert_eq!(store.first_failure_record(3).map(|first| first.attempt), Some(1));
     }
 
     #[test]
@@ -502,10 +515,10 @@ pub(super) mod tests {
         }
         let failure = sample_record(0, Verdict::Invalid);
         let group = failure.group.clone().unwrap();
-        assert!(!store.has_found(&group), "only the search finds something");
+        assert!(!store.has_similar_failure(&group), "only the search finds something");
         fs::create_dir_all(store.run_scratch_dir(failure.id())).unwrap();
         store.record_run(failure).unwrap();
-        assert!(store.has_found(&group));
+        assert!(store.has_similar_failure(&group));
         let kept: Vec<_> =
             store.records.values().filter(|it| it.folder.is_some()).map(|it| it.why).collect();
         assert_eq!(kept, [RunPurpose::Search]);

@@ -8,13 +8,14 @@ use squall_checker::verdict::Verdict;
 
 use super::RunRecord;
 use super::batch::{BatchCounts, BatchRecord};
-use super::state_counts::good_turing_unseen;
+use super::state_counts::unseen_state_probability;
 use crate::options::plan::is_cluster_file;
 use crate::statistics::rate_upper_bound;
 
-/// Statistics of the real or simulated runs of one system release. Only unguided random runs count.
+/// Statistics of the runs of one system release, either all real or all simulated. Coverage-guided
+/// runs are left out, because they would bias the rates.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub(crate) struct SystemRuns {
+pub(crate) struct SystemRunStats {
     pub(crate) system: String,
     /// Name and version, such as `raft 0.1.0`.
     pub(crate) release: String,
@@ -24,18 +25,20 @@ pub(crate) struct SystemRuns {
     pub(crate) undecided: u32,
     /// Upper bound of the violation rate at 95 % confidence.
     pub(crate) rate_at_most: f64,
-    /// Upper bound of the violation rate if every inconclusive run hid a violation.
+    /// Like `rate_at_most`, but counts every inconclusive run as a violation.
     pub(crate) rate_at_most_with_undecided: f64,
     /// Faults that took effect, by kind.
     pub(crate) faults: BTreeMap<String, u64>,
-    /// Number of runs that reached each rare state.
+    /// For each rare situation, such as `two leaders at once`, the number of runs in which it
+    /// occurred.
     pub(crate) rare: BTreeMap<String, u64>,
-    /// Good–Turing estimate of the probability mass of abstract states that no run has reached.
+    /// Good–Turing estimate of how much coverage is missing: the probability that the next cluster
+    /// state observed is one that no run has reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unseen: Option<f64>,
 }
 
-impl SystemRuns {
+impl SystemRunStats {
     /// Returns the number of runs, whatever their verdict.
     pub(crate) fn total(&self) -> u32 {
         self.valid + self.invalid + self.undecided
@@ -43,26 +46,27 @@ impl SystemRuns {
 }
 
 /// Grouping key: whether the runs are simulated, the system, and its release.
-type ReleaseKey = (bool, String, String);
+type RunStatsKey = (bool, String, String);
 
 /// Accumulates the statistics of one release.
 #[derive(Default)]
-struct ReleaseTally<'a> {
-    runs: SystemRuns,
-    /// Number of runs that reached each abstract state.
+struct RunStatsBuilder<'a> {
+    runs: SystemRunStats,
+    /// For each cluster state that coverage tracking distinguishes, the number of runs that reached
+    /// it.
     state_counts: BTreeMap<&'a str, u32>,
     n_state_visits: u64,
 }
 
-/// Returns statistics for each system release, separately for real and simulated runs. Only
-/// unguided random runs count.
+/// Returns run statistics for each version of each system, with real and simulated runs kept apart.
+/// Coverage-guided runs are left out, because they would bias the failure rates.
 pub(super) fn tally_by_release<'a>(
     records: &[&'a RunRecord],
     batches: impl Iterator<Item = &'a BatchRecord>,
     version: &str,
-) -> Vec<SystemRuns> {
-    let mut tallies: BTreeMap<ReleaseKey, ReleaseTally<'a>> = BTreeMap::new();
-    for record in records.iter().filter(|record| record.is_random_sample()) {
+) -> Vec<SystemRunStats> {
+    let mut tallies: BTreeMap<RunStatsKey, RunStatsBuilder<'a>> = BTreeMap::new();
+    for record in records.iter().filter(|record| record.counts_towards_rates()) {
         let release = match record.release.as_str() {
             // The version of a cluster file's system is unknown unless the file reports it.
             "" if is_cluster_file(record.system()) => record.system().to_owned(),
@@ -74,13 +78,13 @@ pub(super) fn tally_by_release<'a>(
     for batch in batches.filter(|batch| !batch.guided) {
         for (system, counts) in &batch.systems {
             let key = (true, system.clone(), format!("{system} {version}"));
-            tallies.entry(key).or_default().add_simulated(counts);
+            tallies.entry(key).or_default().add_simulated_batch(counts);
         }
     }
-    tallies.into_iter().map(|(key, sum)| sum.finish(key)).collect()
+    tallies.into_iter().map(|(key, sum)| sum.into_stats(key)).collect()
 }
 
-impl<'a> ReleaseTally<'a> {
+impl<'a> RunStatsBuilder<'a> {
     fn add_run(&mut self, record: &'a RunRecord) {
         match record.verdict {
             Some(Verdict::Valid) => self.runs.valid += 1,
@@ -97,7 +101,7 @@ impl<'a> ReleaseTally<'a> {
         add_counts(&mut self.runs.rare, coverage.rare.iter().map(|it| (it, 1)));
     }
 
-    fn add_simulated(&mut self, counts: &'a BatchCounts) {
+    fn add_simulated_batch(&mut self, counts: &'a BatchCounts) {
         self.runs.valid += counts.valid;
         self.runs.invalid += counts.invalid;
         self.runs.undecided += counts.n_inconclusive();
@@ -110,14 +114,14 @@ impl<'a> ReleaseTally<'a> {
         add_counts(&mut self.runs.rare, counts.rare.iter().map(|(it, n)| (it, *n)));
     }
 
-    fn finish(self, (simulated, system, release): ReleaseKey) -> SystemRuns {
-        let SystemRuns { valid, invalid, undecided, .. } = self.runs;
+    fn into_stats(self, (simulated, system, release): RunStatsKey) -> SystemRunStats {
+        let SystemRunStats { valid, invalid, undecided, .. } = self.runs;
         let all = self.runs.total();
-        SystemRuns {
+        SystemRunStats {
             system,
             release,
             simulated,
-            unseen: good_turing_unseen(&self.state_counts, self.n_state_visits),
+            unseen: unseen_state_probability(&self.state_counts, self.n_state_visits),
             rate_at_most: rate_upper_bound(invalid, valid + invalid),
             rate_at_most_with_undecided: rate_upper_bound(invalid + undecided, all),
             ..self.runs

@@ -50,19 +50,21 @@ impl RequirementResult {
 
 /// The runs of one check.
 #[derive(Debug, Clone, Default)]
-pub(super) struct CheckRuns {
+pub(super) struct GateCheckMeasurements {
     pub(super) new: Vec<RunMeasurements>,
     pub(super) old: Vec<RunMeasurements>,
     /// Directory of the first run with a violation, for each version.
     pub(super) examples: Vec<PathBuf>,
-    /// Programs that the new version's runs tested: only one, unless its file was replaced.
+    /// The executables tested as the new version. There is more than one only if the file was
+    /// replaced between runs.
     pub(super) programs: BTreeSet<TestedProgram>,
     /// Number of runs completed when the time budget ran out, if it did.
     pub(super) timed_out_after: Option<u32>,
 }
 
-impl CheckRuns {
-    /// Records a run, and remembers its directory if it is its version's first with a violation.
+impl GateCheckMeasurements {
+    /// Records the measurements of a run. For each version, the first run with a violation is kept
+    /// as an example.
     pub(super) fn record_run(
         &mut self,
         version: TestedVersion,
@@ -77,8 +79,8 @@ impl CheckRuns {
         runs.push(measured);
     }
 
-    /// Returns whether a version never started and its last two errors match, so that further runs
-    /// would add no information.
+    /// Returns whether further runs are pointless: the old or new version has failed to start in
+    /// every run, with the same error in the last two.
     pub(super) fn has_repeated_start_failure(&self) -> bool {
         // Ignore digits, since addresses, ports and PIDs differ between runs.
         let masked_error = |run: &RunMeasurements| {
@@ -87,7 +89,7 @@ impl CheckRuns {
         };
         [&self.new, &self.old].into_iter().any(|runs| {
             let last_two = runs.iter().rev().take(2).map(masked_error).collect::<Vec<_>>();
-            persistent_start_error(runs).is_some() && last_two[0] == last_two[1]
+            start_error_if_all_runs_failed(runs).is_some() && last_two[0] == last_two[1]
         })
     }
 
@@ -100,8 +102,9 @@ impl CheckRuns {
 /// Fewest pairs of runs that give a 95 % confidence interval for the median ratio.
 const PAIRS_MIN: u32 = 6;
 
-/// Returns the last startup error if there are at least two runs and none of them started.
-fn persistent_start_error(runs: &[RunMeasurements]) -> Option<&str> {
+/// Returns the last run's startup error if the system failed to start in every run. Needs at least
+/// two runs.
+fn start_error_if_all_runs_failed(runs: &[RunMeasurements]) -> Option<&str> {
     let [.., before, last] = runs else { return None };
     before.unstarted.as_ref()?;
     runs.iter().all(|run| run.unstarted.is_some()).then_some(last.unstarted.as_deref())?
@@ -116,7 +119,8 @@ const METRICS: [(&str, MetricGetter); 3] = [
     ("write p99", |run| run.write.map(|it| it.p99_ms)),
 ];
 
-/// Metrics for ratio limits. Outages too short to tell from slow responses count as equal.
+/// The metrics on which the new version is compared with the old one. An outage shorter than
+/// `SLOW_ANSWER_MS` counts as that long, because it cannot be told from a slow response.
 const RATIO_METRICS: [(&str, MetricGetter); 3] = [
     ("outage", |run| Some(run.worst_outage_ms()?.max(SLOW_ANSWER_MS as f64))),
     METRICS[1],
@@ -126,11 +130,11 @@ const RATIO_METRICS: [(&str, MetricGetter); 3] = [
 /// Evaluates every requirement of `check`, and returns the worst outcome with all results.
 pub(super) fn evaluate_check(
     check: &GateCheck,
-    runs: &CheckRuns,
+    runs: &GateCheckMeasurements,
 ) -> (GateOutcome, Vec<RequirementResult>) {
     let mut results = vec![check_safety(check, runs)];
-    if check.upgraded_from().is_some() {
-        let control = check_control_runs(runs);
+    if check.upgrade_from_program().is_some() {
+        let control = check_upgrade_control_runs(runs);
         // A violation that also occurs with the old version alone is not blamed on the upgrade.
         if control.outcome == GateOutcome::Unknown {
             results[0].outcome = results[0].outcome.min(GateOutcome::Unknown);
@@ -144,7 +148,7 @@ pub(super) fn evaluate_check(
         results.extend(limit.map(|limit| check_absolute_limit(name, limit, values)));
     }
     let ratios = [check.max_outage_ratio, check.max_read_p99_ratio, check.max_write_p99_ratio];
-    let no_old = persistent_start_error(&runs.old);
+    let no_old = start_error_if_all_runs_failed(&runs.old);
     let why = no_old.map(|message| {
         format!(
             "failed to start in {} runs, so the versions cannot be compared: {message}",
@@ -175,7 +179,7 @@ pub(super) fn evaluate_check(
     (worst, results)
 }
 
-fn check_safety(check: &GateCheck, runs: &CheckRuns) -> RequirementResult {
+fn check_safety(check: &GateCheck, runs: &GateCheckMeasurements) -> RequirementResult {
     let requirement = match check.expect {
         ExpectedVerdict::Valid => "no violation",
         ExpectedVerdict::Invalid => "the known bug is detected",
@@ -184,14 +188,14 @@ fn check_safety(check: &GateCheck, runs: &CheckRuns) -> RequirementResult {
     RequirementResult::new(outcome, requirement, measured)
 }
 
-fn safety_outcome(check: &GateCheck, runs: &CheckRuns) -> (GateOutcome, String) {
+fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutcome, String) {
     let n_runs = runs.new.len();
     let count = |wanted| runs.new.iter().filter(|run| run.violated == wanted).count();
     let (broken, valid, undecided) = (count(Some(true)), count(Some(false)), count(None));
     // The first reason that a run gave for its verdict.
     let why = runs.new.iter().find_map(|run| run.reason.as_deref());
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-    if let Some(message) = persistent_start_error(&runs.new) {
+    if let Some(message) = start_error_if_all_runs_failed(&runs.new) {
         return (
             GateOutcome::Failed,
             format!("the program did not start in {n_runs} runs: {message}"),
@@ -222,9 +226,9 @@ fn safety_outcome(check: &GateCheck, runs: &CheckRuns) -> (GateOutcome, String) 
     }
 }
 
-/// Checks that the old version has no violation under the restarts of an upgrade. Otherwise the
-/// upgrade runs are no evidence about the new version.
-fn check_control_runs(runs: &CheckRuns) -> RequirementResult {
+/// Checks the control runs of an upgrade test, which restart the nodes but keep the old version. If
+/// a control run has a violation, the result is inconclusive: the upgrade may not be to blame.
+fn check_upgrade_control_runs(runs: &GateCheckMeasurements) -> RequirementResult {
     let count = |wanted| runs.old.iter().filter(|run| run.violated == Some(wanted)).count();
     let (outcome, measured) = match (count(true), count(false)) {
         (0, 0) => (GateOutcome::Unknown, "the runs were inconclusive".to_owned()),
@@ -239,8 +243,9 @@ fn check_control_runs(runs: &CheckRuns) -> RequirementResult {
     RequirementResult::new(outcome, "control runs with only the old version", measured)
 }
 
-/// Returns an inconclusive result if every run left some nodes un-upgraded and found no violation.
-fn check_upgrade_completed(runs: &CheckRuns) -> Option<RequirementResult> {
+/// Reports an inconclusive result if the rolling upgrade did not reach all nodes in any run.
+/// Returns `None` if some run completed the upgrade or found a violation.
+fn check_upgrade_completed(runs: &GateCheckMeasurements) -> Option<RequirementResult> {
     let is_partial = |run: &RunMeasurements| run.skipped > 0 && run.violated != Some(true);
     let is_conclusive = |run: &RunMeasurements| run.skipped == 0 || run.violated == Some(true);
     let why =
@@ -262,7 +267,7 @@ fn check_absolute_limit(name: &str, limit_ms: f64, values: Vec<f64>) -> Requirem
         );
     };
     let mut measured = format!("{least:.0} to {most:.0} ms");
-    let outcome = compare_to_limit((least, most), limit_ms);
+    let outcome = compare_interval_to_limit((least, most), limit_ms);
     if outcome == GateOutcome::Unknown {
         let passes = format!("a limit of {:.0} ms would pass", most.ceil());
         measured += &format!(
@@ -275,9 +280,10 @@ fn check_absolute_limit(name: &str, limit_ms: f64, values: Vec<f64>) -> Requirem
     RequirementResult::new(outcome, requirement, measured)
 }
 
-/// Passes an interval that lies entirely within `limit`, and fails one entirely above it.
-fn compare_to_limit((from, to): (f64, f64), limit: f64) -> GateOutcome {
-    match (from > limit, to <= limit) {
+/// Returns `Passed` if the whole interval is at or below `limit`, `Failed` if all of it is above,
+/// and `Unknown` otherwise.
+fn compare_interval_to_limit((low, high): (f64, f64), limit: f64) -> GateOutcome {
+    match (low > limit, high <= limit) {
         (true, _) => GateOutcome::Failed,
         (_, true) => GateOutcome::Passed,
         _ => GateOutcome::Unknown,
@@ -289,8 +295,8 @@ fn check_ratio_limit(
     name: &str,
     limit: f64,
     metric: MetricGetter,
-    runs: &CheckRuns,
-    planned: u32,
+    runs: &GateCheckMeasurements,
+    n_planned_runs: u32,
 ) -> RequirementResult {
     let requirement = format!("{name} at most {limit:.2} times that of the old version");
     let pairs = runs.new.iter().zip(&runs.old);
@@ -300,16 +306,20 @@ fn check_ratio_limit(
     match median_interval(&ratios) {
         Some((from, to)) => {
             let measured = format!("{from:.2} to {to:.2} times (95 % confidence interval)");
-            RequirementResult::new(compare_to_limit((from, to), limit), requirement, measured)
+            RequirementResult::new(
+                compare_interval_to_limit((from, to), limit),
+                requirement,
+                measured,
+            )
         }
         None => {
             // Some runs may have produced no measurement.
             let n_missing = PAIRS_MIN.saturating_sub(ratios.len() as u32);
             let measured = format!(
-                "only {} of {planned} pairs of runs produced a measurement, too few for a ratio; \
+                "only {} of {n_planned_runs} pairs of runs produced a measurement, too few for a ratio; \
                  set `runs` to {} or more",
                 ratios.len(),
-                planned + n_missing
+                n_planned_runs + n_missing
             );
             RequirementResult::new(GateOutcome::Unknown, requirement, measured)
         }
@@ -334,7 +344,11 @@ mod tests {
 
     fn outcome(expect: &str, new: &[RunMeasurements]) -> GateOutcome {
         let check = parse_check(&format!("expect = \"{expect}\"\nmax_outage_ms = 500"));
-        evaluate_check(&check, &CheckRuns { new: new.to_vec(), ..CheckRuns::default() }).0
+        evaluate_check(
+            &check,
+            &GateCheckMeasurements { new: new.to_vec(), ..GateCheckMeasurements::default() },
+        )
+        .0
     }
 
     #[test]
@@ -368,7 +382,7 @@ mod tests {
             ..RunMeasurements::default()
         };
         let evaluate = |expect: &str, new: Vec<RunMeasurements>| {
-            let runs = CheckRuns { new, ..CheckRuns::default() };
+            let runs = GateCheckMeasurements { new, ..GateCheckMeasurements::default() };
             let (outcome, reasons) =
                 evaluate_check(&parse_check(&format!("expect = \"{expect}\"")), &runs);
             (outcome, reasons[0].reason(), runs.has_repeated_start_failure())
@@ -379,10 +393,10 @@ mod tests {
             assert_eq!((outcome, alike), (GateOutcome::Failed, true));
             assert!(reason.ends_with("2 runs: n3 has no licence"), "{reason}");
         }
-        let runs = CheckRuns {
+        let runs = GateCheckMeasurements {
             new: vec![measured_run(Some(false), 1.0); 2],
             old: twice(),
-            ..CheckRuns::default()
+            ..GateCheckMeasurements::default()
         };
         let (outcome, reasons) =
             evaluate_check(&parse_check("against = \"/bin/sh\"\nmax_outage_ratio = 2"), &runs);
@@ -417,10 +431,10 @@ mod tests {
             let runs = |of: fn(f64) -> f64| {
                 ratios.iter().map(|ratio| measured_run(Some(false), of(*ratio))).collect::<Vec<_>>()
             };
-            let runs = CheckRuns {
+            let runs = GateCheckMeasurements {
                 new: runs(|it| it * 100.0),
                 old: runs(|_| 100.0),
-                ..CheckRuns::default()
+                ..GateCheckMeasurements::default()
             };
             check_ratio_limit("outage", limit, METRICS[0].1, &runs, 6).outcome
         };
@@ -439,7 +453,11 @@ mod tests {
             let runs = |violated| vec![measured_run(Some(violated), 1.0)];
             evaluate_check(
                 &check,
-                &CheckRuns { new: runs(new), old: runs(old), ..CheckRuns::default() },
+                &GateCheckMeasurements {
+                    new: runs(new),
+                    old: runs(old),
+                    ..GateCheckMeasurements::default()
+                },
             )
             .0
         };
@@ -452,10 +470,10 @@ mod tests {
             (GateOutcome::Unknown, GateOutcome::Unknown)
         );
         let partial = RunMeasurements { skipped: 1, ..measured_run(Some(false), 1.0) };
-        let runs = CheckRuns {
+        let runs = GateCheckMeasurements {
             new: vec![partial],
             old: vec![measured_run(Some(false), 1.0)],
-            ..CheckRuns::default()
+            ..GateCheckMeasurements::default()
         };
         assert_eq!(
             evaluate_check(&check, &runs).0,

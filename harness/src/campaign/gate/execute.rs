@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use serde::Serialize;
 
-use super::evaluate::{CheckRuns, GateOutcome, RequirementResult, evaluate_check};
+use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
 use super::file::{ExpectedVerdict, GateCheck, GateFile, TestedVersion};
 use crate::campaign::compare::{RunMeasurements, measure_latest_run};
 use crate::campaign::{ChildRunSpec, RunPool};
-use crate::report::{RunCard, stdout};
+use crate::report::{RunListEntry, stdout};
 use crate::results::{self, LATEST, RunDirectory};
-use crate::seed::derived_seed;
+use crate::seed::seed_for_run;
 use crate::systems::program::TestedProgram;
 
 /// The result of one gate check, with the measurements of its runs.
@@ -27,7 +27,7 @@ pub(crate) struct GateCheckResult {
     pub(crate) outcome: GateOutcome,
     /// Explanation of the outcome, one sentence per requirement.
     pub(crate) reasons: Vec<String>,
-    /// The structured form of `reasons`.
+    /// The outcome and measurement of each of the check's requirements.
     pub(crate) answers: Vec<RequirementResult>,
     /// Example runs that had a violation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -43,7 +43,7 @@ pub(crate) struct GateCheckResult {
 pub(crate) struct ViolatingRun {
     /// Path of the run directory.
     pub(crate) run: PathBuf,
-    /// One-sentence description of the violation.
+    /// Summary of the run's violation, in one sentence.
     pub(crate) sentence: String,
 }
 
@@ -52,7 +52,8 @@ impl ViolatingRun {
         let dir = RunDirectory::from_path(run);
         // Use the real path, since `latest` changes when the run is repeated.
         let run = dir.display_path();
-        let sentence = RunCard::from_run_dir(&dir).map(|card| card.sentence).unwrap_or_default();
+        let sentence =
+            RunListEntry::from_run_dir(&dir).map(|card| card.sentence).unwrap_or_default();
         ViolatingRun { run, sentence }
     }
 }
@@ -77,7 +78,8 @@ impl GateCheckResult {
     }
 }
 
-/// Runs all checks. Returns their results and whether the user interrupted the gate.
+/// Runs the checks of a release gate. Returns one result per check, and `true` if the user
+/// interrupted them.
 ///
 /// # Errors
 /// Fails if runs cannot be started.
@@ -96,14 +98,15 @@ pub(crate) fn run_checks(
     let mut results = Vec::new();
     for (index, check) in gate.checks.iter().enumerate() {
         let dir = out.join((index + 1).to_string());
-        let Some(runs) = execute_runs(check, seed, &dir, &mut pool, &is_out_of_time)? else {
+        let Some(runs) = execute_runs_of_check(check, seed, &dir, &mut pool, &is_out_of_time)?
+        else {
             results.extend(gate.checks[index..].iter().map(GateCheckResult::interrupted));
             return Ok((results, true));
         };
         let (outcome, answers) = evaluate_check(check, &runs);
         let reasons = answers.iter().map(RequirementResult::reason).collect();
         stdout::print_note(&format!("{outcome:?}: {}", check.name).to_lowercase());
-        let CheckRuns { new, old, programs, examples, .. } = runs;
+        let GateCheckMeasurements { new, old, programs, examples, .. } = runs;
         let examples = examples.iter().map(|run| ViolatingRun::from_dir(run)).collect();
         let program = programs.into_iter().next();
         let base = GateCheckResult::interrupted(check);
@@ -114,14 +117,14 @@ pub(crate) fn run_checks(
 }
 
 /// Executes the runs of one check. Returns `None` if the user interrupted them.
-fn execute_runs(
+fn execute_runs_of_check(
     check: &GateCheck,
     seed: u64,
-    out: &Path,
+    out_dir: &Path,
     pool: &mut RunPool<()>,
     is_out_of_time: &impl Fn() -> bool,
-) -> Result<Option<CheckRuns>> {
-    let mut runs = CheckRuns::default();
+) -> Result<Option<GateCheckMeasurements>> {
+    let mut runs = GateCheckMeasurements::default();
     // A version that fails to start gets a second attempt.
     for number in 0..check.n_runs().max(2) {
         if number == check.n_runs() && runs.new.iter().any(|run| run.unstarted.is_none()) {
@@ -133,13 +136,15 @@ fn execute_runs(
         }
         // Interleave the versions and alternate their order, to cancel drift in machine speed.
         let mut versions = vec![TestedVersion::New];
-        versions.extend(check.old_program().map(|_| TestedVersion::Old));
+        versions.extend(check.old_version_program().map(|_| TestedVersion::Old));
         if number % 2 == 1 {
             versions.reverse();
         }
         for version in versions {
-            let dir = out.join(format!("{}-{version:?}", number + 1).to_lowercase());
-            let Some(measured) = execute_run(check, (seed, number), version, &dir, pool)? else {
+            let dir = out_dir.join(format!("{}-{version:?}", number + 1).to_lowercase());
+            let Some(measured) =
+                execute_and_measure_run(check, (seed, number), version, &dir, pool)?
+            else {
                 return Ok(None);
             };
             runs.programs.extend(tested_program(&dir).filter(|_| version == TestedVersion::New));
@@ -155,7 +160,7 @@ fn execute_runs(
         }
     }
     // This only succeeds if no example run was kept in the directory.
-    let _ = fs::remove_dir(out);
+    let _ = fs::remove_dir(out_dir);
     Ok(Some(runs))
 }
 
@@ -165,14 +170,14 @@ fn tested_program(out: &Path) -> Option<TestedProgram> {
 }
 
 /// Executes and measures one run. Returns `None` if the user interrupted it.
-fn execute_run(
+fn execute_and_measure_run(
     check: &GateCheck,
-    (seed, number): (u64, u32),
+    (seed, run_number): (u64, u32),
     version: TestedVersion,
     dir: &Path,
     pool: &mut RunPool<()>,
 ) -> Result<Option<RunMeasurements>> {
-    let mut args = check.run_args(derived_seed(seed, number.into()), version);
+    let mut args = check.run_args(seed_for_run(seed, run_number.into()), version);
     // Continuing after the violation wastes time, unless the check has limits to measure.
     if check.expect == ExpectedVerdict::Invalid && !check.has_limits() {
         args.push("--stop-on-violation".into());
@@ -183,7 +188,7 @@ fn execute_run(
         squall: check.squall.clone(),
         ..ChildRunSpec::default()
     };
-    pool.start((), dir.to_owned(), order)?;
+    pool.spawn((), dir.to_owned(), order)?;
     let is_complete = pool.wait_next()?.is_some_and(|done| !done.interrupted);
     Ok(is_complete.then(|| measure_latest_run(dir)))
 }

@@ -11,7 +11,7 @@ use crate::options::plan::{cluster_file_path, plan_from_args, read_plan, read_te
 use crate::options::program;
 use crate::parse::typo;
 use crate::plan::schedule::profiles::PROFILES;
-use crate::statistics::runs_to_detect;
+use crate::statistics::runs_to_detect_bug;
 use crate::systems::SYSTEMS;
 
 /// Format version of the gate file.
@@ -27,7 +27,7 @@ pub(crate) struct GateFile {
     pub(crate) budget_minutes: Option<f64>,
     /// Description of the bug, if the file is a demo.
     #[serde(default)]
-    pub(crate) demo: Option<DemoInfo>,
+    pub(crate) demo: Option<BugDemoInfo>,
     #[serde(rename = "check")]
     pub(crate) checks: Vec<GateCheck>,
 }
@@ -35,17 +35,18 @@ pub(crate) struct GateFile {
 /// Describes the published bug that a demo's checks reproduce.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct DemoInfo {
+pub(crate) struct BugDemoInfo {
     /// The bug in one sentence.
     pub(crate) about: String,
     /// Reference to the published bug report.
     pub(crate) source: String,
-    /// Expected duration of all checks, such as `1 minute`.
+    /// How long the demo takes to run, as text for the user, such as `1 minute`.
     pub(crate) takes: String,
-    /// Explanation of the witness for readers who do not know the database.
+    /// Explanation of the violation that the demo finds, for readers who do not know the database.
     #[serde(default)]
     pub(crate) meaning: Option<String>,
-    /// Recorded history of the bug, checked instead if the release cannot be downloaded.
+    /// A saved history that shows the bug. The demo checks this file if it cannot download the
+    /// affected release.
     #[serde(default)]
     pub(crate) recorded: Option<PathBuf>,
 }
@@ -62,7 +63,8 @@ pub(crate) struct GateCheck {
     /// Plan file or run directory whose plan is repeated, as an alternative to `run`.
     #[serde(default)]
     pub(crate) plan: Option<PathBuf>,
-    /// Reproduction rate of the bug that the plan once found. Determines the number of runs.
+    /// Fraction of runs in which the plan reproduced its bug before the fix. The lower it is, the
+    /// more runs the check performs.
     #[serde(default)]
     pub(crate) rate: Option<f64>,
     /// Number of runs, each with a different seed.
@@ -91,7 +93,7 @@ pub(crate) struct GateCheck {
     /// Limit on the 99th percentile of write latency during the fault phase.
     #[serde(default)]
     pub(crate) max_write_p99_ms: Option<f64>,
-    /// Limit on the longest outage as a multiple of the old program's; likewise for p99 below.
+    /// Limit on the new version's longest outage, as a multiple of the old version's.
     #[serde(default)]
     pub(crate) max_outage_ratio: Option<f64>,
     #[serde(default)]
@@ -107,7 +109,8 @@ pub(crate) enum ExpectedVerdict {
     /// No run has a violation.
     #[default]
     Valid,
-    /// Some run has a violation. Detecting a known bug shows that the other checks are meaningful.
+    /// At least one run must find a violation. Such a check uses a known bug to prove that the
+    /// tests can detect one.
     Invalid,
 }
 
@@ -116,7 +119,8 @@ pub(crate) enum ExpectedVerdict {
 pub(crate) enum TestedVersion {
     /// The release candidate.
     New,
-    /// The previous version, a control whose own failures do not count against the candidate.
+    /// The previous release, run as a baseline. Its violations do not count against the new
+    /// version.
     Old,
 }
 
@@ -124,7 +128,7 @@ pub(crate) enum TestedVersion {
 const RUNS_DEFAULT: u32 = 5;
 
 /// Returns the names of all fault profiles and systems, as candidates for typo suggestions.
-fn known_names() -> impl Iterator<Item = &'static str> {
+fn profile_and_system_names() -> impl Iterator<Item = &'static str> {
     let profiles = PROFILES.iter().map(|profile| profile.name);
     profiles.chain(SYSTEMS.iter().map(|system| system.name))
 }
@@ -166,7 +170,7 @@ impl GateFile {
                          several checks"
                         .into();
                 }
-                typo::with_suggestion(&error, known_names())
+                typo::with_suggestion(&error, profile_and_system_names())
             })?;
         if gate.squall_gate != FORMAT {
             return Err(format!(
@@ -179,11 +183,11 @@ impl GateFile {
         }
         for check in &gate.checks {
             check.validate().map_err(|why| {
-                typo::with_position(
+                typo::add_position_and_suggestion(
                     text,
                     &check.name,
                     &format!("check `{}`: {why}", check.name),
-                    known_names(),
+                    profile_and_system_names(),
                 )
             })?;
         }
@@ -207,14 +211,14 @@ impl GateCheck {
 
     /// Returns the number of runs per version.
     pub(crate) fn n_runs(&self) -> u32 {
-        let by_rate = self.rate.map(runs_to_detect);
+        let by_rate = self.rate.map(runs_to_detect_bug);
         self.runs.or(by_rate).unwrap_or(RUNS_DEFAULT)
     }
 
-    /// Returns the old program if it must be run too: as a baseline, or as a control which shows
-    /// that a restart alone is harmless.
-    pub(crate) fn old_program(&self) -> Option<PathBuf> {
-        self.against.clone().or_else(|| self.upgraded_from())
+    /// Returns the old version's executable if the check runs that too. It serves as a performance
+    /// baseline or, in an upgrade test, shows that restarts alone cause no violation.
+    pub(crate) fn old_version_program(&self) -> Option<PathBuf> {
+        self.against.clone().or_else(|| self.upgrade_from_program())
     }
 
     /// Returns whether the check limits outages or latency.
@@ -231,7 +235,7 @@ impl GateCheck {
     }
 
     /// Returns the program that the nodes run before a rolling upgrade.
-    pub(crate) fn upgraded_from(&self) -> Option<PathBuf> {
+    pub(crate) fn upgrade_from_program(&self) -> Option<PathBuf> {
         let mut args = self.run.split_whitespace();
         let arg = args.find(|arg| arg.starts_with("--upgrade-from"))?;
         arg.split_once('=').map(|(_, path)| path).or_else(|| args.next()).map(PathBuf::from)
@@ -247,7 +251,7 @@ impl GateCheck {
         } else {
             args.push(format!("--seed={seed}"));
         }
-        let old = self.old_program().filter(|_| version == TestedVersion::Old);
+        let old = self.old_version_program().filter(|_| version == TestedVersion::Old);
         if old.is_some() {
             args = strip_bug_flags(args);
         }
@@ -393,7 +397,7 @@ expect = "invalid"
     fn the_old_version_runs_without_the_bugs_of_the_new_one() {
         let run = "quorum --upgrade-from /old/squall --schema-bug --bug Q01".to_owned();
         let check = GateCheck { run, ..GateCheck::default() };
-        assert_eq!(check.upgraded_from(), Some("/old/squall".into()));
+        assert_eq!(check.upgrade_from_program(), Some("/old/squall".into()));
         let old = check.run_args(7, TestedVersion::Old).join(" ");
         assert_eq!(old, "quorum --upgrade-from /old/squall --seed=7 --program=/old/squall");
     }

@@ -12,4 +12,4 @@ pub(crate) mod report;
 
 pub(crate) use self::evaluate::{GateOutcome, RequirementResult};
 pub(crate) use self::execute::{GateCheckResult, run_checks};
-pub(crate) use self::file::{DemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};
+pub(crate) use self::file::{BugDemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};

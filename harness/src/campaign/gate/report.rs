@@ -61,7 +61,7 @@ fn describe_programs(checks: &[GateCheckResult]) -> Vec<String> {
 }
 
 /// Returns the warning to show if a debug build executed any of the runs.
-fn debug_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
+fn debug_build_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
     let mut runs = checks.iter().flat_map(|check| &check.runs);
     runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
 }
@@ -72,7 +72,7 @@ pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
     for program in describe_programs(checks) {
         let _ = writeln!(text, "program under test: {program}");
     }
-    text.extend(debug_warning(checks).map(|warning| wrap_text(warning, "", "")));
+    text.extend(debug_build_warning(checks).map(|warning| wrap_text(warning, "", "")));
     text.push('\n');
     for check in checks {
         let _ = writeln!(text, "{:<8} {}", outcome_label(check.outcome), escape_text(&check.name));
@@ -109,13 +109,13 @@ pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
         let (name, word) = (cell(&check.name), outcome_label(check.outcome));
         let _ = writeln!(text, "| {name} | {word} | {} |", reasons.join("<br>"));
     }
-    text.extend(debug_warning(checks).map(|warning| format!("\n{warning}\n")));
+    text.extend(debug_build_warning(checks).map(|warning| format!("\n{warning}\n")));
     text
 }
 
-/// Renders the results as an HTML page with the metrics of each run. `subject` names what was
-/// checked, and links are relative to `out`.
-pub(crate) fn render_html(checks: &[GateCheckResult], subject: &str, out: &Path) -> String {
+/// Renders the results as an HTML page with the metrics of each run. `title` names what was
+/// checked, and links are relative to `report_dir`.
+pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &Path) -> String {
     let worst = checks.iter().map(|check| check.outcome).max().unwrap_or(GateOutcome::Unknown);
     let (sign, token, verdict) = match worst {
         GateOutcome::Passed => ("✓", "good", "PASSED"),
@@ -124,20 +124,22 @@ pub(crate) fn render_html(checks: &[GateCheckResult], subject: &str, out: &Path)
     };
     let main = html! {
         main {
-            p.crumb { b { "squall" } span { "gate" } span { (subject) } }
+            p.crumb { b { "squall" } span { "gate" } span { (title) } }
             h1 { span class=(token) { (sign) " " (verdict) } b { (headline(checks)) "." } }
             @for program in describe_programs(checks) {
                 p { "Program under test: " code { (program) } }
             }
             section {
                 h2 { "Checks" }
-                @for check in checks { (render_requirements(check, out)) }
+                @for check in checks { (render_requirements(check, report_dir)) }
             }
             section {
                 h2 { "Runs" }
-                @for check in checks { h3 { (escape_text(&check.name)) } (render_runs_table(check)) }
+                @for check in checks {
+                    h3 { (escape_text(&check.name)) } (render_runs_table(check))
+                }
                 p.note { "Times are in ms. Latencies are measured during the fault phase." }
-                @if let Some(warning) = debug_warning(checks) { p.note { (warning) } }
+                @if let Some(warning) = debug_build_warning(checks) { p.note { (warning) } }
             }
         }
     };

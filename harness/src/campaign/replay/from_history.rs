@@ -14,14 +14,14 @@ use squall_checker::history::mark::{HistoryHeader, MODEL};
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::model::ModelValue;
 use squall_checker::sorting::{self, LightSort as _};
-use squall_nemeses::{Fault, Receipt, RecordedTargets};
+use squall_nemeses::{Fault, FaultReceipt, RecordedTargets};
 use squall_workloads::WorkloadKind;
 
 use crate::codec;
 use crate::exit::usage;
 use crate::options::plan::plan_from_args;
 use crate::plan::{
-    Injection, MIXED, PLAN_FIELD, Plan, RunTiming, ScriptedFunction, ScriptedOperation,
+    FaultInjection, MIXED, PLAN_FIELD, Plan, RunTiming, ScriptedFunction, ScriptedOperation,
 };
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -62,7 +62,7 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
             let mut plan = plan_from_args(&run_args)?;
             plan.timing = recorded_timing(history, &timeline, began_ns, plan.timing);
             plan.lasting_keys = 0;
-            restore_script(&mut plan, history, &timeline, began_ns, &mut omissions);
+            add_recorded_operations(&mut plan, history, &timeline, began_ns, &mut omissions);
             plan
         }
     };
@@ -74,7 +74,8 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
 
 /// Merges the settings in `header` with the user's `args` into arguments of `squall run`.
 fn merge_run_args(header: Option<&HistoryHeader>, args: &[String]) -> Result<Vec<String>> {
-    let mut merged = header.map(|header| args_from_description(&header.system)).unwrap_or_default();
+    let mut merged =
+        header.map(|header| run_args_from_system_description(&header.system)).unwrap_or_default();
     let names_system = args.first().is_some_and(|arg| !arg.starts_with('-'));
     if names_system {
         merged.clear();
@@ -109,7 +110,7 @@ fn merge_run_args(header: Option<&HistoryHeader>, args: &[String]) -> Result<Vec
 
 /// Converts a header's system description, such as `quorum N=3 R=1 W=1 no write-back, 5
 /// nodes`, to arguments of `squall run`.
-fn args_from_description(system: &str) -> Vec<String> {
+fn run_args_from_system_description(system: &str) -> Vec<String> {
     let Some(name) = system.split([' ', ',']).next().filter(|name| !name.is_empty()) else {
         return Vec::new();
     };
@@ -174,14 +175,14 @@ fn restore_schedule(
     omissions: &mut Vec<String>,
 ) {
     let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
-    let to_injection = |injected: &timeline::InjectionRecord| -> Option<Injection> {
+    let to_injection = |injected: &timeline::InjectionRecord| -> Option<FaultInjection> {
         let fault: Fault = codec::from_value(injected.asked.as_ref()?).ok()?;
-        let receipt: Receipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
+        let receipt: FaultReceipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
         let (from_ns, to_ns) = (injected.applied_ns?, injected.heal_asked_ns?);
         let at_ms = (from_ns.saturating_sub(began_ns) / NS_PER_MS)
             .clamp(plan.timing.warm_up_ms, end_ms.saturating_sub(1));
         let resolved = receipt.resolved;
-        Some(Injection {
+        Some(FaultInjection {
             id: injected.id,
             at_ms,
             for_ms: (to_ns.saturating_sub(from_ns) / NS_PER_MS).clamp(1, end_ms - at_ms),
@@ -217,11 +218,11 @@ fn restore_schedule(
 }
 
 /// Adds the recorded workload operations to the plan's script, each for its original client.
-fn restore_script(
+fn add_recorded_operations(
     plan: &mut Plan,
     history: &History,
     timeline: &Timeline,
-    began_ns: u64,
+    load_start_ns: u64,
     omissions: &mut Vec<String>,
 ) {
     if plan.workload.is_transactional_or_mixed() {
@@ -234,7 +235,7 @@ fn restore_script(
     let end_ns = timeline.phase_began_ns("final").unwrap_or(u64::MAX);
     let load: Vec<&Operation> =
         history.operations.iter().filter(|operation| operation.invoked_ns < end_ns).collect();
-    let client_of = process_to_client(history.header.as_ref(), &load);
+    let client_of = client_index_mapper(history.header.as_ref(), &load);
     let mut unknown: BTreeMap<&str, usize> = BTreeMap::new();
     let mut script = Vec::new();
     for operation in &load {
@@ -245,7 +246,7 @@ fn restore_script(
         };
         script.push(ScriptedOperation {
             client,
-            at_us: operation.invoked_ns.saturating_sub(began_ns) / 1_000,
+            at_us: operation.invoked_ns.saturating_sub(load_start_ns) / 1_000,
             f,
             key: history.key(operation).unwrap_or("x").to_owned(),
             value,
@@ -269,25 +270,28 @@ fn restore_script(
     plan.script = script;
 }
 
-/// Returns a function that maps a process ID to its client. After an indeterminate operation, a
-/// client continues as a new process. Its ID grows by the header's `layout` in Squall's histories,
-/// and by the initial number of processes in Jepsen's.
-fn process_to_client(
+/// Returns a function that maps a process ID to the index of its client.
+///
+/// After an indeterminate operation, a client adds a fixed step to its process ID. In Squall's
+/// histories, the header's `seats` field gives that step. In Jepsen's, it is the initial number of
+/// processes.
+fn client_index_mapper(
     header: Option<&HistoryHeader>,
-    load: &[&Operation],
+    operations: &[&Operation],
 ) -> impl Fn(u64) -> Option<u32> {
     let layout = header.and_then(|header| {
         let layout = header.extra.get("seats")?.as_u64().filter(|layout| *layout > 0)?;
         Some((layout, u64::from(header.clients)))
     });
-    let first_unknown_ns = load
+    let first_unknown_ns = operations
         .iter()
         .filter(|operation| operation.outcome == Outcome::Unknown)
         .map(|operation| operation.invoked_ns)
         .min()
         .unwrap_or(u64::MAX);
     let at_first: BTreeSet<u64> = sorting::collect_set(
-        load.iter()
+        operations
+            .iter()
             .filter(|operation| operation.invoked_ns <= first_unknown_ns)
             .map(|operation| operation.process),
     );
@@ -330,7 +334,7 @@ mod tests {
 
     #[test]
     fn a_system_description_converts_to_the_original_arguments() {
-        let args = |system: &str| args_from_description(system).join(" ");
+        let args = |system: &str| run_args_from_system_description(system).join(" ");
         assert_eq!(
             args("quorum N=3 R=1 W=1 no write-back hlc versions, 5 nodes, network switch"),
             "quorum --n=3 --r=1 --w=1 --nodes=5 --no-write-back --versions=hlc"

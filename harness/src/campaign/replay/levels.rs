@@ -7,8 +7,8 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use super::original::OriginalViolation;
-use crate::campaign::replay::AppendTrigger;
+use super::original::ViolationToReproduce;
+use crate::campaign::replay::LogAppendTrigger;
 use crate::campaign::{AttemptOutcome, Reproducer};
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
@@ -21,13 +21,15 @@ use crate::run::faults::triggers::recorded;
 use crate::sim;
 use crate::statistics::wilson_interval;
 
-/// Maximum number of attempts per level before the best level is chosen.
+/// Maximum number of runs per replay level when searching for the level that reproduces a violation
+/// best. A level is a way to time the faults: by the original seed, as recorded, or on events.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// Number of reproductions at one level that ends the comparison early.
-const HITS_TO_DECIDE: u32 = 3;
+/// The search for the best way to replay a run stops once one way has reproduced the violation this
+/// many times.
+const REPRODUCTIONS_TO_DECIDE: u32 = 3;
 
-/// What is made again.
+/// How a replay reproduces the faults of the original run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ReplayLevel {
@@ -72,64 +74,70 @@ impl fmt::Display for ReplayLevel {
 ///
 /// # Errors
 /// Returns a usage error if the run did not record enough for this level.
-pub(crate) fn plan_for_level(
+pub(crate) fn plan_for_replay_level(
     level: ReplayLevel,
-    recorded: &Plan,
+    recorded_plan: &Plan,
     input: &CheckInput,
-    history: &HistoryArgs,
+    history_args: &HistoryArgs,
 ) -> Result<Plan> {
     let refuse = |why: &str| usage(format!("--level {level}: {why}"), "use `--level recorded`");
     match level {
-        ReplayLevel::Recorded | ReplayLevel::Best | ReplayLevel::Simulator => Ok(recorded.clone()),
+        ReplayLevel::Recorded | ReplayLevel::Best | ReplayLevel::Simulator => {
+            Ok(recorded_plan.clone())
+        }
         ReplayLevel::Seed => {
             let generated = input.run_dir().map(|dir| dir.plan()).filter(|plan| plan.is_file());
             read_plan(&generated.ok_or_else(|| refuse("this run has no plan.json"))?)
         }
         ReplayLevel::Events | ReplayLevel::Leader | ReplayLevel::Stall => {
             let trigger = match level {
-                ReplayLevel::Events => AppendTrigger::AsRecorded,
-                ReplayLevel::Leader => AppendTrigger::OnLeader,
-                _ => AppendTrigger::StallLeader,
+                ReplayLevel::Events => LogAppendTrigger::AsRecorded,
+                ReplayLevel::Leader => LogAppendTrigger::OnLeader,
+                _ => LogAppendTrigger::StallLeader,
             };
-            triggered_plan(recorded, input, history, trigger)?
+            event_triggered_plan(recorded_plan, input, history_args, trigger)?
                 .ok_or_else(|| refuse("this run has no fault that can be triggered by an event"))
         }
     }
 }
 
-/// Returns every distinct variant of the recorded plan with event-triggered faults.
-pub(crate) fn triggered_variants(
-    recorded: &Plan,
+/// Returns variants of the recorded plan in which faults start on an event, such as an election,
+/// instead of at a fixed time. There is one variant per [`LogAppendTrigger`], without duplicates.
+pub(crate) fn event_triggered_plans(
+    recorded_plan: &Plan,
     input: &CheckInput,
-    history: &HistoryArgs,
+    history_args: &HistoryArgs,
 ) -> Result<Vec<Plan>> {
     let mut plans = Vec::new();
-    for trigger in [AppendTrigger::OnLeader, AppendTrigger::StallLeader, AppendTrigger::AsRecorded]
+    for trigger in
+        [LogAppendTrigger::OnLeader, LogAppendTrigger::StallLeader, LogAppendTrigger::AsRecorded]
     {
-        let plan = triggered_plan(recorded, input, history, trigger)?;
+        let plan = event_triggered_plan(recorded_plan, input, history_args, trigger)?;
         plans.extend(plan.filter(|plan| !plans.contains(plan)));
     }
     Ok(plans)
 }
 
-/// Returns the recorded plan with event-triggered faults, or `None` if that changes nothing.
-fn triggered_plan(
+/// Rewrites the recorded plan so that each fault waits for the event that preceded it in the
+/// original run. Returns `None` if that changes nothing.
+fn event_triggered_plan(
     recorded: &Plan,
     input: &CheckInput,
     history: &HistoryArgs,
-    trigger: AppendTrigger,
+    trigger: LogAppendTrigger,
 ) -> Result<Option<Plan>> {
-    let history = history_file::read_history(&input.history(), history)?;
+    let history = history_file::read_history(&input.history_path(), history)?;
     let past = input.run_dir().map(|dir| recorded::read_events(dir, &history)).unwrap_or_default();
     Ok(recorded.with_event_triggers(&history, &past, trigger))
 }
 
-/// Tries all levels in turn and returns the one that reproduced the violation most often,
-/// preferring the earliest on a tie. Returns `None` if the user interrupted it.
-pub(crate) fn find_best_level(
-    recorded: &Plan,
+/// Replays the run at each [`ReplayLevel`] in turn. Returns the level that reproduced the violation
+/// most often, and its plan; on a tie, the level tried first wins. Returns `None` if the user
+/// interrupts.
+pub(crate) fn find_best_replay_level(
+    recorded_plan: &Plan,
     input: &CheckInput,
-    history: &HistoryArgs,
+    history_args: &HistoryArgs,
     reproducer: &mut Reproducer,
 ) -> Result<Option<(ReplayLevel, Plan)>> {
     let mut plans: Vec<(ReplayLevel, Plan, u32)> = Vec::new();
@@ -140,12 +148,12 @@ pub(crate) fn find_best_level(
         ReplayLevel::Stall,
         ReplayLevel::Seed,
     ] {
-        let plan = plan_for_level(level, recorded, input, history).ok();
+        let plan = plan_for_replay_level(level, recorded_plan, input, history_args).ok();
         let is_new = |plan: &Plan| plans.iter().all(|(_, other, _)| other != plan);
         plans.extend(plan.filter(is_new).map(|plan| (level, plan, 0)));
     }
     let mut tries = 0;
-    while tries < ATTEMPTS_MAX && plans.iter().all(|(_, _, hits)| *hits < HITS_TO_DECIDE) {
+    while tries < ATTEMPTS_MAX && plans.iter().all(|(_, _, hits)| *hits < REPRODUCTIONS_TO_DECIDE) {
         tries += 1;
         for (_, plan, hits) in &mut plans {
             let Some(attempt) = reproducer.run(plan)? else { return Ok(None) };
@@ -163,16 +171,16 @@ pub(crate) fn find_best_level(
     Ok(plans.into_iter().max_by_key(|(_, _, hits)| *hits).map(|(level, plan, _)| (level, plan)))
 }
 
-/// Simulates `plan` with `runs` seeds, and prints the reproduction rate and the first seed that
-/// reproduces the violation deterministically. Returns the exit code.
+/// Simulates `plan` once for each of `runs` seeds, and returns the exit code. Prints how often the
+/// violation was reproduced, and the first seed that did so.
 pub(crate) fn replay_in_simulator(
     plan: &Plan,
-    target: Option<&OriginalViolation>,
+    target: Option<&ViolationToReproduce>,
     runs: u32,
 ) -> Result<u8> {
     let (mut hits, mut first) = (0, None);
     for number in 0..runs {
-        let seed = crate::seed::derived_seed(plan.seed, number.into());
+        let seed = crate::seed::seed_for_run(plan.seed, number.into());
         let seeded = Plan { seed, ..plan.clone() };
         let report = sim::simulate(&seeded, &sim::Options::default())
             .map_err(|error| usage(error, "use `--level recorded`"))?;

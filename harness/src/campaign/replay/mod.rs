@@ -5,4 +5,4 @@ pub(crate) mod levels;
 pub(crate) mod original;
 mod triggered;
 
-pub(crate) use self::triggered::AppendTrigger;
+pub(crate) use self::triggered::LogAppendTrigger;

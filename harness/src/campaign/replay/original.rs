@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use anyhow::Result;
-use squall_checker::check::{AvailableTraces, check_history};
+use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
@@ -14,7 +14,7 @@ use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::{read_plan, with_cluster_file};
 use crate::options::program::{self, ProgramArgs};
-use crate::pack::HostDescription;
+use crate::pack::HostMachineInfo;
 use crate::plan::Plan;
 use crate::report::stdout;
 use crate::results::group;
@@ -24,7 +24,7 @@ use crate::systems::SystemPlan;
 use crate::systems::program::TestedProgram;
 
 /// The run to replay, as loaded from its directory or its history.
-pub(crate) struct OriginalRun {
+pub(crate) struct RunToReplay {
     /// Plan that replays the run, with each fault aimed at its recorded targets.
     pub(crate) plan: Plan,
     /// One sentence for each part of the run that cannot be replayed.
@@ -35,26 +35,27 @@ pub(crate) struct OriginalRun {
 
 /// The violation that the original run reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OriginalViolation {
+pub(crate) struct ViolationToReproduce {
     pub(crate) rule: String,
     pub(crate) message: String,
 }
 
-impl OriginalRun {
+impl RunToReplay {
     /// Loads the run's saved plan. Reconstructs it from the history if there is none or `args`
     /// change it.
     pub(crate) fn load(
         input: &CheckInput,
         history: &HistoryArgs,
         args: &[String],
-    ) -> Result<OriginalRun> {
+    ) -> Result<RunToReplay> {
         if let Some(dir) = input.run_dir().filter(|_| args.is_empty()) {
-            let kept = [dir.replay(), dir.plan()].into_iter().filter(|plan| plan.exists());
+            let kept =
+                [dir.replay_plan_file(), dir.plan()].into_iter().filter(|plan| plan.exists());
             for plan in kept.map(|kept| read_plan(&kept)) {
                 let original_program = TestedProgram::from_run_directory(dir);
                 match plan {
                     Ok(plan) => {
-                        return Ok(OriginalRun { plan, omissions: Vec::new(), original_program });
+                        return Ok(RunToReplay { plan, omissions: Vec::new(), original_program });
                     }
                     Err(error) => stdout::print_note(&format!("{error:#}")),
                 }
@@ -67,16 +68,16 @@ impl OriginalRun {
             && args.is_empty()
             && is_plan(path)
         {
-            return Ok(OriginalRun {
+            return Ok(RunToReplay {
                 plan: read_plan(path)?,
                 omissions: Vec::new(),
                 original_program: None,
             });
         }
-        let history = history_file::read_history(&input.history(), history)?;
+        let history = history_file::read_history(&input.history_path(), history)?;
         let reconstructed = reconstruct_plan(&history, args)?;
         let original_program = history.header.as_ref().and_then(TestedProgram::from_header);
-        Ok(OriginalRun {
+        Ok(RunToReplay {
             plan: reconstructed.plan,
             omissions: reconstructed.omissions,
             original_program,
@@ -86,13 +87,13 @@ impl OriginalRun {
     /// Returns the program named in `args`, or else in the original run. `None` means the default.
     pub(crate) fn program_to_test(&self, args: &ProgramArgs) -> Result<Option<TestedProgram>> {
         let system = &self.plan.system;
-        let current = args.named_program(system)?;
+        let current = args.program_from_flag(system)?;
         let Some(original) =
             self.original_program.as_ref().filter(|original| original.named && current.is_none())
         else {
             return Ok(current);
         };
-        match original.reload(system) {
+        match original.identify_again(system) {
             Ok(program) => Ok(Some(program)),
             Err(why) => {
                 stdout::print_note(&format!("{why:#}; testing the default program instead"));
@@ -101,25 +102,28 @@ impl OriginalRun {
         }
     }
 
-    /// Reports whether the run's cluster file has changed since. If `is_fix`, the plan adopts the
-    /// current contents, which may hold the fix. Otherwise it keeps the original ones.
+    /// Chooses which version of the cluster file to replay with, and tells the user if the file has
+    /// changed since the original run. The default is the original version. `use_current_file`
+    /// selects the current one, so that a fix can be tested.
     ///
     /// # Errors
-    /// Fails if `is_fix` and the file is unreadable or incompatible with the run.
-    pub(crate) fn sync_cluster_file(&mut self, is_fix: bool) -> Result<()> {
+    /// Fails if `use_current_file` is set and the file is unreadable or incompatible with the run.
+    pub(crate) fn choose_cluster_file_version(&mut self, use_current_file: bool) -> Result<()> {
         let SystemPlan::ClusterFile(original) = &self.plan.system else { return Ok(()) };
         let Some(file) = original.cluster_file_path() else { return Ok(()) };
         let current = match with_cluster_file(self.plan.clone(), &file) {
             Ok(current) => current,
-            Err(error) if is_fix => return Err(error),
+            Err(error) if use_current_file => return Err(error),
             Err(_) => return Ok(()),
         };
-        let is_same = matches!(&current.system, SystemPlan::ClusterFile(current) if current.cluster == original.cluster);
+        let is_same = matches!(
+            &current.system, SystemPlan::ClusterFile(current) if current.cluster == original.cluster
+        );
         let name = file.display();
         if is_same {
             return Ok(());
         }
-        if is_fix {
+        if use_current_file {
             stdout::print_note(&format!(
                 "{name} has changed since the original run; testing its current contents"
             ));
@@ -135,14 +139,14 @@ impl OriginalRun {
 
     /// Reports how this machine and program differ from the original run's, and returns the
     /// arguments that select the program to test (none for the default program).
-    pub(crate) fn program_args(
+    pub(crate) fn select_program_under_test(
         &self,
         args: &ProgramArgs,
         input: &CheckInput,
     ) -> Result<Vec<OsString>> {
-        let here = HostDescription::current();
-        let there = input.run_dir().and_then(HostDescription::from_run_dir);
-        let differences = there.map(|there| here.differences(&there)).unwrap_or_default();
+        let here = HostMachineInfo::current();
+        let there = input.run_dir().and_then(HostMachineInfo::from_run_dir);
+        let differences = there.map(|there| here.describe_differences(&there)).unwrap_or_default();
         differences.iter().for_each(|what| {
             stdout::print_note(&format!(
                 "this machine differs from the one that made the original run: {what}"
@@ -162,42 +166,48 @@ impl OriginalRun {
     }
 }
 
-/// Returns whether the file holds a plan, as corpus files do, rather than a history.
+/// Returns whether the file at `path` contains a test plan rather than a history.
 fn is_plan(path: &Path) -> bool {
     codec::read_file(path).is_ok_and(|text| Plan::from_json(&text).is_ok())
 }
 
-impl OriginalViolation {
+impl ViolationToReproduce {
     /// Returns the first violation of the run, if it had one.
     pub(crate) fn from_run(
         input: &CheckInput,
         history: &HistoryArgs,
-    ) -> Result<Option<OriginalViolation>> {
+    ) -> Result<Option<ViolationToReproduce>> {
         if let Some(stored) = input.run_dir().and_then(SavedVerdict::from_run_dir) {
             let first = stored.violations().next();
-            return Ok(first.map(|finding| OriginalViolation {
+            return Ok(first.map(|finding| ViolationToReproduce {
                 rule: finding.rule.clone(),
                 message: finding.message.clone(),
             }));
         }
-        if is_plan(&input.history()) {
+        if is_plan(&input.history_path()) {
             return Ok(None);
         }
-        Ok(OriginalViolation::from_history(&history_file::read_history(&input.history(), history)?))
+        Ok(ViolationToReproduce::from_history(&history_file::read_history(
+            &input.history_path(),
+            history,
+        )?))
     }
 
-    fn from_history(history: &History) -> Option<OriginalViolation> {
-        let result = check_history(history, AvailableTraces::Missing);
+    fn from_history(history: &History) -> Option<ViolationToReproduce> {
+        let result = check_history(history, NodeTraceAvailability::Missing);
         let violation = result.findings.iter().find(|it| it.verdict == Verdict::Invalid)?;
-        Some(OriginalViolation { rule: violation.rule.clone(), message: violation.message.clone() })
+        Some(ViolationToReproduce {
+            rule: violation.rule.clone(),
+            message: violation.message.clone(),
+        })
     }
 
     /// Returns the first violation of the run, or a usage error if it had none.
-    pub(crate) fn require_from_run(
+    pub(crate) fn from_run_or_usage_error(
         input: &CheckInput,
         history: &HistoryArgs,
-    ) -> Result<OriginalViolation> {
-        if let Some(violation) = OriginalViolation::from_run(input, history)? {
+    ) -> Result<ViolationToReproduce> {
+        if let Some(violation) = ViolationToReproduce::from_run(input, history)? {
             return Ok(violation);
         }
         // `latest` may point to a replay of the intended run, so suggest the newest invalid run.
@@ -212,8 +222,9 @@ impl OriginalViolation {
         Err(usage("this run has no violation", &hint))
     }
 
-    /// Returns the name of the failure group that this violation belongs to.
-    pub(crate) fn group(&self, plan: &Plan) -> String {
+    /// Returns the name under which this violation is grouped with similar failures of the same
+    /// system.
+    pub(crate) fn failure_group_name(&self, plan: &Plan) -> String {
         group::group_name(plan.system.name(), &self.rule, &self.message)
     }
 }

@@ -18,25 +18,26 @@ use crate::codec;
 use crate::plan::schedule::trigger::{
     EventOccurrence, FaultTrigger, ObservedNodeEvent, TriggerNode,
 };
-use crate::plan::{Injection, Plan};
+use crate::plan::{FaultInjection, Plan};
 use crate::run::faults::triggers::recorded::RecordedEvents;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Selects the log append that triggers a replayed fault.
+/// Which Raft log append a replayed fault waits for before it is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AppendTrigger {
+pub(crate) enum LogAppendTrigger {
     /// An append like the last one before the original fault, on the leader or on a follower.
     AsRecorded,
-    /// An append on the leader, before any other node has the entry.
+    /// The fault waits for the leader to append an entry that no other node has yet.
     OnLeader,
-    /// Like `OnLeader`, but leadership transfers and membership changes become pauses of the
-    /// leader, which leave more entries partially replicated.
+    /// Like `OnLeader`, but each leadership transfer or membership change is also replaced by a
+    /// pause of the leader. A pause leaves more entries partially replicated.
     StallLeader,
 }
 
-/// Minimum pause of a stalled leader, long enough for two elections.
-const STALL_MS: u64 = 1_000;
+/// Minimum duration of the leader pause that replaces a leadership transfer or membership change.
+/// It is long enough for two elections.
+const LEADER_PAUSE_MS_MIN: u64 = 1_000;
 
 /// Longest gap between an event and a fault for the event to count as the fault's trigger.
 const WINDOW_NS: u64 = 100 * NS_PER_MS;
@@ -47,8 +48,8 @@ impl Plan {
     pub(crate) fn with_event_triggers(
         &self,
         history: &History,
-        past: &RecordedEvents,
-        trigger: AppendTrigger,
+        recorded_events: &RecordedEvents,
+        trigger: LogAppendTrigger,
     ) -> Option<Plan> {
         let timeline = Timeline::from_history(history);
         let began_ns = timeline.phase_began_ns("warm-up")?;
@@ -62,16 +63,21 @@ impl Plan {
                 if is_admin_request { injected.asked_ns } else { injected.applied_ns }
             });
             let Some(at_ns) = began.filter(|_| planned.when.is_none()) else { continue };
-            let moment = FaultMoment { at_ns, load_start_ns: began_ns, past, trigger };
-            if is_admin_request && trigger == AppendTrigger::StallLeader {
+            let moment = OriginalFaultTiming {
+                at_ns,
+                load_start_ns: began_ns,
+                past: recorded_events,
+                trigger,
+            };
+            if is_admin_request && trigger == LogAppendTrigger::StallLeader {
                 let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
-                let for_ms = planned.for_ms.max(STALL_MS).min(end_ms - planned.at_ms);
+                let for_ms = planned.for_ms.max(LEADER_PAUSE_MS_MIN).min(end_ms - planned.at_ms);
                 let when =
                     FaultTrigger::Append(EventOccurrence { nth: 1, on: Some(TriggerNode::Leader) });
                 let pause = json!({ "pause": { "target": "leader" } });
-                let fault = codec::from_value(&pause).expect("it is a fault");
+                let fault = codec::from_value(&pause).expect("the JSON describes a valid fault");
                 let stalled =
-                    Injection { for_ms, when: Some(when), fault, struck: None, ..planned };
+                    FaultInjection { for_ms, when: Some(when), fault, struck: None, ..planned };
                 plan.schedule[index] = stalled;
                 continue;
             }
@@ -80,10 +86,10 @@ impl Plan {
             let bound = if is_admin_request {
                 planned.clone()
             } else {
-                let (when, armed_ns) = moment.preceding_event(&planned, history);
+                let (when, armed_ns) = moment.trigger_for_preceding_event(&planned, history);
                 let armed_ms = armed_ns.saturating_sub(began_ns) / NS_PER_MS;
                 let at_ms = armed_ms.clamp(self.timing.warm_up_ms, planned.at_ms);
-                Injection { at_ms, when: Some(when), ..planned.clone() }
+                FaultInjection { at_ms, when: Some(when), ..planned.clone() }
             };
             let aimed = moment
                 .retarget_by_role(&bound, &self.node_names())
@@ -104,18 +110,23 @@ impl Plan {
 }
 
 /// The moment at which a fault took effect in the original run.
-struct FaultMoment<'a> {
+struct OriginalFaultTiming<'a> {
     at_ns: u64,
     /// Start time of the workload.
     load_start_ns: u64,
     past: &'a RecordedEvents,
-    trigger: AppendTrigger,
+    trigger: LogAppendTrigger,
 }
 
-impl FaultMoment<'_> {
-    /// Returns the trigger for the last event before the fault, and the time at which to arm it.
-    fn preceding_event(&self, injection: &Injection, history: &History) -> (FaultTrigger, u64) {
-        let FaultMoment { at_ns, .. } = *self;
+impl OriginalFaultTiming<'_> {
+    /// Returns a trigger that fires on the kind of event that preceded the fault in the original
+    /// run, such as an election. Also returns the time at which to arm the trigger, in ns.
+    fn trigger_for_preceding_event(
+        &self,
+        injection: &FaultInjection,
+        history: &History,
+    ) -> (FaultTrigger, u64) {
+        let OriginalFaultTiming { at_ns, .. } = *self;
         let any = |on| EventOccurrence { nth: 1, on };
         let from_ns = at_ns.saturating_sub(WINDOW_NS);
         if let Some((leader, elected_ns)) = self.latest_leader() {
@@ -124,10 +135,13 @@ impl FaultMoment<'_> {
                 return (FaultTrigger::LeaderElected(any(None)), armed_ns);
             }
             // Whether followers had the last entry determines whether a new leader knows it.
-            let of_all = self.trigger == AppendTrigger::AsRecorded;
+            let of_all = self.trigger == LogAppendTrigger::AsRecorded;
             let nodes = self.past.keys().filter(|node| of_all || *node == leader);
             let appends = nodes.filter_map(|node| {
-                Some((self.last_event_ns(node, ObservedNodeEvent::Appends)?, node.as_str()))
+                Some((
+                    self.last_event_before_fault_ns(node, ObservedNodeEvent::Appends)?,
+                    node.as_str(),
+                ))
             });
             if let Some((append_ns, node)) = appends.max() {
                 let on = if node == leader { TriggerNode::Leader } else { TriggerNode::Follower };
@@ -136,7 +150,7 @@ impl FaultMoment<'_> {
         }
         let target = injection.struck.as_ref().and_then(|targets| targets.nodes.first());
         let append = target.and_then(|target| {
-            Some((target, self.last_event_ns(target, ObservedNodeEvent::Appends)?))
+            Some((target, self.last_event_before_fault_ns(target, ObservedNodeEvent::Appends)?))
         });
         if let Some((target, append_ns)) = append {
             let on = TriggerNode::Node(target.clone());
@@ -149,7 +163,7 @@ impl FaultMoment<'_> {
     }
 
     /// Returns the time at which `node` last reported an event of this kind before the fault.
-    fn last_event_ns(&self, node: &str, kind: ObservedNodeEvent) -> Option<u64> {
+    fn last_event_before_fault_ns(&self, node: &str, kind: ObservedNodeEvent) -> Option<u64> {
         let events = self.past.get(node)?.iter().filter(|(time_ns, _)| *time_ns <= self.at_ns);
         events.rev().find(|(_, seen)| *seen == kind).map(|(time_ns, _)| *time_ns)
     }
@@ -157,15 +171,20 @@ impl FaultMoment<'_> {
     /// Returns the most recently elected leader and the time of its election.
     fn latest_leader(&self) -> Option<(&str, u64)> {
         let elected = self.past.keys().filter_map(|node| {
-            let elected_ns = self.last_event_ns(node, ObservedNodeEvent::Leads)?;
+            let elected_ns = self.last_event_before_fault_ns(node, ObservedNodeEvent::Leads)?;
             Some((node.as_str(), elected_ns))
         });
         elected.max_by_key(|(_, elected_ns)| *elected_ns)
     }
 
-    /// Retargets the fault at the role that its original target had. Returns `None` if the fault
-    /// has no single target or the system has no leader.
-    fn retarget_by_role(&self, injection: &Injection, nodes: &[String]) -> Option<Injection> {
+    /// Returns a copy of `injection` that targets a role (leader or follower) instead of a node.
+    /// The role is the one that the target node had in the original run. Returns `None` if there
+    /// was no leader, or not exactly one target.
+    fn retarget_by_role(
+        &self,
+        injection: &FaultInjection,
+        nodes: &[String],
+    ) -> Option<FaultInjection> {
         let (leader, _) = self.latest_leader()?;
         let [target] = &injection.struck.as_ref()?.nodes[..] else { return None };
         let role = if target == leader {
@@ -173,24 +192,26 @@ impl FaultMoment<'_> {
         } else {
             // Prefer the same node, unless it is the leader in the replay.
             let others = nodes.iter().filter(|node| *node != target);
-            json!({ "follower": { "order": std::iter::once(target).chain(others).collect::<Vec<_>>() } })
+            json!({
+                "follower": { "order": std::iter::once(target).chain(others).collect::<Vec<_>>() }
+            })
         };
         let mut fault = codec::to_value(&injection.fault);
-        set_target(&mut fault, &role).then_some(())?;
+        replace_target_field(&mut fault, &role).then_some(())?;
         let fault = codec::from_value(&fault).ok()?;
-        Some(Injection { fault, struck: None, ..injection.clone() })
+        Some(FaultInjection { fault, struck: None, ..injection.clone() })
     }
 }
 
 /// Replaces the `target` field in the JSON of any kind of fault. Returns whether there was one.
-fn set_target(fault: &mut Value, role: &Value) -> bool {
-    let Some(fields) = fault.as_object_mut() else { return false };
+fn replace_target_field(fault_json: &mut Value, new_target: &Value) -> bool {
+    let Some(fields) = fault_json.as_object_mut() else { return false };
     match fields.get_mut("target") {
         Some(target) => {
-            *target = role.clone();
+            *target = new_target.clone();
             true
         }
-        None => fields.values_mut().any(|field| set_target(field, role)),
+        None => fields.values_mut().any(|field| replace_target_field(field, new_target)),
     }
 }
 
@@ -232,7 +253,7 @@ mod tests {
         (plan, history, past)
     }
 
-    fn triggered_kill(kill_ms: u64, trigger: AppendTrigger) -> Value {
+    fn triggered_kill(kill_ms: u64, trigger: LogAppendTrigger) -> Value {
         let (plan, history, past) = sample_run(kill_ms);
         let plan = plan.with_event_triggers(&history, &past, trigger).expect("it can wait");
         serde_json::to_value(&plan.schedule[0]).expect("JSON")
@@ -240,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_fault_waits_for_the_last_event_and_hits_the_same_role() {
-        let kill = triggered_kill(4_000, AppendTrigger::AsRecorded);
+        let kill = triggered_kill(4_000, LogAppendTrigger::AsRecorded);
         assert_eq!(kill["fault"], json!({"kill": {"target": "leader"}}), "{kill}");
         assert_eq!(kill["when"], json!({"append": {"nth": 1, "on": "leader"}}));
         assert_eq!((&kill["at_ms"], &kill["struck"]), (&json!(2_901), &Value::Null));
@@ -248,10 +269,10 @@ mod tests {
 
     #[test]
     fn the_replay_preserves_whether_a_follower_had_the_last_entry() {
-        let kill = triggered_kill(4_600, AppendTrigger::AsRecorded);
+        let kill = triggered_kill(4_600, LogAppendTrigger::AsRecorded);
         assert_eq!(kill["fault"], json!({"kill": {"target": "leader"}}), "{kill}");
         assert_eq!(kill["when"], json!({"append": {"nth": 1, "on": "follower"}}));
-        let kill = triggered_kill(4_600, AppendTrigger::OnLeader);
+        let kill = triggered_kill(4_600, LogAppendTrigger::OnLeader);
         assert_eq!(kill["when"], json!({"append": {"nth": 1, "on": "leader"}}));
     }
 
@@ -262,14 +283,14 @@ mod tests {
         plan.schedule[0].fault = serde_json::from_value(transfer).expect("a fault");
         plan.requested = vec!["transfer".into()];
         let moved = plan
-            .with_event_triggers(&history, &past, AppendTrigger::OnLeader)
+            .with_event_triggers(&history, &past, LogAppendTrigger::OnLeader)
             .expect("it has a role");
         assert_eq!(moved.schedule[0].fault.kind(), "transfer");
         let stalled = plan
-            .with_event_triggers(&history, &past, AppendTrigger::StallLeader)
+            .with_event_triggers(&history, &past, LogAppendTrigger::StallLeader)
             .expect("it can wait");
         let fault = &stalled.schedule[0];
-        assert_eq!((fault.fault.kind(), fault.for_ms), ("pause", STALL_MS));
+        assert_eq!((fault.fault.kind(), fault.for_ms), ("pause", LEADER_PAUSE_MS_MIN));
         assert!(stalled.requested.is_empty(), "nobody asked for a pause");
     }
 
@@ -277,7 +298,7 @@ mod tests {
     fn without_node_events_a_fault_waits_for_completed_operations() {
         let (plan, history, _) = sample_run(4_000);
         let plan = plan
-            .with_event_triggers(&history, &RecordedEvents::new(), AppendTrigger::AsRecorded)
+            .with_event_triggers(&history, &RecordedEvents::new(), LogAppendTrigger::AsRecorded)
             .expect("it can wait");
         assert_eq!(plan.schedule[0].when, Some(FaultTrigger::Operations { completed: 0 }));
         assert!(plan.schedule[0].struck.is_some(), "nobody knows who led");

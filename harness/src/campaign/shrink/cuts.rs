@@ -1,4 +1,4 @@
-//! Enumerates the reductions (cuts) that shrinking can make to a plan, and applies them.
+//! Enumerates the reductions that shrinking can make to a plan, and applies them.
 
 use std::fmt;
 
@@ -13,25 +13,25 @@ use crate::systems::SystemPlan;
 /// Minimum number of clients that a workload accepts.
 const CLIENTS_MIN: u32 = 3;
 
-/// Smallest cluster that still has a minority.
+/// Minimum number of nodes to shrink to. With fewer, no node can fail without losing the majority.
 const NODES_MIN: u32 = 3;
 
 /// Smallest amount of time worth cutting from the fault phase.
 const TAIL_MS_MIN: u64 = 500;
 
-/// Workload time kept after the violation, since the witness may end slightly later in the next
-/// run.
+/// Time for which a shortened plan keeps running past the violation, since the violation may occur
+/// slightly later in the next run.
 const MARGIN_MS: u64 = 500;
 
 /// Minimum duration to which a fault is shortened.
 const FAULT_MS_MIN: u64 = 200;
 
-/// One reduction of a plan. Equally promising cuts are tried in this order, so that faults of the
-/// same kind are removed together.
+/// One way of making a plan smaller. Equally promising reductions are tried in the order of these
+/// variants, so that faults of the same kind are removed together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PlanCut {
-    /// Ends the fault phase at this time.
-    Until { at_ms: u64 },
+pub(crate) enum PlanReduction {
+    /// Ends the fault phase early, at `at_ms`.
+    EndFaultsAt { at_ms: u64 },
     /// Removes one fault.
     Fault { kind: String, id: u64 },
     /// Removes one workload from a mix.
@@ -40,9 +40,9 @@ pub(crate) enum PlanCut {
     Nodes(u32),
     /// Reduces the workload to this many clients.
     Clients(u32),
-    /// Uses only one key at a time.
-    KeysAtOnce,
-    /// Removes the keys that stay in use for the whole fault phase.
+    /// Makes the workload operate on one key at a time instead of several.
+    OneKeyAtATime,
+    /// Removes the workload's long-lived keys, which clients use throughout the fault phase.
     LastingKeys,
     /// Removes the scripted operations on all keys except this one.
     OtherKeys(String),
@@ -52,135 +52,149 @@ pub(crate) enum PlanCut {
     LeadIn,
 }
 
-impl fmt::Display for PlanCut {
+impl fmt::Display for PlanReduction {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PlanCut::Until { at_ms } => write!(formatter, "everything after {at_ms} ms"),
-            PlanCut::Fault { kind, id } => write!(formatter, "{kind} {id}"),
-            PlanCut::Workload(label) => write!(formatter, "the workload {label}"),
-            PlanCut::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
-            PlanCut::Clients(clients) => write!(formatter, "all but {clients} clients"),
-            PlanCut::KeysAtOnce => formatter.write_str("concurrent use of several keys"),
-            PlanCut::LastingKeys => formatter.write_str("the long-lived keys"),
-            PlanCut::OtherKeys(key) => write!(formatter, "all keys but `{key}`"),
-            PlanCut::HalveFault { id, .. } => {
+            PlanReduction::EndFaultsAt { at_ms } => {
+                write!(formatter, "everything after {at_ms} ms")
+            }
+            PlanReduction::Fault { kind, id } => write!(formatter, "{kind} {id}"),
+            PlanReduction::Workload(label) => write!(formatter, "the workload {label}"),
+            PlanReduction::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
+            PlanReduction::Clients(clients) => write!(formatter, "all but {clients} clients"),
+            PlanReduction::OneKeyAtATime => formatter.write_str("concurrent use of several keys"),
+            PlanReduction::LastingKeys => formatter.write_str("the long-lived keys"),
+            PlanReduction::OtherKeys(key) => write!(formatter, "all keys but `{key}`"),
+            PlanReduction::HalveFault { id, .. } => {
                 write!(formatter, "half of the duration of fault {id}")
             }
-            PlanCut::LeadIn => formatter.write_str("the time before the first fault"),
+            PlanReduction::LeadIn => formatter.write_str("the time before the first fault"),
         }
     }
 }
 
-/// Information from a failing run that suggests where to cut its plan.
+/// Information from a failing run that suggests which parts of its plan can be removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShrinkHint {
-    /// End of the witness, in milliseconds since the workload started.
+    /// Time of the last operation in the violation's witness, in milliseconds since the workload
+    /// started.
     pub(crate) proved_ms: Option<u64>,
     /// Key on which the violation occurred.
     pub(crate) key: Option<String>,
 }
 
-/// Returns the cuts that leave a valid plan. Cuts that shorten faults or the lead-in need
-/// `with_lengths`, since they are best tried after most faults have been removed.
-pub(crate) fn candidate_cuts(plan: &Plan, hint: &ShrinkHint, with_lengths: bool) -> Vec<PlanCut> {
-    let fault = |injection: &crate::plan::Injection| PlanCut::Fault {
+/// Returns the reductions that leave a valid plan. Those that shorten a fault or the idle time
+/// before the first fault are included only with `include_durations`; they are best tried once most
+/// faults are gone.
+pub(crate) fn candidate_reductions(
+    plan: &Plan,
+    hint: &ShrinkHint,
+    include_durations: bool,
+) -> Vec<PlanReduction> {
+    let fault = |injection: &crate::plan::FaultInjection| PlanReduction::Fault {
         kind: injection.fault.kind().to_owned(),
         id: injection.id,
     };
-    let mut all: Vec<PlanCut> = plan.schedule.iter().map(fault).collect();
+    let mut all: Vec<PlanReduction> = plan.schedule.iter().map(fault).collect();
     let options = plan.workload.options();
-    all.extend(truncation_cut(plan, hint));
+    all.extend(early_end_reduction(plan, hint));
     if let WorkloadPlan::Mixed(mixed) = &plan.workload {
-        all.extend(mixed.labels().map(PlanCut::Workload));
+        all.extend(mixed.labels().map(PlanReduction::Workload));
     }
-    all.extend(node_count_cut(plan));
+    all.extend(node_count_reduction(plan));
     all.extend(
         (options.clients > CLIENTS_MIN)
-            .then(|| PlanCut::Clients((options.clients / 2).max(CLIENTS_MIN))),
+            .then(|| PlanReduction::Clients((options.clients / 2).max(CLIENTS_MIN))),
     );
-    all.extend((options.keys_at_once > 1).then_some(PlanCut::KeysAtOnce));
-    all.extend((plan.lasting_keys > 0).then_some(PlanCut::LastingKeys));
+    all.extend((options.keys_at_once > 1).then_some(PlanReduction::OneKeyAtATime));
+    all.extend((plan.lasting_keys > 0).then_some(PlanReduction::LastingKeys));
     all.extend(
         hint.key
             .iter()
-            .filter(|key| scripts_key_and_others(plan, key))
+            .filter(|key| script_uses_key_and_others(plan, key))
             .cloned()
-            .map(PlanCut::OtherKeys),
+            .map(PlanReduction::OtherKeys),
     );
-    if with_lengths {
+    if include_durations {
         let long = plan.schedule.iter().filter(|it| it.for_ms / 2 >= FAULT_MS_MIN);
-        all.extend(long.map(|it| PlanCut::HalveFault { id: it.id, for_ms: it.for_ms }));
+        all.extend(long.map(|it| PlanReduction::HalveFault { id: it.id, for_ms: it.for_ms }));
         let first_ms = plan.schedule.iter().map(|it| it.at_ms).min();
         let quiet_ms = first_ms.map_or(0, |at_ms| at_ms - plan.timing.warm_up_ms);
-        all.extend((quiet_ms >= TAIL_MS_MIN && plan.script.is_empty()).then_some(PlanCut::LeadIn));
+        all.extend(
+            (quiet_ms >= TAIL_MS_MIN && plan.script.is_empty()).then_some(PlanReduction::LeadIn),
+        );
     }
-    all.retain(|cut| apply_cut(plan, cut).is_some());
+    all.retain(|cut| apply_reduction(plan, cut).is_some());
     all
 }
 
-/// Returns a cut that ends the fault phase after the witness or the last fault, whichever is
-/// earlier.
-fn truncation_cut(plan: &Plan, hint: &ShrinkHint) -> Option<PlanCut> {
+/// Returns a reduction that ends the fault phase after the violation or after the last fault,
+/// whichever is earlier.
+fn early_end_reduction(plan: &Plan, hint: &ShrinkHint) -> Option<PlanReduction> {
     let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
     let last_ms = plan.schedule.iter().map(|it| it.at_ms + it.for_ms).max();
     let proved = hint.proved_ms.map(|at_ms| at_ms + MARGIN_MS);
     let at_ms = [proved, last_ms].into_iter().flatten().min()?;
     let at_ms = at_ms.max(plan.timing.warm_up_ms + TAIL_MS_MIN);
-    (at_ms + TAIL_MS_MIN <= end_ms).then_some(PlanCut::Until { at_ms })
+    (at_ms + TAIL_MS_MIN <= end_ms).then_some(PlanReduction::EndFaultsAt { at_ms })
 }
 
-fn node_count_cut(plan: &Plan) -> Option<PlanCut> {
+fn node_count_reduction(plan: &Plan) -> Option<PlanReduction> {
     let nodes = plan.system.nodes();
     // A topology assigns each node a location, such as a rack, so its node count is fixed.
     let is_free = plan.topology.is_none() && plan.spares == 0;
-    (is_free && nodes > NODES_MIN).then(|| PlanCut::Nodes((nodes - 2).max(NODES_MIN)))
+    (is_free && nodes > NODES_MIN).then(|| PlanReduction::Nodes((nodes - 2).max(NODES_MIN)))
 }
 
-fn scripts_key_and_others(plan: &Plan, key: &str) -> bool {
+fn script_uses_key_and_others(plan: &Plan, key: &str) -> bool {
     let is_it = |it: &crate::plan::ScriptedOperation| it.key == key;
     plan.script.iter().any(is_it) && !plan.script.iter().all(is_it)
 }
 
-/// Applies `cuts` in order, skipping invalid ones. Returns the smaller plan and the cuts applied.
-pub(crate) fn apply_cuts(plan: &Plan, cuts: &[PlanCut]) -> (Plan, Vec<PlanCut>) {
+/// Applies `reductions` in order, skipping invalid ones. Returns the smaller plan and the
+/// reductions that were applied.
+pub(crate) fn apply_reductions(
+    plan: &Plan,
+    reductions: &[PlanReduction],
+) -> (Plan, Vec<PlanReduction>) {
     let mut applied = Vec::new();
     let mut smaller = plan.clone();
-    for cut in cuts {
-        if let Some(next) = apply_cut(&smaller, cut) {
+    for reduction in reductions {
+        if let Some(next) = apply_reduction(&smaller, reduction) {
             smaller = next;
-            applied.push(cut.clone());
+            applied.push(reduction.clone());
         }
     }
     (smaller, applied)
 }
 
-/// Applies one cut, or returns `None` if the result is not a valid plan.
-fn apply_cut(plan: &Plan, cut: &PlanCut) -> Option<Plan> {
+/// Applies one reduction, or returns `None` if the result is not a valid plan.
+fn apply_reduction(plan: &Plan, reduction: &PlanReduction) -> Option<Plan> {
     let mut plan = plan.clone();
-    match cut {
-        PlanCut::Until { at_ms } => truncate_fault_phase(&mut plan, *at_ms),
-        PlanCut::Fault { id, .. } => plan.schedule.retain(|injection| injection.id != *id),
-        PlanCut::Workload(label) => {
+    match reduction {
+        PlanReduction::EndFaultsAt { at_ms } => truncate_fault_phase(&mut plan, *at_ms),
+        PlanReduction::Fault { id, .. } => plan.schedule.retain(|injection| injection.id != *id),
+        PlanReduction::Workload(label) => {
             let WorkloadPlan::Mixed(mixed) = &plan.workload else { return None };
-            plan.workload = mixed.without_part(label, plan.seed)?;
+            plan.workload = mixed.without_workload(label, plan.seed)?;
         }
-        PlanCut::Nodes(nodes) => truncate_nodes(&mut plan, *nodes)?,
-        PlanCut::Clients(clients) => {
+        PlanReduction::Nodes(nodes) => truncate_nodes(&mut plan, *nodes)?,
+        PlanReduction::Clients(clients) => {
             plan.script.retain(|scripted| scripted.client < *clients);
             update_workload_options(&mut plan, |options| {
                 options.clients = *clients;
                 options.clients_per_key = options.clients_per_key.min(*clients);
             });
         }
-        PlanCut::KeysAtOnce => {
+        PlanReduction::OneKeyAtATime => {
             update_workload_options(&mut plan, |options| options.keys_at_once = 1)
         }
-        PlanCut::LastingKeys => plan.lasting_keys = 0,
-        PlanCut::OtherKeys(key) => plan.script.retain(|scripted| scripted.key == *key),
-        PlanCut::HalveFault { id, .. } => {
+        PlanReduction::LastingKeys => plan.lasting_keys = 0,
+        PlanReduction::OtherKeys(key) => plan.script.retain(|scripted| scripted.key == *key),
+        PlanReduction::HalveFault { id, .. } => {
             plan.schedule.iter_mut().find(|it| it.id == *id)?.for_ms /= 2;
         }
-        PlanCut::LeadIn => remove_lead_in(&mut plan)?,
+        PlanReduction::LeadIn => remove_delay_before_first_fault(&mut plan)?,
     }
     let is_left = |kind: &String| plan.schedule.iter().any(|it| it.fault.kind() == kind);
     plan.requested = plan.requested.iter().filter(|kind| is_left(kind)).cloned().collect();
@@ -200,8 +214,9 @@ fn truncate_fault_phase(plan: &mut Plan, end_ms: u64) {
     plan.script.retain(|scripted| scripted.at_us < plan.timing.total_ms() * 1_000);
 }
 
-/// Shifts the faults to the start of the fault phase, and shortens the phase by the same amount.
-fn remove_lead_in(plan: &mut Plan) -> Option<()> {
+/// Removes the idle time before the first fault: moves all faults earlier, and shortens the fault
+/// phase by the same amount.
+fn remove_delay_before_first_fault(plan: &mut Plan) -> Option<()> {
     let first_ms = plan.schedule.iter().map(|injection| injection.at_ms).min()?;
     let quiet_ms = first_ms - plan.timing.warm_up_ms;
     plan.schedule.iter_mut().for_each(|injection| injection.at_ms -= quiet_ms);
@@ -257,12 +272,13 @@ mod tests {
     #[test]
     fn workloads_can_be_removed_until_one_remains() {
         let plan = plan_from_args(&["raft".into(), "--seed=1".into()]).expect("a plan");
-        let is_other = |cut: &PlanCut| matches!(cut, PlanCut::Workload(label) if label != "bank");
-        let others: Vec<PlanCut> = candidate_cuts(&plan, &ShrinkHint::default(), false)
+        let is_other =
+            |cut: &PlanReduction| matches!(cut, PlanReduction::Workload(label) if label != "bank");
+        let others: Vec<PlanReduction> = candidate_reductions(&plan, &ShrinkHint::default(), false)
             .into_iter()
             .filter(is_other)
             .collect();
-        let (smaller, done) = apply_cuts(&plan, &others);
+        let (smaller, done) = apply_reductions(&plan, &others);
         assert_eq!((smaller.workload.name(), done), ("bank", others));
         assert_eq!(Plan::from_json(&smaller.to_json()), Ok(smaller));
     }

@@ -10,31 +10,33 @@ use anyhow::Result;
 use serde_json::Value;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
-use super::{CandidateResult, PlanCut, ShrinkHint, ShrinkOracle, shrink_plan};
-use crate::campaign::{AttemptOutcome, Reproducer, ReproductionAttempt};
+use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
+use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer};
 use crate::codec;
 use crate::plan::Plan;
 use crate::report::stdout;
 use crate::results::RunDirectory;
-use crate::results::saved_verdict::read_witness_sentence;
+use crate::results::saved_verdict::read_witness_summary;
 
-/// Reproductions after which the rate is known well enough to start the search.
-const INITIAL_HITS: u32 = 2;
+/// Number of times that the original plan should reproduce the violation before shrinking starts.
+/// That gives a rough estimate of its reproduction rate.
+const INITIAL_REPRODUCTIONS: u32 = 2;
 
-/// Runs allowed for the initial hits. Fewer than two hits mean a rate below 5 %, at which the
-/// search takes too long.
+/// Maximum number of runs spent on reproducing the violation with the original plan. Fewer than two
+/// reproductions in this many runs is a rate below 5 %, at which shrinking would take too long.
 const INITIAL_RUNS_MAX: u32 = 40;
 
 /// Runs of each event-triggered variant of the plan before the next variant is tried.
 const RUNS_PER_VARIANT: u32 = 6;
 
-/// Multiplier for run limits in the simulator, where runs are cheap.
-const SIMULATED_FACTOR: u32 = 25;
+/// Shrinking may use this many times more runs in the simulator, because simulated runs are cheap.
+const SIMULATOR_RUN_MULTIPLIER: u32 = 25;
 
 /// Fresh runs of the minimised plan that measure its reproduction rate.
 const FINAL_RUNS: u32 = 20;
 
-/// Minimum number of final runs on a small budget, of which they otherwise get at most a third.
+/// Minimum number of runs set aside to measure the reproduction rate of the final plan. More are
+/// set aside if they fit in a third of the budget.
 const FINAL_RUNS_MIN: u32 = 2;
 
 /// Interval between progress messages.
@@ -45,8 +47,9 @@ pub(crate) struct Options {
     /// Name of the original run.
     pub(crate) run: String,
     pub(crate) plan: Plan,
-    /// Variants of the plan with event-triggered faults, tried if the violation rarely reproduces.
-    pub(crate) triggered: Vec<Plan>,
+    /// Variants of the plan in which faults wait for an event, such as an election. They are tried
+    /// if the original plan rarely reproduces the violation.
+    pub(crate) triggered_variants: Vec<Plan>,
     /// Name of the failure group to reproduce.
     pub(crate) target_group: String,
     pub(crate) hint: ShrinkHint,
@@ -70,7 +73,7 @@ pub(crate) struct ShrinkResult {
     pub(crate) file: PathBuf,
     /// Directory of the last run that reproduced the violation.
     pub(crate) example: Option<RunDirectory>,
-    /// Arguments of `squall run` that select the program, if it is not the default.
+    /// Arguments of `squall run` that select the program under test; empty for the default program.
     pub(crate) run_args: Vec<OsString>,
     /// Whether all runs were simulated.
     pub(crate) simulated: bool,
@@ -96,7 +99,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         runs: 0,
         runs_max: options.runs.unwrap_or(u32::MAX),
         jobs: options.jobs,
-        factor: if options.simulated { SIMULATED_FACTOR } else { 1 },
+        run_limit_factor: if options.simulated { SIMULATOR_RUN_MULTIPLIER } else { 1 },
         started: began,
         next_progress_at: PROGRESS_INTERVAL,
         recent_durations: VecDeque::new(),
@@ -113,14 +116,14 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         }
         _ => session.choose_initial_plan(options)?,
     };
-    let plan = session.search_and_measure(plan)?;
+    let plan = session.shrink_and_measure_rate(plan)?;
     session.reproducer.remove_run_dirs();
     session.store.save_state()?;
     session.store.annotate_plan_file(&plan)?;
     Ok(ShrinkResult {
         plan,
         file: session.store.plan_path(),
-        example: session.store.example(),
+        example: session.store.last_failing_run(),
         run_args: options.run_args.clone(),
         simulated: options.simulated,
         state: session.store.state,
@@ -137,8 +140,9 @@ struct ShrinkSession {
     runs: u32,
     runs_max: u32,
     jobs: u32,
-    /// Multiplier for run limits; 1 for real processes.
-    factor: u32,
+    /// Multiplier for the run limits: 1 for real runs, and [`SIMULATOR_RUN_MULTIPLIER`] for the
+    /// cheaper simulated ones.
+    run_limit_factor: u32,
     started: Instant,
     next_progress_at: Duration,
     /// Durations of the most recent runs.
@@ -150,14 +154,15 @@ impl ShrinkSession {
     /// Measures the initial reproduction rate, and returns the plan variant that reproduces best.
     fn choose_initial_plan(&mut self, options: &Options) -> Result<Plan> {
         self.store.state.clue = options.hint.clone();
-        let few = if options.triggered.is_empty() {
-            INITIAL_RUNS_MAX * self.factor
+        let few = if options.triggered_variants.is_empty() {
+            INITIAL_RUNS_MAX * self.run_limit_factor
         } else {
             RUNS_PER_VARIANT
         };
-        let mut best = (options.plan.clone(), self.measure_rate(&options.plan, INITIAL_HITS, few)?);
-        for triggered in &options.triggered {
-            if best.1.hits >= INITIAL_HITS || self.interrupted {
+        let mut best =
+            (options.plan.clone(), self.measure_rate(&options.plan, INITIAL_REPRODUCTIONS, few)?);
+        for triggered in &options.triggered_variants {
+            if best.1.hits >= INITIAL_REPRODUCTIONS || self.interrupted {
                 break;
             }
             let seen = best.1.describe();
@@ -165,14 +170,14 @@ impl ShrinkSession {
                 "the violation reproduced in {seen}; now trying different trigger events for the \
                  faults"
             ));
-            let rate = self.measure_rate(triggered, INITIAL_HITS, RUNS_PER_VARIANT)?;
+            let rate = self.measure_rate(triggered, INITIAL_REPRODUCTIONS, RUNS_PER_VARIANT)?;
             // The same number of hits in fewer runs is a higher rate.
             if (rate.hits, best.1.runs) > (best.1.hits, rate.runs) {
                 best = (triggered.clone(), rate);
             }
         }
-        if best.1.hits == 0 && !options.triggered.is_empty() && !self.interrupted {
-            let more = self.measure_rate(&options.plan, INITIAL_HITS, INITIAL_RUNS_MAX)?;
+        if best.1.hits == 0 && !options.triggered_variants.is_empty() && !self.interrupted {
+            let more = self.measure_rate(&options.plan, INITIAL_REPRODUCTIONS, INITIAL_RUNS_MAX)?;
             let runs = best.1.runs + more.runs;
             best = (options.plan.clone(), ReproductionRate { hits: more.hits, runs });
         }
@@ -185,8 +190,8 @@ impl ShrinkSession {
         Ok(plan)
     }
 
-    /// Runs the search, then measures the reproduction rate of the resulting plan.
-    fn search_and_measure(&mut self, mut plan: Plan) -> Result<Plan> {
+    /// Shrinks `plan`, then measures how often the resulting plan reproduces the violation.
+    fn shrink_and_measure_rate(&mut self, mut plan: Plan) -> Result<Plan> {
         let before = self.store.state.before;
         if before.hits == 0 || self.interrupted {
             return Ok(plan);
@@ -199,7 +204,7 @@ impl ShrinkSession {
             self.store.state.after = ReproductionRate::default();
             self.store.save_state()?;
         }
-        let last = FINAL_RUNS * self.factor;
+        let last = FINAL_RUNS * self.run_limit_factor;
         while !self.interrupted && self.store.state.after.runs < last {
             let rate = self.measure_rate(&plan, u32::MAX, last)?;
             self.store.state.after = rate;
@@ -209,7 +214,7 @@ impl ShrinkSession {
                 break;
             }
             // This plan failed once but hardly reproduces, so the previous step is more useful.
-            let Some(larger) = self.store.undo_step()? else { break };
+            let Some(larger) = self.store.undo_last_shrink_step()? else { break };
             stdout::print_note(
                 "the smallest plan did not reproduce the violation; measuring the failure rate of \
                  the previous, larger plan instead",
@@ -240,7 +245,8 @@ impl ShrinkSession {
         Ok(rate)
     }
 
-    /// Executes `jobs` concurrent runs, and returns the outcome and shrink hint of each.
+    /// Runs `plan` `jobs` times concurrently. Returns each run's outcome and its hint on what to
+    /// remove next, or `None` if the user interrupted.
     fn run_batch(
         &mut self,
         plan: &Plan,
@@ -257,26 +263,27 @@ impl ShrinkSession {
         self.recent_durations.truncate(5);
         let seen = attempts
             .into_iter()
-            .map(|attempt| self.record_attempt(attempt))
+            .map(|attempt| self.record_finished_run(attempt))
             .collect::<Result<_>>()?;
         self.report_progress();
         Ok(Some(seen))
     }
 
-    /// Records the outcome of a run, and keeps its directory if it is a useful example.
-    fn record_attempt(
+    /// Records the outcome of a run. Keeps its directory if it reproduced the violation, or is the
+    /// first run to show a different one.
+    fn record_finished_run(
         &mut self,
-        attempt: ReproductionAttempt,
+        attempt: FinishedAttempt,
     ) -> Result<(AttemptOutcome, ShrinkHint)> {
-        let ReproductionAttempt { outcome: seen, dir, last_error: last_words } = attempt;
+        let FinishedAttempt { outcome: seen, dir, last_error: last_words } = attempt;
         let hint = dir.as_ref().map(ShrinkHint::from_run).unwrap_or_default();
         match (&seen, &dir) {
             (AttemptOutcome::Hit, Some(dir)) => {
-                self.store.record_witness(read_witness_sentence(dir).as_deref());
+                self.store.count_violation_description(read_witness_summary(dir).as_deref());
                 self.store.save_example(dir);
             }
             (AttemptOutcome::Other(group), dir)
-                if self.store.record_other_violation(group, dir.as_ref())? =>
+                if self.store.record_unrelated_violation(group, dir.as_ref())? =>
             {
                 stdout::print_note(&format!("found a different violation: {group}"));
             }
@@ -297,13 +304,14 @@ impl ShrinkSession {
         }
     }
 
-    /// Returns whether the budget allows another search run, besides the final measurement.
+    /// Returns whether the budget allows another shrinking run and still leaves enough to measure
+    /// the final plan's reproduction rate.
     fn has_budget(&self) -> bool {
         let total: Duration = self.recent_durations.iter().sum();
         let average = total / u32::try_from(self.recent_durations.len().max(1)).unwrap_or(1);
         let in_budget = self.budget.as_millis() / average.as_millis().max(1);
         let in_budget = u32::try_from(in_budget).unwrap_or(u32::MAX).min(self.runs_max);
-        let last = (in_budget / 3).clamp(FINAL_RUNS_MIN, FINAL_RUNS * self.factor);
+        let last = (in_budget / 3).clamp(FINAL_RUNS_MIN, FINAL_RUNS * self.run_limit_factor);
         self.started.elapsed() + average * (last + 1) < self.budget
             && self.runs.saturating_add(self.jobs + last) <= self.runs_max
     }
@@ -321,20 +329,20 @@ impl ShrinkOracle for ShrinkSession {
         ))
     }
 
-    fn save_step(&mut self, plan: &Plan, left_out: &[PlanCut]) -> Result<()> {
+    fn save_smaller_plan(&mut self, plan: &Plan, left_out: &[PlanReduction]) -> Result<()> {
         let what: Vec<String> = left_out.iter().map(ToString::to_string).collect();
         stdout::print_note(&format!(
             "run {}: the violation still reproduces after removing {}",
             self.store.state.runs,
             what.join(", ")
         ));
-        self.store.save_step(plan, left_out)
+        self.store.save_smaller_plan(plan, left_out)
     }
 }
 
 impl ShrinkHint {
-    /// Extracts the hint from a failed run's directory. The hint is empty if the witness has no
-    /// operations.
+    /// Reads the time and key of the violation from a failed run's directory. The hint is empty if
+    /// the run's witness has no operations.
     pub(crate) fn from_run(dir: &RunDirectory) -> ShrinkHint {
         let lines = |path: PathBuf| {
             let text = fs::read_to_string(path).unwrap_or_default();

@@ -15,12 +15,12 @@ mod tests;
 
 use anyhow::Result;
 
-pub(crate) use self::cuts::{PlanCut, ShrinkHint};
-use self::cuts::{apply_cuts, candidate_cuts};
+pub(crate) use self::cuts::{PlanReduction, ShrinkHint};
+use self::cuts::{apply_reductions, candidate_reductions};
 pub(crate) use self::execute::{Options, ShrinkResult, shrink_run};
-use self::search::ShrinkSearch;
+use self::search::BayesianShrinker;
 pub(crate) use self::store::{
-    EXAMPLE, OTHERS, PLAN, ReproductionRate, read_progress, saved_target_group,
+    EXAMPLE, OTHERS, PLAN, ReproductionRate, read_progress, read_target_failure_group,
 };
 
 use crate::plan::Plan;
@@ -33,58 +33,62 @@ pub(crate) trait ShrinkOracle {
     /// Fails if runs cannot be started.
     fn test_plan(&mut self, plan: &Plan) -> Result<Option<CandidateResult>>;
 
-    /// Saves a smaller plan that reproduced the violation.
+    /// Saves a smaller plan that reproduced the violation. `left_out` lists the reductions that
+    /// produced it.
     ///
     /// # Errors
     /// Fails if the plan cannot be written.
-    fn save_step(&mut self, plan: &Plan, left_out: &[PlanCut]) -> Result<()>;
+    fn save_smaller_plan(&mut self, plan: &Plan, left_out: &[PlanReduction]) -> Result<()>;
 }
 
 /// The result of testing one candidate plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CandidateResult {
-    /// The violation reproduced, with a hint about what to cut next.
+    /// The violation reproduced, with a hint about what to remove next.
     Hit(ShrinkHint),
     /// The violation did not reproduce in this many runs.
     Miss(u32),
 }
 
-/// Shrinks a plan that failed `hits` times in `runs`. Returns whether the search finished, and the
-/// smallest plan that failed.
+/// Shrinks a plan that failed `n_failures` times in `n_runs` runs. Returns `(is_finished, plan)`,
+/// where the plan is the smallest that still failed, and `is_finished` is false if the search was
+/// cut short.
 ///
 /// # Errors
 /// Propagates the oracle's errors.
 pub(crate) fn shrink_plan(
     mut plan: Plan,
     mut hint: ShrinkHint,
-    (hits, runs): (u32, u32),
+    (n_failures, n_runs): (u32, u32),
     oracle: &mut impl ShrinkOracle,
 ) -> Result<(bool, Plan)> {
-    let mut search = ShrinkSearch::new(hits, runs);
+    let mut search = BayesianShrinker::new(n_failures, n_runs);
     for with_lengths in [false, true] {
-        search.set_parts(candidate_cuts(&plan, &hint, with_lengths));
+        search.set_removal_candidates(candidate_reductions(&plan, &hint, with_lengths));
         while let Some(wanted) = search.next_removal() {
-            let (smaller, removed) = apply_cuts(&plan, &wanted);
+            let (smaller, removed) = apply_reductions(&plan, &wanted);
             match oracle.test_plan(&smaller)? {
                 None => return Ok((false, plan)),
-                Some(CandidateResult::Miss(runs)) => {
-                    (0..runs).for_each(|_| search.record_result(&removed, false));
+                Some(CandidateResult::Miss(n_runs)) => {
+                    (0..n_runs).for_each(|_| search.record_removal_result(&removed, false));
                 }
                 Some(CandidateResult::Hit(next)) => {
-                    search.record_result(&removed, true);
+                    search.record_removal_result(&removed, true);
                     // Update the hint only here, or every hit would offer a slightly different end
                     // time.
-                    if removed.iter().any(|cut| matches!(cut, PlanCut::Until { .. })) {
+                    if removed.iter().any(|cut| matches!(cut, PlanReduction::EndFaultsAt { .. })) {
                         hint = next;
                     }
-                    oracle.save_step(&smaller, &removed)?;
+                    oracle.save_smaller_plan(&smaller, &removed)?;
                     plan = smaller;
-                    search.set_parts(candidate_cuts(&plan, &hint, with_lengths));
+                    search.set_removal_candidates(candidate_reductions(&plan, &hint, with_lengths));
                     // Measure the reproduction rate again, which saves many runs if it has risen.
                     match oracle.test_plan(&plan)? {
                         None => return Ok((false, plan)),
-                        Some(CandidateResult::Miss(runs)) => search.record_baseline(0, runs),
-                        Some(CandidateResult::Hit(_)) => search.record_baseline(1, 0),
+                        Some(CandidateResult::Miss(n_runs)) => {
+                            search.record_runs_without_removal(0, n_runs)
+                        }
+                        Some(CandidateResult::Hit(_)) => search.record_runs_without_removal(1, 0),
                     }
                 }
             }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use crate::campaign::shrink::ShrinkResult;
-use crate::plan::{Injection, Plan};
+use crate::plan::{FaultInjection, Plan};
 use crate::report::formatting::{escape_text, plural};
 
 /// Renders the minimised plan, its reproduction rate and the locations of the result files.
@@ -71,8 +71,8 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
 }
 
 /// Describes a scheduled fault, such as `kill n2 at 1.5 s for 0.3 s`.
-pub(crate) fn describe_fault(injection: &Injection) -> String {
-    let Injection { at_ms, for_ms, when, fault, struck: targets, .. } = injection;
+pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
+    let FaultInjection { at_ms, for_ms, when, fault, struck: targets, .. } = injection;
     let nodes = targets.as_ref().map(|targets| targets.nodes.join(", ")).unwrap_or_default();
     let on = if nodes.is_empty() { String::new() } else { format!(" {nodes}") };
     let when = when.as_ref().map(|when| format!(", after {when}")).unwrap_or_default();

@@ -16,28 +16,38 @@ use squall_checker::sorting::LightSort as _;
 /// Probability above which a part counts as needed.
 const NEEDED_THRESHOLD: f64 = 0.97;
 
-/// Weight that the old rate estimate keeps after parts are removed: this many runs, or more if
-/// `PRIOR_HITS` hits take more. Removing parts changes the rate, usually upwards.
+/// Weight of the earlier results, in runs, after the input has shrunk. Shrinking changes the
+/// reproduction rate (usually upwards), so older results must count for less.
+///
+/// For a rare failure the weight is higher: the number of runs that `PRIOR_HITS` reproductions
+/// take.
 const PRIOR_RUNS: f64 = 10.0;
 const PRIOR_HITS: f64 = 3.0;
 
-/// The state of a Bayesian search for the parts that a failure needs.
+/// The state of a Bayesian search for the parts of an input (such as a plan's faults) that are
+/// needed to reproduce a flaky failure.
 #[derive(Debug, Clone)]
-pub(crate) struct ShrinkSearch<Part> {
-    /// Probability that each remaining part is needed.
+pub(crate) struct BayesianShrinker<Part> {
+    /// For each remaining part of the input, the probability that it is needed to reproduce the
+    /// failure.
     needed: BTreeMap<Part, f64>,
-    /// Sets of parts whose removal led to a miss since the last hit.
+    /// For each run since the last reproduction, the parts that it left out. None of these runs
+    /// reproduced the failure.
     misses: Vec<Vec<Part>>,
-    /// Estimated numbers of hits and misses among runs that had all the needed parts.
+    /// Estimated number of reproductions among the runs whose input had every part that the failure
+    /// needs.
     hits: f64,
+    /// Estimated number of runs that had every needed part but, by chance, did not reproduce the
+    /// failure.
     chance_misses: f64,
 }
 
-impl<Part: Ord + Clone> ShrinkSearch<Part> {
-    /// Starts a search for a failure that reproduced `hits` times in `runs` with all parts present.
-    pub(crate) fn new(hits: u32, runs: u32) -> ShrinkSearch<Part> {
+impl<Part: Ord + Clone> BayesianShrinker<Part> {
+    /// Starts a search for a failure that the complete input reproduced `hits` times in `runs`
+    /// runs.
+    pub(crate) fn new(hits: u32, runs: u32) -> BayesianShrinker<Part> {
         let (hits, runs) = (f64::from(hits), f64::from(runs));
-        ShrinkSearch {
+        BayesianShrinker {
             needed: BTreeMap::new(),
             misses: Vec::new(),
             hits: hits + 0.5,
@@ -45,8 +55,9 @@ impl<Part: Ord + Clone> ShrinkSearch<Part> {
         }
     }
 
-    /// Replaces the set of removable parts. Parts that were already known keep their probabilities.
-    pub(crate) fn set_parts(&mut self, parts: impl IntoIterator<Item = Part>) {
+    /// Sets the parts of the input, such as single faults, that the search may try to remove. Parts
+    /// that were candidates before keep their estimated probability of being needed.
+    pub(crate) fn set_removal_candidates(&mut self, parts: impl IntoIterator<Item = Part>) {
         let parts: Vec<Part> = parts.into_iter().collect();
         // On average, a failure needs three parts.
         let prior = (3.0 / parts.len() as f64).min(0.5);
@@ -58,7 +69,8 @@ impl<Part: Ord + Clone> ShrinkSearch<Part> {
         self.needed = parts.into_iter().map(needed).collect();
     }
 
-    /// Returns the parts to remove next, or `None` if all remaining parts are needed.
+    /// Chooses which parts of the input to leave out of the next run. Returns `None` if the failure
+    /// almost certainly needs all that remain.
     pub(crate) fn next_removal(&self) -> Option<Vec<Part>> {
         let undecided = self.needed.iter().filter(|(_, needed)| **needed < NEEDED_THRESHOLD);
         let mut undecided: Vec<(&Part, f64)> =
@@ -77,9 +89,9 @@ impl<Part: Ord + Clone> ShrinkSearch<Part> {
     }
 
     /// Updates the probabilities with the result of a run that lacked the `removed` parts.
-    pub(crate) fn record_result(&mut self, removed: &[Part], is_hit: bool) {
-        let (rate, chance_misses) = self.estimate_rate();
-        if is_hit {
+    pub(crate) fn record_removal_result(&mut self, removed: &[Part], did_reproduce: bool) {
+        let (rate, chance_misses) = self.estimate_reproduction_rate();
+        if did_reproduce {
             self.chance_misses = chance_misses;
             self.hits += 1.0;
             let weight = self.hits + self.chance_misses;
@@ -93,7 +105,7 @@ impl<Part: Ord + Clone> ShrinkSearch<Part> {
             self.needed.retain(|part, _| !removed.contains(part));
             return;
         }
-        let missed_although_possible = 1.0 - rate * self.probability_none_needed(removed);
+        let missed_although_possible = 1.0 - rate * self.probability_that_none_is_needed(removed);
         for part in removed {
             if let Some(needed) = self.needed.get_mut(part) {
                 *needed = (*needed / missed_although_possible).min(1.0);
@@ -102,17 +114,20 @@ impl<Part: Ord + Clone> ShrinkSearch<Part> {
         self.misses.push(removed.to_vec());
     }
 
-    /// Updates the rate estimate with runs that had all remaining parts.
-    pub(crate) fn record_baseline(&mut self, hits: u32, misses: u32) {
-        self.hits += f64::from(hits);
-        self.chance_misses += f64::from(misses);
+    /// Updates the estimated reproduction rate with runs of the current input, from which nothing
+    /// was removed.
+    pub(crate) fn record_runs_without_removal(&mut self, n_reproduced: u32, n_not_reproduced: u32) {
+        self.hits += f64::from(n_reproduced);
+        self.chance_misses += f64::from(n_not_reproduced);
     }
 
-    /// Estimates the failure rate of a run that has all needed parts, and the number of misses due
-    /// to chance. Each depends on the other, so this iterates to a fixed point.
-    fn estimate_rate(&self) -> (f64, f64) {
+    /// Estimates how often the failure reproduces if nothing that it needs has been removed.
+    /// Returns that rate, and the estimated number of runs that missed the failure only by chance.
+    ///
+    /// Each estimate depends on the other, so this iterates to a fixed point.
+    fn estimate_reproduction_rate(&self) -> (f64, f64) {
         let chances: Vec<f64> =
-            self.misses.iter().map(|missed| self.probability_none_needed(missed)).collect();
+            self.misses.iter().map(|missed| self.probability_that_none_is_needed(missed)).collect();
         let (mut rate, mut chance_misses) =
             (self.hits / (self.hits + self.chance_misses), self.chance_misses);
         for _ in 0..20 {
@@ -123,8 +138,8 @@ impl<Part: Ord + Clone> ShrinkSearch<Part> {
         (rate, chance_misses)
     }
 
-    /// Returns the probability that none of `parts` is needed.
-    fn probability_none_needed(&self, parts: &[Part]) -> f64 {
+    /// Returns the probability that the failure can be reproduced without any of `parts`.
+    fn probability_that_none_is_needed(&self, parts: &[Part]) -> f64 {
         parts.iter().filter_map(|part| self.needed.get(part)).map(|needed| 1.0 - needed).product()
     }
 }
@@ -155,19 +170,19 @@ mod tests {
             runs += 1;
             hits += u32::from(rng.random_bool(rate));
         }
-        let mut search = ShrinkSearch::new(hits, runs);
+        let mut search = BayesianShrinker::new(hits, runs);
         let mut left: BTreeSet<u32> = (0..n_parts).collect();
-        search.set_parts(left.iter().copied());
+        search.set_removal_candidates(left.iter().copied());
         while let Some(removed) = search.next_removal() {
             runs += 1;
             let can_fail = removed.iter().all(|part| !essential.contains(part));
             let is_hit = can_fail && rng.random_bool(rate);
-            search.record_result(&removed, is_hit);
+            search.record_removal_result(&removed, is_hit);
             if is_hit {
                 left.retain(|part| !removed.contains(part));
                 runs += 1;
                 let again = u32::from(rng.random_bool(rate));
-                search.record_baseline(again, 1 - again);
+                search.record_runs_without_removal(again, 1 - again);
             }
         }
         assert!(essential.is_subset(&left), "it lost what the failure needs");
@@ -196,15 +211,15 @@ mod tests {
 
     #[test]
     fn parts_that_come_later_do_not_change_what_is_known() {
-        let mut search = ShrinkSearch::new(1, 1);
-        search.set_parts(["kill", "pause"]);
+        let mut search = BayesianShrinker::new(1, 1);
+        search.set_removal_candidates(["kill", "pause"]);
         for _ in 0..9 {
-            search.record_result(&["kill"], false);
+            search.record_removal_result(&["kill"], false);
         }
-        search.record_result(&["pause"], true);
-        search.set_parts(["kill", "clients"]);
+        search.record_removal_result(&["pause"], true);
+        search.set_removal_candidates(["kill", "clients"]);
         assert_eq!(search.next_removal(), Some(vec!["clients"]));
-        search.record_result(&["clients"], true);
+        search.record_removal_result(&["clients"], true);
         assert_eq!(search.next_removal(), None, "only what is needed is left");
     }
 }

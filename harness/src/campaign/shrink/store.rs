@@ -9,14 +9,14 @@ use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
 use squall_checker::escape::printable;
 
-use super::{PlanCut, ShrinkHint};
+use super::{PlanReduction, ShrinkHint};
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::Plan;
 use crate::report::formatting::confidence_interval;
 use crate::results::RunDirectory;
-use crate::results::group::{normalized, stable_group_id};
-use crate::results::saved_verdict::read_witness_sentence;
+use crate::results::group::{normalize_message, stable_group_id};
+use crate::results::saved_verdict::read_witness_summary;
 use crate::statistics::wilson_interval;
 
 /// State file, used for resuming and by other tools.
@@ -25,7 +25,7 @@ const STATE: &str = "shrink.json";
 pub(crate) const PLAN: &str = "plan.toml";
 /// Directory of the last run that reproduced the violation.
 pub(crate) const EXAMPLE: &str = "example";
-/// Directory with the first run of each different violation.
+/// Directory for violations other than the one being shrunk. It keeps the first run of each.
 pub(crate) const OTHERS: &str = "others";
 
 /// The number of runs of a plan, and how many of them reproduced the violation.
@@ -45,7 +45,7 @@ impl ReproductionRate {
 
 /// The occurrences of a different violation that was found while shrinking.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OtherViolationRuns {
+pub(crate) struct UnrelatedViolationRecord {
     /// Number of runs that had this violation.
     pub(crate) seen: u32,
     /// Directory of the first such run, relative to the shrink directory.
@@ -60,19 +60,21 @@ pub(crate) struct ShrinkState {
     pub(crate) run: String,
     /// Name of the failure group to reproduce.
     pub(crate) wanted: String,
-    /// Reproduction rate before any cut.
+    /// Reproduction rate of the plan before shrinking.
     pub(crate) before: ReproductionRate,
     /// Reproduction rate of the smallest plan, from runs made only to measure it.
     pub(crate) after: ReproductionRate,
     pub(crate) runs: u32,
-    /// Descriptions of the cuts made in each step.
+    /// Descriptions of the reductions made in each shrink step.
     pub(crate) steps: Vec<Vec<String>>,
     pub(crate) clue: ShrinkHint,
     /// Whether the plan cannot be reduced further.
     pub(crate) finished: bool,
-    /// Different violations found while shrinking, by failure group.
-    pub(crate) others: BTreeMap<String, OtherViolationRuns>,
-    /// Number of runs of the smallest plan for each witness, with its numbers masked.
+    /// Violations other than the target that turned up while shrinking, by failure group.
+    pub(crate) others: BTreeMap<String, UnrelatedViolationRecord>,
+    /// How many runs of the smallest plan produced each description of the violation. Numbers and
+    /// names that vary between runs are replaced by placeholders, so that similar descriptions are
+    /// counted together.
     #[serde(default)]
     pub(crate) witnesses: BTreeMap<String, u32>,
 }
@@ -91,9 +93,10 @@ pub(crate) fn read_progress(root: &Path) -> Option<(ShrinkState, Plan)> {
     Some((state, plan))
 }
 
-/// Returns the failure group that an earlier shrink in `root` tried to reproduce, if any.
-pub(crate) fn saved_target_group(root: &Path) -> Option<String> {
-    let state: ShrinkState = codec::from_json(&codec::read_file(root.join(STATE)).ok()?).ok()?;
+/// Returns the failure group that an earlier shrink in `shrink_dir` tried to reproduce, if any.
+pub(crate) fn read_target_failure_group(shrink_dir: &Path) -> Option<String> {
+    let state: ShrinkState =
+        codec::from_json(&codec::read_file(shrink_dir.join(STATE)).ok()?).ok()?;
     Some(state.wanted)
 }
 
@@ -142,22 +145,33 @@ impl ShrinkStore {
     }
 
     /// Returns the directory of the last run that reproduced the violation, if any.
-    pub(crate) fn example(&self) -> Option<RunDirectory> {
+    pub(crate) fn last_failing_run(&self) -> Option<RunDirectory> {
         let dir = RunDirectory::from_path(self.root.join(EXAMPLE));
         dir.history().is_file().then_some(dir)
     }
 
-    /// Counts a run's witness, which distinguishes different violations of the same rule.
-    pub(crate) fn record_witness(&mut self, sentence: Option<&str>) {
-        *self.state.witnesses.entry(sentence.map(normalized).unwrap_or_default()).or_default() += 1;
+    /// Increments the number of runs whose violation had this `description`. The counts show
+    /// whether the plan breaks the rule in one way or in several.
+    pub(crate) fn count_violation_description(&mut self, description: Option<&str>) {
+        *self
+            .state
+            .witnesses
+            .entry(description.map(normalize_message).unwrap_or_default())
+            .or_default() += 1;
     }
 
     /// Saves a smaller failing plan as a new step, and keeps the earlier steps.
-    pub(crate) fn save_step(&mut self, plan: &Plan, removed: &[PlanCut]) -> Result<()> {
+    pub(crate) fn save_smaller_plan(
+        &mut self,
+        plan: &Plan,
+        reductions: &[PlanReduction],
+    ) -> Result<()> {
         // Earlier witnesses may belong to a violation that this plan no longer has.
         self.state.witnesses.clear();
-        self.record_witness(self.example().and_then(|run| read_witness_sentence(&run)).as_deref());
-        self.state.steps.push(removed.iter().map(ToString::to_string).collect());
+        self.count_violation_description(
+            self.last_failing_run().and_then(|run| read_witness_summary(&run)).as_deref(),
+        );
+        self.state.steps.push(reductions.iter().map(ToString::to_string).collect());
         let step = self.root.join(format!("steps/{:03}.toml", self.state.steps.len()));
         fs::create_dir_all(self.root.join("steps"))
             .context("cannot create the `steps` directory")?;
@@ -166,9 +180,9 @@ impl ShrinkStore {
         self.save_state()
     }
 
-    /// Undoes the last step because it rarely reproduces. Returns the previous plan, if there is
-    /// one.
-    pub(crate) fn undo_step(&mut self) -> Result<Option<Plan>> {
+    /// Goes back to the plan from before the last shrink step, and returns it; `None` if there was
+    /// no step. Used when the smaller plan turns out to reproduce the violation too rarely.
+    pub(crate) fn undo_last_shrink_step(&mut self) -> Result<Option<Plan>> {
         if self.state.steps.pop().is_none() {
             return Ok(None);
         }
@@ -211,14 +225,15 @@ impl ShrinkStore {
         write_atomically(&self.plan_path(), &text)
     }
 
-    /// Counts a different violation and keeps its first run. Returns whether the violation is new.
-    pub(crate) fn record_other_violation(
+    /// Counts a violation other than the one being shrunk, and keeps the directory of its first
+    /// run. Returns whether this is its first occurrence.
+    pub(crate) fn record_unrelated_violation(
         &mut self,
-        group: &str,
+        failure_group: &str,
         dir: Option<&RunDirectory>,
     ) -> Result<bool> {
         let number = self.state.others.len() + 1;
-        let other = self.state.others.entry(group.to_owned()).or_default();
+        let other = self.state.others.entry(failure_group.to_owned()).or_default();
         other.seen += 1;
         let is_new = other.seen == 1;
         if let (true, Some(dir)) = (is_new, dir) {

@@ -34,7 +34,7 @@ impl ShrinkOracle for FlakyStore {
         }))
     }
 
-    fn save_step(&mut self, plan: &Plan, _left_out: &[PlanCut]) -> Result<()> {
+    fn save_smaller_plan(&mut self, plan: &Plan, _left_out: &[PlanReduction]) -> Result<()> {
         self.kept.push(plan.clone());
         Ok(())
     }
@@ -73,10 +73,12 @@ fn a_schedule_is_shrunk_to_the_faults_that_the_failure_needs() {
 fn faults_after_the_violation_are_cut_first() {
     let plan = faulty_plan(1);
     let clue = ShrinkHint { proved_ms: Some(9_000), key: None };
-    let (first, at_ms) = (candidate_cuts(&plan, &clue, false), 9_500);
-    assert!(first.contains(&PlanCut::Until { at_ms }), "{first:?}");
-    let (short, done) =
-        apply_cuts(&plan, &[PlanCut::Until { at_ms }, PlanCut::Nodes(3), PlanCut::Clients(5)]);
+    let (first, at_ms) = (candidate_reductions(&plan, &clue, false), 9_500);
+    assert!(first.contains(&PlanReduction::EndFaultsAt { at_ms }), "{first:?}");
+    let (short, done) = apply_reductions(
+        &plan,
+        &[PlanReduction::EndFaultsAt { at_ms }, PlanReduction::Nodes(3), PlanReduction::Clients(5)],
+    );
     assert_eq!(done.len(), 3);
     assert_eq!((short.system.nodes(), short.workload.options().clients), (3, 5));
     assert_eq!(short.timing.warm_up_ms + short.timing.storm_ms, at_ms);

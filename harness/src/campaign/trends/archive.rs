@@ -12,24 +12,26 @@ use squall_checker::sorting::LightSort as _;
 
 use super::FailureTrends;
 use super::digest::CampaignDigest;
-use super::summary::{SUMMARY, StoredSummary};
-use crate::campaign::fuzz::{CampaignManifest, CampaignStart, read_manifest};
+use super::summary::{CampaignSummaryFile, SUMMARY};
+use crate::campaign::fuzz::{CampaignManifest, CampaignStartInfo, read_manifest};
 use crate::exit::usage;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::versioned_json;
 
-/// Cache file with the campaign summaries and the trends computed from them.
+/// Name of the file that caches the summaries of all fuzzing campaigns and their trends.
 const CACHE_FILE: &str = "nights.json";
 
 /// Name of the JSON field that holds the cache's format version.
 const FORMAT_FIELD: &str = "squall_nights";
 
-/// The files of a campaign. The output of `squall merge` may contain only the last one.
+/// Names of the files in a campaign directory. A directory written by `squall merge` may have only
+/// the summary.
 const FILES: [&str; 6] =
     ["night.json", "runs.jsonl", "simulated.jsonl", "shrunk.jsonl", "known.jsonl", SUMMARY];
 
-/// Number of uncached campaigns from which a progress note is printed.
+/// A progress message is printed if at least this many campaigns are missing from the cache and
+/// must be read.
 const PROGRESS_THRESHOLD: usize = 20;
 
 /// The summaries of all campaigns in one directory.
@@ -54,7 +56,7 @@ struct TrendCacheOutput<'a> {
 
 /// The part of `nights.json` that is read back.
 #[derive(Deserialize)]
-struct TrendCacheInput {
+struct LoadedTrendCache {
     nights: Vec<CachedDigest<CampaignDigest>>,
 }
 
@@ -67,7 +69,7 @@ struct CachedDigest<T> {
 /// The directories of one campaign, one per shard.
 pub(super) struct CampaignLocation {
     pub(super) seed: u64,
-    start: CampaignStart,
+    start: CampaignStartInfo,
     pub(super) shard_dirs: Vec<PathBuf>,
     /// Whether only `summary.json` is available.
     pub(super) is_summary: bool,
@@ -81,7 +83,7 @@ impl CampaignArchive {
     ///
     /// # Errors
     /// Fails if a campaign is unreadable or was written by a later release.
-    pub(crate) fn stale(root: &Path) -> Result<Option<CampaignArchive>> {
+    pub(crate) fn load(root: &Path) -> Result<Option<CampaignArchive>> {
         let locations = find_campaigns(root, true)?;
         if locations.is_empty() {
             return Ok(None);
@@ -91,7 +93,7 @@ impl CampaignArchive {
         let mut cached: BTreeMap<String, CachedDigest<CampaignDigest>> = cached
             .map(|cached| (cached.night.folder.clone() + &cached.night.seed.to_string(), cached))
             .collect();
-        let times = campaign_times(&locations);
+        let times = campaign_timestamps_s(&locations);
         let mut archive = CampaignArchive {
             root: root.to_owned(),
             campaigns: Vec::new(),
@@ -107,7 +109,9 @@ impl CampaignArchive {
             };
             let name = name.display().to_string() + &location.seed.to_string();
             match cached.remove(&name).filter(|cached| cached.stamps == stamps) {
-                Some(cached) => archive.add(CampaignDigest { at_s, ..cached.night }, stamps),
+                Some(cached) => {
+                    archive.add_campaign(CampaignDigest { at_s, ..cached.night }, stamps)
+                }
                 None => open.push((location, at_s, stamps)),
             }
         }
@@ -121,12 +125,12 @@ impl CampaignArchive {
         archive.has_changed = !open.is_empty() || !cached.is_empty();
         for (location, at_s, stamps) in open {
             let digest = match location.is_summary {
-                true => StoredSummary::read(&location.shard_dirs[0])?
+                true => CampaignSummaryFile::read(&location.shard_dirs[0])?
                     .map(|summary| summary.into_digest(root, &location.shard_dirs[0])),
                 false => Some(CampaignDigest::read(root, &location.shard_dirs)?),
             };
             if let Some(digest) = digest {
-                archive.add(CampaignDigest { at_s, ..digest }, stamps);
+                archive.add_campaign(CampaignDigest { at_s, ..digest }, stamps);
             }
         }
         let mut all: Vec<_> = archive.campaigns.drain(..).zip(archive.stamps.drain(..)).collect();
@@ -137,9 +141,9 @@ impl CampaignArchive {
         Ok(Some(archive))
     }
 
-    fn add(&mut self, digest: CampaignDigest, stamps: Vec<FileSizeAndMtime>) {
+    fn add_campaign(&mut self, digest: CampaignDigest, file_stamps: Vec<FileSizeAndMtime>) {
         self.campaigns.push(digest);
-        self.stamps.push(stamps);
+        self.stamps.push(file_stamps);
     }
 
     /// Writes the summaries and trends to `nights.json`, unless the file is up to date.
@@ -167,15 +171,16 @@ impl CampaignArchive {
 }
 
 /// Reads the cached summaries, or returns `None` if the cache is missing or malformed.
-fn read_cache(path: &Path) -> Result<Option<TrendCacheInput>> {
+fn read_cache(path: &Path) -> Result<Option<LoadedTrendCache>> {
     #[derive(Deserialize)]
-    struct TrendCacheFormat {
+    struct TrendCacheVersion {
         squall_nights: u64,
     }
     let Ok(text) = fs::read(path) else { return Ok(None) };
     // Use `serde_json` directly: the file can be megabytes long, and error locations are not
     // needed.
-    let format = serde_json::from_slice(&text).map(|format: TrendCacheFormat| format.squall_nights);
+    let format =
+        serde_json::from_slice(&text).map(|format: TrendCacheVersion| format.squall_nights);
     if let Some(later) = format.ok().filter(|format| *format != 1) {
         return Err(usage(
             format!(
@@ -188,15 +193,18 @@ fn read_cache(path: &Path) -> Result<Option<TrendCacheInput>> {
     Ok(serde_json::from_slice(&text).ok())
 }
 
-/// Finds the campaigns in `root`, in its subdirectories and, if `is_deep`, one level further down.
-/// The shards of a campaign are grouped together.
+/// Finds the campaigns in `root`, in its subdirectories and, if `search_two_levels`, in theirs. The
+/// shards of a campaign are grouped together.
 ///
 /// # Errors
 /// Fails if a campaign is unreadable or was written by a later release.
-pub(super) fn find_campaigns(root: &Path, is_deep: bool) -> Result<Vec<CampaignLocation>> {
+pub(super) fn find_campaigns(
+    root: &Path,
+    search_two_levels: bool,
+) -> Result<Vec<CampaignLocation>> {
     let mut dirs = vec![root.to_owned()];
     for child in subdirs(root) {
-        let is_other = is_deep && !child.join(FILES[0]).is_file();
+        let is_other = search_two_levels && !child.join(FILES[0]).is_file();
         let below = if is_other { subdirs(&child) } else { Vec::new() };
         dirs.push(child);
         dirs.extend(below);
@@ -207,7 +215,7 @@ pub(super) fn find_campaigns(root: &Path, is_deep: bool) -> Result<Vec<CampaignL
     let mut summaries = Vec::new();
     for dir in dirs {
         let Some(manifest) = read_manifest(&dir)? else {
-            summaries.extend(StoredSummary::read(&dir)?.map(|summary| (dir, summary.seed)));
+            summaries.extend(CampaignSummaryFile::read(&dir)?.map(|summary| (dir, summary.seed)));
             continue;
         };
         let changed_s = file_stamp(&dir.join(FILES[0])).1 / 1_000_000_000;
@@ -239,7 +247,7 @@ pub(super) fn find_campaigns(root: &Path, is_deep: bool) -> Result<Vec<CampaignL
     let parts: BTreeSet<u64> = locations.iter().map(|location| location.seed).collect();
     for (dir, seed) in summaries.into_iter().filter(|(_, seed)| !parts.contains(seed)) {
         let changed_s = file_stamp(&dir.join(SUMMARY)).1 / 1_000_000_000;
-        let (began, dirs) = (CampaignStart::default(), vec![dir]);
+        let (began, dirs) = (CampaignStartInfo::default(), vec![dir]);
         locations.push(CampaignLocation {
             seed,
             start: began,
@@ -260,10 +268,12 @@ fn subdirs(root: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns the time of each campaign in Unix seconds. Earlier releases did not record it, so this
-/// falls back to a date in the directory name, then to the file's modification time. If those times
-/// look like the result of one copy, the campaigns are ordered by name instead.
-pub(super) fn campaign_times(locations: &[CampaignLocation]) -> Vec<u64> {
+/// Returns the start time of each campaign in Unix seconds.
+///
+/// Old releases did not record it. The fallback is a date in the directory name, and then the
+/// modification time. If the modification times are nearly equal, the directories were copied, so
+/// those campaigns are ordered by name instead.
+pub(super) fn campaign_timestamps_s(locations: &[CampaignLocation]) -> Vec<u64> {
     let known_time = |location: &CampaignLocation| {
         location.start.began_s.or_else(|| date_from_name(&location.shard_dirs[0]))
     };

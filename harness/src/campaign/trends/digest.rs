@@ -29,26 +29,30 @@ pub(crate) struct CampaignDigest {
     pub(crate) verdict: Verdict,
     /// Short description of the result.
     pub(crate) headline: String,
-    /// Options of every run, except `--program`. A failure may depend on these options.
+    /// The extra `squall run` options that the campaign used, apart from `--program`. They are
+    /// recorded because a failure may occur only with certain options.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) with: Option<String>,
     /// Run counts by system name.
-    pub(crate) tested: BTreeMap<String, TestedSystem>,
+    pub(crate) tested: BTreeMap<String, SystemRunCounts>,
     pub(crate) found: Vec<ObservedFailure>,
-    /// Number of valid reproduction attempts, by the hash of the failure they tried to reproduce.
+    /// For each failure, identified by its hash, the number of runs that tried to reproduce it but
+    /// passed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) clean_again: BTreeMap<String, u32>,
 }
 
 /// The runs of one system in a campaign.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TestedSystem {
+pub(crate) struct SystemRunCounts {
     /// Tested releases, such as `etcd 3.5.0`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) releases: BTreeSet<String>,
-    /// Valid unguided runs. Invalid runs do not count, since one violation may mask another.
+    /// Number of runs with random faults that passed. Only these count as evidence that a failure
+    /// is fixed, because in a failed run one violation may mask another.
     pub(crate) valid: u32,
-    /// Number of simulated batches (a hundred runs each) in which most runs were valid.
+    /// Number of simulation batches that mostly passed. A batch is a hundred simulated runs, and
+    /// counts if over half of them passed.
     #[serde(default)]
     pub(crate) simulated: u32,
 }
@@ -58,18 +62,19 @@ pub(crate) struct TestedSystem {
 pub(crate) struct ObservedFailure {
     /// Identity of the failure, independent of how a release words its message.
     pub(crate) id: String,
-    /// Names of the failure's groups in this campaign.
+    /// The names under which this campaign reported the failure.
     pub(crate) names: BTreeSet<String>,
     /// One-sentence description of the failure.
     pub(crate) sentence: String,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) releases: BTreeSet<String>,
-    /// Number of unguided runs that had the failure.
+    /// Number of runs with random faults that hit the failure.
     pub(crate) hits: u32,
-    /// Number of simulated batches that had the failure.
+    /// Number of simulation batches, of a hundred runs each, in which the failure occurred.
     #[serde(default)]
     pub(crate) simulated: u32,
-    /// Number of reproduction attempts and other targeted runs that had the failure.
+    /// Number of runs that hit the failure but do not count towards its rate, such as deliberate
+    /// attempts to reproduce it.
     #[serde(default)]
     pub(crate) again: u32,
     pub(crate) example: FailureExample,
@@ -80,12 +85,12 @@ pub(crate) struct ObservedFailure {
 pub(crate) struct FailureExample {
     /// Command that reproduces the failure.
     pub(crate) command: String,
-    /// Reproduction rate as `(hits, runs)`.
+    /// How often the failure reproduced, as `(successful attempts, all attempts)`.
     pub(crate) came: (u32, u32),
     /// Directory of a failed run, relative to the archive root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) run: Option<String>,
-    /// Path and size description of the minimised plan.
+    /// The minimised plan that reproduces the failure, as `(file path, text describing its size)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plan: Option<(String, String)>,
 }
@@ -100,10 +105,10 @@ impl CampaignDigest {
         let all = (lines.records.values(), lines.batches.values());
         let shrinks: Vec<_> = lines.shrinks.values().cloned().collect();
         let result = CampaignResult::from_records(&manifests, all, None)
-            .with_shrinks(&shrinks, manifests.iter().all(|manifest| manifest.complete))
-            .with_known_failures(lines.known.clone(), lines.records.values())
-            .with_damaged_lines(&lines.damaged)
-            .with_summaries();
+            .with_shrink_results(&shrinks, manifests.iter().all(|manifest| manifest.complete))
+            .with_unresolved_failures(lines.known.clone(), lines.records.values())
+            .downgrade_for_unreadable_records(&lines.damaged)
+            .fill_missing_failure_summaries();
         let manifest = &manifests[0];
         let dir = match shard_dirs {
             [one] => relative_path(root, one),
@@ -120,7 +125,7 @@ impl CampaignDigest {
             found: Vec::new(),
             clean_again: BTreeMap::new(),
         };
-        let names = SystemNames::from_lines(&lines);
+        let names = SystemNames::from_records(&lines);
         for record in lines.records.values() {
             digest.add_run(record, manifest, &names, &lines);
         }
@@ -131,7 +136,7 @@ impl CampaignDigest {
             let failure = digest.failure_entry(&group.name);
             failure.sentence = group.summary();
             let example = FailureExample::from_group(root, group);
-            if example.rank() > failure.example.rank() {
+            if example.usefulness_sort_key() > failure.example.usefulness_sort_key() {
                 failure.example = example;
             }
         }
@@ -154,24 +159,24 @@ impl CampaignDigest {
         record: &RunRecord,
         manifest: &CampaignManifest,
         names: &SystemNames<'_>,
-        lines: &CampaignRecords,
+        records: &CampaignRecords,
     ) {
         if record.why == RunPurpose::Canary {
             return;
         }
-        let release = tested_release(record, manifest);
+        let release = describe_tested_version(record, manifest);
         let is_valid = record.verdict == Some(Verdict::Valid);
         if record.why == RunPurpose::Search {
             let tested = self.tested.entry(names.name_for_run(record)).or_default();
             tested.releases.extend(release.clone());
-            tested.valid += u32::from(is_valid && record.is_random_sample());
+            tested.valid += u32::from(is_valid && record.counts_towards_rates());
         }
         if let Some(name) = &record.group {
             let failure = self.failure_entry(name);
             failure.releases.extend(release);
-            failure.hits += u32::from(record.is_random_sample());
-            failure.again += u32::from(!record.is_random_sample());
-        } else if is_valid && let Some(hash) = target_failure_hash(record, lines) {
+            failure.hits += u32::from(record.counts_towards_rates());
+            failure.again += u32::from(!record.counts_towards_rates());
+        } else if is_valid && let Some(hash) = hash_of_failure_to_reproduce(record, records) {
             *self.clean_again.entry(hash).or_default() += 1;
         }
     }
@@ -207,26 +212,27 @@ impl FailureExample {
         }
     }
 
-    /// Returns a sort key that prefers a minimised plan, then a kept run, then a high reproduction
-    /// rate.
-    pub(super) fn rank(&self) -> (bool, bool, u32, bool) {
+    /// Returns a sort key that is greater for more useful examples. Having a minimised plan matters
+    /// most, then having a saved run directory, then the reproduction rate.
+    pub(super) fn usefulness_sort_key(&self) -> (bool, bool, u32, bool) {
         let (came, tried) = self.came;
         let percent = (came * 100).checked_div(tried).unwrap_or(0);
         (self.plan.is_some(), self.run.is_some(), percent, !self.command.is_empty())
     }
 }
 
-/// Maps each system argument to the name that failure groups use for it. The path of a cluster file
-/// may be relative to another directory, so the file cannot always be read.
+/// Maps a system's command-line argument, such as a cluster file's path, to the system's name in
+/// failure reports. The cluster file cannot always be opened to find the name, since its path may
+/// be relative to another directory.
 struct SystemNames<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> SystemNames<'a> {
-    fn from_lines(lines: &'a CampaignRecords) -> SystemNames<'a> {
+    fn from_records(records: &'a CampaignRecords) -> SystemNames<'a> {
         let named = |record: &'a RunRecord| {
             let name = record.group.as_deref()?.split(": ").next()?;
             Some((record.system(), name))
         };
-        SystemNames(lines.records.values().filter_map(named).collect())
+        SystemNames(records.records.values().filter_map(named).collect())
     }
 
     fn name_for_run(&self, record: &RunRecord) -> String {
@@ -236,7 +242,7 @@ impl<'a> SystemNames<'a> {
         match self.0.get(system).copied().or(reported) {
             Some(name) => name.to_owned(),
             None if is_cluster_file(system) => {
-                ClusterFileSettings::name_for_path(Path::new(system))
+                ClusterFileSettings::system_name_for_path(Path::new(system))
             }
             None => system.to_owned(),
         }
@@ -244,7 +250,7 @@ impl<'a> SystemNames<'a> {
 }
 
 /// Describes the release that a run tested, if it is known.
-fn tested_release(record: &RunRecord, manifest: &CampaignManifest) -> Option<String> {
+fn describe_tested_version(record: &RunRecord, manifest: &CampaignManifest) -> Option<String> {
     let commit = manifest.began.commit.as_deref().map(|commit| commit.get(..8).unwrap_or(commit));
     match (record.release.as_str(), commit) {
         ("", commit) if is_cluster_file(record.system()) => commit.map(|it| format!("commit {it}")),
@@ -257,15 +263,16 @@ fn tested_release(record: &RunRecord, manifest: &CampaignManifest) -> Option<Str
 }
 
 /// Returns the hash of the failure that a run tried to reproduce, if any.
-fn target_failure_hash(record: &RunRecord, lines: &CampaignRecords) -> Option<String> {
+fn hash_of_failure_to_reproduce(record: &RunRecord, records: &CampaignRecords) -> Option<String> {
     match record.why {
         RunPurpose::Corpus => {
             let file = record.plan_file()?.file_name()?.to_str()?;
             file.strip_prefix("failed-")?.split('-').next().map(str::to_owned)
         }
         RunPurpose::Again => {
-            let mut all = lines.records.values().filter(|first| first.number == record.number);
-            let first = all.find(|first| first.why.yields_findings() && first.group.is_some())?;
+            let mut all = records.records.values().filter(|first| first.number == record.number);
+            let first =
+                all.find(|first| first.why.is_search_or_corpus() && first.group.is_some())?;
             first.group.as_deref().map(coverage::short_hash)
         }
         _ => None,

@@ -7,7 +7,7 @@ use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
 
 use super::absence::FailureEpisode;
-use super::digest::{CampaignDigest, FailureExample, ObservedFailure, TestedSystem};
+use super::digest::{CampaignDigest, FailureExample, ObservedFailure, SystemRunCounts};
 use crate::results::coverage;
 use crate::statistics::wilson_interval;
 
@@ -19,11 +19,12 @@ pub(crate) enum FailureStatus {
     New,
     /// The failure was gone and reappeared in the latest campaign.
     BackAgain,
-    /// Most campaigns hit the failure.
+    /// The failure keeps occurring: at least half of the campaigns hit it.
     Ongoing,
     /// The failure is not gone, but most campaigns miss it.
     Rare,
-    /// The failure would have recurred in this many clean runs if it still existed.
+    /// The failure is considered fixed: so many runs have passed since it last occurred that it
+    /// would have recurred otherwise.
     Gone,
 }
 
@@ -49,8 +50,8 @@ impl FailureStatus {
 
 /// A campaign in which a failure occurred, and the releases affected.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct FailureOccurrence {
-    /// Zero-based index of the campaign.
+pub(crate) struct AffectedCampaign {
+    /// Index of the fuzzing campaign in the archive, where 0 is the oldest.
     pub(crate) night: usize,
     /// Time of the campaign in Unix seconds.
     pub(crate) at_s: u64,
@@ -73,26 +74,28 @@ pub(crate) struct FailureTrend {
     pub(crate) state: FailureStatus,
     /// One-sentence description of the failure.
     pub(crate) sentence: String,
-    pub(crate) first: FailureOccurrence,
-    pub(crate) last: FailureOccurrence,
-    /// Indices of the campaigns in which the failure reappeared after being gone.
+    pub(crate) first: AffectedCampaign,
+    pub(crate) last: AffectedCampaign,
+    /// Indices of the fuzzing campaigns in which the failure came back after being considered
+    /// fixed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) came_back: Vec<usize>,
-    /// Campaigns that hit the failure and campaigns that tested for it, from its appearance to its
-    /// last hit.
+    /// How many campaigns hit the failure, as `(hit, total that could have hit it)`. Covers the
+    /// period from its first appearance, or latest reappearance, to its latest occurrence.
     pub(crate) seen: (u32, u32),
-    /// Hits and total of unguided runs, from the failure's appearance to its last hit.
+    /// How many runs with random faults hit the failure, as `(hit, total)`. Covers the period from
+    /// its first appearance, or latest reappearance, to its latest occurrence.
     pub(crate) rate: (u32, u32),
     /// The 95 % Wilson confidence interval of `rate`.
     pub(crate) rate_interval: (f64, f64),
     pub(crate) over_time: Vec<CampaignHitRate>,
-    /// Clean runs still needed to declare the failure gone.
+    /// Number of further passing runs needed before the failure is considered fixed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) to_go: Option<u32>,
     pub(crate) example: FailureExample,
     #[serde(skip)]
     life: FailureEpisode,
-    /// Run options of the campaigns that hit the failure.
+    /// The extra `squall run` options of each campaign that hit the failure.
     #[serde(skip)]
     with: BTreeSet<Option<String>>,
     /// Hashes that identify the failure in the file names of corpus plans.
@@ -119,10 +122,13 @@ impl FailureTrends {
                     failures.push(FailureTrend::new(&observed.id, number, campaign));
                     failures.len() - 1
                 });
-                failures[index].record_hit((number, campaign), observed, &mut n_episodes);
+                failures[index].record_occurrence((number, campaign), observed, &mut n_episodes);
             }
             let is_missed = |failure: &&mut FailureTrend| failure.last.night != number;
-            failures.iter_mut().filter(is_missed).for_each(|it| it.record_miss(number, campaign));
+            failures
+                .iter_mut()
+                .filter(is_missed)
+                .for_each(|it| it.record_campaign_without_failure(number, campaign));
         }
         for failure in &mut failures {
             failure.classify(campaigns);
@@ -142,9 +148,12 @@ impl FailureTrends {
 }
 
 impl FailureTrend {
-    fn new(id: &str, night: usize, digest: &CampaignDigest) -> FailureTrend {
-        let occurrence =
-            FailureOccurrence { night, at_s: digest.at_s, ..FailureOccurrence::default() };
+    fn new(id: &str, campaign_index: usize, digest: &CampaignDigest) -> FailureTrend {
+        let occurrence = AffectedCampaign {
+            night: campaign_index,
+            at_s: digest.at_s,
+            ..AffectedCampaign::default()
+        };
         FailureTrend {
             id: id.to_owned(),
             state: FailureStatus::New,
@@ -169,81 +178,87 @@ impl FailureTrend {
         self.id.split(": ").next().unwrap_or_default()
     }
 
-    fn record_hit(
+    fn record_occurrence(
         &mut self,
-        (number, campaign): (usize, &CampaignDigest),
+        (campaign_index, campaign): (usize, &CampaignDigest),
         observed: &ObservedFailure,
-        n_episodes: &mut u32,
+        n_appearances: &mut u32,
     ) {
         let is_first = self.over_time.is_empty();
-        let is_back = !is_first && self.life.is_gone();
+        let is_back = !is_first && self.life.is_presumed_fixed();
         if is_first || is_back {
-            *n_episodes += 1;
-            self.life = FailureEpisode { number: *n_episodes, ..FailureEpisode::default() };
+            *n_appearances += 1;
+            self.life = FailureEpisode { number: *n_appearances, ..FailureEpisode::default() };
             self.seen = (0, 0);
             self.rate = (0, 0);
-            self.came_back.extend(is_back.then_some(number));
+            self.came_back.extend(is_back.then_some(campaign_index));
         }
-        let TestedSystem { valid, simulated, .. } = self.system_runs(campaign);
+        let SystemRunCounts { valid, simulated, .. } = self.run_counts_of_affected_system(campaign);
         let runs = valid + observed.hits;
         self.life.restarts += u32::from(observed.hits + observed.simulated == 0);
         self.rate = (self.rate.0 + observed.hits, self.rate.1 + self.life.random.clean + runs);
         self.seen = (self.seen.0 + 1, self.seen.1 + self.life.clean_campaigns + 1);
-        self.life.random.record_occurrence(observed.hits, runs);
+        self.life.random.record_campaign_with_failure(observed.hits, runs);
         self.life
             .simulated
-            .record_occurrence(observed.simulated, simulated.max(observed.simulated));
+            .record_campaign_with_failure(observed.simulated, simulated.max(observed.simulated));
         self.hashes.extend(observed.names.iter().map(|name| coverage::short_hash(name)));
-        self.life
-            .repeated
-            .record_occurrence(observed.again, observed.again + self.clean_reproductions(campaign));
+        self.life.repeated.record_campaign_with_failure(
+            observed.again,
+            observed.again + self.n_passing_reruns(campaign),
+        );
         self.life.clean_campaigns = 0;
         self.with.insert(campaign.with.clone());
-        self.over_time.push(CampaignHitRate { night: number, hits: observed.hits, runs });
+        self.over_time.push(CampaignHitRate { night: campaign_index, hits: observed.hits, runs });
         self.sentence.clone_from(&observed.sentence);
-        self.last = FailureOccurrence {
-            night: number,
+        self.last = AffectedCampaign {
+            night: campaign_index,
             at_s: campaign.at_s,
             releases: observed.releases.clone(),
         };
         if is_first {
             self.first = self.last.clone();
         }
-        if observed.example.rank() >= self.example.rank() {
+        if observed.example.usefulness_sort_key() >= self.example.usefulness_sort_key() {
             self.example = observed.example.clone();
         }
     }
 
-    fn record_miss(&mut self, number: usize, campaign: &CampaignDigest) {
-        if self.life.is_gone() {
+    fn record_campaign_without_failure(
+        &mut self,
+        campaign_index: usize,
+        campaign: &CampaignDigest,
+    ) {
+        if self.life.is_presumed_fixed() {
             // A failure stays gone until it is hit again.
-            return self.push_clean_point(number, campaign);
+            return self.push_zero_rate_point(campaign_index, campaign);
         }
         let is_like_before = campaign.with.is_none()
             || self.with.contains(&None)
             || self.with.contains(&campaign.with);
         if is_like_before {
-            let TestedSystem { valid, simulated, .. } = self.system_runs(campaign);
+            let SystemRunCounts { valid, simulated, .. } =
+                self.run_counts_of_affected_system(campaign);
             self.life.random.clean += valid;
             self.life.simulated.clean += simulated;
             self.life.clean_campaigns += u32::from(valid + simulated > 0);
         }
-        self.life.repeated.clean += self.clean_reproductions(campaign);
-        self.push_clean_point(number, campaign);
+        self.life.repeated.clean += self.n_passing_reruns(campaign);
+        self.push_zero_rate_point(campaign_index, campaign);
     }
 
-    fn push_clean_point(&mut self, index: usize, digest: &CampaignDigest) {
-        let runs = self.system_runs(digest).valid;
+    fn push_zero_rate_point(&mut self, campaign_index: usize, digest: &CampaignDigest) {
+        let runs = self.run_counts_of_affected_system(digest).valid;
         if runs > 0 {
-            self.over_time.push(CampaignHitRate { night: index, hits: 0, runs });
+            self.over_time.push(CampaignHitRate { night: campaign_index, hits: 0, runs });
         }
     }
 
-    fn system_runs(&self, campaign: &CampaignDigest) -> TestedSystem {
+    fn run_counts_of_affected_system(&self, campaign: &CampaignDigest) -> SystemRunCounts {
         campaign.tested.get(self.system()).cloned().unwrap_or_default()
     }
 
-    fn clean_reproductions(&self, campaign: &CampaignDigest) -> u32 {
+    fn n_passing_reruns(&self, campaign: &CampaignDigest) -> u32 {
         self.hashes.iter().filter_map(|hash| campaign.clean_again.get(hash)).sum()
     }
 
@@ -254,7 +269,7 @@ impl FailureTrend {
         let is_seen = self.last.night >= last;
         let (seen, tested) = self.seen;
         self.state = match () {
-            () if self.life.is_gone() => FailureStatus::Gone,
+            () if self.life.is_presumed_fixed() => FailureStatus::Gone,
             () if is_seen && self.first.night == self.last.night => FailureStatus::New,
             () if is_seen && self.came_back.last() == Some(&self.last.night) => {
                 FailureStatus::BackAgain

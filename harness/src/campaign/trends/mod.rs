@@ -32,7 +32,7 @@ pub(crate) use self::text::render_text;
 /// # Errors
 /// Fails if a campaign is unreadable or was written by a later release.
 pub(crate) fn render_trend_page(root: &Path) -> Result<Option<String>> {
-    let Some(archive) = CampaignArchive::stale(root)? else { return Ok(None) };
+    let Some(archive) = CampaignArchive::load(root)? else { return Ok(None) };
     let history = FailureTrends::from_campaigns(&archive.campaigns);
     // Without a writable cache, all campaigns are read again next time.
     if let Err(error) = archive.save_cache(&history) {

@@ -16,8 +16,9 @@ use crate::report::run_page::verdict_badge;
 use crate::report::svg::{SvgDrawing, circle, coord, line, path, text};
 use crate::statistics::wilson_interval;
 
-/// Limits on the failures detailed and campaigns listed, which keep the page small.
+/// Maximum number of failures shown in detail, which keeps the page small.
 const FAILURES_MAX: usize = 40;
+/// Maximum number of campaigns listed.
 const CAMPAIGNS_MAX: usize = 200;
 
 /// Maximum length of a failure description, in characters.
@@ -40,12 +41,18 @@ pub(crate) fn render_html(
             p.crumb { b { "squall" } span { "campaigns in " (root.display()) } }
             (render_heading(campaigns, history))
             nav {
-                @for state in FailureStatus::ALL.into_iter().filter(|state| with_status(*state).next().is_some()) {
+                @for state in
+                    FailureStatus::ALL.into_iter().filter(
+                        |state| with_status(*state).next().is_some()
+                    ) {
                     a href=(format!("#{}", anchor(state))) { (title(state)) }
                 }
                 a href="#nights" { "Campaigns" }
             }
-            @for state in FailureStatus::ALL.into_iter().filter(|state| with_status(*state).next().is_some()) {
+            @for state in
+                FailureStatus::ALL.into_iter().filter(
+                    |state| with_status(*state).next().is_some()
+                ) {
                 section id=(anchor(state)) {
                     h2 { (title(state)) }
                     @for it in with_status(state) { (render_failure(root, campaigns, it)) }
@@ -91,7 +98,9 @@ fn render_failure(root: &Path, campaigns: &[CampaignDigest], failure: &FailureTr
         figure.panel.rate { (rate_chart(failure, campaigns).to_inline_svg()) }
         p.links {
             @if let Some(run) = &example.run { (run_links(root, &root.join(run))) }
-            @if let Some((address, size)) = plan { a href=(address) { "minimized plan" } " (" (size) ")" }
+            @if let Some((address, size)) = plan {
+                a href=(address) { "minimized plan" } " (" (size) ")"
+            }
         }
         dl.commands { div { dt { "Reproduce" } dd { code { (escape_text(&example.command)) } } } }
     }
@@ -162,7 +171,10 @@ fn campaign_table(root: &Path, campaigns: &[CampaignDigest], history: &FailureTr
     html! {
         (html_table(["date", "verdict", "summary", "new", "seed"], newest.map(row)))
         @if campaigns.len() > CAMPAIGNS_MAX {
-            p.note { (format_count((campaigns.len() - CAMPAIGNS_MAX) as u64)) " older campaigns are listed in nights.json." }
+            p.note {
+                (format_count((campaigns.len() - CAMPAIGNS_MAX) as u64))
+                " older campaigns are listed in nights.json."
+            }
         }
     }
 }

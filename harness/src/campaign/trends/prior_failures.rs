@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::archive::{CampaignLocation, campaign_times, find_campaigns};
-use super::summary::StoredSummary;
+use super::archive::{CampaignLocation, campaign_timestamps_s, find_campaigns};
+use super::summary::CampaignSummaryFile;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::{read_known_failures, read_manifest};
 use crate::results::group::stable_group_id;
@@ -40,7 +40,7 @@ impl PriorFailures {
         let siblings =
             roots.iter().flat_map(|root| find_campaigns(root, false).unwrap_or_default());
         let siblings: Vec<CampaignLocation> = siblings.collect();
-        let times = campaign_times(&siblings);
+        let times = campaign_timestamps_s(&siblings);
         let is_own = |campaign: &CampaignLocation| campaign.seed == seed;
         let began_s = siblings.iter().position(is_own).map(|at| times[at]).or(own.began.began_s);
         let is_earlier = |at_s: u64| began_s.is_none_or(|began_s| at_s < began_s);
@@ -62,18 +62,18 @@ impl PriorFailures {
 /// Reads only the names of a campaign's failures.
 fn failure_names(campaign: &CampaignLocation) -> BTreeSet<String> {
     if campaign.is_summary {
-        let summary = StoredSummary::read(&campaign.shard_dirs[0]).ok().flatten();
-        return summary.into_iter().flat_map(StoredSummary::failure_names).collect();
+        let summary = CampaignSummaryFile::read(&campaign.shard_dirs[0]).ok().flatten();
+        return summary.into_iter().flat_map(CampaignSummaryFile::failure_names).collect();
     }
     #[derive(Deserialize)]
-    struct RunGroupLine {
+    struct PartialRunRecord {
         why: String,
         group: Option<String>,
     }
     let lines = |dir: &PathBuf| {
         let text = fs::read(dir.join("runs.jsonl")).unwrap_or_default();
         let lines = text.split(|byte| *byte == b'\n').filter_map(|line| {
-            let line: RunGroupLine = serde_json::from_slice(line).ok()?;
+            let line: PartialRunRecord = serde_json::from_slice(line).ok()?;
             line.group.filter(|_| line.why != "canary")
         });
         lines.collect::<Vec<_>>()

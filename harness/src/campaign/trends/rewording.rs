@@ -17,7 +17,7 @@ use crate::sim::explore;
 const STORED: &str = "quorum: linearizability: key … is not linearizable";
 
 /// Returns the name that the current checker gives to the violation in [`STORED`].
-fn current_name() -> String {
+fn current_failure_name() -> String {
     let run = "quorum --r 1 --w 1 --no-write-back --nodes 3 --time 2s --rate 200 --seed";
     let found = (1..10).find_map(|seed| {
         let args: Vec<String> = format!("{run} {seed}").split(' ').map(str::to_owned).collect();
@@ -27,9 +27,9 @@ fn current_name() -> String {
 }
 
 /// Returns pairs of a stored name and a later name of the same failure.
-fn rewordings() -> [(&'static str, String); 4] {
+fn old_and_new_failure_names() -> [(&'static str, String); 4] {
     [
-        (STORED, current_name()),
+        (STORED, current_failure_name()),
         (STORED, "quorum: linearizability: the history of … has no linearization".into()),
         (
             "quorum: isolation: snapshot isolation (si) is broken: lost update",
@@ -42,8 +42,14 @@ fn rewordings() -> [(&'static str, String); 4] {
     ]
 }
 
-/// Writes a campaign with one failed run, in the format of release 0.2.0.
-fn write_campaign(root: &Path, seed: u64, (why, arg): (&str, &str), group: &str) -> PathBuf {
+/// Writes a campaign directory in the format of release 0.2.0, and returns its path. The campaign
+/// has one run, which failed with `failure_name`.
+fn write_campaign(
+    root: &Path,
+    seed: u64,
+    (purpose, run_arg): (&str, &str),
+    failure_name: &str,
+) -> PathBuf {
     let dir = root.join(format!("night-{seed}"));
     fs::create_dir(&dir).unwrap();
     let manifest = json!({
@@ -51,8 +57,9 @@ fn write_campaign(root: &Path, seed: u64, (why, arg): (&str, &str), group: &str)
         "simulated": false, "shard": 0, "of": 1, "began_s": seed * 86_400, "complete": true,
     });
     let run = json!({
-        "why": why, "number": 0, "attempt": 0, "words": ["quorum", arg], "verdict": "invalid",
-        "group": group, "message": group, "took_ms": 3_000,
+        "why": purpose, "number": 0, "attempt": 0, "words": ["quorum", run_arg],
+        "verdict": "invalid",
+        "group": failure_name, "message": failure_name, "took_ms": 3_000,
     });
     let write = |name, line: Value| fs::write(dir.join(name), format!("{line}\n")).unwrap();
     write("night.json", manifest);
@@ -60,11 +67,15 @@ fn write_campaign(root: &Path, seed: u64, (why, arg): (&str, &str), group: &str)
     dir
 }
 
-/// Returns whether the campaign's failure is new, and how many known failures it did not hit.
-fn novelty(dir: PathBuf, known: &str) -> (Option<bool>, usize) {
-    let line = json!({"name": known, "message": "", "hits": 15, "runs": 16, "clean": 0});
-    fs::write(dir.join("known.jsonl"), format!("{line}\n")).unwrap();
-    let parts = [dir];
+/// Loads a campaign as if `known_name` were the only failure known before it. Returns `(whether the
+/// campaign's failure is new, number of known failures that did not recur)`.
+fn classify_against_known_failure(
+    campaign_dir: PathBuf,
+    known_name: &str,
+) -> (Option<bool>, usize) {
+    let line = json!({"name": known_name, "message": "", "hits": 15, "runs": 16, "clean": 0});
+    fs::write(campaign_dir.join("known.jsonl"), format!("{line}\n")).unwrap();
+    let parts = [campaign_dir];
     let (manifests, lines) = read_shards(&parts).unwrap();
     let prior = PriorFailures::load(&parts, None).expect("the campaign had a corpus");
     let result = CampaignResult::from_records(
@@ -72,7 +83,7 @@ fn novelty(dir: PathBuf, known: &str) -> (Option<bool>, usize) {
         (lines.records.values(), lines.batches.values()),
         None,
     )
-    .with_known_failures(lines.known, lines.records.values())
+    .with_unresolved_failures(lines.known, lines.records.values())
     .with_new_failures_marked(|name| prior.contains(name));
     (result.groups[0].is_new, result.not_seen.len())
 }
@@ -81,10 +92,10 @@ fn novelty(dir: PathBuf, known: &str) -> (Option<bool>, usize) {
 fn a_known_failure_that_recurs_in_new_words_is_neither_new_nor_missing() {
     let news = |run: (&str, &str), group: &str, known: &str| {
         let root = tempfile::tempdir().unwrap();
-        novelty(write_campaign(root.path(), 1, run, group), known)
+        classify_against_known_failure(write_campaign(root.path(), 1, run, group), known)
     };
     let search = ("search", "--seed=1");
-    for (stored, now) in rewordings() {
+    for (stored, now) in old_and_new_failure_names() {
         assert_eq!(news(search, &now, stored), (Some(false), 0), "{now}");
         // A corpus of release 0.1 has only the hash of the name, and the plan.
         let hash = coverage::short_hash(stored);
@@ -96,13 +107,13 @@ fn a_known_failure_that_recurs_in_new_words_is_neither_new_nor_missing() {
 
 #[test]
 fn a_failure_that_recurs_in_new_words_is_ongoing() {
-    for (stored, now) in rewordings() {
+    for (stored, now) in old_and_new_failure_names() {
         let root = tempfile::tempdir().unwrap();
         write_campaign(root.path(), 1, ("search", "--seed=1"), stored);
         let latest = write_campaign(root.path(), 2, ("search", "--seed=2"), &now);
         assert!(PriorFailures::load(&[latest], None).unwrap().contains(&now), "{now}");
         let history = FailureTrends::from_campaigns(
-            &CampaignArchive::stale(root.path()).unwrap().unwrap().campaigns,
+            &CampaignArchive::load(root.path()).unwrap().unwrap().campaigns,
         );
         let states: Vec<FailureStatus> =
             history.failures.iter().map(|failure| failure.state).collect();

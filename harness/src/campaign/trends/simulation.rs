@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use squall_checker::verdict::Verdict;
 
-use super::digest::{CampaignDigest, ObservedFailure, TestedSystem};
+use super::digest::{CampaignDigest, ObservedFailure, SystemRunCounts};
 use super::history::{FailureStatus, FailureTrend, FailureTrends};
 
 const N_CAMPAIGNS: usize = 60;
@@ -15,7 +15,7 @@ const N_FAILURES: usize = 10;
 
 /// The ground truth about one synthetic failure.
 struct SyntheticFailure {
-    /// The failure's name in each of three releases.
+    /// Three wordings of the failure's name, as three successive releases would report it.
     names: [String; 3],
     /// Probability per run, before the random variation between campaigns.
     rate: f64,
@@ -59,7 +59,7 @@ fn generate_campaign(
     rng: &mut ChaCha8Rng,
 ) -> CampaignDigest {
     let runs = rng.random_range(50..300);
-    let mut tested: BTreeMap<String, TestedSystem> = BTreeMap::new();
+    let mut tested: BTreeMap<String, SystemRunCounts> = BTreeMap::new();
     let mut found = Vec::new();
     for truth in truths {
         let rate = truth.rate * rng.random_range(0.6..1.4);
@@ -93,7 +93,7 @@ fn generate_campaign(
 }
 
 /// Returns whether the analysis declared a failure gone while it was still present.
-fn is_wrongly_gone(failure: &FailureTrend, truth: &SyntheticFailure) -> bool {
+fn was_wrongly_declared_gone(failure: &FailureTrend, truth: &SyntheticFailure) -> bool {
     let hits: Vec<usize> =
         failure.over_time.iter().filter(|it| it.hits > 0).map(|it| it.night).collect();
     let was_there =
@@ -106,11 +106,12 @@ fn is_wrongly_gone(failure: &FailureTrend, truth: &SyntheticFailure) -> bool {
     wrongly_back || (failure.state == FailureStatus::Gone && was_there(last, N_CAMPAIGNS))
 }
 
-/// Counts the wrong analyses, and how often a status with overwhelming evidence is recognised.
+/// How well the trend analysis classified synthetic failures whose true status is known.
 #[derive(Default)]
 struct TrendAccuracy {
     wrong: u32,
-    /// Cases recognised and cases in total, here and in the following fields.
+    /// Accuracy on failures that really were fixed, as `(correctly classified, total)`. The
+    /// following fields are the same for the other statuses.
     gone: (u32, u32),
     back: (u32, u32),
     ongoing: (u32, u32),
@@ -138,7 +139,7 @@ fn simulate(histories: u32, seed: u64) -> TrendAccuracy {
                     .any(|name| crate::results::group::stable_group_id(name) == failure.id)
             };
             let truth = truths.iter().find(is_it).expect("each failure was made up");
-            is_history_wrong |= is_wrongly_gone(failure, truth);
+            is_history_wrong |= was_wrongly_declared_gone(failure, truth);
             let is_first = failure.first.night == N_CAMPAIGNS - 1;
             assert_eq!(failure.state == FailureStatus::New, is_first, "{failure:?}");
             let absent = truth.is_present.iter().rev().take_while(|is_there| !**is_there).count();
@@ -171,11 +172,11 @@ fn simulate(histories: u32, seed: u64) -> TrendAccuracy {
     score
 }
 
-fn assert_accuracy(histories: u32) {
-    let score = simulate(histories, 7);
+fn assert_classification_accuracy(n_simulations: u32) {
+    let score = simulate(n_simulations, 7);
     assert!(
-        score.wrong * 20 <= histories,
-        "{} of {histories} call a living failure gone",
+        score.wrong * 20 <= n_simulations,
+        "{} of {n_simulations} call a living failure gone",
         score.wrong
     );
     for (state, (found, all)) in [
@@ -184,19 +185,19 @@ fn assert_accuracy(histories: u32) {
         ("ongoing", score.ongoing),
         ("rare", score.rare),
     ] {
-        assert!(all * 3 > histories / 10, "{state}: {all} are too few to tell");
+        assert!(all * 3 > n_simulations / 10, "{state}: {all} are too few to tell");
         assert!(found * 100 >= all * 95, "{state}: {found} of {all}");
     }
 }
 
 #[test]
 fn a_live_failure_is_rarely_declared_gone_and_statuses_are_right() {
-    assert_accuracy(60);
+    assert_classification_accuracy(60);
 }
 
-/// Checks accuracy over a thousand histories, enough to test the 5 % error bound.
+/// Checks over a thousand synthetic histories that the analysis stays within its 5 % error rate.
 #[test]
 #[ignore = "nightly: a long sweep"]
-fn a_thousand_histories_of_sixty_nights_keep_the_bound() {
-    assert_accuracy(1_000);
+fn error_rate_is_bounded_over_a_thousand_histories() {
+    assert_classification_accuracy(1_000);
 }

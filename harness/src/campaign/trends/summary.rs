@@ -21,16 +21,16 @@ const FORMAT: u32 = 1;
 
 /// The fields of `summary.json` that trend analysis needs.
 #[derive(Debug, Deserialize)]
-pub(super) struct StoredSummary {
+pub(super) struct CampaignSummaryFile {
     squall_fuzz: u32,
     pub(super) seed: u64,
     verdict: Verdict,
-    groups: Vec<SummaryGroup>,
-    systems: Vec<SummarySystem>,
+    groups: Vec<SummaryFailureEntry>,
+    systems: Vec<SummarySystemEntry>,
 }
 
 #[derive(Debug, Deserialize)]
-struct SummaryGroup {
+struct SummaryFailureEntry {
     name: String,
     message: String,
     #[serde(default)]
@@ -44,19 +44,19 @@ struct SummaryGroup {
 }
 
 #[derive(Debug, Deserialize)]
-struct SummarySystem {
+struct SummarySystemEntry {
     system: String,
     release: String,
     simulated: bool,
     valid: u32,
 }
 
-impl StoredSummary {
+impl CampaignSummaryFile {
     /// Reads the summary in `dir`, or returns `None` if there is none.
     ///
     /// # Errors
     /// Fails if the file is unreadable, malformed or from a later release.
-    pub(super) fn read(dir: &Path) -> Result<Option<StoredSummary>> {
+    pub(super) fn read(dir: &Path) -> Result<Option<CampaignSummaryFile>> {
         let path = dir.join(SUMMARY);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -87,7 +87,8 @@ impl StoredSummary {
         self.groups.into_iter().map(|group| group.name)
     }
 
-    /// Converts the summary to a digest. Paths of example runs stay as the user typed them.
+    /// Converts `summary.json` to the digest that trend analysis uses. The directories of failed
+    /// runs keep the paths that the user gave, so they are not relative to `root`.
     pub(super) fn into_digest(self, root: &Path, dir: &Path) -> CampaignDigest {
         debug_assert_eq!(self.squall_fuzz, FORMAT, "others are refused");
         let mut digest = CampaignDigest {

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::digest::CampaignDigest;
-use super::history::{FailureOccurrence, FailureStatus, FailureTrend, FailureTrends};
+use super::history::{AffectedCampaign, FailureStatus, FailureTrend, FailureTrends};
 use crate::report::formatting::{escape_text, format_count, plural, wrap_text};
 
 /// Renders the headline and the trend of every failure.
@@ -100,7 +100,7 @@ fn format_percent(rate: f64) -> String {
 }
 
 /// Formats an occurrence like `2026-12-24 (etcd 3.5.0)`.
-fn format_occurrence(occurrence: &FailureOccurrence) -> String {
+fn format_occurrence(occurrence: &AffectedCampaign) -> String {
     let releases: Vec<String> =
         occurrence.releases.iter().take(3).map(|it| escape_text(it)).collect();
     let releases =

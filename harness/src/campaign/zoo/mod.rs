@@ -25,8 +25,8 @@ use squall_checker::sorting::LightSort as _;
 use squall_node::bugs::{self, Bug};
 
 use self::outcome::{ZooRunOutcome, ZooRunSpec, read_outcome};
-use self::rounds::SubjectProgress;
-use self::score::{SubjectScore, ZooScore};
+use self::rounds::BugSearchProgress;
+use self::score::{BugOrControlScore, ZooScore};
 use self::subject::ZooSubject;
 use crate::campaign::zoo::report::ZooScoreRow;
 use crate::campaign::{ChildRunSpec, ExitedRun, RunPool};
@@ -46,8 +46,8 @@ pub struct Options {
     pub until_found: bool,
     /// Seed of the first run. Later runs use consecutive seeds.
     pub seed: u64,
-    /// Simulated runs per subject, made first. They get their own column and do not affect the
-    /// score.
+    /// Number of simulated runs for each bug and control, made before the real runs. They are
+    /// reported in a separate column and do not affect the score.
     pub simulated: u32,
     /// Number of concurrent runs.
     pub jobs: usize,
@@ -57,7 +57,7 @@ pub struct Options {
 
 /// The result of a zoo session.
 #[derive(Debug, Clone)]
-pub struct ZooResult {
+pub struct ZooSessionResult {
     /// The score as a human-readable table.
     pub text: String,
     /// The score as JSON.
@@ -74,13 +74,17 @@ pub struct ZooResult {
 ///
 /// # Errors
 /// Fails if this build has no planted bugs or runs cannot be started.
-pub fn run_zoo(options: &Options) -> Result<ZooResult> {
-    run_zoo_with_hints(options, false)
+pub fn run_zoo(options: &Options) -> Result<ZooSessionResult> {
+    run_zoo_session(options, false)
 }
 
-/// Runs the zoo. With `hints`, every other run of a bug uses the faults and clients that the
-/// catalogue recommends.
-pub(crate) fn run_zoo_with_hints(options: &Options, hints: bool) -> Result<ZooResult> {
+/// Tests the planted bugs and the bug-free controls, and scores the results. With
+/// `use_known_triggers`, every second run of a bug uses the faults and client options that are
+/// known to trigger it.
+pub(crate) fn run_zoo_session(
+    options: &Options,
+    use_known_triggers: bool,
+) -> Result<ZooSessionResult> {
     if !bugs::COMPILED {
         return Err(crate::exit::usage(
             "this build of Squall does not include the planted bugs",
@@ -95,16 +99,22 @@ pub(crate) fn run_zoo_with_hints(options: &Options, hints: bool) -> Result<ZooRe
             _ => true,
         })
         .collect();
-    let mut cards: Vec<SubjectScore> =
-        subjects.iter().map(|subject| SubjectScore::new(*subject)).collect();
+    let mut cards: Vec<BugOrControlScore> =
+        subjects.iter().map(|subject| BugOrControlScore::new(*subject)).collect();
     let can_be = |(_, subject): &(_, &ZooSubject)| subject.can_be_simulated();
     let simulated = cards.iter_mut().zip(&subjects).filter(can_be);
     for (card, subject) in simulated.filter(|_| options.simulated > 0) {
         card.simulated =
-            Some(simulated::simulate_subject(*subject, options.seed, options.simulated)?);
+            Some(simulated::run_simulations(*subject, options.seed, options.simulated)?);
     }
-    let mut zoo =
-        ZooSession { options, hints, cards, subjects, n_started: 0, started: Instant::now() };
+    let mut zoo = ZooSession {
+        options,
+        hints: use_known_triggers,
+        cards,
+        subjects,
+        n_started: 0,
+        started: Instant::now(),
+    };
     let interrupted = zoo.run_all()?;
     let score = ZooScore::new(options.seed, &zoo.cards);
     let mut json = codec::to_pretty_json(&score);
@@ -113,21 +123,27 @@ pub(crate) fn run_zoo_with_hints(options: &Options, hints: bool) -> Result<ZooRe
         crate::campaign::zoo::report::render_table(&score_rows(&score), &summary_lines(&score));
     fs::write(options.folder.join("zoo.json"), &json).context("cannot write zoo.json")?;
     fs::write(options.folder.join("zoo.txt"), &text).context("cannot write zoo.txt")?;
-    Ok(ZooResult { text, found: score.found, false_alarms: score.false_alarms, interrupted, json })
+    Ok(ZooSessionResult {
+        text,
+        found: score.found,
+        false_alarms: score.false_alarms,
+        interrupted,
+        json,
+    })
 }
 
 struct ZooSession<'a> {
     options: &'a Options,
     hints: bool,
     subjects: Vec<ZooSubject>,
-    cards: Vec<SubjectScore>,
+    cards: Vec<BugOrControlScore>,
     n_started: u32,
     started: Instant,
 }
 
 impl ZooSession<'_> {
-    /// Starts runs until the budget is spent, then waits for them. Returns whether the user
-    /// interrupted.
+    /// Starts runs until the time or run budget is spent, then waits for them to finish. Returns
+    /// true if the user interrupted the session.
     fn run_all(&mut self) -> Result<bool> {
         let mut pool = RunPool::new()?;
         loop {
@@ -148,7 +164,7 @@ impl ZooSession<'_> {
     }
 
     fn should_continue(&self) -> bool {
-        let is_done = |card: &SubjectScore| {
+        let is_done = |card: &BugOrControlScore| {
             if card.control { card.progress().n_started > 0 } else { card.hits > 0 }
         };
         let all_found = self.cards.iter().all(is_done);
@@ -157,21 +173,21 @@ impl ZooSession<'_> {
             && !(self.options.until_found && all_found)
     }
 
-    /// Starts the next run. Returns `false` if no subject needs one.
+    /// Starts the next run. Returns `false` if there is no planted bug or control to run.
     fn start_next_run(&mut self, pool: &mut RunPool<ZooRunSpec>) -> Result<bool> {
-        let progress: Vec<SubjectProgress> =
-            self.cards.iter().map(SubjectScore::progress).collect();
+        let progress: Vec<BugSearchProgress> =
+            self.cards.iter().map(BugOrControlScore::progress).collect();
         let Some((number, faults)) = rounds::choose_next_run(&progress, self.hints) else {
             return Ok(false);
         };
         let seed = self.options.seed + u64::from(self.n_started);
         self.n_started += 1;
-        self.cards[number].record_start();
+        self.cards[number].record_run_started();
         let subject = self.subjects[number];
         let out = self.options.folder.join(format!("{}-{seed}", subject.id().replace(' ', "-")));
         let args = subject.run_args(faults, seed).into_iter().map(Into::into).collect();
         let turn = ZooRunSpec { subject: number, faults, seed };
-        pool.start(turn, out, ChildRunSpec { args, ..ChildRunSpec::default() })?;
+        pool.spawn(turn, out, ChildRunSpec { args, ..ChildRunSpec::default() })?;
         Ok(true)
     }
 
@@ -235,7 +251,7 @@ fn summary_lines(score: &ZooScore<'_>) -> Vec<String> {
         value.map_or_else(|| "not reached".to_owned(), |value| format!("{value:.0} s"))
     };
     let ((raft, of_raft), (quorum, of_quorum)) =
-        (score.found_in_store('R'), score.found_in_store('Q'));
+        (score.count_detected_and_total_bugs('R'), score.count_detected_and_total_bugs('Q'));
     let by: Vec<String> =
         score.found_by.iter().map(|(oracle, bugs)| format!("{oracle} {bugs}")).collect();
     let time = score.time_to_detection;
@@ -285,4 +301,4 @@ fn summary_lines(score: &ZooScore<'_>) -> Vec<String> {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{ZooResult as Visit, run_zoo as visit};
+pub use self::{ZooSessionResult as Visit, run_zoo as visit};

@@ -8,7 +8,7 @@ use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
 use super::rounds::ZooFaultSet;
-use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error};
+use crate::results::saved_verdict::{SavedFinding, SavedVerdict, read_last_error_line};
 
 /// The kind of checker that detected a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -53,7 +53,8 @@ pub(super) struct ZooRunOutcome {
     pub(super) last_error: String,
 }
 
-/// The subject, fault selection and seed of a zoo run.
+/// The settings of one run: the planted bug or bug-free control to test (by index), the faults to
+/// inject and the seed.
 pub(super) struct ZooRunSpec {
     pub(super) subject: usize,
     pub(super) faults: ZooFaultSet,
@@ -68,7 +69,7 @@ pub(super) fn read_outcome(out: &Path) -> ZooRunOutcome {
             detectors: BTreeSet::new(),
             rules: BTreeSet::new(),
             found_without_traces: false,
-            last_error: read_last_error(out),
+            last_error: read_last_error_line(out),
         };
     };
     ZooRunOutcome {

@@ -9,15 +9,17 @@ pub(crate) struct ZooScoreRow {
     pub(crate) description: String,
     pub(crate) runs: u32,
     pub(crate) hits: u32,
-    /// Number of hits that did not need the nodes' traces.
+    /// Number of runs that would have detected the bug even without the nodes' internal event
+    /// traces.
     pub(crate) without_traces: u32,
     /// The 95 % confidence interval of the hit rate.
     pub(crate) rate_percent: (f64, f64),
-    /// Total run time until the first hit, in seconds.
+    /// Seconds of testing until the bug was first detected, or `None` if it never was.
     pub(crate) seconds: Option<f64>,
     /// Result of the simulated runs as `(hits, runs)`.
     pub(crate) simulated: Option<(u32, u32)>,
-    /// Violated rules with their hit counts, such as `trace T8 3`.
+    /// Each violated rule, followed by the number of runs that violated it: `trace T8 3` means that
+    /// three runs violated the rule `trace T8`.
     pub(crate) rules: Vec<String>,
 }
 

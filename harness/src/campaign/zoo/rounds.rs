@@ -12,87 +12,93 @@ use serde::Serialize;
 /// One in this many runs is a control.
 const RUNS_PER_CONTROL: u32 = 3;
 
-/// One in this many bug runs goes to a bug that is already detected.
-const RUNS_PER_FOUND: u32 = 8;
+/// One in this many runs of planted bugs is spent on a bug that was already detected. These repeats
+/// estimate how reliably it is detected.
+const DETECTED_BUG_RERUN_INTERVAL: u32 = 8;
 
 /// The set of faults used in a zoo run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ZooFaultSet {
-    /// The minimal faults that the catalogue lists for the bug.
+    /// Only the faults that are known to trigger the planted bug.
     Expected,
-    /// The default `storm` profile.
+    /// The faults that `squall run` injects by default (`--faults storm`).
     Storm,
-    /// The `combos` profile of overlapping faults.
+    /// Several faults at the same time (`--faults combos`).
     Combos,
-    /// The `combos` profile on five nodes, two of which may be down.
+    /// Several faults at the same time (`--faults combos`) on a five-node cluster, so that two
+    /// nodes may be down.
     CombosOfFive,
 }
 
-/// Fault sets of a bug's successive runs. The rotation then repeats from the second entry.
-const ROTATION: [ZooFaultSet; 4] =
+/// The order in which the runs of a planted bug use the fault sets. After the last entry, the order
+/// restarts from the second.
+const FAULT_SET_ROTATION: [ZooFaultSet; 4] =
     [ZooFaultSet::Storm, ZooFaultSet::Combos, ZooFaultSet::Combos, ZooFaultSet::CombosOfFive];
 
 impl ZooFaultSet {
-    /// Returns the fault set for a subject's next run. With `hints`, every other run of a bug gets
-    /// exactly the faults that it needs.
-    fn for_next_run(progress: SubjectProgress, hints: bool) -> ZooFaultSet {
+    /// Returns the fault set for the next run of a planted bug or control. With
+    /// `use_known_triggers`, every second run of a bug gets exactly the faults known to trigger it.
+    fn for_next_run(progress: BugSearchProgress, use_known_triggers: bool) -> ZooFaultSet {
         let n_started = progress.n_started as usize;
-        match (progress.control, hints) {
+        match (progress.is_control, use_known_triggers) {
             // Controls mostly use the short profile, so that there are many of them.
-            (true, _) if n_started % ROTATION.len() == 1 => ZooFaultSet::Combos,
+            (true, _) if n_started % FAULT_SET_ROTATION.len() == 1 => ZooFaultSet::Combos,
             (true, _) => ZooFaultSet::Storm,
             (false, true) if n_started.is_multiple_of(2) => ZooFaultSet::Expected,
             (false, true) => ZooFaultSet::Storm,
             (false, false) => {
-                ROTATION[n_started.checked_sub(1).map_or(0, |it| 1 + it % (ROTATION.len() - 1))]
+                FAULT_SET_ROTATION[n_started
+                    .checked_sub(1)
+                    .map_or(0, |it| 1 + it % (FAULT_SET_ROTATION.len() - 1))]
             }
         }
     }
 }
 
-/// The progress of one zoo subject, a bug or a control.
+/// How often one planted bug or bug-free control has been run, and whether a violation was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct SubjectProgress {
+pub(super) struct BugSearchProgress {
     pub(super) n_started: u32,
     /// Whether any run reported a violation.
     pub(super) found: bool,
     /// Whether any run reported a violation that did not need the nodes' traces.
     pub(super) found_without_traces: bool,
-    /// Whether the subject is a control, which has no bug to find.
-    pub(super) control: bool,
+    /// Whether the store runs without a planted bug, as a test for false positives.
+    pub(super) is_control: bool,
 }
 
-/// Returns the index and fault set of the subject to run next, or `None` if there are no subjects.
+/// Chooses the planted bug or control to run next, and returns its index and fault set. Returns
+/// `None` if `subjects` is empty.
 pub(super) fn choose_next_run(
-    subjects: &[SubjectProgress],
-    hints: bool,
+    subjects: &[BugSearchProgress],
+    use_known_triggers: bool,
 ) -> Option<(usize, ZooFaultSet)> {
     let total: u32 = subjects.iter().map(|progress| progress.n_started).sum();
     let control_runs: u32 = subjects
         .iter()
-        .filter(|progress| progress.control)
+        .filter(|progress| progress.is_control)
         .map(|progress| progress.n_started)
         .sum();
     let bug_runs = total - control_runs;
-    let fewest = |wanted: &dyn Fn(&SubjectProgress) -> bool| {
+    let fewest = |wanted: &dyn Fn(&BugSearchProgress) -> bool| {
         let fitting = subjects.iter().enumerate().filter(|(_, progress)| wanted(progress));
         fitting.min_by_key(|(index, progress)| (progress.n_started, *index)).map(|(index, _)| index)
     };
-    let control = || fewest(&|progress| progress.control);
-    let hidden = || fewest(&|progress| !progress.control && !progress.found);
-    let unseen = || fewest(&|progress| !progress.control && !progress.found_without_traces);
-    let found = || fewest(&|progress| !progress.control && progress.found);
+    let control = || fewest(&|progress| progress.is_control);
+    let hidden = || fewest(&|progress| !progress.is_control && !progress.found);
+    let unseen = || fewest(&|progress| !progress.is_control && !progress.found_without_traces);
+    let found = || fewest(&|progress| !progress.is_control && progress.found);
     let index = if total % RUNS_PER_CONTROL == RUNS_PER_CONTROL - 1 {
         control().or_else(hidden).or_else(found)
-    } else if bug_runs % RUNS_PER_FOUND == RUNS_PER_FOUND - 1 {
+    } else if bug_runs % DETECTED_BUG_RERUN_INTERVAL == DETECTED_BUG_RERUN_INTERVAL - 1 {
         found().or_else(hidden).or_else(control)
-    } else if bug_runs.is_multiple_of(RUNS_PER_FOUND) {
+    } else if bug_runs.is_multiple_of(DETECTED_BUG_RERUN_INTERVAL) {
         hidden().or_else(unseen).or_else(found).or_else(control)
     } else {
         unseen().or_else(found).or_else(control)
     }?;
-    Some((index, ZooFaultSet::for_next_run(subjects[index], hints)))
+    Some((index, ZooFaultSet::for_next_run(subjects[index], use_known_triggers)))
 }
 
 #[cfg(test)]
@@ -101,9 +107,9 @@ mod tests {
 
     /// Schedules `runs` runs over `controls` controls and some bugs. Bug `i` is detected in its run
     /// number `found_in[i]`.
-    fn simulate_schedule(found_in: &[u32], controls: usize, runs: u32) -> Vec<SubjectProgress> {
-        let control = SubjectProgress { control: true, ..SubjectProgress::default() };
-        let mut subjects = vec![SubjectProgress::default(); found_in.len()];
+    fn simulate_schedule(found_in: &[u32], controls: usize, runs: u32) -> Vec<BugSearchProgress> {
+        let control = BugSearchProgress { is_control: true, ..BugSearchProgress::default() };
+        let mut subjects = vec![BugSearchProgress::default(); found_in.len()];
         subjects.extend(vec![control; controls]);
         for _ in 0..runs {
             let (index, _) = choose_next_run(&subjects, true).expect("there is always a subject");
@@ -132,11 +138,11 @@ mod tests {
 
     #[test]
     fn bugs_detected_only_by_traces_keep_getting_runs() {
-        let found = SubjectProgress { n_started: 1, found: true, ..SubjectProgress::default() };
+        let found = BugSearchProgress { n_started: 1, found: true, ..BugSearchProgress::default() };
         let mut subjects = [
             found,
-            SubjectProgress { found_without_traces: true, ..found },
-            SubjectProgress::default(),
+            BugSearchProgress { found_without_traces: true, ..found },
+            BugSearchProgress::default(),
         ];
         for _ in 0..400 {
             let (index, _) = choose_next_run(&subjects, true).expect("there is always a subject");
@@ -156,7 +162,7 @@ mod tests {
     fn without_hints_every_bug_meets_the_same_storms() {
         let of = |begun| {
             ZooFaultSet::for_next_run(
-                SubjectProgress { n_started: begun, ..SubjectProgress::default() },
+                BugSearchProgress { n_started: begun, ..BugSearchProgress::default() },
                 false,
             )
         };
@@ -169,7 +175,7 @@ mod tests {
 
     #[test]
     fn with_hints_takes_turns_between_expected_faults_and_the_storm() {
-        let mut subjects = [SubjectProgress::default()];
+        let mut subjects = [BugSearchProgress::default()];
         let mut faults = Vec::new();
         for _ in 0..4 {
             let (_, how) = choose_next_run(&subjects, true).expect("there is a bug");

@@ -7,48 +7,54 @@ use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
 use super::outcome::{DetectorKind, ZooRunOutcome};
-use super::rounds::{SubjectProgress, ZooFaultSet};
-use super::simulated::SimulatedTally;
+use super::rounds::{BugSearchProgress, ZooFaultSet};
+use super::simulated::SimulatedRunCounts;
 use super::subject::ZooSubject;
 use crate::statistics::{
     MedianEstimate, SurvivalObservation, kaplan_meier_median, wilson_interval,
 };
 
-/// The results of one zoo subject.
+/// The results of all runs of one planted bug or bug-free control.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct SubjectScore {
+pub(super) struct BugOrControlScore {
     pub(super) id: &'static str,
     pub(super) what: &'static str,
     pub(super) control: bool,
-    /// Number of runs that were valid or invalid. `hits` counts the invalid ones.
+    /// Number of runs that reached a verdict of valid or invalid. `hits` is the number that were
+    /// invalid.
     pub(super) runs: u32,
     pub(super) hits: u32,
-    /// Number of hits that did not need the nodes' traces.
+    /// Number of runs that would have reported a violation even without the nodes' internal event
+    /// traces.
     pub(super) hits_without_traces: u32,
-    /// Number of runs with only the bug's minimal faults. `hits_expected` counts their hits.
+    /// Number of runs that injected only the faults known to trigger the bug. Of these,
+    /// `hits_expected` runs detected it.
     pub(super) runs_expected: u32,
     pub(super) hits_expected: u32,
-    /// Lower end of the hit rate's 95 % confidence interval, whose upper end is `rate_to`.
+    /// Lower bound of the 95 % confidence interval for the detection rate, `hits / runs`. The upper
+    /// bound is `rate_to`.
     pub(super) rate_from: f64,
     pub(super) rate_to: f64,
-    /// Hits by kind of checker. One run may count for several kinds.
+    /// For each kind of checker, the number of runs in which it found a violation. One run may
+    /// count for several kinds.
     pub(super) by_oracle: BTreeMap<DetectorKind, u32>,
-    /// Hits by violated rule.
+    /// For each rule, such as `linearizability`, the number of runs that violated it.
     pub(super) by_rule: BTreeMap<String, u32>,
     /// Run time until the first hit, or the total run time if there was none.
     pub(super) seconds: f64,
-    /// Number of inconclusive runs (unknown, vacuous or harness error), by verdict.
+    /// Number of runs that were neither valid nor invalid, keyed by their verdict: unknown, vacuous
+    /// or harness error.
     pub(super) undecided: BTreeMap<String, u32>,
     /// Results of simulated runs, if any were requested. They do not affect the score.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) simulated: Option<SimulatedTally>,
+    pub(super) simulated: Option<SimulatedRunCounts>,
     #[serde(skip)]
     begun: u32,
 }
 
-impl SubjectScore {
-    pub(super) fn new(subject: ZooSubject) -> SubjectScore {
-        SubjectScore {
+impl BugOrControlScore {
+    pub(super) fn new(subject: ZooSubject) -> BugOrControlScore {
+        BugOrControlScore {
             id: subject.id(),
             what: subject.description(),
             control: subject.is_control(),
@@ -68,20 +74,21 @@ impl SubjectScore {
         }
     }
 
-    pub(super) fn record_start(&mut self) {
+    pub(super) fn record_run_started(&mut self) {
         self.begun += 1;
     }
 
-    pub(super) fn progress(&self) -> SubjectProgress {
-        SubjectProgress {
+    pub(super) fn progress(&self) -> BugSearchProgress {
+        BugSearchProgress {
             n_started: self.begun,
             found: self.hits > 0,
             found_without_traces: self.hits_without_traces > 0,
-            control: self.control,
+            is_control: self.control,
         }
     }
 
-    /// Records a run that took `seconds`. Returns whether it is the subject's first hit.
+    /// Records a finished run that took `seconds`. Returns true if it is the first run of this bug
+    /// or control to report a violation.
     pub(super) fn record_run(
         &mut self,
         faults: ZooFaultSet,
@@ -134,13 +141,13 @@ pub(super) struct ZooScore<'a> {
     pub(super) time_to_detection: MedianEstimate,
     pub(super) control_runs: u32,
     pub(super) false_alarms: u32,
-    pub(super) cards: &'a [SubjectScore],
+    pub(super) cards: &'a [BugOrControlScore],
 }
 
 impl<'a> ZooScore<'a> {
-    pub(super) fn new(seed: u64, cards: &'a [SubjectScore]) -> ZooScore<'a> {
-        let bugs: Vec<&SubjectScore> = cards.iter().filter(|card| !card.control).collect();
-        let controls = || cards.iter().filter(|card| card.control);
+    pub(super) fn new(seed: u64, scores: &'a [BugOrControlScore]) -> ZooScore<'a> {
+        let bugs: Vec<&BugOrControlScore> = scores.iter().filter(|card| !card.control).collect();
+        let controls = || scores.iter().filter(|card| card.control);
         let times: Vec<SurvivalObservation> = bugs
             .iter()
             .map(|card| SurvivalObservation { seconds: card.seconds, found: card.hits > 0 })
@@ -160,14 +167,16 @@ impl<'a> ZooScore<'a> {
             time_to_detection: kaplan_meier_median(&times),
             control_runs: controls().map(|card| card.runs).sum(),
             false_alarms: controls().map(|card| card.hits).sum(),
-            cards,
+            cards: scores,
         }
     }
 
-    /// Returns `(found, bugs)` for one store, identified by the first letter of its bug IDs.
-    pub(super) fn found_in_store(&self, prefix: char) -> (usize, usize) {
-        let is_in_store = |card: &&SubjectScore| !card.control && card.id.starts_with(prefix);
-        let bugs: Vec<&SubjectScore> = self.cards.iter().filter(is_in_store).collect();
+    /// Returns `(detected, total)` for the planted bugs whose ID starts with `id_prefix`: `R` for
+    /// the Raft store, or `Q` for the quorum store.
+    pub(super) fn count_detected_and_total_bugs(&self, id_prefix: char) -> (usize, usize) {
+        let is_in_store =
+            |card: &&BugOrControlScore| !card.control && card.id.starts_with(id_prefix);
+        let bugs: Vec<&BugOrControlScore> = self.cards.iter().filter(is_in_store).collect();
         (bugs.iter().filter(|card| card.hits > 0).count(), bugs.len())
     }
 
@@ -196,7 +205,7 @@ mod tests {
 
     #[test]
     fn counts_time_to_the_first_hit_and_conclusive_runs() {
-        let mut card = SubjectScore::new(ZooSubject::Bug(Bug::R04));
+        let mut card = BugOrControlScore::new(ZooSubject::Bug(Bug::R04));
         assert!(!card.record_run(ZooFaultSet::Expected, &outcome(Verdict::Valid, &[]), 9.0));
         assert!(!card.record_run(ZooFaultSet::Storm, &outcome(Verdict::Vacuous, &[]), 9.0));
         assert!(card.record_run(
@@ -220,24 +229,24 @@ mod tests {
 
     #[test]
     fn a_control_that_is_reported_is_a_false_alarm_and_no_find() {
-        let mut control = SubjectScore::new(ZooSubject::Unmodified(BugStore::Raft));
+        let mut control = BugOrControlScore::new(ZooSubject::Unmodified(BugStore::Raft));
         control.record_run(
             ZooFaultSet::Storm,
             &outcome(Verdict::Invalid, &[DetectorKind::History]),
             9.0,
         );
-        let mut found = SubjectScore::new(ZooSubject::Bug(Bug::R04));
+        let mut found = BugOrControlScore::new(ZooSubject::Bug(Bug::R04));
         found.record_run(
             ZooFaultSet::Storm,
             &outcome(Verdict::Invalid, &[DetectorKind::Trace]),
             9.0,
         );
-        let cards = [found, SubjectScore::new(ZooSubject::Bug(Bug::R05)), control];
+        let cards = [found, BugOrControlScore::new(ZooSubject::Bug(Bug::R05)), control];
         let score = ZooScore::new(7, &cards);
         assert_eq!((score.found, score.bugs, score.false_alarms, score.control_runs), (1, 2, 1, 1));
         assert_eq!((score.found_by["trace"], score.found_by["history"]), (1, 0));
         assert_eq!(
-            (score.found_in_store('R'), score.missed_bugs()),
+            (score.count_detected_and_total_bugs('R'), score.missed_bugs()),
             ((1, 2), BTreeSet::from(["R05"]))
         );
     }

@@ -14,14 +14,15 @@ use super::subject::ZooSubject;
 use crate::options::plan::plan_from_args;
 use crate::sim::{Options, simulate};
 
-/// The results of the simulated runs of one zoo subject.
+/// The results of testing one planted bug or bug-free control in the simulator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct SimulatedTally {
-    /// Number of runs, half with the bug's minimal faults and half with the default profile.
+pub struct SimulatedRunCounts {
+    /// Number of runs. Half of them inject only the faults known to trigger the bug, and half
+    /// inject the default faults.
     pub runs: u32,
     /// Number of runs that reported a violation.
     pub hits: u32,
-    /// Hits by violated rule. One run may count for several rules.
+    /// For each rule, the number of runs that violated it. One run may count for several rules.
     pub by_rule: BTreeMap<String, u32>,
     /// Number of inconclusive runs, by verdict.
     pub undecided: BTreeMap<String, u32>,
@@ -32,19 +33,22 @@ pub struct SimulatedTally {
 ///
 /// # Errors
 /// Fails if this build has no planted bugs.
-pub fn tally_all(seed: u64, runs: u32) -> Result<Vec<(&'static str, SimulatedTally)>> {
+pub fn simulate_all_bugs_and_controls(
+    seed: u64,
+    runs: u32,
+) -> Result<Vec<(&'static str, SimulatedRunCounts)>> {
     let all = ZooSubject::all().into_iter().filter(|subject| subject.can_be_simulated());
-    all.map(|subject| Ok((subject.id(), simulate_subject(subject, seed, runs)?))).collect()
+    all.map(|subject| Ok((subject.id(), run_simulations(subject, seed, runs)?))).collect()
 }
 
 /// Simulates the plans that `squall run` would execute for `subject`, and counts the verdicts.
-pub(super) fn simulate_subject(
+pub(super) fn run_simulations(
     subject: ZooSubject,
     seed: u64,
-    runs: u32,
-) -> Result<SimulatedTally> {
-    let mut tally = SimulatedTally::default();
-    for number in 0..runs {
+    n_runs: u32,
+) -> Result<SimulatedRunCounts> {
+    let mut tally = SimulatedRunCounts::default();
+    for number in 0..n_runs {
         let faults = if number % 2 == 0 { ZooFaultSet::Expected } else { ZooFaultSet::Storm };
         let plan = plan_from_args(&subject.run_args(faults, seed + u64::from(number)))?;
         let report = simulate(&plan, &Options::default()).map_err(anyhow::Error::msg)?;
@@ -70,7 +74,7 @@ pub(super) fn simulate_subject(
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::SimulatedTally as Tally;
+pub use self::{SimulatedRunCounts as Tally, simulate_all_bugs_and_controls as tally_all};
 
 #[cfg(test)]
 mod tests {
@@ -82,7 +86,7 @@ mod tests {
     #[ignore = "a long sweep"]
     fn the_simulator_finds_bugs_that_show_at_once() {
         for bug in [Bug::R09, Bug::R22, Bug::R36] {
-            let tally = simulate_subject(ZooSubject::Bug(bug), 1, 4).unwrap();
+            let tally = run_simulations(ZooSubject::Bug(bug), 1, 4).unwrap();
             assert!(tally.hits > 0, "{}: {tally:?}", bug.id());
         }
     }
@@ -95,7 +99,7 @@ mod tests {
             ZooSubject::Unmodified(BugStore::Quorum),
             ZooSubject::Harmless,
         ] {
-            let mut tally = simulate_subject(subject, 1, 7).unwrap();
+            let mut tally = run_simulations(subject, 1, 7).unwrap();
             // A short run has one fault of each kind. In about 1 run of 20, the store ignores a
             // fault's request.
             let n_vacuous = tally.undecided.remove("vacuous").unwrap_or(0);

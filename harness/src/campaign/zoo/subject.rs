@@ -15,23 +15,26 @@ pub(super) enum ZooSubject {
     Unmodified(BugStore),
     /// A control: the unmodified store with high latency between its racks.
     Distant(BugStore),
-    /// A control: a harmless change that only omits redundant work.
+    /// A test for false positives: the store is modified, but only to skip a redundant check.
     Harmless,
 }
 
 /// Default duration of a zoo run.
 const RUN_TIME: &str = "9s";
 
-/// Duration of a run with the `combos` profile, long enough for most fault combinations.
+/// Duration of a run with `--faults combos`, which injects several faults at once. It is long
+/// enough to try most of the combinations.
 const COMBOS_RUN_TIME: &str = "18s";
 
-/// Catalogue options that configure the clients rather than the store.
+/// The `squall run` options that configure the clients rather than the store. If a planted bug
+/// lists such an option, it is used only in runs with the faults known to trigger that bug.
 const CLIENT_OPTIONS: [&str; 5] = ["--workload", "--retry", "--deletes", "--clients", "--rate"];
 
 /// Duration of a run with distant racks, where an operation needs several slow round trips.
 const DISTANT_RUN_TIME: &str = "12s";
 
-/// Latencies between racks, selected by the run's seed.
+/// Values of `--latency` for the runs that test a bug-free store with distant racks. Each run picks
+/// one by its seed.
 const RACK_LATENCIES: [&str; 3] = ["racks=100ms", "racks=20ms", "racks=50ms"];
 
 impl ZooSubject {
@@ -51,17 +54,19 @@ impl ZooSubject {
         bugs.chain(controls).collect()
     }
 
-    /// Returns whether the subject has no bug, so that any violation is a false positive.
+    /// Returns whether this is a control: a store with no planted bug, for which any violation is a
+    /// false positive.
     pub(super) fn is_control(self) -> bool {
         !matches!(self, ZooSubject::Bug(_))
     }
 
-    /// Returns whether the simulator, which does not model racks, supports the subject.
+    /// Returns whether the simulator can run this bug or control. It cannot run those that need
+    /// latency between racks.
     pub(super) fn can_be_simulated(self) -> bool {
         !matches!(self, ZooSubject::Distant(_))
     }
 
-    /// Returns the subject's short identifier, such as `R04` or `C2 raft`.
+    /// Returns the short ID of this bug or control, such as `R04` or `C2 raft`.
     pub(super) fn id(self) -> &'static str {
         match self {
             ZooSubject::Bug(bug) => bug.id(),
@@ -73,7 +78,7 @@ impl ZooSubject {
         }
     }
 
-    /// Returns a one-line description of the subject.
+    /// Returns a one-line description of this bug or control.
     pub(super) fn description(self) -> &'static str {
         match self {
             ZooSubject::Bug(bug) => BugInfo::for_bug(bug).what,
@@ -83,7 +88,7 @@ impl ZooSubject {
         }
     }
 
-    fn store(self) -> BugStore {
+    fn store_under_test(self) -> BugStore {
         match self {
             ZooSubject::Bug(bug) => bug.store(),
             ZooSubject::Unmodified(store) | ZooSubject::Distant(store) => store,
@@ -91,13 +96,13 @@ impl ZooSubject {
         }
     }
 
-    /// Returns the arguments of `squall run` for one run of this subject.
+    /// Returns the `squall run` arguments for one run of this bug or control.
     pub(super) fn run_args(self, faults: ZooFaultSet, seed: u64) -> Vec<String> {
-        let store = match self.store() {
+        let store = match self.store_under_test() {
             BugStore::Raft => "raft",
             BugStore::Quorum => "quorum",
         };
-        let (time, fault_args): (_, &[&str]) = match (faults, self.store()) {
+        let (time, fault_args): (_, &[&str]) = match (faults, self.store_under_test()) {
             _ if matches!(self, ZooSubject::Distant(_)) => (DISTANT_RUN_TIME, &[]),
             (ZooFaultSet::Expected | ZooFaultSet::Storm, _) => (RUN_TIME, &[]),
             (ZooFaultSet::CombosOfFive, BugStore::Raft) => {

@@ -23,13 +23,17 @@ pub(super) const DEMOS: &[(&str, &[DemoFile])] = &[
 ];
 
 /// Returns the files of the built-in demo with this name, if there is one.
-pub(super) fn demo_files(named: &Path) -> Option<&'static [DemoFile]> {
-    DEMOS.iter().find(|(name, _)| Path::new(name) == named).map(|(_, files)| *files)
+pub(super) fn demo_files(demo_name: &Path) -> Option<&'static [DemoFile]> {
+    DEMOS.iter().find(|(name, _)| Path::new(name) == demo_name).map(|(_, files)| *files)
 }
 
-/// Parses a demo's gate file without checking that the files it refers to exist.
-pub(super) fn parse_gate(files: &[DemoFile]) -> GateFile {
-    let text =
-        files.iter().find(|(name, _)| *name == super::GATE_FILE).expect("each has its checks").1;
-    GateFile::parse_unvalidated(text).expect("the checks can be read")
+/// Parses a demo's `gate.toml`, which lists the checks to run. Does not verify that the files it
+/// refers to exist.
+pub(super) fn parse_gate_file(files: &[DemoFile]) -> GateFile {
+    let text = files
+        .iter()
+        .find(|(name, _)| *name == super::GATE_FILE)
+        .expect("every built-in demo has a gate file")
+        .1;
+    GateFile::parse_unvalidated(text).expect("built-in gate files are valid")
 }

@@ -3,23 +3,24 @@
 //!
 //! No fault is hard-coded here. The requirements come from the same sources that a run consults:
 //! the fault's [`FaultMechanism`] and cgroup controller, the catalogue of `squall doctor`, and
-//! [`ShapingCapabilities::unsupported_reason`] for link faults.
+//! [`ShapingCapabilities::why_unsupported`] for link faults.
 
-use squall_nemeses::link_control::{Shaping, ShapingCapabilities};
+use squall_nemeses::link_control::{ShapingCapabilities, ShapingMechanism};
 use squall_nemeses::link_quality::LinkQuality;
 use squall_nemeses::{FaultInfo, FaultMechanism, FaultRng, clock};
 
-use crate::doctor::{Feature, FeatureNeed};
+use crate::doctor::{Feature, FeatureRequirement};
 use crate::seed::generator;
 
-/// Number of faults generated per kind to cover its variants, such as bursty loss.
+/// Number of random faults to generate of each kind, so that every variant (such as bursty packet
+/// loss) is likely to occur.
 const SAMPLES: usize = 64;
 
-/// Names of the features that determine the [`ShapingCapabilities`] of the `kernel` network. Either variant
-/// of iptables can serve as the packet filter.
+/// Names of the features that determine the [`ShapingCapabilities`] of the `kernel` network. Either
+/// variant of iptables can serve as the packet filter.
 const KERNEL_FEATURES: [&str; 4] = ["netem", "NFQUEUE", "tbf", "iptables"];
 
-/// Returns the lines of requirements printed below a fault's description.
+/// Returns the "needs …" lines that `squall list` prints below a fault's description.
 pub(super) fn requirement_lines(info: &FaultInfo) -> Vec<String> {
     let machine = machine_requirements(info).unwrap_or_else(|| "nothing extra".into());
     let abilities: Vec<String> = info.needs.iter().map(ToString::to_string).collect();
@@ -39,7 +40,8 @@ pub(super) fn requirement_lines(info: &FaultInfo) -> Vec<String> {
         .collect()
 }
 
-/// Describes the machine features that a fault needs beyond the sandbox of every run.
+/// Describes what the host must provide for a fault, such as FUSE. Returns `None` if the fault
+/// needs nothing beyond what every run needs.
 fn machine_requirements(info: &FaultInfo) -> Option<String> {
     match info.mechanism {
         FaultMechanism::Cuts => Some(partition_requirements()),
@@ -54,23 +56,27 @@ fn machine_requirements(info: &FaultInfo) -> Option<String> {
 }
 
 fn partition_requirements() -> String {
-    let features =
-        Feature::ALL.iter().filter(|feature| feature.need() == FeatureNeed::OneForPartitions);
+    let features = Feature::ALL
+        .iter()
+        .filter(|feature| feature.need() == FeatureRequirement::OneForPartitions);
     join_list(&features.map(|feature| feature.name().to_owned()).collect::<Vec<_>>(), "or")
 }
 
-/// Lists the alternative features that can inject a link fault: TUN for the `switch` network, which
-/// supports everything, or each minimal set with which the `kernel` network supports all variants.
+/// Describes what the host needs in order to inject a link fault, in the form "A, B or C".
+///
+/// TUN is always listed, because it enables the `switch` network, which supports every fault. Each
+/// other alternative is a minimal set of kernel features, such as netem, that supports the fault.
 fn link_fault_requirements(info: &FaultInfo) -> String {
     let mut alternatives = vec!["TUN (/dev/net/tun)".to_owned()];
-    // With failure domains, the `kernel` network only cuts links: see `plan::why_links_cannot_degrade`.
+    // With failure domains, the `kernel` network only cuts links: see
+    // `plan::why_links_cannot_degrade`.
     if info.targets_failure_domain() {
         return join_list(&alternatives, "or");
     }
-    let qualities = sample_qualities(info);
+    let qualities = link_settings_of_sample_faults(info);
     let is_enough = |set: &u8| {
-        let abilities = abilities_from_mask(*set);
-        qualities.iter().all(|quality| abilities.unsupported_reason(quality).is_none())
+        let abilities = capabilities_given_kernel_features(*set);
+        qualities.iter().all(|quality| abilities.why_unsupported(quality).is_none())
     };
     let enough: Vec<u8> = (0..1 << KERNEL_FEATURES.len()).filter(is_enough).collect();
     if enough.contains(&0) {
@@ -85,19 +91,22 @@ fn link_fault_requirements(info: &FaultInfo) -> String {
     join_list(&alternatives, "or")
 }
 
-/// Samples the link qualities that faults of this kind request.
-fn sample_qualities(info: &FaultInfo) -> Vec<LinkQuality> {
+/// Generates random faults of this kind, and returns the link settings (delay, loss and so on) that
+/// they need.
+fn link_settings_of_sample_faults(info: &FaultInfo) -> Vec<LinkQuality> {
     let nodes = ["n1", "n2", "n3"].map(String::from);
     let mut rng = generator(0, "list");
     let mut fault_rng = FaultRng::new(&nodes, &[], &mut rng);
-    (0..SAMPLES).filter_map(|_| (info.draw)(&mut fault_rng).quality()).collect()
+    (0..SAMPLES).filter_map(|_| (info.draw)(&mut fault_rng).link_quality()).collect()
 }
 
-/// Returns the abilities of the `kernel` network, given a bit mask over [`KERNEL_FEATURES`].
-fn abilities_from_mask(mask: u8) -> ShapingCapabilities {
+/// Returns which link faults the `kernel` network back end could inject with a given set of kernel
+/// features. Bit `i` of `feature_mask` is set if entry `i` of [`KERNEL_FEATURES`] is available.
+fn capabilities_given_kernel_features(feature_mask: u8) -> ShapingCapabilities {
     let [no_netem, no_queue, no_buckets, no_filters] =
-        [0, 1, 2, 3].map(|bit| (mask >> bit & 1 == 0).then(String::new));
-    let shaping = if no_netem.is_none() { Shaping::Netem } else { Shaping::Emulated };
+        [0, 1, 2, 3].map(|bit| (feature_mask >> bit & 1 == 0).then(String::new));
+    let shaping =
+        if no_netem.is_none() { ShapingMechanism::Netem } else { ShapingMechanism::Emulated };
     ShapingCapabilities { shaping, no_netem, no_buckets, no_filters, no_queue }
 }
 
@@ -160,7 +169,7 @@ mod tests {
     fn every_generated_link_fault_has_a_quality() {
         let of_links = FAULTS.iter().filter(|info| info.mechanism == FaultMechanism::Links);
         for info in of_links.filter(|info| !info.targets_failure_domain()) {
-            assert_eq!(sample_qualities(info).len(), SAMPLES, "{}", info.name);
+            assert_eq!(link_settings_of_sample_faults(info).len(), SAMPLES, "{}", info.name);
         }
     }
 

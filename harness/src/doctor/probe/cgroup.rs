@@ -13,9 +13,9 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use squall_nemeses::limits::location::mounted_hierarchies;
 
-use super::{ProbeFailure, StepContext, process};
+use super::{ProbeFailure, ProbeResultExt, process};
 
-/// The kernel releases a cgroup only shortly after its last process has been reaped.
+/// How long to retry removing a cgroup, which stays busy briefly after its last process is reaped.
 const REMOVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 const GROUP_PREFIX: &str = "squall-doctor-";
@@ -23,7 +23,7 @@ const GROUP_PREFIX: &str = "squall-doctor-";
 pub(super) fn probe_v1() -> Result<String, ProbeFailure> {
     let hierarchies = mounted_hierarchies(false)?;
     if hierarchies.is_empty() {
-        return Err(ProbeFailure::missing("a mounted cgroup v1 hierarchy"));
+        return Err(ProbeFailure::missing_file("a mounted cgroup v1 hierarchy"));
     }
     let tried: Vec<_> = hierarchies
         .iter()
@@ -43,11 +43,11 @@ pub(super) fn probe_v1() -> Result<String, ProbeFailure> {
 pub(super) fn probe_v2() -> Result<String, ProbeFailure> {
     let hierarchies = mounted_hierarchies(true)?;
     let Some(hierarchy) = hierarchies.first() else {
-        return Err(ProbeFailure::missing("a mounted cgroup v2 hierarchy"));
+        return Err(ProbeFailure::missing_file("a mounted cgroup v2 hierarchy"));
     };
     probe_hierarchy(&hierarchy.folder)?;
     let controllers = fs::read_to_string(hierarchy.folder.join("cgroup.controllers"))
-        .in_step("cannot read cgroup.controllers")?;
+        .step_context("cannot read cgroup.controllers")?;
     let controllers = controllers.trim();
     Ok(if controllers.is_empty() {
         "no cgroup controllers are available, so cgroups can only freeze and kill processes"
@@ -76,10 +76,10 @@ fn probe_cgroup_path(dir: &Path, pid: u32) -> PathBuf {
 fn probe_hierarchy(dir: &Path) -> Result<(), ProbeFailure> {
     let group = probe_cgroup_path(dir, std::process::id());
     remove_stale_cgroups(dir);
-    fs::create_dir(&group).in_step(&format!("cannot create a cgroup in {}", dir.display()))?;
-    let joined = move_helper_into(&group);
-    let removed =
-        remove_cgroup(&group).in_step(&format!("cannot remove the cgroup {}", group.display()));
+    fs::create_dir(&group).step_context(&format!("cannot create a cgroup in {}", dir.display()))?;
+    let joined = try_moving_process_into(&group);
+    let removed = remove_cgroup(&group)
+        .step_context(&format!("cannot remove the cgroup {}", group.display()));
     joined.and(removed)
 }
 
@@ -97,13 +97,13 @@ fn remove_stale_cgroups(dir: &Path) {
     }
 }
 
-/// Moves a helper process into the cgroup. Unlike creating the directory, this requires a delegated
-/// subtree.
-fn move_helper_into(group: &Path) -> Result<(), ProbeFailure> {
-    let sleeper = process::spawn_sleeper()?;
-    let joined = inherit_cpuset(group)
-        .and_then(|()| fs::write(group.join("cgroup.procs"), sleeper.pid().to_string()))
-        .in_step(&format!("cannot move a process into {}", group.display()));
+/// Checks that a process can be moved into `cgroup`, using a temporary child. Creating the cgroup's
+/// directory is not enough of a test, because only the move requires a delegated subtree.
+fn try_moving_process_into(cgroup: &Path) -> Result<(), ProbeFailure> {
+    let sleeper = process::spawn_sleeping_child()?;
+    let joined = inherit_cpuset(cgroup)
+        .and_then(|()| fs::write(cgroup.join("cgroup.procs"), sleeper.pid().to_string()))
+        .step_context(&format!("cannot move a process into {}", cgroup.display()));
     let _ = kill(sleeper.pid(), Signal::SIGKILL);
     sleeper.wait()?;
     joined

@@ -8,7 +8,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::CloneFlags;
 use squall_nemeses::disk;
 
-use super::{ProbeFailure, StepContext, namespaces};
+use super::{ProbeFailure, ProbeResultExt, namespaces};
 
 /// Mount point for the probes. It exists on every host, and only this process sees the mounts.
 pub(super) const MOUNT_POINT: &str = "/tmp";
@@ -16,25 +16,27 @@ pub(super) const MOUNT_POINT: &str = "/tmp";
 pub(super) fn probe_private_mounts() -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC)?;
     mount(Some("/"), MOUNT_POINT, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
-        .in_step("cannot create a bind mount")?;
-    nix::unistd::sethostname("squall-doctor").in_step("sethostname")?;
+        .step_context("cannot create a bind mount")?;
+    nix::unistd::sethostname("squall-doctor").step_context("sethostname")?;
     Ok(String::new())
 }
 
 pub(super) fn probe_tmpfs() -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::empty())?;
     mount_tmpfs()?;
-    fs::write(format!("{MOUNT_POINT}/written"), "squall").in_step("cannot write to the tmpfs")?;
+    fs::write(format!("{MOUNT_POINT}/written"), "squall")
+        .step_context("cannot write to the tmpfs")?;
     Ok(String::new())
 }
 
-pub(super) fn probe_read_only_tree() -> Result<String, ProbeFailure> {
+pub(super) fn probe_recursive_read_only_mounts() -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::empty())?;
     // Add a submount that is certainly writable, to verify that the change is recursive.
     mount_tmpfs()?;
     let file = format!("{MOUNT_POINT}/written");
-    fs::write(&file, "squall").in_step("cannot write to the tmpfs")?;
-    set_read_only_recursively().in_step("cannot make all mounts read-only with mount_setattr")?;
+    fs::write(&file, "squall").step_context("cannot write to the tmpfs")?;
+    set_read_only_recursively()
+        .step_context("cannot make all mounts read-only with mount_setattr")?;
     match fs::write(&file, "again") {
         Err(error) if error.raw_os_error() == Some(Errno::EROFS as i32) => Ok(String::new()),
         Err(error) => Err(ProbeFailure::from_io("test write to a read-only mount", &error)),
@@ -62,7 +64,7 @@ pub(super) fn probe_fuse() -> Result<String, ProbeFailure> {
 /// Classifies an error from opening a device file as missing (`NotFound`) or refused.
 pub(super) fn device_open_failure(path: &str, error: &std::io::Error) -> ProbeFailure {
     if error.kind() == std::io::ErrorKind::NotFound {
-        ProbeFailure::missing(path)
+        ProbeFailure::missing_file(path)
     } else {
         ProbeFailure::from_io(format!("cannot open {path}"), error)
     }
@@ -76,7 +78,7 @@ pub(super) fn mount_tmpfs() -> Result<(), ProbeFailure> {
         MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
         Some("size=1m"),
     )
-    .in_step("cannot mount a tmpfs")
+    .step_context("cannot mount a tmpfs")
 }
 
 /// Makes every mount under / read-only for this mount namespace (mount_setattr(2), Linux 5.12).

@@ -12,31 +12,32 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::{ProbeFailure, StepContext};
+use super::{ProbeFailure, ProbeResultExt};
 use crate::codec;
 
-/// A helper's result is one short line; more output means that another writer has the pipe.
+/// Maximum size of the result that a forked child sends through its pipe. A result is one short
+/// line, so more output means that another process is writing to the pipe.
 const RESULT_BYTES_MAX: u64 = 64 * 1024;
 
-/// A forked helper process, which must be joined.
+/// A forked child process that does part of a probe. The caller must wait for it.
 #[must_use]
-pub(super) struct ForkedHelper {
+pub(super) struct ForkedChild {
     pid: Pid,
     result_pipe: File,
 }
 
 /// Starts `work` in a forked child.
-pub(super) fn spawn(
+pub(super) fn spawn_child(
     work: impl FnOnce() -> Result<String, ProbeFailure>,
-) -> Result<ForkedHelper, ProbeFailure> {
-    let (reader, writer) = nix::unistd::pipe().in_step("pipe")?;
-    match fork_single_threaded().in_step("fork")? {
+) -> Result<ForkedChild, ProbeFailure> {
+    let (reader, writer) = nix::unistd::pipe().step_context("pipe")?;
+    match fork_single_threaded().step_context("fork")? {
         ForkResult::Parent { child } => {
-            Ok(ForkedHelper { pid: child, result_pipe: File::from(reader) })
+            Ok(ForkedChild { pid: child, result_pipe: File::from(reader) })
         }
         ForkResult::Child => {
             drop(reader);
-            if is_orphan(&writer) {
+            if set_pdeathsig_and_check_orphaned(&writer) {
                 std::process::exit(1);
             }
             let result = catch_unwind(AssertUnwindSafe(work))
@@ -49,11 +50,14 @@ pub(super) fn spawn(
     }
 }
 
-/// Sets the parent-death signal and returns true if the parent has already exited. Polls the pipe,
-/// because `getppid` always returns 0 in a new pid namespace.
-fn is_orphan(writer: &OwnedFd) -> bool {
+/// Asks the kernel to kill this process when its parent dies. Returns `true` if the parent is
+/// already dead or the request failed.
+///
+/// A dead parent is detected by its closed end of `result_pipe`, because `getppid` always returns 0
+/// in a new pid namespace.
+fn set_pdeathsig_and_check_orphaned(result_pipe: &OwnedFd) -> bool {
     let pdeathsig_set = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
-    let mut entry = [PollFd::new(writer, PollFlags::empty())];
+    let mut entry = [PollFd::new(result_pipe, PollFlags::empty())];
     let polled = poll(&mut entry, Some(&Timespec::default()));
     pdeathsig_set.is_err() || polled.is_err() || entry[0].revents().contains(PollFlags::ERR)
 }
@@ -62,16 +66,16 @@ fn is_orphan(writer: &OwnedFd) -> bool {
 pub(super) fn run_in_child(
     work: impl FnOnce() -> Result<String, ProbeFailure>,
 ) -> Result<String, ProbeFailure> {
-    spawn(work)?.join()
+    spawn_child(work)?.join()
 }
 
-impl ForkedHelper {
-    /// Returns the helper's pid in the caller's pid namespace.
+impl ForkedChild {
+    /// Returns the child's pid in the caller's pid namespace.
     pub(super) fn pid(&self) -> Pid {
         self.pid
     }
 
-    /// Waits for the helper to exit and returns its result.
+    /// Waits for the child to exit and returns its result.
     pub(super) fn join(self) -> Result<String, ProbeFailure> {
         let pid = self.pid;
         let result = self.read_result();
@@ -79,19 +83,19 @@ impl ForkedHelper {
         result
     }
 
-    /// Reads the helper's result from the pipe without reaping the process.
+    /// Reads the child's result from the pipe without reaping the process.
     pub(super) fn read_result(self) -> Result<String, ProbeFailure> {
         let mut line = Vec::new();
         self.result_pipe
             .take(RESULT_BYTES_MAX)
             .read_to_end(&mut line)
-            .in_step("cannot read the helper process's result")?;
+            .step_context("cannot read the helper process's result")?;
         codec::from_bytes(&line).unwrap_or_else(|_| {
             Err(ProbeFailure::from_message("helper", "exited without reporting a result"))
         })
     }
 
-    /// Reaps a helper that was killed and therefore sends no result.
+    /// Reaps a child that was killed and therefore sends no result.
     pub(super) fn wait(self) -> Result<(), ProbeFailure> {
         reap(self.pid)
     }
@@ -101,7 +105,7 @@ fn reap(pid: Pid) -> Result<(), ProbeFailure> {
     loop {
         match waitpid(pid, None) {
             Err(Errno::EINTR) => {}
-            other => return other.map(drop).in_step("waitpid"),
+            other => return other.map(drop).step_context("waitpid"),
         }
     }
 }

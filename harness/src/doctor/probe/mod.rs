@@ -41,14 +41,14 @@ pub enum ProbeOutcome {
 /// The step at which a probe failed, and the error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeFailure {
-    /// Category of the failure.
+    /// The kind of failure, such as a missing program or a timeout.
     pub stage: ProbeFailureKind,
     /// The step that failed, such as `mount tmpfs`. For [`ProbeFailureKind::Absent`], the missing
     /// program or file.
     pub step: String,
     /// The errno, if a system call failed.
     pub errno: Option<i32>,
-    /// Error message from a program or the kernel; may be empty.
+    /// The error message that a program or the kernel gave; may be empty.
     pub said: String,
 }
 
@@ -56,9 +56,10 @@ pub struct ProbeFailure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeFailureKind {
-    /// The namespaces in which the feature is tested could not be created.
+    /// The probe failed during setup, while entering its private namespaces. The feature itself was
+    /// never tested.
     Enter,
-    /// The kernel or a program refused the feature itself.
+    /// Setup succeeded, but the kernel or a program rejected the attempt to use the probed feature.
     Refused,
     /// A program or device file is missing.
     Absent,
@@ -92,7 +93,7 @@ impl ProbeFailure {
     }
 
     /// Creates a failure for a missing program or file.
-    pub(super) fn missing(name: impl Into<String>) -> ProbeFailure {
+    pub(super) fn missing_file(name: impl Into<String>) -> ProbeFailure {
         ProbeFailure {
             stage: ProbeFailureKind::Absent,
             step: name.into(),
@@ -107,7 +108,7 @@ impl ProbeFailure {
         ProbeFailure { stage: ProbeFailureKind::Refused, step: step.into(), errno, said: message }
     }
 
-    fn during_sandbox_setup(mut self) -> ProbeFailure {
+    fn mark_as_setup_failure(mut self) -> ProbeFailure {
         self.stage = ProbeFailureKind::Enter;
         self
     }
@@ -143,40 +144,42 @@ impl From<squall_nemeses::Error> for ProbeFailure {
 }
 
 /// Converts the error of a system call into a `ProbeFailure` that names the failed step.
-trait StepContext<T> {
-    fn in_step(self, step: &str) -> Result<T, ProbeFailure>;
+trait ProbeResultExt<T> {
+    fn step_context(self, step: &str) -> Result<T, ProbeFailure>;
 }
 
-impl<T> StepContext<T> for nix::Result<T> {
-    fn in_step(self, step: &str) -> Result<T, ProbeFailure> {
+impl<T> ProbeResultExt<T> for nix::Result<T> {
+    fn step_context(self, step: &str) -> Result<T, ProbeFailure> {
         self.map_err(|errno| ProbeFailure::from_errno(step, errno))
     }
 }
 
-impl<T> StepContext<T> for rustix::io::Result<T> {
-    fn in_step(self, step: &str) -> Result<T, ProbeFailure> {
+impl<T> ProbeResultExt<T> for rustix::io::Result<T> {
+    fn step_context(self, step: &str) -> Result<T, ProbeFailure> {
         self.map_err(|errno| ProbeFailure::from_errno(step, Errno::from_raw(errno.raw_os_error())))
     }
 }
 
-impl<T> StepContext<T> for std::io::Result<T> {
-    fn in_step(self, step: &str) -> Result<T, ProbeFailure> {
+impl<T> ProbeResultExt<T> for std::io::Result<T> {
+    fn step_context(self, step: &str) -> Result<T, ProbeFailure> {
         self.map_err(|error| ProbeFailure::from_io(step, &error))
     }
 }
 
-/// Longer than any parent's time limit. Ends a probe whose parent was killed before the probe could
-/// set its parent-death signal.
+/// Seconds after which a probe process kills itself. This is longer than any timeout of its parent,
+/// so it matters only if the parent died before the probe set `PR_SET_PDEATHSIG`.
 const PROBE_ALARM_S: u32 = 20;
 
-/// Name of the probe that prints the link faults that the kernel supports, as
-/// [`squall_nemeses::links::ShapingCapabilities`] in JSON. It does not appear in the report.
+/// Name of an internal probe that is not shown in the `squall doctor` report. It prints which
+/// network faults the kernel supports, as [`squall_nemeses::links::ShapingCapabilities`] in JSON.
 pub(super) const LINKS_PROBE: &str = "links";
 
-/// Name of the helper probe that prints its monotonic clock, to verify a clock offset.
+/// Name of an internal probe that prints its `CLOCK_MONOTONIC`. Another probe runs it as a child
+/// with a shifted clock, to check that the shift works.
 const MONOTONIC_PROBE: &str = "monotonic";
 
-/// Name of the helper probe that prints its wall clock, to verify a clock offset.
+/// Name of an internal probe that prints its wall-clock time. Another probe runs it as a child with
+/// a shifted clock, to check that the shift works.
 const WALL_CLOCK_PROBE: &str = "wall-clock";
 
 /// Runs the probe called `name` **in this process**, which must be single-threaded and exit right
@@ -186,9 +189,11 @@ pub fn run_probe(name: &str) -> ProbeOutcome {
     let work: &dyn Fn() -> Result<String, ProbeFailure> = match (feature, name) {
         (Some(feature), _) => &move || probe_feature(feature),
         (None, LINKS_PROBE) => &partition::probe_link_faults,
-        (None, MONOTONIC_PROBE) => &process::report_monotonic_clock,
-        (None, WALL_CLOCK_PROBE) => &process::report_wall_clock,
-        (None, _) => return ProbeOutcome::Fails(ProbeFailure::missing(format!("probe `{name}`"))),
+        (None, MONOTONIC_PROBE) => &process::monotonic_clock_as_text,
+        (None, WALL_CLOCK_PROBE) => &process::wall_clock_as_text,
+        (None, _) => {
+            return ProbeOutcome::Fails(ProbeFailure::missing_file(format!("probe `{name}`")));
+        }
     };
     nix::unistd::alarm::set(PROBE_ALARM_S);
     // A cgroup probe must clean up, so it is left to finish even if its parent dies.
@@ -206,19 +211,19 @@ pub fn run_probe(name: &str) -> ProbeOutcome {
 fn probe_feature(feature: Feature) -> Result<String, ProbeFailure> {
     match feature {
         Feature::UserNamespace => namespaces::probe_user_namespace(),
-        Feature::PlainNamespaces => namespaces::probe_plain_namespaces(),
+        Feature::PlainNamespaces => namespaces::probe_namespaces_as_root(),
         Feature::PrivateMounts => filesystem::probe_private_mounts(),
-        Feature::ReadOnlyTree => filesystem::probe_read_only_tree(),
+        Feature::ReadOnlyTree => filesystem::probe_recursive_read_only_mounts(),
         Feature::Tmpfs => filesystem::probe_tmpfs(),
         Feature::PidNamespace => process::probe_pid_namespace(),
         Feature::NetworkNamespace => network::probe_network_namespace(),
         Feature::Veth => network::probe_veth(),
         Feature::Forwarding => network::probe_forwarding(),
         Feature::Pidfd => process::probe_pidfd(),
-        Feature::IptablesLegacy => partition::probe_back_end(BackEnd::IptablesLegacy),
-        Feature::IptablesNft => partition::probe_back_end(BackEnd::IptablesNft),
-        Feature::Nftables => partition::probe_back_end(BackEnd::Nftables),
-        Feature::PolicyRules => partition::probe_back_end(BackEnd::PolicyRules),
+        Feature::IptablesLegacy => partition::probe_partition_back_end(BackEnd::IptablesLegacy),
+        Feature::IptablesNft => partition::probe_partition_back_end(BackEnd::IptablesNft),
+        Feature::Nftables => partition::probe_partition_back_end(BackEnd::Nftables),
+        Feature::PolicyRules => partition::probe_partition_back_end(BackEnd::PolicyRules),
         Feature::Nat => partition::probe_nat(),
         Feature::Vxlan => network::probe_vxlan(),
         Feature::Nfqueue => partition::probe_nfqueue(),
@@ -230,7 +235,7 @@ fn probe_feature(feature: Feature) -> Result<String, ProbeFailure> {
         Feature::Fuse => filesystem::probe_fuse(),
         Feature::Ptrace => process::probe_ptrace(),
         Feature::TimeNamespace => process::probe_time_namespace(),
-        Feature::OtherUsers => namespaces::probe_other_users(),
+        Feature::OtherUsers => namespaces::probe_multiple_uid_mapping(),
         Feature::CgroupV1 => cgroup::probe_v1(),
         Feature::CgroupV2 => cgroup::probe_v2(),
         Feature::UserModeLinux => program::probe_user_mode_linux(),

@@ -9,12 +9,12 @@ use squall_nemeses::netlink::overlay::OverlayEndpoint;
 use squall_nemeses::{netns, switch};
 
 use super::filesystem::device_open_failure;
-use super::{ProbeFailure, StepContext, fork, namespaces, process};
+use super::{ProbeFailure, ProbeResultExt, fork, namespaces, process};
 
 pub(super) fn probe_network_namespace() -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::CLONE_NEWNET)?;
     let mut netlink = NetlinkSocket::open()?;
-    let loopback = netlink.index("lo")?;
+    let loopback = netlink.interface_index("lo")?;
     netlink.set_link(loopback, true)?;
     Ok(String::new())
 }
@@ -24,7 +24,7 @@ pub(super) fn probe_veth() -> Result<String, ProbeFailure> {
     let other = netns::new_namespace()?;
     NetlinkSocket::open()?.add_veth("v-doctor", "eth0", &other)?;
     netns::enter(&other)?;
-    NetlinkSocket::open()?.index("eth0")?;
+    NetlinkSocket::open()?.interface_index("eth0")?;
     Ok(String::new())
 }
 
@@ -34,7 +34,7 @@ pub(super) fn probe_vxlan() -> Result<String, ProbeFailure> {
     let other = netns::new_namespace()?;
     let mut netlink = NetlinkSocket::open()?;
     netlink.add_veth("v-doctor", "eth0", &other)?;
-    let underlay_index = netlink.index("v-doctor")?;
+    let underlay_index = netlink.interface_index("v-doctor")?;
     let end = |number| OverlayEndpoint {
         address: Ipv4Addr::new(100, 64, 0, number),
         underlay: Ipv4Addr::new(192, 0, 2, number),
@@ -49,7 +49,7 @@ pub(super) fn probe_forwarding() -> Result<String, ProbeFailure> {
     fork::run_in_child(|| {
         process::mount_proc()?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")
-            .in_step("cannot write net.ipv4.ip_forward")?;
+            .step_context("cannot write net.ipv4.ip_forward")?;
         Ok(String::new())
     })
 }

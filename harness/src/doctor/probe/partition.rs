@@ -15,11 +15,12 @@ use squall_nemeses::netlink::wire::NetlinkMessage;
 use squall_nemeses::{netns, program_directories};
 
 use super::program::{base_name, failure_message, find_executable};
-use super::{ProbeFailure, StepContext, fork, namespaces, process};
+use super::{ProbeFailure, ProbeResultExt, fork, namespaces, process};
 use crate::codec;
 
-/// Opens the back end in a private network namespace, which adds, lists and removes a test rule.
-pub(super) fn probe_back_end(back_end: BackEnd) -> Result<String, ProbeFailure> {
+/// Checks that `back_end`, such as iptables, can create partitions. Adds, lists and removes a test
+/// rule in a private network namespace.
+pub(super) fn probe_partition_back_end(back_end: BackEnd) -> Result<String, ProbeFailure> {
     in_network_sandbox(|| {
         match LinkController::open(netns::own_namespace()?, Some(back_end), &program_directories())
         {
@@ -34,12 +35,13 @@ pub(super) fn probe_link_faults() -> Result<String, ProbeFailure> {
     in_network_sandbox(|| {
         let mut links =
             LinkController::open(netns::own_namespace()?, None, &program_directories())?;
-        let abilities = links.enable_shaping(&[], None, 0)?;
+        let abilities = links.enable_traffic_shaping(&[], None, 0)?;
         Ok(codec::to_json(abilities))
     })
 }
 
-/// Sets up a load balancer for a dummy node, flushes its conntrack table and exhausts its ports.
+/// Tests NAT support: sets up a load balancer for a dummy node, then applies and heals its faults
+/// (a conntrack flush and port exhaustion).
 pub(super) fn probe_nat() -> Result<String, ProbeFailure> {
     in_network_sandbox(|| {
         let setup = BalancerConfig {
@@ -62,11 +64,12 @@ pub(super) fn probe_nat() -> Result<String, ProbeFailure> {
     })
 }
 
-/// Converts the part of `error` that concerns `back_end` into a probe failure.
+/// Converts the error from opening a partition back end into a probe failure. The message may cover
+/// several back ends, so only the text after the name of `back_end` is kept.
 fn back_end_failure(back_end: BackEnd, error: &str) -> ProbeFailure {
     let reason = error.rsplit_once(&format!("{back_end}: ")).map_or(error, |(_, reason)| reason);
     if reason.ends_with("is not installed") {
-        return ProbeFailure::missing(format!("{back_end}-restore"));
+        return ProbeFailure::missing_file(format!("{back_end}-restore"));
     }
     ProbeFailure::from_message("cannot cut a link", reason)
 }
@@ -81,13 +84,13 @@ pub(super) fn probe_nfqueue() -> Result<String, ProbeFailure> {
     in_network_sandbox(|| {
         load_iptables_rules(&program, QUEUE_RULES)?;
         NetlinkSocket::open_netfilter()?
-            .request("bind a socket to queue 0", bind_queue_message())?;
+            .request("bind a socket to queue 0", nfqueue_bind_request())?;
         Ok(format!("using {}", base_name(&program)))
     })
 }
 
-/// Runs `work` in new network and pid namespaces, with a new /proc (for sysctls) and a private /run
-/// (for the lock file of iptables-legacy).
+/// Runs `work` in a child process with its own network and pid namespaces. The child gets a new
+/// /proc for sysctls, and a private /run for the lock file of iptables-legacy.
 fn in_network_sandbox(
     work: impl FnOnce() -> Result<String, ProbeFailure>,
 ) -> Result<String, ProbeFailure> {
@@ -95,7 +98,7 @@ fn in_network_sandbox(
     fork::run_in_child(|| {
         process::mount_proc()?;
         mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("size=1m"))
-            .in_step("cannot mount a tmpfs on /run")?;
+            .step_context("cannot mount a tmpfs on /run")?;
         work()
     })
 }
@@ -108,12 +111,12 @@ fn load_iptables_rules(program: &Path, rules: &str) -> Result<(), ProbeFailure> 
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .in_step(&format!("cannot run {}", program.display()))?;
-    let mut stdin = child.stdin.take().expect("stdin was asked to be a pipe");
+        .step_context(&format!("cannot run {}", program.display()))?;
+    let mut stdin = child.stdin.take().expect("stdin is piped");
     // Ignore a broken pipe: if the program exits early, its own error message is more useful.
     let _ = stdin.write_all(rules.as_bytes());
     drop(stdin);
-    let output = child.wait_with_output().in_step(&step)?;
+    let output = child.wait_with_output().step_context(&step)?;
     if output.status.success() {
         Ok(())
     } else {
@@ -127,10 +130,10 @@ const NFQNL_MSG_CONFIG: u16 = 2;
 const NFQA_CFG_CMD: u16 = 1;
 const NFQNL_CFG_CMD_BIND: u8 = 1;
 
-fn bind_queue_message() -> NetlinkMessage {
+fn nfqueue_bind_request() -> NetlinkMessage {
     // struct nfgenmsg: family, version, resource id (the queue's number), all zero here.
     NetlinkMessage::new(NFNL_SUBSYS_QUEUE << 8 | NFQNL_MSG_CONFIG, 0)
-        .fixed(&[0; 4])
+        .append_struct(&[0; 4])
         .attribute(NFQA_CFG_CMD, &[NFQNL_CFG_CMD_BIND, 0, 0, 0])
 }
 

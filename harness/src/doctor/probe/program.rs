@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use super::{ProbeFailure, StepContext};
+use super::{ProbeFailure, ProbeResultExt};
 
 /// Directories of system tools, which an ordinary user's PATH may omit (as on Debian).
 const SYSTEM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
@@ -19,7 +19,7 @@ pub(super) fn probe_user_mode_linux() -> Result<String, ProbeFailure> {
     query_version(
         find_executable("linux.uml")
             .or_else(|_| find_executable("linux"))
-            .map_err(|_| ProbeFailure::missing("linux.uml"))?,
+            .map_err(|_| ProbeFailure::missing_file("linux.uml"))?,
         "--version",
     )
 }
@@ -34,7 +34,7 @@ fn query_version(program: PathBuf, argument: &str) -> Result<String, ProbeFailur
         .arg(argument)
         .stdin(Stdio::null())
         .output()
-        .in_step(&format!("cannot run {path}"))?;
+        .step_context(&format!("cannot run {path}"))?;
     if !output.status.success() {
         return Err(ProbeFailure::from_message(
             format!("`{path} {argument}` failed"),
@@ -51,7 +51,7 @@ pub(super) fn find_executable(name: &str) -> Result<PathBuf, ProbeFailure> {
     let dirs = env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
     dirs.map(|dir| dir.join(name))
         .find(|file| is_executable(file))
-        .ok_or_else(|| ProbeFailure::missing(name))
+        .ok_or_else(|| ProbeFailure::missing_file(name))
 }
 
 fn is_executable(file: &Path) -> bool {

@@ -26,7 +26,7 @@ pub(super) fn probe_htb() -> Result<String, ProbeFailure> {
 fn probe_qdisc(qdisc: &Qdisc) -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::CLONE_NEWNET)?;
     let mut netlink = NetlinkSocket::open()?;
-    let loopback = netlink.index("lo")?;
+    let loopback = netlink.interface_index("lo")?;
     netlink.set_qdisc(loopback, TcHandle::ROOT, TcHandle::new(1, 0), qdisc)?;
     Ok(String::new())
 }
@@ -35,11 +35,11 @@ pub(super) fn probe_clsact() -> Result<String, ProbeFailure> {
     namespaces::enter_sandbox(CloneFlags::CLONE_NEWNET)?;
     let mut netlink = NetlinkSocket::open()?;
     // struct tcmsg: family and padding, interface index, handle, parent, info.
-    let fields = [0, netlink.index("lo")?, CLSACT & 0xffff_0000, CLSACT, 0];
+    let fields = [0, netlink.interface_index("lo")?, CLSACT & 0xffff_0000, CLSACT, 0];
     let header: Vec<u8> = fields.iter().flat_map(|value| value.to_ne_bytes()).collect();
     let create_flags = (libc::NLM_F_CREATE | libc::NLM_F_EXCL) as u16;
     let request = NetlinkMessage::new(libc::RTM_NEWQDISC, create_flags)
-        .fixed(&header)
+        .append_struct(&header)
         .text(libc::TCA_KIND, "clsact");
     netlink.request("set qdisc clsact", request)?;
     Ok(String::new())

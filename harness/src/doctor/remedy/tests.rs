@@ -209,7 +209,7 @@ fn a_missing_program_is_installed_by_the_distributions_tool() {
     let on = |distribution| {
         diagnose(
             Feature::IptablesLegacy,
-            &ProbeFailure::missing("iptables-legacy-restore"),
+            &ProbeFailure::missing_file("iptables-legacy-restore"),
             &HostSettings { distribution, ..unprivileged_host() },
         )
     };

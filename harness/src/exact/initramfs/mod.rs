@@ -21,14 +21,14 @@ use crate::exit::usage;
 /// Maximum number of symlinks followed while resolving one path.
 const SYMLINKS_MAX: u32 = 40;
 
-/// Maximum size of the initramfs, which must fit into the VM's memory twice.
+/// Maximum size of the initramfs. The VM's memory must have room for two copies of it.
 const BYTES_MAX: u64 = 400 << 20;
 
 /// A file, directory or symlink in the initramfs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum InitramfsEntry {
     Dir,
-    /// A directory whose owner and mode are preserved.
+    /// A directory that keeps the owner and mode that it has on the host.
     OwnedDir(CpioAttributes),
     Symlink(PathBuf),
     /// A file copied from the same path on the host.
@@ -47,8 +47,8 @@ pub(crate) struct Initramfs {
     bytes: u64,
     /// Programs whose shared libraries have already been added.
     programs: BTreeSet<PathBuf>,
-    /// Programs that wrapper scripts may start.
-    wrapped: BTreeSet<PathBuf>,
+    /// Paths of the real binaries that wrapper scripts in the initramfs may execute.
+    wrapper_targets: BTreeSet<PathBuf>,
     /// Python `site-packages` directories.
     site_dirs: BTreeSet<PathBuf>,
 }
@@ -205,8 +205,10 @@ impl Initramfs {
         let mut pending = vec![program.to_owned()];
         while let Some(path) = pending.pop() {
             let real = self.add_path(&path)?;
-            let wrapped = support_files::wrapper_targets(&path, Path::new("/usr/lib")).into_iter();
-            pending.extend(wrapped.filter(|program| self.wrapped.insert(program.clone())));
+            let wrapped =
+                support_files::binaries_behind_wrapper_script(&path, Path::new("/usr/lib"))
+                    .into_iter();
+            pending.extend(wrapped.filter(|program| self.wrapper_targets.insert(program.clone())));
             if let Some((venv_config, sites)) = support_files::find_virtualenv(&path) {
                 self.add_path(&venv_config)?;
                 self.site_dirs.extend(sites);
@@ -217,17 +219,18 @@ impl Initramfs {
             pending.extend(libraries::shared_libraries(&real)?);
             pending.extend(support_files::shebang_programs(&real));
             self.site_dirs.extend(support_files::python_site_dirs(&real));
-            support_files::installed_with(&real)
+            support_files::files_of_same_package(&real)
                 .iter()
                 .try_for_each(|support_path| self.add_with_libraries(support_path).map(drop))?;
         }
         Ok(())
     }
 
-    /// Adds a file or directory and the shared libraries that its files need. Returns its files.
+    /// Adds a file, or a directory tree, together with the shared libraries that its executables
+    /// need. Returns the paths of the added files, excluding those libraries.
     fn add_with_libraries(&mut self, path: &Path) -> Result<Vec<PathBuf>> {
         let added = if path.is_dir() {
-            self.add_tree(path, &support_files::is_needed)?
+            self.add_tree(path, &support_files::is_needed_at_runtime)?
         } else {
             vec![self.add_path(path)?]
         };

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 /// Directory in which dpkg lists the files of each package.
 const DPKG_INFO_DIR: &str = "/var/lib/dpkg/info";
 
-/// Names that no run needs: documentation, tests, headers and JIT compilers of databases. Python
-/// packages are excluded here and added individually when a script imports them.
+/// File and directory names that are left out of the initramfs, such as documentation, tests,
+/// headers and databases' JIT compilers. Python packages are added individually when a script
+/// imports them.
 const EXCLUDED_NAMES: [&str; 21] = [
     "site-packages",
     "dist-packages",
@@ -51,7 +52,7 @@ pub(super) fn shebang_programs(file: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns false for files that no run needs, such as documentation, headers and static libraries.
-pub(super) fn is_needed(path: &Path) -> bool {
+pub(super) fn is_needed_at_runtime(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_excluded = EXCLUDED_NAMES.contains(&&*name)
         || name.starts_with("llvmjit")
@@ -61,7 +62,7 @@ pub(super) fn is_needed(path: &Path) -> bool {
 }
 
 /// Returns the existing files and directories that were installed together with `program`.
-pub(super) fn installed_with(program: &Path) -> Vec<PathBuf> {
+pub(super) fn files_of_same_package(program: &Path) -> Vec<PathBuf> {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     let prefix = program.parent().filter(|dir| dir.ends_with("bin")).and_then(Path::parent);
     let mut found = dpkg_package_files(program);
@@ -75,9 +76,9 @@ pub(super) fn installed_with(program: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns the programs of the same name that a wrapper script may start. For example, Debian's
-/// `psql` starts the binary in `/usr/lib/postgresql/15/bin`.
-pub(super) fn wrapper_targets(script: &Path, lib_dir: &Path) -> Vec<PathBuf> {
+/// Returns the binaries under `lib_dir` that have the same name as `script`, which may be a wrapper
+/// for one of them. For example, Debian's `psql` script starts `/usr/lib/postgresql/15/bin/psql`.
+pub(super) fn binaries_behind_wrapper_script(script: &Path, lib_dir: &Path) -> Vec<PathBuf> {
     let Some(name) = script.file_name().filter(|_| !shebang_programs(script).is_empty()) else {
         return Vec::new();
     };
@@ -156,7 +157,8 @@ fn dpkg_package_files(program: &Path) -> Vec<PathBuf> {
         let text = fs::read_to_string(&list).unwrap_or_default();
         if text.contains(short) && text.lines().any(|path| path == line || path == short) {
             let files = text.lines().map(PathBuf::from).filter(|path| path.is_file());
-            let is_wanted = |path: &PathBuf| path.iter().all(|part| is_needed(Path::new(part)));
+            let is_wanted =
+                |path: &PathBuf| path.iter().all(|part| is_needed_at_runtime(Path::new(part)));
             return files.filter(is_wanted).collect();
         }
     }
@@ -208,8 +210,8 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        assert_eq!(wrapper_targets(&script, &dir.path().join("lib")), [real]);
-        assert!(wrapper_targets(&binary, &dir.path().join("lib")).is_empty());
+        assert_eq!(binaries_behind_wrapper_script(&script, &dir.path().join("lib")), [real]);
+        assert!(binaries_behind_wrapper_script(&binary, &dir.path().join("lib")).is_empty());
     }
 
     #[test]
@@ -231,7 +233,7 @@ mod tests {
             ("/usr/lib/python3.11/test", false),
             ("/usr/lib/postgresql/15/lib/llvmjit.so", false),
         ] {
-            assert_eq!(is_needed(Path::new(path)), needed, "{path}");
+            assert_eq!(is_needed_at_runtime(Path::new(path)), needed, "{path}");
         }
     }
 }

@@ -10,13 +10,14 @@ use crate::report::formatting::inflect;
 use crate::report::stdout;
 use crate::results::{self, STANDARD_INPUT};
 
-/// Maximum number of bytes buffered from a seekable input. Most rewinds happen earlier.
+/// Maximum number of bytes kept in memory for rewinding a seekable input. Most rewinds happen
+/// within this limit; a later one reads the input again.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// A type-erased byte stream.
 pub(super) type BoxedReader = Box<dyn Read + Send>;
 
-/// A reader that can be rewound, by buffering its bytes or by reopening its input.
+/// A reader that can restart from the first byte, either from a buffer or by reopening its input.
 pub(super) struct RewindableReader {
     reader: BoxedReader,
     buffered: Vec<u8>,

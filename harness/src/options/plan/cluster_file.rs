@@ -37,7 +37,7 @@ pub(super) fn read_cluster_file(path: &Path, nodes: u32) -> Result<SystemPlan> {
         ClusterFileSettings::read(path, &text, nodes).map_err(
             |error| match InputFileKind::detect(&text) {
                 Some(kind) => {
-                    let (what, hint) = kind.describe(path);
+                    let (what, hint) = kind.description_and_hint(path);
                     file_error(what, &hint)
                 }
                 None => file_error(&error, "see docs/your-database.md"),

@@ -13,7 +13,7 @@ use crate::parse::typo::with_suggestion_within;
 use crate::plan::schedule::profiles::{self, FaultProfile};
 use crate::plan::schedule::{FaultDuration, ScheduleRecipe, TargetPolicy};
 use crate::plan::{
-    Injection, Plan, RunTiming, fault_info, omission_reason, unsupported_reason,
+    FaultInjection, Plan, RunTiming, fault_info, omission_reason, unsupported_reason,
     why_links_cannot_degrade,
 };
 use crate::report::stdout;
@@ -21,19 +21,20 @@ use crate::systems::SystemPlan;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 
 impl PlanArgs {
-    /// Returns the value of `--faults`, else the cluster file's setting once that is read, else the
-    /// default.
+    /// Returns the fault selection, such as `all` or a profile name. `--faults` takes precedence,
+    /// then the cluster file (if already read), then the default profile.
     pub(crate) fn faults_spec(&self) -> &str {
         self.faults.as_ref().or(self.usual_faults.get()).map_or(profiles::DEFAULT, String::as_str)
     }
 
-    /// Returns true if the default fault profile is in use, so that omitted kinds are no surprise.
+    /// Returns whether the default fault profile is in use. That profile is expected to include
+    /// fault kinds that some systems do not support.
     pub(crate) fn has_default_faults(&self) -> bool {
         self.faults_spec() == profiles::DEFAULT
     }
 
-    /// Prints the names of the omitted fault kinds, without the reasons.
-    pub(crate) fn print_omitted_names(&self, plan: &Plan) {
+    /// Prints the names of the fault kinds that the plan leaves out, without the reasons.
+    pub(crate) fn print_omitted_fault_kinds(&self, plan: &Plan) {
         let kinds: Vec<&str> = self.omitted_kinds(plan).into_iter().map(|(kind, _)| kind).collect();
         if !kinds.is_empty() {
             stdout::print_note(&format!(
@@ -43,49 +44,56 @@ impl PlanArgs {
         }
     }
 
-    /// Returns the implicitly selected fault kinds that the system cannot take, each with the
-    /// reason.
+    /// Returns the fault kinds that a profile, `all` or `swarm` selected but the system does not
+    /// support, each with the reason.
     fn omitted_kinds(&self, plan: &Plan) -> Vec<(&'static str, String)> {
         // Do not report faults that need a topology or load balancer which the user did not
         // request. Spares count as available if the plan could have used them.
-        let site = DeploymentFeatures { spares: self.spares != Some(0), ..plan.site() };
+        let deployment =
+            DeploymentFeatures { spares: self.spares != Some(0), ..plan.deployment_features() };
         // On an external cluster, faults are expected only if they are named explicitly.
-        if plan.system.settings().is_external() {
+        if plan.system.settings().is_existing_cluster() {
             return Vec::new();
         }
-        self.implicit_kinds(&plan.system)
+        self.fault_kinds_in_selected_set(&plan.system)
             .into_iter()
-            .filter(|info| info.unsupported_reason(site).is_none())
-            .filter_map(|info| Some((info.name, omission_reason(info, &plan.system, site)?)))
+            .filter(|info| info.unsupported_reason(deployment).is_none())
+            .filter_map(|info| Some((info.name, omission_reason(info, &plan.system, deployment)?)))
             .collect()
     }
 
-    /// Prints each implicitly selected fault kind that the plan omits, with the reason.
-    pub(crate) fn explain_omitted_kinds(&self, plan: &Plan) {
+    /// Prints each fault kind that a profile, `all` or `swarm` selected but the plan leaves out,
+    /// with the reason.
+    pub(crate) fn print_omitted_faults_with_reasons(&self, plan: &Plan) {
         for (kind, why) in self.omitted_kinds(plan) {
             stdout::print_note(&format!("omitted the fault {kind}: {why}"));
         }
-        let kinds = self.implicit_kinds(&plan.system).into_iter().filter(|info| {
-            let is_unsupported = self.network_obstacle(info, plan.site()).is_some();
-            is_unsupported && omission_reason(info, &plan.system, plan.site()).is_none()
+        let kinds = self.fault_kinds_in_selected_set(&plan.system).into_iter().filter(|info| {
+            let is_unsupported =
+                self.unsupported_network_reason(info, plan.deployment_features()).is_some();
+            is_unsupported
+                && omission_reason(info, &plan.system, plan.deployment_features()).is_none()
         });
         let kinds: Vec<&FaultInfo> = kinds.collect();
-        if let Some(why) = kinds.first().and_then(|info| self.network_obstacle(info, plan.site())) {
+        if let Some(why) = kinds
+            .first()
+            .and_then(|info| self.unsupported_network_reason(info, plan.deployment_features()))
+        {
             let names: Vec<&str> = kinds.iter().map(|info| info.name).collect();
             stdout::print_note(&format!("omitted the faults {}: {why}", names.join(", ")));
         }
-        self.print_unscheduled_kinds(plan);
+        self.print_faults_omitted_for_time(plan);
     }
 
-    /// For `--faults all`, prints the kinds that did not fit into a short fault phase.
-    fn print_unscheduled_kinds(&self, plan: &Plan) {
+    /// With `--faults all`, prints the fault kinds that were left out because the run is too short.
+    fn print_faults_omitted_for_time(&self, plan: &Plan) {
         if self.faults_spec() != "all" {
             return;
         }
         let kinds = self
-            .implicit_kinds(&plan.system)
+            .fault_kinds_in_selected_set(&plan.system)
             .into_iter()
-            .filter(|info| self.is_injectable(info, &plan.system, plan.site()));
+            .filter(|info| self.is_injectable(info, &plan.system, plan.deployment_features()));
         let absent: Vec<&str> = kinds
             .map(|info| info.name)
             .filter(|name| !plan.requested.iter().any(|kind| kind == name))
@@ -101,20 +109,23 @@ impl PlanArgs {
         }
     }
 
-    /// Returns true if an implicitly selected fault kind can be injected into this system and
-    /// network.
+    /// Returns whether a fault kind can be injected into this system and network. Used to filter
+    /// the kinds that a profile, `all` or `swarm` selects.
     fn is_injectable(
         &self,
         info: &FaultInfo,
         system: &SystemPlan,
-        site: DeploymentFeatures<'_>,
+        deployment: DeploymentFeatures<'_>,
     ) -> bool {
-        self.network_obstacle(info, site).is_none() && omission_reason(info, system, site).is_none()
+        self.unsupported_network_reason(info, deployment).is_none()
+            && omission_reason(info, system, deployment).is_none()
     }
 
-    /// Returns the fault kinds selected by a profile, `all` or `swarm` rather than by name. The
-    /// default profile, `all` and `swarm` also include the system's custom faults.
-    fn implicit_kinds(&self, system: &SystemPlan) -> Vec<&'static FaultInfo> {
+    /// Returns the fault kinds that `--faults` selects if it names a set: a profile, `all` or
+    /// `swarm`. The result is empty if it lists the kinds one by one.
+    ///
+    /// The default profile, `all` and `swarm` include the system's custom faults.
+    fn fault_kinds_in_selected_set(&self, system: &SystemPlan) -> Vec<&'static FaultInfo> {
         let profile_kinds = |profile: &FaultProfile| {
             profile.kinds.iter().filter_map(|kind| fault_info(kind).ok()).collect()
         };
@@ -123,17 +134,21 @@ impl PlanArgs {
             name => FaultProfile::named(name).map(profile_kinds).unwrap_or_default(),
         };
         if ["all", "swarm", profiles::DEFAULT].contains(&self.faults_spec()) {
-            kinds.extend(system.settings().custom_fault_kinds());
+            kinds.extend(system.settings().user_defined_fault_kinds());
         }
         kinds
     }
 
-    /// Returns why no network back end that the options allow can inject this kind. The host's
-    /// limits are checked later, at run time.
-    fn network_obstacle(&self, info: &FaultInfo, site: DeploymentFeatures<'_>) -> Option<String> {
+    /// Returns why this fault kind cannot be injected with the chosen network options, or `None` if
+    /// it can. The host's limits are checked later, at run time.
+    fn unsupported_network_reason(
+        &self,
+        info: &FaultInfo,
+        deployment: DeploymentFeatures<'_>,
+    ) -> Option<String> {
         match info.mechanism {
             FaultMechanism::Links => {
-                why_links_cannot_degrade(self.network, site, self.topology.overlay)
+                why_links_cannot_degrade(self.network, deployment, self.topology.overlay)
             }
             _ => None,
         }
@@ -149,7 +164,7 @@ impl PlanArgs {
         let n_kinds = if recipe.all { recipe.kinds.len() } else { 0 };
         let storm_ms = |total_ms| RunTiming::from_total(total_ms, self.operation_timeout).storm_ms;
         self.time.unwrap_or_else(|| {
-            rhythm.map_or(default_ms, |rhythm| rhythm.run_duration_ms(n_kinds, storm_ms))
+            rhythm.map_or(default_ms, |rhythm| rhythm.min_run_duration_ms(n_kinds, storm_ms))
         })
     }
 
@@ -177,7 +192,7 @@ impl PlanArgs {
     /// Warns if faults end before the store has had time to fail over.
     pub(crate) fn warn_about_short_faults(&self, plan: &Plan) {
         let Some(rhythm) = plan.system.settings().recovery_times() else { return };
-        let is_short = |injection: &&Injection| injection.for_ms < rhythm.failover_ms;
+        let is_short = |injection: &&FaultInjection| injection.for_ms < rhythm.failover_ms;
         let (n_short, n_all) = (plan.schedule.iter().filter(is_short).count(), plan.schedule.len());
         let remedy = match (&self.fault_for, self.time) {
             _ if n_short == 0 => return,
@@ -194,23 +209,24 @@ impl PlanArgs {
         ));
     }
 
-    /// Builds the recipe for the fault schedule: the kinds, their timing and their intensity.
-    pub(super) fn fault_recipe(
+    /// Builds the parameters from which the fault schedule is generated: the fault kinds, their
+    /// timing and their intensity.
+    pub(super) fn schedule_recipe(
         &self,
         system: &SystemPlan,
-        site: DeploymentFeatures<'_>,
+        deployment: DeploymentFeatures<'_>,
         seed: u64,
     ) -> Result<ScheduleRecipe> {
         let possible = self
-            .implicit_kinds(system)
+            .fault_kinds_in_selected_set(system)
             .into_iter()
-            .filter(|info| self.is_injectable(info, system, site));
+            .filter(|info| self.is_injectable(info, system, deployment));
         let possible: Vec<String> = possible.map(|info| info.name.to_owned()).collect();
         let implicit = |kinds| ScheduleRecipe { all: false, ..ScheduleRecipe::from(kinds) };
         let mut recipe = match (self.faults_spec(), FaultProfile::named(self.faults_spec())) {
             ("none", _) => ScheduleRecipe::from(Vec::new()),
             ("all", _) => implicit(possible),
-            ("swarm", _) => implicit(profiles::swarm(seed, &possible)),
+            ("swarm", _) => implicit(profiles::choose_swarm_subset(seed, &possible)),
             (name, Some(profile)) => {
                 let has_leader = system.capabilities().contains(&Capability::Leader);
                 if profile.aim == TargetPolicy::Leader && !has_leader {
@@ -225,15 +241,15 @@ impl PlanArgs {
                 }
                 if possible.is_empty()
                     && self.has_default_faults()
-                    && system.settings().is_external()
+                    && system.settings().is_existing_cluster()
                 {
                     return Ok(ScheduleRecipe::from(Vec::new()));
                 }
                 if possible.is_empty() {
                     let why = profile.kinds.iter().find_map(|kind| {
                         let info = fault_info(kind).ok()?;
-                        omission_reason(info, system, site)
-                            .or_else(|| self.network_obstacle(info, site))
+                        omission_reason(info, system, deployment)
+                            .or_else(|| self.unsupported_network_reason(info, deployment))
                     });
                     let why = why.map_or_else(String::new, |why| format!(": {why}"));
                     return Err(usage(
@@ -245,12 +261,11 @@ impl PlanArgs {
                     ));
                 }
                 let recipe = profile.recipe(possible);
-                system
-                    .settings()
-                    .recovery_times()
-                    .map_or(recipe.clone(), |rhythm| stretch_for_slow_store(recipe, rhythm))
+                system.settings().recovery_times().map_or(recipe.clone(), |rhythm| {
+                    lengthen_faults_for_slow_recovery(recipe, rhythm)
+                })
             }
-            (list, None) => ScheduleRecipe::from(parse_fault_kinds(list, system, site)?),
+            (list, None) => ScheduleRecipe::from(parse_fault_kinds(list, system, deployment)?),
         };
         let is_tuned = self.fault_every.is_some()
             || self.fault_for.is_some()
@@ -279,16 +294,20 @@ impl PlanArgs {
 }
 
 /// Lengthens the faults and gaps of a profile designed for fast elections, to suit a slower store.
-fn stretch_for_slow_store(
+fn lengthen_faults_for_slow_recovery(
     mut recipe: ScheduleRecipe,
-    rhythm: StoreRecoveryTimes,
+    recovery_times: StoreRecoveryTimes,
 ) -> ScheduleRecipe {
-    let is_short = |lasts: &RangeInclusive<u64>| lasts.start() < rhythm.fault_duration_ms().start();
+    let is_short =
+        |lasts: &RangeInclusive<u64>| lasts.start() < recovery_times.fault_duration_ms().start();
     if recipe.aim != TargetPolicy::Drawn
         && matches!(&recipe.lasts, FaultDuration::Between(lasts) if is_short(lasts))
     {
-        recipe.lasts = FaultDuration::Between(rhythm.fault_duration_ms());
-        recipe.every_ms = Some(rhythm.cycle_ms()..=rhythm.cycle_ms() * 5 / 4);
+        recipe.lasts = FaultDuration::Between(recovery_times.fault_duration_ms());
+        recipe.every_ms = Some(
+            recovery_times.time_between_fault_starts_ms()
+                ..=recovery_times.time_between_fault_starts_ms() * 5 / 4,
+        );
     }
     recipe
 }
@@ -297,7 +316,7 @@ fn stretch_for_slow_store(
 fn parse_fault_kinds(
     list: &str,
     system: &SystemPlan,
-    site: DeploymentFeatures<'_>,
+    deployment: DeploymentFeatures<'_>,
 ) -> Result<Vec<String>> {
     let mut kinds: Vec<String> = Vec::new();
     for name in list.split(',').map(str::trim) {
@@ -316,7 +335,7 @@ fn parse_fault_kinds(
                 "see `squall list faults`; profiles, `all`, `none` and `swarm` cannot be combined",
             )
         })?;
-        if let Some(why) = unsupported_reason(info, system, site) {
+        if let Some(why) = unsupported_reason(info, system, deployment) {
             return Err(usage(format!("--faults {name}: {why}"), ""));
         }
         if !kinds.iter().any(|kind| kind == name) {

@@ -62,7 +62,7 @@ impl InputFileKind {
     }
 
     /// Returns a description of the file and a hint with the right command for it.
-    pub(super) fn describe(self, path: &Path) -> (&'static str, String) {
+    pub(super) fn description_and_hint(self, path: &Path) -> (&'static str, String) {
         let path = path.display();
         match self {
             InputFileKind::Empty => {

@@ -24,8 +24,12 @@ impl PlanArgs {
         let nodes = |default| self.topology.node_count(topology, self.nodes, default);
         let system = match self.system_name() {
             name if is_cluster_file(name) => {
-                let mut flags =
-                    [self.quorum_flags(), self.raft_flags(), self.etcd_flags()].concat();
+                let mut flags = [
+                    self.quorum_only_cli_flags(),
+                    self.raft_only_cli_flags(),
+                    self.etcd_only_cli_flags(),
+                ]
+                .concat();
                 flags.push(("--bug", self.bug.is_some()));
                 let mut system = read_cluster_file(Path::new(name), nodes(DEFAULT_NODES)?)?;
                 if let SystemPlan::ClusterFile(settings) = &mut system {
@@ -36,13 +40,18 @@ impl PlanArgs {
                     settings.nodes = default.nodes.map_or(Ok(settings.nodes), nodes)?;
                 }
                 // A client program may implement `delete`, so allow `--deletes`.
-                let has_program = matches!(&system, SystemPlan::ClusterFile(settings) if settings.cluster.http.is_none());
+                let has_program = matches!(
+                    &system, SystemPlan::ClusterFile(settings) if settings.cluster.http.is_none()
+                );
                 flags.retain(|(flag, _)| *flag != "--deletes" || !has_program);
-                self.reject_flags("a cluster file", &flags)?;
+                self.reject_inapplicable_flags("a cluster file", &flags)?;
                 system
             }
             "quorum" => {
-                self.reject_flags("quorum", &[self.raft_flags(), self.etcd_flags()].concat())?;
+                self.reject_inapplicable_flags(
+                    "quorum",
+                    &[self.raft_only_cli_flags(), self.etcd_only_cli_flags()].concat(),
+                )?;
                 let nodes = nodes(quorum::default_nodes())?;
                 let n = self.n.unwrap_or_else(|| quorum::default_replicas(nodes));
                 SystemPlan::Quorum(quorum::QuorumSettings {
@@ -53,13 +62,16 @@ impl PlanArgs {
                     write_back: !self.no_write_back,
                     versions: self.versions.unwrap_or_default(),
                     clock_offset_ms: self.clock_offset.iter().cloned().collect::<BTreeMap<_, _>>(),
-                    domains: self.topology.placement_domains(topology)?,
+                    domains: self.topology.failure_domain_by_node(topology)?,
                     extras: self.extras.clone(),
                     bug: self.bug,
                 })
             }
             "raft" => {
-                self.reject_flags("raft", &[self.quorum_flags(), self.etcd_flags()].concat())?;
+                self.reject_inapplicable_flags(
+                    "raft",
+                    &[self.quorum_only_cli_flags(), self.etcd_only_cli_flags()].concat(),
+                )?;
                 let default = raft::RaftSettings::default();
                 SystemPlan::Raft(raft::RaftSettings {
                     nodes: nodes(default.nodes)?,
@@ -70,7 +82,10 @@ impl PlanArgs {
             }
             "etcd" => {
                 let bug = vec![("--bug", self.bug.is_some())];
-                self.reject_flags("etcd", &[self.quorum_flags(), self.raft_flags(), bug].concat())?;
+                self.reject_inapplicable_flags(
+                    "etcd",
+                    &[self.quorum_only_cli_flags(), self.raft_only_cli_flags(), bug].concat(),
+                )?;
                 SystemPlan::Etcd(etcd::EtcdSettings {
                     nodes: nodes(etcd::EtcdSettings::default().nodes)?,
                     serializable: self.serializable,
@@ -85,7 +100,9 @@ impl PlanArgs {
             }
         };
         system.validate().map_err(|error| usage(error, ""))?;
-        if system.settings().is_external() && self.nodes.is_some_and(|n| n != system.nodes()) {
+        if system.settings().is_existing_cluster()
+            && self.nodes.is_some_and(|n| n != system.nodes())
+        {
             let what = "--nodes cannot change the size of a running cluster, whose nodes are listed in \
                  the cluster file";
             return Err(usage(what, ""));
@@ -94,8 +111,8 @@ impl PlanArgs {
     }
 
     /// Returns the flags specific to the `quorum` store, each with whether it was given.
-    fn quorum_flags(&self) -> Vec<(&'static str, bool)> {
-        let extras = self.extras.names().map(|name| (name, true));
+    fn quorum_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
+        let extras = self.extras.used_flag_names().map(|name| (name, true));
         let flags = [
             ("--n", self.n.is_some()),
             ("--r", self.r.is_some()),
@@ -109,18 +126,18 @@ impl PlanArgs {
         flags.into_iter().chain(extras).collect()
     }
 
-    fn raft_flags(&self) -> Vec<(&'static str, bool)> {
+    fn raft_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
         vec![
             ("--read-mode", self.read_mode.is_some()),
             ("--snapshot-every", self.snapshot_every.is_some()),
         ]
     }
 
-    fn etcd_flags(&self) -> Vec<(&'static str, bool)> {
+    fn etcd_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
         vec![("--serializable", self.serializable)]
     }
 
-    fn reject_flags(&self, system: &str, flags: &[(&str, bool)]) -> Result<()> {
+    fn reject_inapplicable_flags(&self, system: &str, flags: &[(&str, bool)]) -> Result<()> {
         match flags.iter().find(|(_, given)| *given) {
             Some((flag, _)) => Err(usage(
                 format!("{flag} does not apply to {system}"),

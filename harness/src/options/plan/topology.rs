@@ -16,7 +16,7 @@ use crate::codec::{self, SCHEMA, SourceDocument};
 use crate::exit::usage;
 use crate::plan::Overlay;
 
-/// The options.
+/// Options that describe the network topology.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct TopologyArgs {
     /// Layout of the nodes in racks, zones and regions. `3x2` is three racks of two nodes each,
@@ -35,7 +35,12 @@ pub(super) struct TopologyArgs {
 
     /// One-way latency between racks in a zone, between zones in a region, and between regions:
     /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network (see `--network`)
-    #[arg(long, value_name = "TIMES", requires = "topology", value_parser = parse_latency, help_heading = "Topology")]
+    #[
+        arg(
+            long, value_name = "TIMES", requires = "topology", value_parser = parse_latency,
+            help_heading = "Topology"
+        )
+    ]
     latency: Option<DomainLatency>,
 
     /// For the `quorum` store: how to spread the replicas of a key over racks, zones or regions,
@@ -58,7 +63,7 @@ pub(super) struct TopologyArgs {
 pub(super) const ARGUMENT_IDS: [&str; 7] =
     ["topology", "cidr", "spines", "latency", "placement", "lb", "overlay"];
 
-/// Where replicas of a key may be.
+/// How the replicas of a key are placed across failure domains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum PlacementArg {
     /// On consecutive nodes of the hash ring, ignoring the topology
@@ -136,7 +141,7 @@ impl TopologyArgs {
     ///
     /// # Errors
     /// A usage error if the placement needs a topology and there is none.
-    pub(super) fn placement_domains(
+    pub(super) fn failure_domain_by_node(
         &self,
         topology: Option<&Topology>,
     ) -> Result<BTreeMap<String, String>> {
@@ -154,7 +159,9 @@ impl TopologyArgs {
             PlacementArg::Ring | PlacementArg::Rack => DomainTier::Rack,
             PlacementArg::Zone => DomainTier::Zone,
             PlacementArg::Region => DomainTier::Region,
-            PlacementArg::Domain => topology.largest_split_tier().unwrap_or(DomainTier::Rack),
+            PlacementArg::Domain => {
+                topology.widest_tier_with_several_domains().unwrap_or(DomainTier::Rack)
+            }
         };
         let nodes = topology.racks.iter().flat_map(|rack| &rack.nodes);
         let domain =
@@ -163,16 +170,18 @@ impl TopologyArgs {
     }
 }
 
-/// Returns true if `text` is a path or `-`. A shape such as `3x2` has no dot or slash.
+/// Returns whether a `--topology` value names a file (or is `-`), rather than a layout such as
+/// `3x2`.
 fn is_file_path(text: &str) -> bool {
     text == "-" || text.contains(['.', '/'])
 }
 
-/// Reads the fields of `[topology]` from a TOML or JSON file, in which the heading is optional.
+/// Reads a topology from a TOML or JSON file. Its fields may be at the top level or inside a
+/// `topology` table.
 fn read_topology_file(path: &Path) -> Result<Topology, String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct TopologyWithHeading {
+    struct FileWithTopologyTable {
         topology: Topology,
     }
     let text = read_text(path, TABLE_BYTES_MAX)?;
@@ -184,7 +193,7 @@ fn read_topology_file(path: &Path) -> Result<Topology, String> {
         };
         let document = parse(&text)?.without_fields(&[SCHEMA])?;
         if document.value().get("topology").is_some() {
-            document.deserialise().map(|TopologyWithHeading { topology }| topology)
+            document.deserialise().map(|FileWithTopologyTable { topology }| topology)
         } else {
             document.deserialise()
         }
@@ -192,7 +201,7 @@ fn read_topology_file(path: &Path) -> Result<Topology, String> {
     read().map_err(|error: String| match InputFileKind::detect(&text) {
         None | Some(InputFileKind::Topology | InputFileKind::Empty) => error,
         Some(kind) => {
-            let (what, hint) = kind.describe(path);
+            let (what, hint) = kind.description_and_hint(path);
             format!("{what}; {hint}")
         }
     })

@@ -11,8 +11,9 @@ use crate::plan::{MIXED, MixedWorkload, WorkloadPlan, feeds};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 
-/// Low enough that clients leave a key while its node is down. Otherwise the first write after the
-/// crash would hide the data loss.
+/// Default number of operations per key in runs that kill nodes at file operations. It is low so
+/// that clients move on to another key while a node is down. Otherwise the first write after the
+/// crash would hide any data loss.
 const OPS_PER_KEY_AT_CRASHES: u32 = 30;
 
 impl PlanArgs {
@@ -33,7 +34,7 @@ impl PlanArgs {
             _ => options,
         };
         if name == MIXED {
-            if system.settings().is_external() {
+            if system.settings().is_existing_cluster() {
                 return Err(usage(
                     "--workload mixed: a running cluster can only be tested with one workload at \
                      a time",
@@ -42,7 +43,7 @@ impl PlanArgs {
             }
             return Ok((MixedWorkload::generate(system, &options, seed).into(), feeds));
         }
-        let workload = WorkloadPlan::named(name, options).ok_or_else(|| {
+        let workload = WorkloadPlan::from_name(name, options).ok_or_else(|| {
             usage(format!("--workload {name}: unknown workload"), "see `squall list workloads`")
         })?;
         Ok((workload, feeds))
@@ -50,7 +51,7 @@ impl PlanArgs {
 
     /// Returns the workload options, with the rate capped at the system's maximum.
     fn workload_options(&self, system: &SystemPlan, seed: u64) -> Options {
-        let rate = match system.settings().rate_max() {
+        let rate = match system.settings().ops_per_second_max() {
             Some(max_rate) if self.rate == 0 => max_rate,
             Some(max_rate) => self.rate.min(max_rate),
             None => self.rate,
@@ -76,9 +77,11 @@ impl PlanArgs {
     }
 }
 
-/// Returns the workload to use if none is named: what a cluster file declares, or `mixed` for
-/// Squall's own stores. Any load option selects a single workload instead, so that `--clients 3`
-/// means three clients in total.
+/// Returns the workload to use if the user names none: the one that the cluster file declares, or
+/// `mixed` for Squall's own stores.
+///
+/// `mixed` runs several workloads, each with its own clients. So if the user sets an option such as
+/// `--clients 3`, a single workload is used instead, with three clients in total.
 fn default_workload<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
     let settings = system.settings();
     if let SystemPlan::ClusterFile(file) = system
@@ -89,7 +92,7 @@ fn default_workload<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
     let is_built_in = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
     let has_load_options = *options != Options { seed: options.seed, ..Options::default() };
     match settings.declared_workloads().as_deref() {
-        Some([first, _, ..]) if settings.is_external() => first,
+        Some([first, _, ..]) if settings.is_existing_cluster() => first,
         Some([_, _, ..]) => MIXED,
         Some([only]) => only,
         None if is_built_in && !has_load_options => MIXED,

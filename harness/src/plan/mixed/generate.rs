@@ -6,45 +6,49 @@ use squall_workloads::{
 };
 
 use super::{MixedPart, MixedWorkload};
-use crate::plan::{Bind, WorkloadPlan};
+use crate::plan::{NodeBinding, WorkloadPlan};
 use crate::seed::generator;
 use crate::systems::SystemPlan;
 
-/// Clients per additional workload: just enough to contend with each other.
+/// Number of clients of each workload after the first; just enough to contend with each other.
 const CLIENTS_PER_PART: u32 = 3;
 
-/// Combined rate of the additional workloads, as a percentage of the first workload's rate.
-const SHARE_PERCENT: u32 = 40;
+/// Total request rate of all workloads after the first, as a percentage of the first one's rate.
+const SECONDARY_RATE_PERCENT: u32 = 40;
 
 /// Minimum rate of an additional workload, in operations per second.
 pub(super) const RATE_MIN: u32 = 15;
 
-/// Base rate for the percentages if the first workload's rate is unlimited.
+/// Operations per second to assume for the first workload if its rate is unlimited. The other
+/// workloads get percentages of it.
 const FALLBACK_BASE_RATE: u32 = 1_000;
 
-/// Operations per key in the additional workloads; low, so that there are always fresh keys.
+/// Number of operations after which a key is retired, in every workload but the first. It is low,
+/// so that there are always fresh keys.
 const OPS_PER_KEY: u32 = 60;
 
-/// Rate of each pinned client, as a percentage of the first workload's rate.
+/// Request rate of each client that is pinned to one node, as a percentage of the first workload's
+/// rate.
 const PINNED_RATE_PERCENT: u32 = 8;
 
-/// Maximum number of nodes with pinned clients. With a reader and a writer each, ten share a key.
+/// Maximum number of nodes that get a pinned reader and a pinned writer, so that at most ten
+/// clients share a key.
 const PINNED_NODES_MAX: u32 = 5;
 
 impl MixedWorkload {
-    /// Combines all workloads that `system` supports, at random rates. `options` apply to the
-    /// first.
+    /// Combines all workloads that `system` supports. The first workload uses `options`, and the
+    /// others get random, lower rates.
     pub(crate) fn generate(system: &SystemPlan, options: &Options, seed: u64) -> MixedWorkload {
         let mut parts = supported_workloads(system, options);
         let mut rng = generator(seed, "workload.shares");
         let weights: Vec<u32> = parts.iter().skip(1).map(|_| rng.random_range(1..=4)).collect();
         let total_weight = weights.iter().sum::<u32>().max(1);
         let rate = if options.rate == 0 { FALLBACK_BASE_RATE } else { options.rate };
-        let shared = rate / 100 * SHARE_PERCENT;
+        let shared = rate / 100 * SECONDARY_RATE_PERCENT;
         for (part, weight) in parts.iter_mut().skip(1).zip(weights) {
             part.options_mut().rate = (shared * weight / total_weight).max(RATE_MIN);
         }
-        let pinned = pinned_part(system, &parts, rate);
+        let pinned = workload_with_pinned_clients(system, &parts, rate);
         let mut mixed =
             MixedWorkload(parts.into_iter().map(MixedPart::from).chain(pinned).collect());
         mixed.set_seed(seed);
@@ -52,12 +56,19 @@ impl MixedWorkload {
     }
 }
 
-/// Returns a workload with a reader and a writer pinned to each node, if the other clients follow
-/// the leader. It prefers sets, because the next write to a register hides a missed update.
-fn pinned_part(system: &SystemPlan, parts: &[WorkloadPlan], rate: u32) -> Option<MixedPart> {
+/// Returns an extra workload in which each node has its own reader and writer. Returns `None` if
+/// that is unnecessary, because there is only one node or all clients stay on their nodes anyway.
+///
+/// It prefers sets to registers: a lost update stays visible in a set, but in a register the next
+/// write hides it.
+fn workload_with_pinned_clients(
+    system: &SystemPlan,
+    workloads: &[WorkloadPlan],
+    rate: u32,
+) -> Option<MixedPart> {
     let has = |kind: &WorkloadKind| {
-        parts.iter().any(|part| part.objects() == Some(*kind))
-            && system.settings().has_guarantee_for(kind.name())
+        workloads.iter().any(|part| part.object_workload_kind() == Some(*kind))
+            && system.settings().claims_guarantee_for_workload(kind.name())
     };
     let kind = [WorkloadKind::Set, WorkloadKind::Register].into_iter().find(has)?;
     let clients = 2 * system.nodes().min(PINNED_NODES_MAX);
@@ -68,11 +79,12 @@ fn pinned_part(system: &SystemPlan, parts: &[WorkloadPlan], rate: u32) -> Option
         rate: (rate / 100 * PINNED_RATE_PERCENT * clients).max(RATE_MIN),
         ..Options::default()
     };
-    let is_needed = system.nodes() > 1 && Bind::default_for(system) != Bind::Node;
+    let is_needed = system.nodes() > 1 && NodeBinding::default_for(system) != NodeBinding::Node;
     is_needed.then(|| MixedPart { workload: WorkloadPlan::from_kind(kind, options), posted: true })
 }
 
-/// Returns the workloads that `system` supports. The first gets `options`; the others are smaller.
+/// Returns the workloads that `system` supports. The first uses `options` as given. The others use
+/// a fixed, small number of clients and of operations per key.
 fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<WorkloadPlan> {
     let small_options = Options {
         clients: CLIENTS_PER_PART,
@@ -87,7 +99,7 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<WorkloadPl
     if let Some(declared) = settings.declared_workloads() {
         let to_workload = |(index, name): (usize, &str)| {
             let options = if index == 0 { options } else { &small_options };
-            WorkloadPlan::named(name, options.clone())
+            WorkloadPlan::from_name(name, options.clone())
         };
         let declared: Vec<WorkloadPlan> =
             declared.into_iter().enumerate().filter_map(to_workload).collect();
@@ -97,12 +109,16 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<WorkloadPl
             declared
         };
     }
-    let has =
-        |functions: &[ClientFunction]| functions.iter().all(|f| settings.functions().contains(f));
+    let has = |functions: &[ClientFunction]| {
+        functions.iter().all(|f| settings.supported_operations().contains(f))
+    };
     let mut kinds = vec![WorkloadPlan::Register(options.clone())];
     // With idempotency keys, all retries of a request count as one operation.
-    let retry =
-        if settings.has_idempotency_keys() { RetryPolicy::Idempotent } else { RetryPolicy::None };
+    let retry = if settings.supports_idempotency_keys() {
+        RetryPolicy::Idempotent
+    } else {
+        RetryPolicy::None
+    };
     if has(&[ClientFunction::Cas]) {
         kinds.push(WorkloadPlan::Register(Options {
             cas_percent: 50,
@@ -127,7 +143,7 @@ fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<WorkloadPl
             settings.check_transaction_support()
         };
         let part =
-            WorkloadPlan::named(kind.name(), small_options.clone()).filter(|_| support.is_ok());
+            WorkloadPlan::from_name(kind.name(), small_options.clone()).filter(|_| support.is_ok());
         kinds.extend(part);
     }
     kinds

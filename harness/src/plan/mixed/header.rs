@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use squall_checker::check::evidence::OBJECTS_FIELD;
 use squall_checker::history::mark::MODEL;
-use squall_checker::history::parts::{PARTS, WorkloadPart};
+use squall_checker::history::parts::{ConcurrentWorkload, PARTS};
 
 use crate::codec;
 use crate::plan::{GUARANTEED_LEVEL_FIELD, Plan, WorkloadPlan};
@@ -12,15 +12,16 @@ use crate::plan::{GUARANTEED_LEVEL_FIELD, Plan, WorkloadPlan};
 pub(crate) const PINNED_CLIENTS_FIELD: &str = "posted";
 
 impl Plan {
-    /// Returns each workload with two ranges of client indices: its clients and its final readers.
-    /// `n_total` counts both.
-    pub(crate) fn client_ranges_by_part(
+    /// Returns each workload with two half-open ranges of client indices. The first range has the
+    /// clients that run the workload, and the second those that do its final reads.
+    /// `n_client_indices` is the total of both kinds, over all workloads.
+    pub(crate) fn client_ranges_by_workload(
         &self,
-        n_total: u32,
+        n_client_indices: u32,
     ) -> Vec<(&WorkloadPlan, [(u64, u64); 2])> {
-        let all = self.workload.parts();
+        let all = self.workload.component_workloads();
         let n_clients = u64::from(self.workload.clients());
-        let n_readers = (u64::from(n_total) - n_clients) / all.len() as u64;
+        let n_readers = (u64::from(n_client_indices) - n_clients) / all.len() as u64;
         let mut first = 0;
         let with_ranges = |(index, workload): (u64, _)| {
             let clients = (first, first + u64::from(WorkloadPlan::clients(workload)));
@@ -31,36 +32,37 @@ impl Plan {
         (0..).zip(all).map(with_ranges).collect()
     }
 
-    /// Returns the header fields that describe the workloads. Workloads with the same name share a
-    /// model and are merged; if only one remains, the header is that of a single workload.
-    pub(in crate::plan) fn workload_header_fields(
+    /// Returns the history header fields that describe the plan's workloads. Workloads with the
+    /// same name are merged, because they use the same model. If only one remains, the header does
+    /// not mention a mix.
+    pub(in crate::plan) fn describe_workloads_for_header(
         &self,
-        client_indices: u32,
+        n_client_indices: u32,
     ) -> Map<String, Value> {
-        let mut parts: Vec<WorkloadPart> = Vec::new();
-        for (workload, client_indices) in self.client_ranges_by_part(client_indices) {
+        let mut parts: Vec<ConcurrentWorkload> = Vec::new();
+        for (workload, n_client_indices) in self.client_ranges_by_workload(n_client_indices) {
             let name = workload.name();
             match parts.iter_mut().find(|part| part.workload == name) {
-                Some(part) => part.seats.extend(client_indices),
-                None => parts.push(WorkloadPart {
+                Some(part) => part.seats.extend(n_client_indices),
+                None => parts.push(ConcurrentWorkload {
                     workload: name.into(),
-                    seats: client_indices.into(),
-                    unpromised: !self.system.settings().has_guarantee_for(name),
-                    says: self.object_header_fields(workload),
+                    seats: n_client_indices.into(),
+                    unpromised: !self.system.settings().claims_guarantee_for_workload(name),
+                    says: self.checker_settings_for_header(workload),
                 }),
             }
         }
-        let mut fields = self.object_header_fields(&self.workload);
+        let mut fields = self.checker_settings_for_header(&self.workload);
         if let WorkloadPlan::Mixed(mixed) = &self.workload {
             let pinned = mixed
                 .0
                 .iter()
                 .zip(mixed.client_ranges())
                 .filter(|(mixed_part, _)| mixed_part.posted);
-            let client_indices: Vec<u32> = pinned.flat_map(|(_, clients)| clients).collect();
+            let n_client_indices: Vec<u32> = pinned.flat_map(|(_, clients)| clients).collect();
             fields.extend(
-                (!client_indices.is_empty())
-                    .then(|| (PINNED_CLIENTS_FIELD.to_owned(), client_indices.into())),
+                (!n_client_indices.is_empty())
+                    .then(|| (PINNED_CLIENTS_FIELD.to_owned(), n_client_indices.into())),
             );
         }
         match &parts[..] {
@@ -75,17 +77,20 @@ impl Plan {
         fields
     }
 
-    /// Returns the header fields that describe one workload's objects and guarantees.
-    fn object_header_fields(&self, workload: &WorkloadPlan) -> Map<String, Value> {
+    /// Returns the history header fields that tell the checker how to check one workload, such as
+    /// its data type and isolation level.
+    fn checker_settings_for_header(&self, workload: &WorkloadPlan) -> Map<String, Value> {
         let settings = self.system.settings();
         let mut fields = Map::new();
-        if let Some(kind) = workload.transactions() {
+        if let Some(kind) = workload.transaction_workload_kind() {
             let level = settings.isolation_level_for(workload.name());
             fields.extend(level.map(|level| (GUARANTEED_LEVEL_FIELD.to_owned(), level.into())));
-            fields.extend(kind.total().map(|total| ("total".to_owned(), total.into())));
+            fields.extend(kind.total_balance().map(|total| ("total".to_owned(), total.into())));
         }
         fields.extend(
-            workload.object_kind().map(|kind| (OBJECTS_FIELD.to_owned(), codec::to_value(&kind))),
+            workload
+                .object_kind_for_final_reads()
+                .map(|kind| (OBJECTS_FIELD.to_owned(), codec::to_value(&kind))),
         );
         fields.extend(settings.workload_header_fields(workload.name()));
         fields

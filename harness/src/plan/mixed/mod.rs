@@ -25,10 +25,10 @@ use serde::{Deserialize, Serialize};
 use squall_workloads::RetryPolicy;
 
 pub(crate) use self::header::PINNED_CLIENTS_FIELD;
-pub(crate) use self::open::FinalReadPart;
-pub use self::open::OpenWorkloadPart;
-use super::{Bind, Plan, WorkloadPlan};
-use crate::seed::derived_seed;
+pub(crate) use self::open::FinalReadGenerator;
+pub use self::open::WorkloadInMix;
+use super::{NodeBinding, Plan, WorkloadPlan};
+use crate::seed::seed_for_run;
 
 /// Name of the workload that combines several others.
 pub(crate) const MIXED: &str = "mixed";
@@ -43,11 +43,12 @@ pub struct MixedWorkload(Vec<MixedPart>);
 struct MixedPart {
     #[serde(flatten)]
     workload: WorkloadPlan,
-    /// True if the clients are pinned to their nodes; half of them only read, and half only write.
+    /// Whether each client is pinned to one node. Half of the pinned clients only read, and half
+    /// only write.
     ///
-    /// Clients that follow the leader all block on it when it is partitioned. A pinned reader never
-    /// waits behind a write, so it sees what the old leader still returns, while a writer at the
-    /// new leader makes progress.
+    /// Pinning exposes stale reads. Other clients follow the leader, so they all block when it is
+    /// partitioned away. A pinned reader never waits for a write, so it keeps reading from the old
+    /// leader while a pinned writer updates the new one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     posted: bool,
 }
@@ -59,7 +60,8 @@ impl From<WorkloadPlan> for MixedPart {
 }
 
 impl MixedPart {
-    /// Returns a human-readable name that distinguishes this workload from the other parts.
+    /// Returns a name that tells this workload from the others in the mix, such as "register with
+    /// deletes".
     fn label(&self) -> String {
         let (name, options) = (self.workload.name(), self.workload.options());
         match (self.posted, options.cas_percent, options.deletes_percent) {
@@ -81,7 +83,7 @@ impl TryFrom<Vec<MixedPart>> for MixedWorkload {
         if parts.iter().any(|part| matches!(part.workload, WorkloadPlan::Mixed(_))) {
             return Err("a `mixed` workload cannot contain another `mixed` workload".into());
         }
-        if parts.iter().any(|part| part.posted && part.workload.objects().is_none()) {
+        if parts.iter().any(|part| part.posted && part.workload.object_workload_kind().is_none()) {
             return Err(
                 "`posted` (pin clients to nodes) can be set only for the workloads `register`, \
                  `counter` and `set`"
@@ -130,7 +132,8 @@ impl JsonSchema for MixedWorkload {
                  and the other half write.",
             "type": "object",
             "properties": {
-                "posted": { "type": "boolean" }, "register": options, "counter": options, "set": options,
+                "posted": { "type": "boolean" }, "register": options, "counter": options,
+                "set": options,
             },
             "required": ["posted"],
             "additionalProperties": false,
@@ -142,36 +145,36 @@ impl JsonSchema for MixedWorkload {
 
 impl MixedWorkload {
     /// Returns the component workloads, in order.
-    pub(super) fn parts(&self) -> impl Iterator<Item = &WorkloadPlan> {
+    pub(super) fn workloads(&self) -> impl Iterator<Item = &WorkloadPlan> {
         self.0.iter().map(|part| &part.workload)
     }
 
-    pub(super) fn first(&self) -> &WorkloadPlan {
+    pub(super) fn first_workload(&self) -> &WorkloadPlan {
         &self.0[0].workload
     }
 
-    pub(super) fn first_mut(&mut self) -> &mut WorkloadPlan {
+    pub(super) fn first_workload_mut(&mut self) -> &mut WorkloadPlan {
         &mut self.0[0].workload
     }
 
     /// Gives the first workload `seed`, and each of the others a seed derived from it.
     pub(super) fn set_seed(&mut self, seed: u64) {
         for (number, part) in (0..).zip(&mut self.0) {
-            let part_seed = if number == 0 { seed } else { derived_seed(seed, number) };
+            let part_seed = if number == 0 { seed } else { seed_for_run(seed, number) };
             part.workload.options_mut().seed = part_seed;
         }
     }
 
     /// Sets the rate of the first workload, and scales the others in proportion.
     pub(super) fn set_rate(&mut self, rate: u32) {
-        let before = u64::from(self.first().options().rate).max(1);
+        let before = u64::from(self.first_workload().options().rate).max(1);
         for part in &mut self.0 {
             let part_rate = &mut part.workload.options_mut().rate;
             let scaled = u64::from(*part_rate) * u64::from(rate) / before;
             *part_rate =
                 u32::try_from(scaled).unwrap_or(u32::MAX).max(generate::RATE_MIN.min(*part_rate));
         }
-        self.first_mut().options_mut().rate = rate;
+        self.first_workload_mut().options_mut().rate = rate;
     }
 
     /// Returns the human-readable name of each component workload.
@@ -179,8 +182,8 @@ impl MixedWorkload {
         self.0.iter().map(MixedPart::label)
     }
 
-    /// Returns this workload without the part called `label`, or `None` if no part remains.
-    pub(crate) fn without_part(&self, label: &str, seed: u64) -> Option<WorkloadPlan> {
+    /// Returns this mix without the workload called `label`, or `None` if no workload remains.
+    pub(crate) fn without_workload(&self, label: &str, seed: u64) -> Option<WorkloadPlan> {
         let others = self.0.iter().filter(|part| part.label() != label);
         let mut workload = match &others.cloned().collect::<Vec<_>>()[..] {
             [] => return None,
@@ -193,7 +196,7 @@ impl MixedWorkload {
 
     /// Returns the range of client indices of each component workload.
     fn client_ranges(&self) -> impl Iterator<Item = Range<u32>> {
-        self.parts().scan(0, |first, part| {
+        self.workloads().scan(0, |first, part| {
             let range = *first..*first + part.clients();
             *first = range.end;
             Some(range)
@@ -217,11 +220,15 @@ impl Plan {
         }
     }
 
-    /// Returns the node selection policy of `client`, and the index that determines its first node.
-    pub(crate) fn client_binding(&self, client: u32) -> (Bind, u32) {
+    /// Returns the rule by which `client` chooses a node, and a number that selects the node it
+    /// contacts first. That number is the client's index, except that each pinned reader and writer
+    /// pair shares one.
+    pub(crate) fn client_binding(&self, client: u32) -> (NodeBinding, u32) {
         let WorkloadPlan::Mixed(mixed) = &self.workload else { return (self.bind, client) };
         match mixed.part_for_client(client) {
-            Some((part, clients)) if part.posted => (Bind::Node, (client - clients.start) / 2),
+            Some((part, clients)) if part.posted => {
+                (NodeBinding::Node, (client - clients.start) / 2)
+            }
             _ => (self.bind, client),
         }
     }

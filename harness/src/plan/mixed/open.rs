@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use squall_workloads::{ClientOutcome, RequestGenerator, RequestStep, TransactionWorkloadKind};
 
-use super::quiet_period::{QuietPeriodClient, QuietPeriods};
+use super::quiet_period::{QuietPeriodWriteFilter, QuietPeriods};
 use super::{MixedPart, MixedWorkload};
-use crate::client::final_reads::NodeReads;
-use crate::plan::{OpenWorkload, Plan};
+use crate::client::final_reads::NodeFinalReads;
+use crate::plan::{Plan, WorkloadInstance};
 
-/// Pause of a pinned writer after a failed request, and between requests in a quiet period. A node
-/// that is not the leader rejects every write.
+/// How long a writer that is pinned to one node waits after a failed request, as a non-leader
+/// rejects every write. Also the delay between its requests while the load is reduced.
 const PINNED_BACKOFF_NS: u64 = 40_000_000;
 
 impl MixedWorkload {
@@ -29,46 +29,57 @@ impl MixedWorkload {
         })
     }
 
-    pub(in crate::plan) fn open(&self, lasting_keys: u32) -> Result<OpenWorkload, String> {
+    pub(in crate::plan) fn instantiate(
+        &self,
+        n_long_lived_keys: u32,
+    ) -> Result<WorkloadInstance, String> {
         let specs = self.0.iter().zip(self.client_ranges()).zip(self.key_prefixes());
         let parts = specs.map(|((MixedPart { workload, posted }, clients), prefix)| {
             let with_reads_percent = |percent| {
                 let mut only = workload.clone();
                 only.options_mut().reads_percent = percent;
-                only.open(lasting_keys)
+                only.instantiate(n_long_lived_keys)
             };
             let pinned = if *posted {
                 Some([with_reads_percent(100)?, with_reads_percent(0)?])
             } else {
                 None
             };
-            Ok(OpenWorkloadPart { workload: workload.open(lasting_keys)?, pinned, clients, prefix })
+            Ok(WorkloadInMix {
+                workload: workload.instantiate(n_long_lived_keys)?,
+                pinned,
+                clients,
+                prefix,
+            })
         });
-        Ok(OpenWorkload::Mixed(parts.collect::<Result<_, String>>()?))
+        Ok(WorkloadInstance::Mixed(parts.collect::<Result<_, String>>()?))
     }
 }
 
-/// An instantiated part of a mixed workload, with its clients and key prefix.
+/// One workload of a mix, ready to generate requests, with its clients and key prefix.
 #[derive(Debug, Clone)]
-pub struct OpenWorkloadPart {
-    pub(crate) workload: OpenWorkload,
-    /// For pinned clients: the read-only and write-only workloads, assigned alternately.
-    pinned: Option<[OpenWorkload; 2]>,
+pub struct WorkloadInMix {
+    pub(crate) workload: WorkloadInstance,
+    /// The two workloads that clients run if they are pinned to nodes. Clients with an even index
+    /// run the first, which only reads. The others run the second, which only writes.
+    pinned: Option<[WorkloadInstance; 2]>,
     /// Indices of this part's clients among all clients.
     pub(crate) clients: Range<u32>,
-    /// Prefix of this part's keys.
+    /// Prefix added to this workload's keys, to keep them apart from those of the other workloads.
     prefix: String,
 }
 
-impl OpenWorkloadPart {
-    /// Returns the keys that belong to this part, with its prefix removed.
-    fn own_keys(
+impl WorkloadInMix {
+    /// Returns those of `keys` that belong to this workload, with the workload's key prefix
+    /// removed.
+    fn select_and_unprefix_keys(
         &self,
         keys: &BTreeSet<Arc<str>>,
-        others: &[OpenWorkloadPart],
+        all_workloads: &[WorkloadInMix],
     ) -> BTreeSet<Arc<str>> {
         let is_other = |key: &str| {
-            let longer = others.iter().filter(|other| other.prefix.len() > self.prefix.len());
+            let longer =
+                all_workloads.iter().filter(|other| other.prefix.len() > self.prefix.len());
             longer.into_iter().any(|other| key.starts_with(&other.prefix))
         };
         let own = keys.iter().filter(|key| !is_other(key));
@@ -76,12 +87,12 @@ impl OpenWorkloadPart {
     }
 
     /// Returns the final reads for each live node, with prefixed keys.
-    fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<NodeReads> {
+    fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live_nodes: &[String]) -> Vec<NodeFinalReads> {
         let named = |requests: Vec<squall_workloads::StoreRequest>| {
             requests.iter().map(|request| request.prefixed(&self.prefix)).collect()
         };
-        let shares = self.workload.final_reads(keys, live).into_iter();
-        let own = |share: NodeReads| NodeReads {
+        let shares = self.workload.plan_final_reads(keys, live_nodes).into_iter();
+        let own = |share: NodeFinalReads| NodeFinalReads {
             required: named(share.required),
             optional: named(share.optional),
             ..share
@@ -90,51 +101,56 @@ impl OpenWorkloadPart {
     }
 }
 
-/// One workload at the end of a run, which supplies the final reads and the probe requests.
-pub(crate) struct FinalReadPart<'a> {
+/// Generates one workload's final reads, and the requests that test whether a node serves reads.
+pub(crate) struct FinalReadGenerator<'a> {
     /// Index of the workload within the mixed workload.
     pub(crate) index: u32,
-    part: Option<&'a OpenWorkloadPart>,
-    workload: &'a OpenWorkload,
+    part: Option<&'a WorkloadInMix>,
+    workload: &'a WorkloadInstance,
     keys: BTreeSet<Arc<str>>,
 }
 
-impl FinalReadPart<'_> {
+impl FinalReadGenerator<'_> {
     /// Returns the final reads for each live node.
-    pub(crate) fn final_reads(&self, live: &[String]) -> Vec<NodeReads> {
+    pub(crate) fn final_reads(&self, live: &[String]) -> Vec<NodeFinalReads> {
         match self.part {
             Some(part) => part.final_reads(&self.keys, live),
-            None => self.workload.final_reads(&self.keys, live),
+            None => self.workload.plan_final_reads(&self.keys, live),
         }
     }
 
-    /// Returns the requests that test whether a node rejects operations.
-    pub(crate) fn probes(&self) -> Vec<squall_workloads::StoreRequest> {
+    /// Returns read requests that are sent to a node to find out whether it refuses to serve
+    /// clients.
+    pub(crate) fn probe_requests(&self) -> Vec<squall_workloads::StoreRequest> {
         match self.part {
             Some(part) => {
-                let probes = part.workload.probes(&self.keys);
+                let probes = part.workload.availability_probe_requests(&self.keys);
                 probes.iter().map(|probe| probe.prefixed(&part.prefix)).collect()
             }
-            None => self.workload.probes(&self.keys),
+            None => self.workload.availability_probe_requests(&self.keys),
         }
     }
 
     /// Returns true if the final reads drain queues, which takes longer than a plain read.
     pub(crate) fn drains_queues(&self) -> bool {
         let workload = self.part.map_or(self.workload, |part| &part.workload);
-        matches!(workload, OpenWorkload::Transactions(it) if it.kind() == TransactionWorkloadKind::Queue)
+        matches!(
+            workload,
+            WorkloadInstance::Transactions(it) if it.kind() == TransactionWorkloadKind::Queue
+        )
     }
 }
 
-impl OpenWorkload {
-    /// Returns the workloads that get final reads, except those whose index is in `excluded`.
-    pub(crate) fn final_read_parts(
+impl WorkloadInstance {
+    /// Returns a generator of final reads for each workload, skipping the workloads whose index is
+    /// in `excluded`.
+    pub(crate) fn final_read_generators(
         &self,
         keys: &BTreeSet<Arc<str>>,
         excluded: &BTreeSet<u32>,
-    ) -> Vec<FinalReadPart<'_>> {
-        let OpenWorkload::Mixed(parts) = self else {
-            return vec![FinalReadPart {
+    ) -> Vec<FinalReadGenerator<'_>> {
+        let WorkloadInstance::Mixed(parts) = self else {
+            return vec![FinalReadGenerator {
                 index: 0,
                 part: None,
                 workload: self,
@@ -143,18 +159,18 @@ impl OpenWorkload {
         };
         let included = (0..).zip(parts).filter(|(index, _)| !excluded.contains(index));
         included
-            .map(|(index, part)| FinalReadPart {
+            .map(|(index, part)| FinalReadGenerator {
                 index,
                 part: Some(part),
                 workload: self,
-                keys: part.own_keys(keys, parts),
+                keys: part.select_and_unprefix_keys(keys, parts),
             })
             .collect()
     }
 
     /// Returns the index of the workload that `client` belongs to.
-    pub(crate) fn part_index(&self, client: u32) -> u32 {
-        let OpenWorkload::Mixed(parts) = self else { return 0 };
+    pub(crate) fn workload_index_of_client(&self, client: u32) -> u32 {
+        let WorkloadInstance::Mixed(parts) = self else { return 0 };
         let index = parts.iter().position(|part| part.clients.contains(&client));
         u32::try_from(index.unwrap_or_default()).unwrap_or_default()
     }
@@ -162,24 +178,30 @@ impl OpenWorkload {
 
 impl Plan {
     /// Returns the request generator for one client of a mixed workload.
-    pub(in crate::plan) fn mixed_requests(
+    pub(in crate::plan) fn request_generator_in_mix(
         &self,
-        parts: &[OpenWorkloadPart],
+        workloads: &[WorkloadInMix],
         client: u32,
     ) -> Box<dyn RequestGenerator> {
-        let part = parts.iter().find(|part| part.clients.contains(&client));
-        let part = part.expect("clients are counted over all workloads");
+        let part = workloads.iter().find(|part| part.clients.contains(&client));
+        let part = part.expect("every client belongs to a workload");
         let local_index = client - part.clients.start;
         let quiet_periods = || QuietPeriods::from_schedule(&self.schedule);
         let inner = match &part.pinned {
-            Some([reads, _]) if local_index.is_multiple_of(2) => self.requests(reads, local_index),
-            Some([_, writes]) => {
-                Box::new(PinnedWriter(self.requests(writes, local_index), quiet_periods()))
+            Some([reads, _]) if local_index.is_multiple_of(2) => {
+                self.request_generator(reads, local_index)
             }
-            None if parts.iter().any(|part| part.pinned.is_some()) => Box::new(
-                QuietPeriodClient::new(self.requests(&part.workload, local_index), quiet_periods()),
-            ),
-            None => self.requests(&part.workload, local_index),
+            Some([_, writes]) => Box::new(PinnedWriteGenerator(
+                self.request_generator(writes, local_index),
+                quiet_periods(),
+            )),
+            None if workloads.iter().any(|part| part.pinned.is_some()) => {
+                Box::new(QuietPeriodWriteFilter::new(
+                    self.request_generator(&part.workload, local_index),
+                    quiet_periods(),
+                ))
+            }
+            None => self.request_generator(&part.workload, local_index),
         };
         match &*part.prefix {
             "" => inner,
@@ -190,9 +212,9 @@ impl Plan {
 
 /// Request generator that writes to one fixed node, and backs off after failures and in quiet
 /// periods.
-struct PinnedWriter(Box<dyn RequestGenerator>, QuietPeriods);
+struct PinnedWriteGenerator(Box<dyn RequestGenerator>, QuietPeriods);
 
-impl RequestGenerator for PinnedWriter {
+impl RequestGenerator for PinnedWriteGenerator {
     fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep {
         match last {
             Some(ClientOutcome::Failed(_)) => RequestStep::WaitUntil(now_ns + PINNED_BACKOFF_NS),

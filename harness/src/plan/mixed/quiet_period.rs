@@ -9,37 +9,43 @@ use std::ops::Range;
 use squall_nemeses::Fault;
 use squall_workloads::{ClientOutcome, OperationError, RequestGenerator, RequestStep};
 
-use crate::plan::Injection;
+use crate::plan::FaultInjection;
 
-/// Duration of full load at the start of a fault, so that writes are in flight and replicas lag.
+/// How long clients keep writing at the full rate after a fault starts, before a quiet period
+/// begins. This leaves writes in flight and replicas lagging.
 const FULL_LOAD_MS: u64 = 250;
 
-/// Time by which a quiet period outlasts its fault, while the nodes reconnect.
+/// How long most clients stay quiet (do not write) after a fault has healed. The nodes reconnect
+/// during this time.
 const QUIET_AFTER_FAULT_MS: u64 = 200;
 
-/// Time before the next fault at which the full load resumes.
+/// How long before the next fault the clients return to their full write load.
 const RESUME_BEFORE_FAULT_MS: u64 = 50;
 
-/// Longer faults get no quiet period, as it would take up too much of the fault phase.
+/// Faults that last longer than this get no quiet period. Otherwise the run would spend too little
+/// time at the full write load.
 const FAULT_MS_MAX: u64 = 2_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The quiet periods of a run, in chronological order, in ns since the load began.
+/// The intervals in which most clients stop writing, in chronological order, in ns since the
+/// workload began.
 pub(super) struct QuietPeriods(Vec<Range<u64>>);
 
 impl QuietPeriods {
-    /// Gives a quiet period to each short, untriggered pause and every second such partition, for
-    /// the time in which no other fault is active.
-    pub(super) fn from_schedule(schedule: &[Injection]) -> QuietPeriods {
-        let end_ms = |fault: &Injection| fault.at_ms.saturating_add(fault.for_ms);
-        let has_quiet_period = |fault: &Injection| match fault.fault {
+    /// Computes the quiet periods, in which most clients stop writing.
+    ///
+    /// Every process pause and every second partition gets one, provided that the fault is short
+    /// and starts at a fixed time. A quiet period never overlaps another fault.
+    pub(super) fn from_schedule(schedule: &[FaultInjection]) -> QuietPeriods {
+        let end_ms = |fault: &FaultInjection| fault.at_ms.saturating_add(fault.for_ms);
+        let has_quiet_period = |fault: &FaultInjection| match fault.fault {
             _ if fault.when.is_some() || fault.for_ms > FAULT_MS_MAX => false,
             Fault::Pause(_) => true,
             Fault::Partition(_) => !fault.id.is_multiple_of(2),
             _ => false,
         };
-        let mut by_time: Vec<&Injection> = schedule.iter().collect();
+        let mut by_time: Vec<&FaultInjection> = schedule.iter().collect();
         by_time.sort_by_key(|fault| fault.at_ms);
         let (mut periods, mut busy_until_ms) = (Vec::new(), 0);
         for (index, fault) in by_time.iter().enumerate() {
@@ -62,24 +68,25 @@ impl QuietPeriods {
     }
 }
 
-/// Request generator that skips writes during quiet periods, and keeps reading.
-pub(super) struct QuietPeriodClient {
+/// Wraps a request generator and drops its writes during quiet periods. Reads pass through.
+pub(super) struct QuietPeriodWriteFilter {
     inner: Box<dyn RequestGenerator>,
     periods: QuietPeriods,
-    /// True if the last request was skipped; the inner generator is then told that it failed.
+    /// Whether the last request from `inner` was a write that this wrapper dropped. `inner` is then
+    /// told that the write failed.
     skipped_last: bool,
 }
 
-impl QuietPeriodClient {
+impl QuietPeriodWriteFilter {
     pub(super) fn new(
         inner: Box<dyn RequestGenerator>,
         periods: QuietPeriods,
-    ) -> QuietPeriodClient {
-        QuietPeriodClient { inner, periods, skipped_last: false }
+    ) -> QuietPeriodWriteFilter {
+        QuietPeriodWriteFilter { inner, periods, skipped_last: false }
     }
 }
 
-impl RequestGenerator for QuietPeriodClient {
+impl RequestGenerator for QuietPeriodWriteFilter {
     fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep {
         let skipped = std::mem::take(&mut self.skipped_last).then(|| {
             ClientOutcome::Failed(OperationError::new(
@@ -109,10 +116,10 @@ mod tests {
     use crate::plan::tests::plan_with_faults;
     use crate::plan::{Plan, WorkloadPlan};
 
-    fn schedule(faults: &[(u64, u64, u64, &str)]) -> Vec<Injection> {
+    fn schedule(faults: &[(u64, u64, u64, &str)]) -> Vec<FaultInjection> {
         let to_injection = |&(id, at_ms, for_ms, kind): &(u64, u64, u64, &str)| {
             let fault = plan_with_faults(&[kind]).schedule.remove(0).fault;
-            Injection { id, at_ms, for_ms, when: None, fault, struck: None }
+            FaultInjection { id, at_ms, for_ms, when: None, fault, struck: None }
         };
         faults.iter().map(to_injection).collect()
     }
@@ -135,8 +142,8 @@ mod tests {
 
     /// Returns the numbers of reads and writes that `client` requests during `within_ms`.
     fn count_requests(plan: &Plan, client: u32, within_ms: Range<u64>) -> (u32, u32) {
-        let workload = plan.workload.open(0).expect("it is a workload");
-        let mut requests = plan.requests(&workload, client);
+        let workload = plan.workload.instantiate(0).expect("it is a workload");
+        let mut requests = plan.request_generator(&workload, client);
         let (mut now_ns, mut n_reads, mut n_writes) = (within_ms.start * NS_PER_MS, 0, 0);
         let mut last = None;
         while now_ns < within_ms.end * NS_PER_MS {

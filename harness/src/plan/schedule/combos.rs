@@ -14,20 +14,21 @@ use squall_nemeses::Fault;
 
 use super::trigger::FaultTrigger;
 use crate::codec::{self, SourceDocument};
-use crate::plan::{INJECTIONS_MAX, Injection, RunTiming, node_names};
+use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming, node_names};
 use crate::seed::{generator, shuffle};
 use crate::systems::SystemPlan;
 
-/// Gap between the end of one combination and the start of the next.
+/// Pause between the end of one combination of faults and the start of the next.
 const GAP_MS: std::ops::RangeInclusive<u64> = 250..=450;
 
 /// Failover time that the timings in `combos.toml` assume.
 const BASE_FAILOVER_MS: u64 = 300;
 
-/// Settling time of a store with that failover time.
+/// Time that a store needs to settle after a fault, if its failover time is [`BASE_FAILOVER_MS`].
 const BASE_SETTLE_MS: u64 = 1_150;
 
-/// Maximum scale factor for the timings, in percent; three combinations still fit in a minute.
+/// Maximum factor, in percent, by which the timings in `combos.toml` are stretched for a slow
+/// store. At this limit, three combinations of faults still fit in a minute.
 const SCALE_PERCENT_MAX: u64 = 700;
 
 #[derive(Debug, Deserialize)]
@@ -41,7 +42,7 @@ struct ComboFile {
 struct FaultCombo {
     /// Minimum number of nodes; three by default.
     nodes_min: Option<u32>,
-    /// Extra time that the store needs to recover afterwards.
+    /// Extra time that the store needs to recover after this combination of faults.
     #[serde(default)]
     rests_ms: u64,
     step: Vec<ComboStep>,
@@ -59,14 +60,15 @@ struct ComboStep {
 static COMBOS: LazyLock<Vec<FaultCombo>> = LazyLock::new(|| {
     let table = SourceDocument::from_toml(include_str!("combos.toml"))
         .and_then(|text| text.deserialise::<ComboFile>());
-    table.expect("a test reads the table").combo
+    table.expect("combos.toml is valid, as a test verifies").combo
 });
 
-/// Returns the factor, in percent, by which the timings are scaled for `system`.
-fn time_scale_percent(system: &SystemPlan, slot_ms: u64) -> u64 {
+/// Returns the factor, in percent, by which the durations in `combos.toml` are stretched for a
+/// system that recovers more slowly than they assume.
+fn time_scale_percent(system: &SystemPlan, settle_ms: u64) -> u64 {
     let percent = match system.settings().recovery_times() {
         Some(rhythm) => 100 * rhythm.failover_ms / BASE_FAILOVER_MS,
-        None => 100 * slot_ms / BASE_SETTLE_MS,
+        None => 100 * settle_ms / BASE_SETTLE_MS,
     };
     percent.clamp(100, SCALE_PERCENT_MAX)
 }
@@ -83,21 +85,21 @@ fn scaled_fault(fault: &Value, percent: u64) -> Fault {
     }
     let mut fault = fault.clone();
     scale_times(&mut fault, percent);
-    codec::from_value(&fault).expect("a test reads every fault of the table")
+    codec::from_value(&fault).expect("every fault in combos.toml is valid, as a test verifies")
 }
 
-/// Generates as many combinations of `kinds` as fit into the fault phase. `slot_ms` is the store's
-/// settling time.
+/// Generates as many fault combinations of the given `kinds` as fit into the fault phase.
+/// `settle_ms` is the time that the store needs to settle after a fault.
 ///
 /// # Errors
 /// If no combination suits the system or fits into the fault phase.
 pub(super) fn generate(
     seed: u64,
-    (system, slot_ms): (&SystemPlan, u64),
+    (system, settle_ms): (&SystemPlan, u64),
     timing: &RunTiming,
     kinds: &[String],
-) -> Result<Vec<Injection>, String> {
-    let (percent, capabilities) = (time_scale_percent(system, slot_ms), system.capabilities());
+) -> Result<Vec<FaultInjection>, String> {
+    let (percent, capabilities) = (time_scale_percent(system, settle_ms), system.capabilities());
     let is_possible = |fault: &Fault| {
         kinds.iter().any(|kind| kind == fault.kind())
             && fault
@@ -137,12 +139,19 @@ pub(super) fn generate(
             let (start_ms, for_ms) = (began_ms + time(step.at_ms), time(step.for_ms));
             let mut faults = possible_faults(step);
             let mut fault = faults.swap_remove(rng.random_range(0..faults.len()));
-            if let Some(order) = fault.unset_order_mut() {
+            if let Some(order) = fault.unset_target_order_mut() {
                 *order = node_names(system.nodes());
                 shuffle(order, &mut rng);
             }
             let (id, when) = (schedule.len() as u64, step.when.clone());
-            schedule.push(Injection { id, at_ms: start_ms, for_ms, when, fault, struck: None });
+            schedule.push(FaultInjection {
+                id,
+                at_ms: start_ms,
+                for_ms,
+                when,
+                fault,
+                struck: None,
+            });
             at_ms = at_ms.max(start_ms + for_ms);
         }
         at_ms += rng.random_range(GAP_MS) + returns_ms.max(combo.rests_ms * percent / 100);
@@ -188,7 +197,7 @@ mod tests {
         for store in ["raft", "raft --nodes 5", "quorum", "etcd", "etcd --nodes 1"] {
             for seed in 0..20 {
                 let plan = plan(&format!("{store} --seed {seed} --time 30s"));
-                let overlap = |two: &[Injection]| two[1].at_ms < two[0].at_ms + two[0].for_ms;
+                let overlap = |two: &[FaultInjection]| two[1].at_ms < two[0].at_ms + two[0].for_ms;
                 assert!(plan.schedule.windows(2).any(overlap), "{store}, seed {seed}");
                 assert_eq!(Plan::from_json(&plan.to_json()), Ok(plan), "{store}, seed {seed}");
             }

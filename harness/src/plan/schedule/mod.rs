@@ -21,15 +21,17 @@ use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope};
 use squall_nemeses::{Capability, Fault, FaultRng, TargetChoice, Topology};
 
 use self::trigger::FaultTrigger;
-use crate::plan::{INJECTIONS_MAX, Injection, RunTiming, node_names};
+use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming, node_names};
 pub use crate::seed::generator;
 use crate::seed::shuffle;
 use crate::systems::SystemPlan;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 
-/// Interval between injections if only their duration is given; about the length of a slot.
+/// Interval between faults if the user specified their duration but no interval. It is close to the
+/// interval that results when neither is specified.
 const DEFAULT_INTERVAL_MS: RangeInclusive<u64> = 1_000..=2_400;
-/// Duration of a fault if only the interval is given; similar to that of slotted faults.
+/// Default duration of a fault if the user gave only the interval; similar to that in the default
+/// schedule.
 const DEFAULT_DURATION_MS: RangeInclusive<u64> = 750..=1_700;
 
 /// The parameters from which a fault schedule is generated.
@@ -37,24 +39,25 @@ const DEFAULT_DURATION_MS: RangeInclusive<u64> = 750..=1_700;
 pub struct ScheduleRecipe {
     /// Fault kinds to inject; every kind is used once before any is repeated.
     pub kinds: Vec<String>,
-    /// True if every kind must appear, because the user named them. Otherwise a short fault phase
-    /// gets a subset.
+    /// Whether every entry of `kinds` must be injected, as when the user listed them explicitly. If
+    /// false, kinds that do not fit into the fault phase are left out.
     pub all: bool,
     /// Policy for choosing the targets.
     pub aim: TargetPolicy,
-    /// Interval between injections, in ms. If neither this nor a duration is given, the fault phase
-    /// is divided into equal slots with one fault each.
+    /// Interval between injections, in ms. If neither this nor a duration is given, the faults are
+    /// spread evenly over the fault phase.
     pub every_ms: Option<RangeInclusive<u64>>,
-    /// Duration of each fault.
+    /// How long each injected fault lasts before it is healed.
     pub lasts: FaultDuration,
-    /// Range of intensities, from 0 (a kind's mildest parameters) to 100 (its harshest).
+    /// Range from which each fault's intensity is drawn: 0 gives the mildest parameters of its
+    /// kind, and 100 the harshest.
     pub intensity: RangeInclusive<u32>,
 }
 
 /// Policy for choosing the nodes that a schedule's faults target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TargetPolicy {
-    /// Each fault chooses its own random targets.
+    /// The targets are chosen at random, separately for each fault.
     Drawn,
     /// The node that is the leader when the fault is injected.
     Leader,
@@ -64,27 +67,29 @@ pub enum TargetPolicy {
     Minority,
     /// Just enough nodes at once to leave no majority.
     Majority,
-    /// The node that reaches the least-tested crash point.
+    /// Crashes a node just before a file operation, preferring the operations at which the fewest
+    /// crashes have been tried so far.
     CrashPoint,
     /// All nodes at once; applies only to power failures.
     All,
-    /// The targets named by each step of a fault combination, which also sets the timing.
+    /// The faults come from predefined combinations, which fix both the targets and the timing.
     Combined,
 }
 
 /// Duration of the faults in a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultDuration {
-    /// A default duration that suits the intervals between faults.
+    /// The default duration, which Squall chooses to fit the interval between faults.
     Suggested,
     /// A random duration in this range, in milliseconds.
     Between(RangeInclusive<u64>),
-    /// A single fault that lasts for the whole fault phase.
+    /// One fault is injected, and it lasts for the whole fault phase.
     Storm,
 }
 
 impl From<Vec<String>> for ScheduleRecipe {
-    /// Requires all of `kinds`, in equal slots, with any intensity and random targets.
+    /// Returns a recipe that injects every one of `kinds`, spread evenly over the fault phase, with
+    /// random intensities and targets.
     fn from(kinds: Vec<String>) -> ScheduleRecipe {
         ScheduleRecipe {
             kinds,
@@ -110,7 +115,7 @@ pub fn generate(
     (system, topology): (&SystemPlan, Option<&Topology>),
     timing: &RunTiming,
     recipe: &ScheduleRecipe,
-) -> Result<Vec<Injection>, String> {
+) -> Result<Vec<FaultInjection>, String> {
     if recipe.kinds.is_empty() {
         return Ok(Vec::new());
     }
@@ -121,7 +126,7 @@ pub fn generate(
     }
     let rhythm = system.settings().recovery_times();
     let mut time_rng = generator(seed, "schedule.times");
-    let periods = generate_periods(&mut time_rng, timing, recipe, (slot_ms, rhythm));
+    let periods = generate_fault_periods(&mut time_rng, timing, recipe, (slot_ms, rhythm));
     if recipe.all && periods.len() < recipe.kinds.len() {
         return Err(format!(
             "the fault phase of {} ms has room for only {} faults, but {} kinds of faults were \
@@ -158,7 +163,7 @@ pub fn generate(
             round = recipe.kinds.iter().filter(|kind| !is_background(kind)).collect();
             shuffle(&mut round, &mut kind_rng);
         }
-        let kind = round.pop().expect("a round was just dealt");
+        let kind = round.pop().expect("an empty round was just refilled");
         // A power failure loses the most data when it hits several nodes at once.
         let is_blackout = matches!(kind.as_str(), "power" | "torn");
         let aim = if targets_leader && index % 4 != 3 && !is_blackout {
@@ -166,9 +171,9 @@ pub fn generate(
         } else {
             recipe.aim
         };
-        for aim in period_targets(aim, &nodes, &one_node, &mut target_rng) {
+        for aim in choose_concurrent_targets(aim, &nodes, &one_node, &mut target_rng) {
             fault_rng.aim = aim;
-            schedule.push(Injection {
+            schedule.push(FaultInjection {
                 id: schedule.len() as u64,
                 at_ms,
                 for_ms,
@@ -182,7 +187,7 @@ pub fn generate(
             fault_rng.aim = None;
             let (id, fault) =
                 (schedule.len() as u64, Fault::generate("membership", &mut fault_rng));
-            schedule.push(Injection { id, at_ms, for_ms, when: None, fault, struck: None });
+            schedule.push(FaultInjection { id, at_ms, for_ms, when: None, fault, struck: None });
         }
         if schedule.len() > INJECTIONS_MAX {
             return Err(format!(
@@ -195,8 +200,11 @@ pub fn generate(
     Ok(schedule)
 }
 
-/// Adjusts a power failure's targets to the policy. At a crash point it hits only the blocked node,
-/// because the other nodes' disks cannot be queried meanwhile.
+/// Changes which nodes a power failure hits, as `policy` requires. Other faults are returned
+/// unchanged.
+///
+/// With [`TargetPolicy::CrashPoint`], only the node whose file operation triggered the fault loses
+/// power. The other nodes' disks cannot be queried while that operation is blocked.
 fn apply_target_policy(policy: TargetPolicy, fault: Fault) -> Fault {
     match fault {
         Fault::Power(_) if policy == TargetPolicy::All => {
@@ -211,11 +219,12 @@ fn apply_target_policy(policy: TargetPolicy, fault: Fault) -> Fault {
     }
 }
 
-/// Returns one target for each fault of a period; `None` lets the fault choose at random.
-fn period_targets(
+/// Returns one target for each of the faults to inject at the same time; `None` lets the fault
+/// choose at random.
+fn choose_concurrent_targets(
     policy: TargetPolicy,
     nodes: &[String],
-    one_node: &str,
+    node_for_one_node_policy: &str,
     rng: &mut ChaCha8Rng,
 ) -> Vec<Option<TargetChoice>> {
     let majority = nodes.len() / 2 + 1;
@@ -225,7 +234,9 @@ fn period_targets(
         // The second fault stays armed through the election and the restart that the first one
         // causes.
         TargetPolicy::CrashPoint => return vec![Some(TargetChoice::Source); 2],
-        TargetPolicy::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],
+        TargetPolicy::OneNode => {
+            return vec![Some(TargetChoice::Node(node_for_one_node_policy.to_owned()))];
+        }
         TargetPolicy::Minority => nodes.len() - majority,
         // With an even number of nodes, half of them is enough.
         TargetPolicy::Majority => nodes.len() - majority + 1,
@@ -236,18 +247,19 @@ fn period_targets(
     together.map(|node| Some(TargetChoice::Node(node.clone()))).collect()
 }
 
-/// Generates the start and duration of every fault, stopping at one more than a plan may have.
-fn generate_periods(
+/// Generates the start and duration of every fault. Stops after `INJECTIONS_MAX + 1`, so that the
+/// caller can tell that there are too many.
+fn generate_fault_periods(
     rng: &mut ChaCha8Rng,
     timing: &RunTiming,
     recipe: &ScheduleRecipe,
-    slots: (u64, Option<StoreRecoveryTimes>),
+    slot_and_recovery_times: (u64, Option<StoreRecoveryTimes>),
 ) -> Vec<FaultPeriod> {
     let end_ms = timing.warm_up_ms + timing.storm_ms;
     let duration_ms = match (&recipe.lasts, &recipe.every_ms) {
         (FaultDuration::Storm, _) => return vec![(timing.warm_up_ms, timing.storm_ms)],
         (FaultDuration::Suggested, None) => {
-            return generate_slotted_periods(rng, timing, recipe, slots);
+            return generate_evenly_spread_periods(rng, timing, recipe, slot_and_recovery_times);
         }
         (FaultDuration::Suggested, Some(_)) => DEFAULT_DURATION_MS,
         (FaultDuration::Between(duration_ms), _) => duration_ms.clone(),
@@ -263,15 +275,19 @@ fn generate_periods(
     periods
 }
 
-/// Divides the fault phase into equal slots with one fault each. A fault lasts 45 to 100 % of its
-/// slot and may start late, so neighbours sometimes overlap. There are at least as many slots as
-/// kinds, unless the kinds are implicit and do not all fit. If the store's recovery times are known
-/// and fit in a slot, faults last as long as it needs and do not overlap.
-fn generate_slotted_periods(
+/// Divides the fault phase into equal slots, and returns the start and duration of one fault per
+/// slot.
+///
+/// A fault lasts 45 to 100 % of its slot and may start late, so neighbours sometimes overlap. If
+/// the store's recovery times are known and fit in a slot, they determine the duration instead, and
+/// faults do not overlap.
+///
+/// Every fault kind gets a slot, unless the user did not name the kinds and they do not all fit.
+fn generate_evenly_spread_periods(
     rng: &mut ChaCha8Rng,
     timing: &RunTiming,
     recipe: &ScheduleRecipe,
-    (slot_ms, rhythm): (u64, Option<StoreRecoveryTimes>),
+    (slot_ms, recovery_times): (u64, Option<StoreRecoveryTimes>),
 ) -> Vec<FaultPeriod> {
     let n_kinds = recipe.kinds.len() as u64;
     // Much shorter slots leave no time to elect a leader, which makes the run vacuous. Allow them
@@ -281,13 +297,15 @@ fn generate_slotted_periods(
     let slot_ms = timing.storm_ms / count;
     let end_ms = timing.warm_up_ms + timing.storm_ms;
     // Even if a slot is too short for the node to restart, a fault should outlast a failover.
-    let min_duration_ms =
-        rhythm.filter(|it| it.failover_ms > 0).map_or(0, |it| *it.fault_duration_ms().start());
-    let rhythm = rhythm.filter(|rhythm| slot_ms >= rhythm.cycle_ms());
+    let min_duration_ms = recovery_times
+        .filter(|it| it.failover_ms > 0)
+        .map_or(0, |it| *it.fault_duration_ms().start());
+    let recovery_times = recovery_times
+        .filter(|recovery_times| slot_ms >= recovery_times.time_between_fault_starts_ms());
     let period = |index: u64| {
-        if let Some(rhythm) = rhythm {
-            let for_ms = rng.random_range(rhythm.fault_duration_ms());
-            let room_ms = slot_ms - rhythm.cycle_ms();
+        if let Some(recovery_times) = recovery_times {
+            let for_ms = rng.random_range(recovery_times.fault_duration_ms());
+            let room_ms = slot_ms - recovery_times.time_between_fault_starts_ms();
             let at_ms = timing.warm_up_ms + index * slot_ms + rng.random_range(0..=room_ms);
             return (at_ms, for_ms);
         }

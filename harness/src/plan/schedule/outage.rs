@@ -4,24 +4,27 @@ use std::collections::BTreeMap;
 
 use crate::plan::Plan;
 
-/// Share of the fault phase without a majority from which clients can prove little.
+/// If the cluster lacks a majority for at least this percentage of the fault phase, too few
+/// operations can succeed for the run to prove much.
 const OUTAGE_THRESHOLD_PERCENT: u64 = 90;
 
 /// The start or end of a fault that makes nodes unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct OutageEvent {
     at_ms: u64,
-    /// Starts sort before ends at the same time, so that no fault ends before it has started.
+    /// True for the end of a fault, false for its start. Starts sort before ends that have the same
+    /// time, so that a fault cannot end before it starts.
     is_end: bool,
-    extent: OutageExtent,
+    extent: AffectedNodeCount,
 }
 
 /// Number of nodes that a fault makes unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum OutageExtent {
+enum AffectedNodeCount {
     /// This many nodes, distinct from those that other faults hit.
     Nodes(usize),
-    /// A failure domain of this size, whose nodes may also be down for other reasons.
+    /// A whole failure domain, such as a rack, with this many nodes. They may overlap with the
+    /// targets of other faults.
     Domain(usize),
 }
 
@@ -36,10 +39,10 @@ struct UnavailableNodes {
 impl UnavailableNodes {
     fn apply(&mut self, event: OutageEvent) {
         match (event.extent, event.is_end) {
-            (OutageExtent::Nodes(n), false) => self.nodes += n,
-            (OutageExtent::Nodes(n), true) => self.nodes -= n,
-            (OutageExtent::Domain(size), false) => *self.domains.entry(size).or_default() += 1,
-            (OutageExtent::Domain(size), true) => {
+            (AffectedNodeCount::Nodes(n), false) => self.nodes += n,
+            (AffectedNodeCount::Nodes(n), true) => self.nodes -= n,
+            (AffectedNodeCount::Domain(size), false) => *self.domains.entry(size).or_default() += 1,
+            (AffectedNodeCount::Domain(size), true) => {
                 if let Some(times) = self.domains.get_mut(&size) {
                     *times -= 1;
                 }
@@ -54,17 +57,19 @@ impl UnavailableNodes {
     }
 }
 
-/// Returns the time without a majority of nodes, if that is nearly the whole fault phase.
+/// Checks whether the cluster would lack a majority of its nodes for nearly the whole fault phase.
+/// If so, returns for how long.
 ///
-/// Only faults that surely take whole nodes down count. Their targets are assumed to be distinct,
-/// since faults skip nodes that are already down, but a failed domain may contain any of them.
-pub fn without_majority_ms(plan: &Plan) -> Option<u64> {
-    let without_ms = total_without_majority_ms(plan);
+/// Only faults that are sure to take whole nodes down count. Their targets are assumed to be
+/// distinct, since faults skip nodes that are already down. A failed rack or other domain may
+/// overlap with any of them.
+pub fn excessive_quorum_loss_ms(plan: &Plan) -> Option<u64> {
+    let without_ms = total_quorum_loss_ms(plan);
     (without_ms * 100 >= plan.timing.storm_ms * OUTAGE_THRESHOLD_PERCENT).then_some(without_ms)
 }
 
 /// Returns the total time for which the schedule leaves no majority of nodes.
-fn total_without_majority_ms(plan: &Plan) -> u64 {
+fn total_quorum_loss_ms(plan: &Plan) -> u64 {
     let n_nodes = plan.system.nodes() as usize;
     let mut events = outage_events(plan, n_nodes);
     events.sort_unstable();
@@ -90,13 +95,12 @@ fn outage_events(plan: &Plan, n_nodes: usize) -> Vec<OutageEvent> {
         let domain_size = domain
             .map_or(0, |name| *domain_sizes.entry(name).or_insert_with(|| size(name).unwrap_or(0)));
         let extent = [
-            OutageExtent::Nodes(injection.fault.n_unavailable(n_nodes)),
-            OutageExtent::Domain(domain_size),
+            AffectedNodeCount::Nodes(injection.fault.n_unavailable_members(n_nodes)),
+            AffectedNodeCount::Domain(domain_size),
         ];
-        for extent in extent
-            .into_iter()
-            .filter(|extent| !matches!(extent, OutageExtent::Nodes(0) | OutageExtent::Domain(0)))
-        {
+        for extent in extent.into_iter().filter(|extent| {
+            !matches!(extent, AffectedNodeCount::Nodes(0) | AffectedNodeCount::Domain(0))
+        }) {
             events.extend([(from_ms, false), (to_ms, true)].map(|(at_ms, is_end)| OutageEvent {
                 at_ms,
                 is_end,
@@ -107,6 +111,10 @@ fn outage_events(plan: &Plan, n_nodes: usize) -> Vec<OutageEvent> {
     events
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::excessive_quorum_loss_ms as without_majority_ms;
+
 #[cfg(test)]
 mod tests {
     use rand::RngExt;
@@ -114,7 +122,7 @@ mod tests {
     use squall_nemeses::topology::TopologyShape;
 
     use super::*;
-    use crate::plan::{Injection, tests::plan_with_faults};
+    use crate::plan::{FaultInjection, tests::plan_with_faults};
     use crate::seed::generator;
 
     /// Reference implementation: counts the milliseconds without a majority one by one.
@@ -126,7 +134,7 @@ mod tests {
                 .iter()
                 .filter(|fault| (fault.at_ms..fault.at_ms + fault.for_ms).contains(ms));
             let nodes: usize =
-                in_force.clone().map(|fault| fault.fault.n_unavailable(n_nodes)).sum();
+                in_force.clone().map(|fault| fault.fault.n_unavailable_members(n_nodes)).sum();
             let domains = in_force
                 .filter_map(|fault| plan.topology.as_ref()?.domain(fault.fault.isolated_domain()?));
             let largest = domains.map(|(_, inside)| inside.len()).max().unwrap_or(0);
@@ -151,7 +159,7 @@ mod tests {
         let mut rng = generator(7, "outage");
         let mut n_without = 0;
         for _ in 0..500 {
-            let mut draw = |id: u64| Injection {
+            let mut draw = |id: u64| FaultInjection {
                 id,
                 at_ms: rng.random_range(0..50),
                 for_ms: rng.random_range(0..50),
@@ -162,7 +170,7 @@ mod tests {
             };
             plan.schedule = (0..4).map(&mut draw).collect();
             let expected = naive_time_without_majority(&plan);
-            assert_eq!(total_without_majority_ms(&plan), expected, "{}", plan.to_json());
+            assert_eq!(total_quorum_loss_ms(&plan), expected, "{}", plan.to_json());
             n_without += u32::from(expected > 0);
         }
         assert!((100..500).contains(&n_without), "both are tried: {n_without}");

@@ -17,7 +17,7 @@ use squall_nemeses::link_quality::CLIENTS;
 #[schemars(rename = "NthPacket")]
 pub struct PacketTrigger {
     /// Trigger on the nth matching packet after the fault is armed, counting from 1.
-    #[serde(default = "super::trigger::default_nth")]
+    #[serde(default = "super::trigger::default_occurrence_number")]
     pub nth: u64,
     /// The sender of the packet. Defaults to any sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ impl PacketTrigger {
             && self.min_bytes.is_none_or(|min_bytes| packet.bytes >= min_bytes)
     }
 
-    /// Returns the sender and receiver that are specified.
+    /// Returns the trigger's `from` and `to` endpoints, skipping any that is unset.
     pub(super) fn endpoints(&self) -> impl Iterator<Item = &PacketEndpoint> {
         self.from.iter().chain(&self.to)
     }

@@ -4,7 +4,7 @@
 use rand::RngExt;
 
 use super::{FaultDuration, ScheduleRecipe, TargetPolicy};
-use crate::plan::Injection;
+use crate::plan::FaultInjection;
 use crate::seed::generator;
 
 /// A named recipe for a fault schedule.
@@ -18,7 +18,8 @@ pub struct FaultProfile {
     pub kinds: &'static [&'static str],
     /// Policy for choosing the targets.
     pub aim: TargetPolicy,
-    /// Range of intervals between injections, in ms; `None` means equal slots.
+    /// Minimum and maximum interval between injections, in ms. `None` spreads the faults evenly
+    /// over the fault phase.
     pub every_ms: Option<(u64, u64)>,
     /// Duration of each fault.
     pub for_ms: ProfileDuration,
@@ -29,7 +30,8 @@ pub struct FaultProfile {
     pub in_pairs: bool,
 }
 
-/// Maximum delay of a pair's second fault; an isolated leader has not yet stepped down by then.
+/// Maximum delay between the two faults of a pair. It is short enough that a leader isolated by the
+/// first fault has not yet stepped down.
 const PAIR_DELAY_MS_MAX: u64 = 120;
 
 /// Duration of the faults in a profile.
@@ -39,7 +41,7 @@ pub enum ProfileDuration {
     Suggested,
     /// A random duration between these bounds, in milliseconds.
     Between(u64, u64),
-    /// The whole fault phase.
+    /// Each fault lasts for the whole fault phase.
     Storm,
 }
 
@@ -269,7 +271,8 @@ impl FaultProfile {
         PROFILES.iter().find(|profile| profile.name == name)
     }
 
-    /// Returns this profile's recipe, restricted to `kinds`.
+    /// Returns the parameters for generating a schedule that follows this profile but uses only the
+    /// fault kinds in `kinds`.
     pub fn recipe(&self, kinds: Vec<String>) -> ScheduleRecipe {
         ScheduleRecipe {
             kinds,
@@ -285,13 +288,14 @@ impl FaultProfile {
         }
     }
 
-    /// Moves the second fault of each pair right after the first, if the profile uses pairs.
-    pub fn align_pairs(&self, seed: u64, schedule: &mut [Injection]) {
+    /// If the profile injects faults in pairs, reschedules every second fault to start just after
+    /// its predecessor.
+    pub fn align_fault_pairs(&self, seed: u64, schedule: &mut [FaultInjection]) {
         if !self.in_pairs {
             return;
         }
         let mut rng = generator(seed, "schedule.pairs");
-        let rank = |injection: &Injection| {
+        let rank = |injection: &FaultInjection| {
             self.kinds.iter().position(|kind| *kind == injection.fault.kind())
         };
         for pair in schedule.chunks_exact_mut(2) {
@@ -304,14 +308,15 @@ impl FaultProfile {
     }
 }
 
-/// Returns a random non-empty subset of `kinds`, unless it is empty. A subset can reach states that
-/// the full set does not, as one fault may mask another (Groce et al., "Swarm Testing", ISSTA
-/// 2012).
-pub fn swarm(seed: u64, kinds: &[String]) -> Vec<String> {
+/// Returns a random subset of `fault_kinds`, which is empty only if `fault_kinds` is. A subset can
+/// reach states that the full set does not, as one fault may mask another (Groce et al., "Swarm
+/// Testing", ISSTA 2012).
+pub fn choose_swarm_subset(seed: u64, fault_kinds: &[String]) -> Vec<String> {
     let mut rng = generator(seed, "schedule.swarm");
     loop {
-        let subset: Vec<String> = kinds.iter().filter(|_| rng.random_bool(0.5)).cloned().collect();
-        if !subset.is_empty() || kinds.is_empty() {
+        let subset: Vec<String> =
+            fault_kinds.iter().filter(|_| rng.random_bool(0.5)).cloned().collect();
+        if !subset.is_empty() || fault_kinds.is_empty() {
             return subset;
         }
     }
@@ -319,4 +324,4 @@ pub fn swarm(seed: u64, kinds: &[String]) -> Vec<String> {
 
 // Names from earlier releases.
 #[doc(hidden)]
-pub use self::{FaultProfile as Profile, ProfileDuration as For};
+pub use self::{FaultProfile as Profile, ProfileDuration as For, choose_swarm_subset as swarm};

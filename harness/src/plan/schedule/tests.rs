@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::outage::without_majority_ms;
-use super::profiles::{FaultProfile, PROFILES, swarm};
+use super::outage::excessive_quorum_loss_ms;
+use super::profiles::{FaultProfile, PROFILES, choose_swarm_subset};
 use super::*;
-use crate::plan::{Bind, Options, Plan, WorkloadPlan, fault_info};
+use crate::plan::{NodeBinding, Plan, PlanOptions, WorkloadPlan, fault_info};
 use crate::systems::{etcd, raft};
 use squall_nemeses::topology::TopologyShape;
 
@@ -20,11 +20,11 @@ fn raft_system(nodes: u32) -> SystemPlan {
 }
 
 fn generate_plan(seed: u64, nodes: u32, recipe: ScheduleRecipe) -> Plan {
-    let plan = Plan::generate(Options {
+    let plan = Plan::generate(PlanOptions {
         seed,
         system: raft_system(nodes),
         workload: WorkloadPlan::Register(squall_workloads::Options::default()),
-        bind: Bind::Follow,
+        bind: NodeBinding::Follow,
         timing: RunTiming::from_total(20_000, 1_000),
         network: None,
         pcap: false,
@@ -70,8 +70,12 @@ fn requested_kinds_each_get_a_slot_and_others_only_as_time_allows() {
     let check = |all: bool, storm_ms: u64, expected: usize| {
         let timing = RunTiming { storm_ms, ..RunTiming::from_total(20_000, 1_000) };
         let recipe = ScheduleRecipe { all, ..ScheduleRecipe::from(kinds(&names)) };
-        let periods =
-            generate_periods(&mut generator(7, "schedule.times"), &timing, &recipe, (1_700, None));
+        let periods = generate_fault_periods(
+            &mut generator(7, "schedule.times"),
+            &timing,
+            &recipe,
+            (1_700, None),
+        );
         assert_eq!(periods.len(), expected, "all must appear: {all}, storm of {storm_ms} ms");
     };
     check(true, 17_000, names.len());
@@ -128,7 +132,7 @@ fn each_profile_targets_the_nodes_that_its_name_implies() {
     let targets_of = |name: &str, nodes: u32| -> Vec<(u64, Option<TargetChoice>)> {
         let profile = FaultProfile::named(name).expect("it exists");
         let plan = generate_plan(3, nodes, profile.recipe(kinds(&["kill"])));
-        let target = |injection: &Injection| match &injection.fault {
+        let target = |injection: &FaultInjection| match &injection.fault {
             Fault::Kill(kill) => Some(kill.target.clone()),
             _ => None,
         };
@@ -162,7 +166,7 @@ fn faults_in_pairs_begin_almost_at_once_and_in_their_order() {
     let profile = FaultProfile::named("members").expect("it exists");
     let recipe = profile.recipe(kinds(profile.kinds));
     let mut plan = generate_plan(5, 3, recipe);
-    profile.align_pairs(5, &mut plan.schedule);
+    profile.align_fault_pairs(5, &mut plan.schedule);
     plan.validate().expect("it is still valid");
     assert!(plan.schedule.len() > 10, "{:?}", plan.schedule);
     for pair in plan.schedule.chunks_exact(2) {
@@ -175,17 +179,18 @@ fn faults_in_pairs_begin_almost_at_once_and_in_their_order() {
 #[test]
 fn swarm_picks_a_non_empty_subset_that_depends_on_the_seed() {
     let all = kinds(&["partition", "kill", "pause", "cpu"]);
-    let subsets: BTreeSet<Vec<String>> = (0..200).map(|seed| swarm(seed, &all)).collect();
+    let subsets: BTreeSet<Vec<String>> =
+        (0..200).map(|seed| choose_swarm_subset(seed, &all)).collect();
     assert_eq!(subsets.len(), 15, "every part but the empty one");
-    assert_eq!(swarm(7, &all), swarm(7, &all));
-    assert_eq!(swarm(7, &[]), Vec::<String>::new());
+    assert_eq!(choose_swarm_subset(7, &all), choose_swarm_subset(7, &all));
+    assert_eq!(choose_swarm_subset(7, &[]), Vec::<String>::new());
 }
 
 #[test]
 fn intensity_sets_the_severity_of_a_fault() {
     let percents = |intensity: RangeInclusive<u32>| -> BTreeSet<u32> {
         let recipe = ScheduleRecipe { intensity, ..ScheduleRecipe::from(kinds(&["cpu"])) };
-        let figure = |injection: Injection| match injection.fault {
+        let figure = |injection: FaultInjection| match injection.fault {
             Fault::Cpu(cpu) => cpu.percent,
             other => panic!("not asked for: {other:?}"),
         };
@@ -200,7 +205,7 @@ fn only_a_plan_that_never_has_a_majority_is_reported() {
     let down = |n_nodes: u32, spans: &[(u64, u64)]| {
         let mut plan = generate_plan(1, n_nodes, ScheduleRecipe::from(Vec::new()));
         let warm_up_ms = plan.timing.warm_up_ms;
-        let injection = |(id, (from, to)): (u64, &(u64, u64))| Injection {
+        let injection = |(id, (from, to)): (u64, &(u64, u64))| FaultInjection {
             id,
             at_ms: warm_up_ms + from,
             for_ms: to - from,
@@ -214,7 +219,7 @@ fn only_a_plan_that_never_has_a_majority_is_reported() {
         };
         plan.schedule = (0..).zip(spans).map(injection).collect();
         let storm_ms = plan.timing.storm_ms;
-        (without_majority_ms(&plan), storm_ms)
+        (excessive_quorum_loss_ms(&plan), storm_ms)
     };
     let (_, storm_ms) = down(3, &[]);
     assert_eq!(down(3, &[(0, storm_ms)]).0, None, "two of three are left");
@@ -227,7 +232,7 @@ fn only_a_plan_that_never_has_a_majority_is_reported() {
 fn a_fault_on_a_majority_is_reported_only_if_it_lasts_throughout() {
     let loses_majority = |fault: &str, for_ms: u64| {
         let mut plan = generate_plan(1, 5, ScheduleRecipe::from(Vec::new()));
-        plan.schedule = vec![Injection {
+        plan.schedule = vec![FaultInjection {
             id: 0,
             at_ms: plan.timing.warm_up_ms,
             for_ms: for_ms.min(plan.timing.storm_ms),
@@ -235,7 +240,7 @@ fn a_fault_on_a_majority_is_reported_only_if_it_lasts_throughout() {
             struck: None,
             fault: serde_json::from_str(fault).expect("a fault"),
         }];
-        without_majority_ms(&plan).is_some()
+        excessive_quorum_loss_ms(&plan).is_some()
     };
     let takes_a_majority = [
         r#"{"kill":{"target":"majority"}}"#,
@@ -432,8 +437,9 @@ fn an_impossible_trigger_is_rejected_at_plan_time() {
 fn all_down_always_cuts_power_to_every_node() {
     let profile = FaultProfile::named("all-down").expect("it is a profile");
     let schedule = generate_plan(1, 5, profile.recipe(kinds(profile.kinds))).schedule;
-    let is_of_all =
-        |it: &Injection| it.fault == Fault::Power(PowerLossFault { hits: PowerLossScope::All });
+    let is_of_all = |it: &FaultInjection| {
+        it.fault == Fault::Power(PowerLossFault { hits: PowerLossScope::All })
+    };
     assert!(schedule.len() > 2 && schedule.iter().all(is_of_all), "{schedule:?}");
 }
 
@@ -447,7 +453,9 @@ fn crash_points_come_in_pairs_and_use_short_lived_keys() {
     let crashes: Vec<u64> =
         raft.schedule.iter().filter(|it| it.when.is_some()).map(|it| it.at_ms).collect();
     assert!(crashes.len() > 8 && crashes.chunks(2).all(|pair| pair[0] == pair[1]), "{crashes:?}");
-    assert!(raft.fault_kinds().contains(&"membership") && raft.workload.parts().len() > 1);
+    assert!(
+        raft.fault_kinds().contains(&"membership") && raft.workload.component_workloads().len() > 1
+    );
     let etcd = plan_for("etcd --faults crash-points --time 30s --seed 1");
     assert!(!etcd.fault_kinds().contains(&"membership"));
     assert_eq!(etcd.workload.options().ops_per_key, 30);

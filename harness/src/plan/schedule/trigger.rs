@@ -48,7 +48,7 @@ pub enum FaultTrigger {
 #[schemars(rename = "Nth")]
 pub struct EventOccurrence {
     /// Trigger on the nth event after the fault is armed, counting from 1.
-    #[serde(default = "default_nth")]
+    #[serde(default = "default_occurrence_number")]
     pub nth: u64,
     /// The node on which the event must occur. Defaults to any node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -69,7 +69,7 @@ pub enum TriggerNode {
     Follower,
 }
 
-pub(super) fn default_nth() -> u64 {
+pub(super) fn default_occurrence_number() -> u64 {
     1
 }
 
@@ -78,11 +78,11 @@ pub(super) fn default_nth() -> u64 {
 pub enum ObservedNodeEvent {
     /// The node became the leader.
     Leads,
-    /// The node is not, or is no longer, the leader.
+    /// The node reported that it is not the leader, for example after stepping down.
     Follows,
     /// The node appended to its log.
     Appends,
-    /// The node called fsync.
+    /// The node is about to fsync a file.
     Syncs,
 }
 
@@ -104,24 +104,29 @@ impl FaultTrigger {
         matches!(self, FaultTrigger::BeforeFsync(_) | FaultTrigger::CrashPoint {})
     }
 
-    /// Returns true if the event is observed in the network switch.
+    /// Returns whether this trigger waits for a network packet.
     pub fn is_packet_event(&self) -> bool {
         matches!(self, FaultTrigger::BeforePacket(_))
     }
 
-    /// Returns the closest substitute for a disk trigger if there are no FUSE disks: `append`, at
-    /// which Squall's own nodes have written but not yet synced. `None` for other triggers.
-    pub fn without_disks(&self) -> Option<FaultTrigger> {
+    /// Returns a substitute for a trigger that needs a FUSE disk, for hosts without FUSE. Returns
+    /// `None` if this trigger needs no such disk.
+    ///
+    /// The substitute fires on a log append. At that moment, Squall's own nodes have written their
+    /// data but not yet synced it.
+    pub fn fallback_without_fuse(&self) -> Option<FaultTrigger> {
         match self {
             FaultTrigger::BeforeFsync(nth) => Some(FaultTrigger::Append(nth.clone())),
-            FaultTrigger::CrashPoint {} => {
-                Some(FaultTrigger::Append(EventOccurrence { nth: default_nth(), on: None }))
-            }
+            FaultTrigger::CrashPoint {} => Some(FaultTrigger::Append(EventOccurrence {
+                nth: default_occurrence_number(),
+                on: None,
+            })),
             _ => None,
         }
     }
 
-    /// Returns the occurrence selector, if this is a trigger on a node's event.
+    /// Returns which occurrence of the event fires the trigger, and on which node. `None` unless
+    /// the event is an election, an append or an fsync.
     fn occurrence(&self) -> Option<&EventOccurrence> {
         match self {
             FaultTrigger::LeaderElected(nth)
@@ -155,7 +160,7 @@ impl FaultTrigger {
     }
 
     /// Returns which matching event fires the trigger, counting from 1.
-    pub fn nth(&self) -> u64 {
+    pub fn occurrence_number(&self) -> u64 {
         match self {
             FaultTrigger::BeforePacket(nth) => nth.nth,
             _ => self.occurrence().map_or(1, |nth| nth.nth),
@@ -163,7 +168,7 @@ impl FaultTrigger {
     }
 
     /// Returns the node names that the trigger refers to.
-    fn named_nodes(&self) -> impl Iterator<Item = &String> {
+    fn mentioned_node_names(&self) -> impl Iterator<Item = &String> {
         let event_node = self.occurrence().and_then(|nth| match nth.on.as_ref()? {
             TriggerNode::Node(name) => Some(name),
             TriggerNode::Leader | TriggerNode::Follower => None,
@@ -195,10 +200,10 @@ impl FaultTrigger {
     /// # Errors
     /// A message that names the invalid value, or the event that the system cannot report.
     pub fn validate(&self, system: &SystemPlan, nodes: &[String]) -> Result<(), String> {
-        if self.nth() == 0 {
+        if self.occurrence_number() == 0 {
             return Err("`nth` is 0; counting starts at 1".into());
         }
-        if let Some(name) = self.named_nodes().find(|name| !nodes.contains(name)) {
+        if let Some(name) = self.mentioned_node_names().find(|name| !nodes.contains(name)) {
             return Err(format!("unknown node `{name}`; the nodes are {}", nodes.join(", ")));
         }
         match (self, system) {
@@ -246,7 +251,7 @@ impl fmt::Display for FaultTrigger {
         if let FaultTrigger::CrashPoint {} = self {
             return formatter.write_str(self.name());
         }
-        write!(formatter, "{} number {}", self.name(), self.nth())?;
+        write!(formatter, "{} number {}", self.name(), self.occurrence_number())?;
         if let FaultTrigger::BeforePacket(nth) = self {
             return nth.fmt(formatter);
         }

@@ -18,7 +18,7 @@ use super::rows::OperationRow;
 pub(super) struct EncodedColumns {
     /// The zlib-compressed columns, in base64.
     pub(super) text: String,
-    /// Uncompressed size of the columns, which the script verifies.
+    /// Size of the data before compression. The page's JavaScript checks it after decompressing.
     pub(super) bytes: usize,
 }
 
@@ -41,8 +41,8 @@ pub(super) fn encode_columns(
     // It pays off only when the descriptions are a large share.
     let level = Compression::new(if rows.len() > 4 * super::DESCRIPTIONS_MAX { 1 } else { 6 });
     let mut encoder = ZlibEncoder::new(Vec::with_capacity(columns.len() / 3), level);
-    encoder.write_all(&columns).expect("memory takes everything");
-    let packed = encoder.finish().expect("memory takes everything");
+    encoder.write_all(&columns).expect("writing to a Vec cannot fail");
+    let packed = encoder.finish().expect("writing to a Vec cannot fail");
     EncodedColumns { text: STANDARD.encode(packed), bytes: columns.len() }
 }
 
@@ -64,18 +64,19 @@ fn log_scale(took_us: u64) -> u8 {
     ((took_us.max(10) as f64 / 10.0).log10() * 32.0).round().clamp(0.0, 255.0) as u8
 }
 
-/// Packs a row's function, outcome and sampling class (routine or notable) into one byte.
+/// Packs three things into one byte: an operation's function, its outcome, and whether sampling may
+/// drop it (`is_routine`).
 fn encode_kind(row: &OperationRow) -> u8 {
     let outcome = match row.outcome {
         Outcome::Ok => 0,
         Outcome::Fail => 1,
         Outcome::Unknown => 2,
     };
-    row.function * 6 + outcome * 2 + u8::from(row.is_common)
+    row.function * 6 + outcome * 2 + u8::from(row.is_routine)
 }
 
-/// Orders the rows by client (a counting sort). Clients rarely change nodes, so the node column
-/// then compresses to almost nothing.
+/// Sorts the operations by client, using a counting sort. A client rarely switches nodes, so the
+/// node IDs then form long runs that compress well.
 fn group_by_client(rows: &[OperationRow], n_clients: usize) -> Vec<&OperationRow> {
     let mut counts = vec![0_usize; n_clients + 1];
     rows.iter().for_each(|row| counts[usize::from(row.client) + 1] += 1);
@@ -132,7 +133,7 @@ mod tests {
                 node: index as u8,
                 function: 1,
                 outcome: Outcome::Unknown,
-                is_common: false,
+                is_routine: false,
             })
             .collect()
     }

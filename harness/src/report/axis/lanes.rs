@@ -11,7 +11,8 @@ use crate::report::stats_text::describe_fault_target;
 
 /// Maximum number of fault kinds that get a row.
 const FAULT_KINDS_MAX: usize = 20;
-/// Maximum height of the clients lane, and the preferred height of one client's row.
+/// Heights in pixels for the timeline's "Clients" lane: `(maximum for the whole lane, preferred per
+/// client)`.
 const CLIENTS_PX: (u32, u32) = (240, 4);
 /// Labels of the logarithmic latency scale, from top to bottom.
 const LATENCY_LABELS: [&str; 6] = ["10 s", "1 s", "100 ms", "10 ms", "1 ms", "0.1 ms"];
@@ -30,7 +31,7 @@ struct LeaderSpan {
 pub(super) fn add_lanes(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &NodeLogs) {
     let nodes = axis.rows.nodes.clone();
     let n_nodes = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
-    let is_run = sources.history.header.as_ref().is_some_and(|header| header.describes_run());
+    let is_run = sources.history.header.as_ref().is_some_and(|header| header.has_nodes_or_faults());
     if !sources.timeline.injections.is_empty() {
         add_fault_lane(axis, sources);
     }
@@ -38,7 +39,7 @@ pub(super) fn add_lanes(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &N
     let top = axis.add_lane("Latency", 150, Some(LaneChart::Latency));
     for (name, y) in LATENCY_LABELS.iter().zip((top..).step_by(30)) {
         axis.add_label(y, name, "ink-2");
-        axis.add_line(y, "line-2");
+        axis.add_horizontal_line(y, "line-2");
     }
     if !nodes.is_empty() {
         let top = axis.add_lane("Availability", 13 * n_nodes, Some(LaneChart::Availability));
@@ -74,14 +75,14 @@ fn add_fault_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
     }
     let injections = &sources.timeline.injections;
     axis.faults =
-        injections.iter().filter_map(|injection| active_interval(axis, injection)).collect();
+        injections.iter().filter_map(|injection| fault_interval_us(axis, injection)).collect();
     axis.faults.sort_unstable();
     let top = axis.add_lane("Faults", 20 * kinds.len() as u32, None);
     for (kind, y) in kinds.into_iter().zip((top..).step_by(20)) {
         let color = fault_color(kind);
         axis.add_label(y + 10, kind, color);
         for injection in injections.iter().filter(|fault| fault.kind == kind) {
-            let Some((from, to)) = active_interval(axis, injection) else { continue };
+            let Some((from, to)) = fault_interval_us(axis, injection) else { continue };
             let fault_target = display_text(&describe_target(injection));
             let effect = match (injection.bit, injection.healed) {
                 (Some(true), Some(true)) => "took effect, healed",
@@ -111,7 +112,7 @@ fn describe_target(injection: &InjectionRecord) -> String {
 }
 
 /// Returns the start and end of a fault on the axis, or `None` if it was never applied.
-fn active_interval(axis: &TimeAxis, injection: &InjectionRecord) -> Option<(u64, u64)> {
+fn fault_interval_us(axis: &TimeAxis, injection: &InjectionRecord) -> Option<(u64, u64)> {
     let from_ns = injection.applied_ns.filter(|_| injection.skipped.is_none())?;
     let to_ns = injection.heal_asked_ns.or(injection.healed_ns);
     Some((axis.offset_us(from_ns), to_ns.map_or(axis.length, |to_ns| axis.offset_us(to_ns))))
@@ -180,7 +181,7 @@ fn add_leader_lane(
 fn leader_spans(sources: &AxisSources<'_>, logs: &NodeLogs, nodes: &[String]) -> Vec<LeaderSpan> {
     let origin_ns = sources.history.header.as_ref().map_or(0, |header| header.clock.origin_ns);
     if let Some(raft) = sources.traces.and_then(|traces| traces.raft()) {
-        let from_trace = |(name, reign): (&str, squall_checker::trace::raft::LeaderTenure)| {
+        let from_trace = |(name, reign): (&str, squall_checker::trace::raft::LeadershipPeriod)| {
             let until_ns = reign.until_ns.unwrap_or(u64::MAX);
             Some(LeaderSpan {
                 node: nodes.iter().position(|node| node == name)?,
@@ -212,9 +213,9 @@ fn add_clock_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
     for (y, text) in [(top + 5, "ahead"), (zero, "0"), (top + 2 * HALF_PX - 5, "behind")] {
         axis.add_label(y, text, "ink-2");
     }
-    axis.add_line(zero, "clock");
+    axis.add_horizontal_line(zero, "clock");
     for injection in clock_faults() {
-        let Some((from, to)) = active_interval(axis, injection) else { continue };
+        let Some((from, to)) = fault_interval_us(axis, injection) else { continue };
         let shape = injection.asked.as_ref().and_then(|request| request.pointer("/clock/shape"));
         let Some((offset_ms, description)) =
             shape.and_then(|shape| peak_clock_offset(shape, to - from))
@@ -233,14 +234,14 @@ fn add_clock_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
     }
 }
 
-/// Returns the largest offset in milliseconds that a clock fault reaches within `lasted_us`, and a
-/// description of the fault.
-fn peak_clock_offset(shape: &Value, lasted_us: u64) -> Option<(f64, String)> {
-    let lasted_ms = lasted_us as f64 / 1_000.0;
-    if shape.as_str() == Some("freeze") {
+/// Returns the largest offset in milliseconds that a clock fault reaches within `duration_us`, and
+/// a description of the fault.
+fn peak_clock_offset(clock_fault: &Value, duration_us: u64) -> Option<(f64, String)> {
+    let lasted_ms = duration_us as f64 / 1_000.0;
+    if clock_fault.as_str() == Some("freeze") {
         return Some((-lasted_ms, "frozen".into()));
     }
-    let number = |path: &str| shape.pointer(path).and_then(Value::as_f64);
+    let number = |path: &str| clock_fault.pointer(path).and_then(Value::as_f64);
     if let Some(ppm) = number("/drift/ppm") {
         return Some((lasted_ms * ppm / 1e6, format!("drifted by {ppm:+} ppm")));
     }

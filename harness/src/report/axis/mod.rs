@@ -44,8 +44,8 @@ const CHARS_MAX: usize = 200;
 
 /// A violation to be marked on the timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ViolationSpan {
-    /// Time of the first contradicting event; `to_ns` is that of the last.
+pub(super) struct ViolationInterval {
+    /// Time of the first event involved in the violation. `to_ns` is the time of the last.
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
     /// Short description of the violation.
@@ -60,7 +60,7 @@ pub(super) struct AxisSources<'a> {
     pub(super) timeline: &'a Timeline,
     pub(super) traces: Option<&'a NodeTraces>,
     pub(super) run_dir: Option<&'a RunDirectory>,
-    pub(super) violations: &'a [ViolationSpan],
+    pub(super) violations: &'a [ViolationInterval],
     /// The argument that identifies the run in suggested commands.
     pub(super) run_name: &'a str,
 }
@@ -85,9 +85,9 @@ struct AxisLane {
     draws: Option<LaneChart>,
 }
 
-/// A text label in the timeline's gutter.
+/// A text label in the margin beside the timeline's lanes.
 #[derive(Debug, Serialize)]
-struct GutterLabel {
+struct MarginLabel {
     /// Vertical centre of the label, in pixels.
     y: u32,
     text: String,
@@ -111,11 +111,11 @@ struct AxisBar {
 }
 
 #[derive(Debug, Serialize)]
-struct ViolationFlag {
+struct ViolationMarker {
     from: u64,
     to: u64,
     label: String,
-    /// Number of the operation that cannot be linearised.
+    /// The operation that cannot be linearised, numbered from 1 in invocation order.
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<u32>,
 }
@@ -128,16 +128,17 @@ pub(super) struct TimeAxis {
     length: u64,
     height: u32,
     lanes: Vec<AxisLane>,
-    labels: Vec<GutterLabel>,
+    labels: Vec<MarginLabel>,
     bars: Vec<AxisBar>,
-    flags: Vec<ViolationFlag>,
+    flags: Vec<ViolationMarker>,
     /// Intervals in which faults were active, ordered by start.
     faults: Vec<(u64, u64)>,
     /// Numbers of ok, failed and indeterminate operations in each time bucket.
     counts: Vec<[u64; 3]>,
-    /// The argument that identifies the run in suggested commands.
+    /// The argument that selects this run in the example `squall` commands on the page.
     run: String,
-    /// Number of operations that are drawn individually.
+    /// Number of operations that the timeline draws. A long history is sampled, so this may be less
+    /// than the total.
     drawn: usize,
     /// Uncompressed size of the operation columns.
     bytes: usize,
@@ -147,7 +148,8 @@ pub(super) struct TimeAxis {
     n_nodes: usize,
     #[serde(skip)]
     rows: OperationRows,
-    /// One description line per row (node, key and effect); empty for rows without a description.
+    /// Text that describes each operation's node, key and effect, with one line per entry of
+    /// `rows`. The line is empty if the operation has no description.
     #[serde(skip)]
     told: String,
 }
@@ -161,7 +163,7 @@ impl TimeAxis {
         };
         let began_ns = history.operations.iter().map(|operation| operation.invoked_ns).min()?;
         let ended_ns = history.operations.iter().map(last).max()?;
-        let header = history.header.as_ref().filter(|header| header.describes_run());
+        let header = history.header.as_ref().filter(|header| header.has_nodes_or_faults());
         // Nodes log from the start of the run, before the first operation.
         let origin_ns = if header.is_some() { 0 } else { began_ns };
         let end_ns = timeline.end.as_ref().map_or(ended_ns, |end| end.time_ns.max(ended_ns));
@@ -193,7 +195,7 @@ impl TimeAxis {
                 &order,
                 origin_ns,
                 &nodes,
-                &detail_ranges(sources),
+                &unsampled_time_ranges(sources),
             ),
             told: String::new(),
         };
@@ -201,9 +203,10 @@ impl TimeAxis {
         let mut moments_ns: Vec<u64> =
             sources.violations.iter().map(|violation| violation.to_ns).collect();
         moments_ns.extend(edges.filter(|_| sources.violations.is_empty()));
-        axis.told = axis
-            .rows
-            .descriptions(history, moments_ns.into_iter().map(|ns| axis.offset_us(ns)).collect());
+        axis.told = axis.rows.format_row_descriptions(
+            history,
+            moments_ns.into_iter().map(|ns| axis.offset_us(ns)).collect(),
+        );
         for operation in &history.operations {
             let bucket = axis.bucket_index(axis.offset_us(operation.invoked_ns));
             axis.counts[bucket][operation.outcome as usize] += 1;
@@ -217,7 +220,7 @@ impl TimeAxis {
         axis.flags = sources
             .violations
             .iter()
-            .map(|violation| axis.violation_flag(violation, &order))
+            .map(|violation| axis.build_violation_marker(violation, &order))
             .collect();
         let logs =
             sources.run_dir.map(|run_dir| NodeLogs::read(run_dir, &nodes)).unwrap_or_default();
@@ -226,10 +229,15 @@ impl TimeAxis {
         Some(axis)
     }
 
-    fn violation_flag(&self, violation: &ViolationSpan, order: &[u32]) -> ViolationFlag {
-        let number =
-            |index: usize| order.iter().zip(1..).find(|(other, _)| **other as usize == index);
-        ViolationFlag {
+    fn build_violation_marker(
+        &self,
+        violation: &ViolationInterval,
+        invocation_order: &[u32],
+    ) -> ViolationMarker {
+        let number = |index: usize| {
+            invocation_order.iter().zip(1..).find(|(other, _)| **other as usize == index)
+        };
+        ViolationMarker {
             from: self.offset_us(violation.from_ns),
             to: self.offset_us(violation.to_ns),
             label: display_text(&violation.label),
@@ -237,20 +245,21 @@ impl TimeAxis {
         }
     }
 
-    /// Returns the encoded operations and the axis as JSON, which must follow them in the page.
-    pub(super) fn encode_for_page(&mut self) -> (String, String) {
+    /// Returns the two strings to embed in the HTML page: the compressed operations and the
+    /// timeline's layout as JSON. The page must contain them in that order.
+    pub(super) fn encode_operations_and_layout(&mut self) -> (String, String) {
         let packed = encode_columns(&self.rows.rows, self.rows.clients.len(), &self.told);
         self.bytes = packed.bytes;
         (packed.text, codec::to_json(self))
     }
 
-    /// Renders the whole run as a picture that needs no script.
+    /// Renders the timeline as a static SVG image, for viewing without JavaScript.
     pub(super) fn static_picture(&self) -> Markup {
         static_svg::draw_static_chart(self).to_inline_svg()
     }
 
     /// Returns true if any violation is marked.
-    pub(super) fn has_flags(&self) -> bool {
+    pub(super) fn has_violation_markers(&self) -> bool {
         !self.flags.is_empty()
     }
 
@@ -265,7 +274,7 @@ impl TimeAxis {
     }
 
     /// Returns the number of operations that are drawn individually.
-    pub(super) fn n_drawn(&self) -> usize {
+    pub(super) fn n_drawn_operations(&self) -> usize {
         self.drawn
     }
 
@@ -286,18 +295,18 @@ impl TimeAxis {
     }
 
     /// Adds a thin horizontal line across the whole axis.
-    fn add_line(&mut self, y: u32, color: &'static str) {
+    fn add_horizontal_line(&mut self, y: u32, color: &'static str) {
         let (label, tip) = (String::new(), String::new());
         self.bars.push(AxisBar { from: 0, to: self.length, y, height: 1, color, label, tip });
     }
 
     fn add_label(&mut self, y: u32, text: &str, color: &'static str) {
-        self.labels.push(GutterLabel { y, text: display_text(text), color });
+        self.labels.push(MarginLabel { y, text: display_text(text), color });
     }
 }
 
 /// Returns the time ranges around violations and fault boundaries in which no operation is omitted.
-fn detail_ranges(sources: &AxisSources<'_>) -> Vec<(u64, u64)> {
+fn unsampled_time_ranges(sources: &AxisSources<'_>) -> Vec<(u64, u64)> {
     let around = |from_ns: u64, to_ns: u64| {
         (from_ns.saturating_sub(DETAIL_MARGIN_NS), to_ns.saturating_add(DETAIL_MARGIN_NS))
     };

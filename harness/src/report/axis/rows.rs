@@ -34,8 +34,10 @@ pub(super) struct OperationRow {
     pub(super) node: u8,
     pub(super) function: u8,
     pub(super) outcome: Outcome,
-    /// Whether sampling may drop the operation in favour of rare ones.
-    pub(super) is_common: bool,
+    /// Whether this is a routine operation: successful, not unusually slow, and outside the time
+    /// ranges of special interest. If the chart has too many operations, others get priority over
+    /// routine ones.
+    pub(super) is_routine: bool,
 }
 
 /// The operations to draw, in order of invocation.
@@ -45,12 +47,13 @@ pub(super) struct OperationRows {
     pub(super) clients: Vec<String>,
     pub(super) nodes: Vec<String>,
     pub(super) functions: Vec<String>,
-    /// Number of operations that a rare row and a common row each represent.
+    /// How many operations each drawn row represents after downsampling. The first weight is for
+    /// notable rows, such as failures, and the second for routine ones.
     pub(super) weights: [u32; 2],
 }
 
-/// Time ranges, in nanoseconds, whose operations count as rare during sampling.
-pub(super) type ProtectedRanges = [(u64, u64)];
+/// Time ranges, in nanoseconds, whose operations are given priority when the chart must omit some.
+pub(super) type PriorityTimeRanges = [(u64, u64)];
 
 /// Returns the indices of [`History::operations`] in order of invocation. The first is operation 1.
 pub(in crate::report) fn invocation_order(history: &History) -> Vec<u32> {
@@ -61,19 +64,20 @@ pub(in crate::report) fn invocation_order(history: &History) -> Vec<u32> {
 }
 
 impl OperationRows {
-    /// Builds the rows in `order` (see [`invocation_order`]), with times relative to `origin_ns`.
-    /// The node list starts with `nodes`.
+    /// Builds one chart row for each of `operation_indices`, which come from [`invocation_order`].
+    /// Times are relative to `origin_ns`. The chart lists `nodes` first, then any other node that
+    /// an operation names.
     pub(super) fn from_history(
         history: &History,
-        order: &[u32],
+        operation_indices: &[u32],
         origin_ns: u64,
         nodes: &[String],
-        protected: &ProtectedRanges,
+        priority_ranges: &PriorityTimeRanges,
     ) -> OperationRows {
         let mut rows =
             OperationRows { weights: [1, 1], nodes: nodes.to_vec(), ..OperationRows::default() };
         let mut names = NameIndexer::new(history);
-        rows.rows = order
+        rows.rows = operation_indices
             .iter()
             .zip(1..)
             .map(|(&index, number)| {
@@ -88,26 +92,31 @@ impl OperationRows {
                     node: names.node_index(operation, &mut rows.nodes),
                     function: names.function_index(operation, &mut rows.functions),
                     outcome: operation.outcome,
-                    is_common: operation.outcome == Outcome::Ok,
+                    is_routine: operation.outcome == Outcome::Ok,
                 }
             })
             .collect();
         rows.sort_clients(&names.clients);
-        rows.extend_indeterminate();
+        rows.set_indeterminate_durations();
         if rows.rows.len() > DRAWN_MAX {
-            rows.mark_rare(origin_ns, protected);
+            rows.mark_slow_and_priority_rows(origin_ns, priority_ranges);
             rows.downsample(DRAWN_MAX);
         }
         rows
     }
 
-    /// Returns one line of description per row. With too many rows, only those nearest to
-    /// `moments_us` are described, and the other lines are empty.
-    pub(super) fn descriptions(&self, history: &History, mut moments_us: Vec<u64>) -> String {
-        moments_us.sort_unstable();
+    /// Returns a text with one line per row, describing the row's operation. To limit its size, a
+    /// large chart describes only the operations closest in time to `focus_times_us`; the other
+    /// lines are empty.
+    pub(super) fn format_row_descriptions(
+        &self,
+        history: &History,
+        mut focus_times_us: Vec<u64>,
+    ) -> String {
+        focus_times_us.sort_unstable();
         let distance_us = |row: &OperationRow| {
-            let next = moments_us.partition_point(|at_us| *at_us < row.at_us);
-            let around = moments_us[next.saturating_sub(1)..].iter().take(2);
+            let next = focus_times_us.partition_point(|at_us| *at_us < row.at_us);
+            let around = focus_times_us[next.saturating_sub(1)..].iter().take(2);
             around.map(|at_us| at_us.abs_diff(row.at_us)).min().unwrap_or(row.at_us)
         };
         let mut distances: Vec<u64> = self.rows.iter().map(distance_us).collect();
@@ -144,8 +153,9 @@ impl OperationRows {
         }
     }
 
-    /// Extends each indeterminate operation to its client's next invocation, or to the end.
-    fn extend_indeterminate(&mut self) {
+    /// Sets a duration for each operation whose outcome is unknown. It is drawn as lasting until
+    /// the same client's next invocation, or else until the end of the chart.
+    fn set_indeterminate_durations(&mut self) {
         let end_us = self.rows.iter().map(|row| row.at_us + row.duration_us).max().unwrap_or(0);
         let mut next_us = vec![end_us; self.clients.len()];
         for row in self.rows.iter_mut().rev() {
@@ -157,26 +167,31 @@ impl OperationRows {
         }
     }
 
-    /// Marks as rare the operations that are in a protected range or above their second's p99
-    /// latency.
-    fn mark_rare(&mut self, origin_ns: u64, protected: &ProtectedRanges) {
+    /// Clears `is_routine` on the operations that downsampling should prefer: those within
+    /// `priority_ranges`, and those slower than the p99 latency of the second in which they began.
+    fn mark_slow_and_priority_rows(
+        &mut self,
+        origin_ns: u64,
+        priority_ranges: &PriorityTimeRanges,
+    ) {
         let is_protected = |at_us: u64| {
             let at_ns = origin_ns + at_us * 1_000;
-            protected.iter().any(|(from_ns, to_ns)| (*from_ns..=*to_ns).contains(&at_ns))
+            priority_ranges.iter().any(|(from_ns, to_ns)| (*from_ns..=*to_ns).contains(&at_ns))
         };
         for second in self.rows.chunk_by_mut(|a, b| a.at_us / 1_000_000 == b.at_us / 1_000_000) {
             let mut took_us: Vec<u64> = second.iter().map(|row| row.duration_us).collect();
             let rank = took_us.len() * 99 / 100;
             let slow_us = *took_us.select_nth_unstable(rank).1;
             for row in second {
-                row.is_common &= row.duration_us <= slow_us && !is_protected(row.at_us);
+                row.is_routine &= row.duration_us <= slow_us && !is_protected(row.at_us);
             }
         }
     }
 
-    /// Samples down to at most `max_rows` rows, of which rare operations get up to half.
+    /// Thins the rows out evenly until at most `max_rows` remain. Up to half of that is reserved
+    /// for notable operations, such as failed or slow ones.
     fn downsample(&mut self, max_rows: usize) {
-        let n_common = self.rows.iter().filter(|row| row.is_common).count();
+        let n_common = self.rows.iter().filter(|row| row.is_routine).count();
         let n_rare = self.rows.len() - n_common;
         let stride = |count: usize, room: usize| count.div_ceil(room.max(1)).max(1);
         let rare = stride(n_rare, max_rows / 2);
@@ -184,7 +199,7 @@ impl OperationRows {
         self.weights = [rare, common].map(|weight| u32::try_from(weight).unwrap_or(u32::MAX));
         let mut seen = [0_usize; 2];
         self.rows.retain(|row| {
-            let kind = usize::from(row.is_common);
+            let kind = usize::from(row.is_routine);
             seen[kind] += 1;
             (seen[kind] - 1).is_multiple_of([rare, common][kind])
         });
@@ -194,10 +209,12 @@ impl OperationRows {
 /// Assigns compact indices to client, node and function names.
 struct NameIndexer<'a> {
     history: &'a History,
-    /// Number of clients. After an unknown outcome, a client continues as `process + n_clients`.
+    /// Number of clients, used to map process IDs to clients. As in Jepsen, a client whose
+    /// operation has an unknown outcome continues with the ID `process + n_clients`.
     n_clients: Option<u64>,
     clients: BTreeMap<u64, u16>,
-    /// Searched linearly, because most histories have few functions.
+    /// Each function seen so far, with its index. A list suffices, because most histories have few
+    /// functions.
     functions: Vec<(OpFunction, u8)>,
     nodes: Vec<Option<u8>>,
 }
@@ -206,7 +223,7 @@ impl<'a> NameIndexer<'a> {
     fn new(history: &'a History) -> NameIndexer<'a> {
         NameIndexer {
             history,
-            n_clients: client_count(history),
+            n_clients: client_count_from_header(history),
             clients: BTreeMap::new(),
             functions: Vec::new(),
             nodes: vec![None; history.nodes.iter().count()],
@@ -249,14 +266,15 @@ impl<'a> NameIndexer<'a> {
 }
 
 /// Returns the number of clients from the header of a Squall run, if it is recorded.
-pub(in crate::report) fn client_count(history: &History) -> Option<u64> {
+pub(in crate::report) fn client_count_from_header(history: &History) -> Option<u64> {
     history.header.as_ref()?.extra.get("seats")?.as_u64().filter(|seats| *seats > 0)
 }
 
-/// Returns the index of `name`, adding it if it is new. Names beyond `last_index` share that index.
-fn intern_name(name: &str, names: &mut Vec<String>, last_index: usize) -> u8 {
+/// Returns the index of `name` in `names`, appending it if it is new. Once `max_index` is taken,
+/// the list stops growing and all new names get that index.
+fn intern_name(name: &str, names: &mut Vec<String>, max_index: usize) -> u8 {
     let index = names.iter().position(|other| other == name).unwrap_or_else(|| {
-        if names.len() <= last_index {
+        if names.len() <= max_index {
             names.push(name.to_owned());
         }
         names.len() - 1
@@ -278,7 +296,7 @@ mod tests {
             node: 0,
             function: 0,
             outcome,
-            is_common: outcome == Outcome::Ok,
+            is_routine: outcome == Outcome::Ok,
         }
     }
 
@@ -287,7 +305,7 @@ mod tests {
         let outcome = |index: u32| if index % 500 == 3 { Outcome::Fail } else { Outcome::Ok };
         let all: Vec<OperationRow> = (0..100_000).map(|index| row(index, outcome(index))).collect();
         let mut sample = OperationRows { rows: all, weights: [1, 1], ..OperationRows::default() };
-        sample.mark_rare(0, &[(1_000_000_000, 1_010_000_000)]);
+        sample.mark_slow_and_priority_rows(0, &[(1_000_000_000, 1_010_000_000)]);
         sample.downsample(10_000);
         assert!(sample.rows.len() <= 10_000, "{}", sample.rows.len());
         let count = |predicate: &dyn Fn(&OperationRow) -> bool| {
@@ -297,8 +315,11 @@ mod tests {
         assert_eq!(count(&|row| row.duration_us == 90_000), 100, "each slow one is there");
         let n_protected = count(&|row| (1_000_000..=1_010_000).contains(&row.at_us));
         assert_eq!(n_protected, 101, "everything around the violation is there");
-        let weighed: usize =
-            sample.rows.iter().map(|row| sample.weights[usize::from(row.is_common)] as usize).sum();
+        let weighed: usize = sample
+            .rows
+            .iter()
+            .map(|row| sample.weights[usize::from(row.is_routine)] as usize)
+            .sum();
         assert!(weighed.abs_diff(100_000) < sample.weights[1] as usize, "{weighed}");
     }
 
@@ -310,7 +331,7 @@ mod tests {
             let rows =
                 (0..n_rows).map(|index| OperationRow { index: 0, ..row(index, Outcome::Ok) });
             let described = OperationRows { rows: rows.collect(), ..OperationRows::default() }
-                .descriptions(&history, vec![9_000_000]);
+                .format_row_descriptions(&history, vec![9_000_000]);
             described.split('\n').map(|line| line.contains("k: write")).collect::<Vec<bool>>()
         };
         assert_eq!(described(15_000), [true; 15_000]);

@@ -26,7 +26,9 @@ pub(super) fn draw_static_chart(axis: &TimeAxis) -> SvgDrawing {
     let is_shown = |y: u32| (SELECTOR_PX..bottom).contains(&f64::from(y));
     let marks = html! {
         (draw_time_ruler(axis, height))
-        @for (from, to) in shaded_ranges(axis) { (rect(from, 20.0, to - from, height - 20.0, "zone")) }
+        @for (from, to) in shaded_ranges(axis) {
+            (rect(from, 20.0, to - from, height - 20.0, "zone"))
+        }
         g transform=(format!("translate(0 -{SELECTOR_PX})")) {
             @for lane in axis.lanes.iter().filter(|lane| f64::from(lane.top) < bottom) {
                 (self::draw_lane(axis, lane))
@@ -99,7 +101,7 @@ fn draw_lane(axis: &TimeAxis, lane: &AxisLane) -> Markup {
 }
 
 /// Returns the left edge, width and index of each time bucket.
-fn bucket_columns() -> impl Iterator<Item = (f64, f64, usize)> {
+fn time_bucket_positions() -> impl Iterator<Item = (f64, f64, usize)> {
     let width = (SPAN_PX.1 - SPAN_PX.0) / N_BUCKETS as f64;
     (0..N_BUCKETS).map(move |part| (SPAN_PX.0 + width * part as f64, width, part))
 }
@@ -108,7 +110,7 @@ fn draw_throughput(axis: &TimeAxis, lane: &AxisLane) -> Markup {
     let max_count =
         axis.counts.iter().map(|counts| counts.iter().sum::<u64>()).max().unwrap_or(1).max(1);
     let mut stacks = [const { String::new() }; 3];
-    for (left, width, part) in bucket_columns() {
+    for (left, width, part) in time_bucket_positions() {
         let mut y = f64::from(lane.top + lane.height);
         for (count, stack) in axis.counts[part].iter().zip(&mut stacks) {
             let height = f64::from(lane.height) * *count as f64 / max_count as f64;
@@ -144,7 +146,7 @@ fn draw_latency(axis: &TimeAxis, lane: &AxisLane) -> Markup {
         f64::from(lane.top) + f64::from(lane.height) * (1.0 - decades / 5.0)
     };
     let mut lines = [const { String::new() }; 2];
-    for (left, width, part) in bucket_columns() {
+    for (left, width, part) in time_bucket_positions() {
         let times = &mut took_us[part];
         for (line, percent) in lines.iter_mut().zip([50, 99]) {
             if times.is_empty() {
@@ -176,7 +178,7 @@ fn draw_availability(axis: &TimeAxis, lane: &AxisLane) -> Markup {
             [0, 0] => None,
             [_, not_ok] => Some(usize::from(not_ok > 0)),
         };
-        let parts: Vec<_> = bucket_columns().collect();
+        let parts: Vec<_> = time_bucket_positions().collect();
         // Merge adjacent buckets of the same colour to keep the page small.
         for alike in parts.chunk_by(|one, other| row_of(one.2) == row_of(other.2)) {
             let (left, width, part) = alike[0];

@@ -10,7 +10,7 @@ use crate::report::witness::short_text::{truncate_long, width_in_columns};
 const BOX_PX: f64 = 26.0;
 const ROW_PX: f64 = 44.0;
 
-/// Margin to the left of the boxes; `TOP_PX` is the margin above them.
+/// Margin to the left of the transaction boxes, in pixels.
 const LEFT_PX: f64 = 12.0;
 const TOP_PX: f64 = 12.0;
 

@@ -65,7 +65,8 @@ impl IsolationSummary {
     }
 }
 
-/// Returns the names of a level in `verdict.json`. Causal consistency has two.
+/// Returns the names under which `verdict.json` lists an isolation level. Each level has one,
+/// except that causal consistency is also listed as `session-causal`.
 fn level_names(level: IsolationLevel) -> impl Iterator<Item = String> {
     let is_causal = (level.isolation, level.order) == (Isolation::Causal, OrderConstraint::Session);
     iter::once(level.to_string()).chain(is_causal.then(|| "session-causal".to_owned()))
@@ -89,8 +90,8 @@ impl ViolationJson {
 }
 
 /// Builds the page section that explains the violation behind the verdict, if there is one.
-pub(super) fn violation_section(levels: &IsolationReport) -> Option<ViolationFigure> {
-    let violation = levels.primary_violation()?;
+pub(super) fn build_violation_section(report: &IsolationReport) -> Option<ViolationFigure> {
+    let violation = report.primary_violation()?;
     let title = format!("{} is violated: {}", violation.level.title(), violation.anomaly);
     Some(ViolationFigure {
         heading: title.clone(),

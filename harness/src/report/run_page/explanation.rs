@@ -7,9 +7,9 @@ use squall_checker::verdict::Verdict;
 use crate::report::isolation;
 use crate::report::page::to_sentence;
 use crate::report::summary::{ObjectViolation, ReportSummary};
-use crate::report::witness::short_text::processes_to_clients;
+use crate::report::witness::short_text::replace_process_names_with_clients;
 use crate::report::witness::witness_figure;
-use crate::report::{PageInputs, Report};
+use crate::report::{HtmlReportInputs, Report};
 
 pub(super) fn section_title(verdict: Verdict) -> &'static str {
     match verdict {
@@ -23,7 +23,7 @@ pub(super) fn section_title(verdict: Verdict) -> &'static str {
 
 pub(super) fn render_section(
     report: &Report,
-    inputs: &PageInputs<'_>,
+    inputs: &HtmlReportInputs<'_>,
     summary: &ReportSummary<'_>,
 ) -> Markup {
     html! {
@@ -34,7 +34,9 @@ pub(super) fn render_section(
                 (suggested_commands(summary))
                 (self::other_violations(inputs, others, summary.more_violations))
             }
-            _ => { (verdict_reasons(report)) (isolation_section(report)) (suggested_commands(summary)) }
+            _ => {
+                (verdict_reasons(report)) (isolation_section(report)) (suggested_commands(summary))
+            }
         }
     }
 }
@@ -43,17 +45,17 @@ pub(super) fn render_section(
 fn isolation_section(report: &Report) -> Markup {
     let Some(levels) = &report.judgement.levels else { return html! {} };
     html! {
-        @if let Some(figure) = isolation::violation_section(levels) { (figure.render_body()) }
+        @if let Some(figure) = isolation::build_violation_section(levels) { (figure.render_body()) }
         (isolation::levels_table(levels))
     }
 }
 
-fn render_witness(inputs: &PageInputs<'_>, violation: &ObjectViolation) -> Markup {
+fn render_witness(inputs: &HtmlReportInputs<'_>, violation: &ObjectViolation) -> Markup {
     let Some(witness) = &violation.witness else { return html! {} };
     html! {
         ol.why {
             @for fact in std::iter::once(&witness.sentence).chain(&witness.because) {
-                li { (to_sentence(&processes_to_clients(inputs.history, fact))) }
+                li { (to_sentence(&replace_process_names_with_clients(inputs.history, fact))) }
             }
         }
         @if let Some(exhibit) = witness_figure(inputs.history, witness) { (exhibit.render_body()) }
@@ -65,22 +67,28 @@ const LISTED_MAX: usize = 5;
 
 /// Renders the violations on further objects, each with its witness if it has one.
 fn other_violations(
-    inputs: &PageInputs<'_>,
+    inputs: &HtmlReportInputs<'_>,
     others: &[ObjectViolation],
     n_omitted: usize,
 ) -> Markup {
     let (proved, unproved): (Vec<_>, Vec<_>) =
         others.iter().partition(|violation| violation.witness.is_some());
     html! {
-        @if !proved.is_empty() { h3 { "Other objects that violate the rule: " (others.len() + n_omitted) } }
+        @if !proved.is_empty() {
+            h3 { "Other objects that violate the rule: " (others.len() + n_omitted) }
+        }
         @let (listed, rest) = proved.split_at(proved.len().min(LISTED_MAX));
-        @for violation in listed { (collapsible_violation(violation, render_witness(inputs, violation))) }
+        @for violation in listed {
+            (collapsible_violation(violation, render_witness(inputs, violation)))
+        }
         @if !rest.is_empty() {
             details {
                 summary { "Show " (rest.len()) " more" }
                 @for violation in rest {
                     @let text = violation.witness.as_ref().map(|witness| witness.text());
-                    @let text = text.map(|text| processes_to_clients(inputs.history, &text));
+                    @let text = text.map(
+                        |text| replace_process_names_with_clients(inputs.history, &text)
+                    );
                     (collapsible_violation(violation, html! { pre { (text.unwrap_or_default()) } }))
                 }
             }
@@ -113,7 +121,7 @@ fn collapsible_violation(violation: &ObjectViolation, proof: Markup) -> Markup {
 
 /// Renders the message and evidence of the finding that decided the verdict.
 fn verdict_reasons(report: &Report) -> Markup {
-    let Some(finding) = report.judgement.decisive_finding() else { return html! {} };
+    let Some(finding) = report.judgement.most_severe_finding() else { return html! {} };
     html! {
         ol.why {
             li { (to_sentence(&finding.message)) }

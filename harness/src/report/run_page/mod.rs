@@ -20,7 +20,7 @@ use super::hints::shell_quote_path;
 use super::markup::{data_element, script_element};
 use super::page::{PageKind, breadcrumb, render_document, to_sentence};
 use super::summary::ReportSummary;
-use super::{PageInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
+use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
 use crate::results::RenderedReport;
 use crate::systems::program::TestedProgram;
 
@@ -34,7 +34,7 @@ const SCRIPT_HASH: &str = "6I/ko2XJIQ5ZZ9L9qWZ6KCruC0hNNKjEeIWNmdEXyZs=";
 const LOST_FILES_MAX: usize = 5;
 
 /// Renders `report.html` and its JSON counterpart, `report.json`.
-pub(crate) fn render_run_page(report: &Report, inputs: &PageInputs<'_>) -> RenderedReport {
+pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
     let timeline = Timeline::from_history(inputs.history);
     let summary = ReportSummary::new(report, inputs, &timeline);
     let path_arg = shell_quote_path(Path::new(inputs.named));
@@ -46,7 +46,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &PageInputs<'_>) -> Rende
         violations: &summary.broken,
         run_name: &path_arg,
     });
-    let packed = axis.as_mut().map(TimeAxis::encode_for_page);
+    let packed = axis.as_mut().map(TimeAxis::encode_operations_and_layout);
     let messages = spacetime::violation_figure(&report.judgement.findings);
     let title = format!("{}: {}", summary.verdict, inputs.named);
     let sections = [
@@ -61,7 +61,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &PageInputs<'_>) -> Rende
             "messages",
             messages.map(|messages| messages.render_body()).unwrap_or_default(),
         ),
-        ("Rules", "rules", tables::rules_table(&summary)),
+        ("Rules", "rules", tables::render_rule_verdicts_table(&summary)),
         ("Faults", "faults", tables::faults_table(&summary)),
         ("Latency by phase", "latency", tables::latency_table(&summary)),
         ("Configuration and files", "everything", tables::files_section(report, inputs, &summary)),
@@ -90,7 +90,8 @@ fn timeline_title(summary: &ReportSummary<'_>) -> &'static str {
     if summary.broken.is_empty() { "Timeline" } else { "Timeline of the violation" }
 }
 
-/// Returns the link text for a section. Section ids appear in released URLs and cannot change.
+/// Returns the navigation label for the section with this HTML `id`. Some ids differ from their
+/// labels, because changing an id would break existing links.
 fn nav_label(id: &str) -> String {
     match id {
         "why" => "Evidence".to_owned(),
@@ -118,7 +119,11 @@ pub(crate) fn verdict_badge(verdict: Verdict) -> Markup {
 }
 
 /// Renders the page header: the verdict, a one-sentence summary, its context and six key facts.
-fn page_header(report: &Report, inputs: &PageInputs<'_>, summary: &ReportSummary<'_>) -> Markup {
+fn page_header(
+    report: &Report,
+    inputs: &HtmlReportInputs<'_>,
+    summary: &ReportSummary<'_>,
+) -> Markup {
     let (symbol, class) = verdict_style(summary.verdict);
     let word = summary.verdict.label().to_uppercase();
     let until = if summary.interrupted { ", interrupted" } else { "" };
@@ -129,7 +134,7 @@ fn page_header(report: &Report, inputs: &PageInputs<'_>, summary: &ReportSummary
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule.replace('`', "")) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
             @if let Some(account) = summary.account {
-                li { "Observed: " (account::evidence_summary(account)) "." }
+                li { "Observed: " (account::summarize_run_evidence(account)) "." }
                 @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid) {
                     li { (to_sentence(&gap.message.replace('`', ""))) }
                 }
@@ -140,16 +145,20 @@ fn page_header(report: &Report, inputs: &PageInputs<'_>, summary: &ReportSummary
                     (it.available_percent()) " of the time."
                 }
             }
-            @for lost in losses::describe_disk_losses(&report.objects.evidence.losses, LOST_FILES_MAX) {
+            @for lost in
+                losses::describe_disk_losses(&report.objects.evidence.losses, LOST_FILES_MAX) {
                 li { (to_sentence(&lost.replace('`', ""))) }
             }
-            @for found in known_bugs::known_bugs(report) {
+            @for found in known_bugs::matching_known_bugs(report) {
                 li {
-                    "This known bug could be the cause: " (found.about) " (fixed in " (found.fixed_in)
+                    "This known bug could be the cause: " (found.about)
+                    " (fixed in " (found.fixed_in)
                     "): " (bug_link(&found.reference))
                 }
             }
-            @if let Some(program) = inputs.history.header.as_ref().and_then(TestedProgram::from_header) {
+            @if let Some(program) = inputs.history.header.as_ref().and_then(
+                TestedProgram::from_header
+            ) {
                 li { "Program under test: " (program.describe()) }
             }
             @if let Some(setting) = &summary.setting {
@@ -160,7 +169,7 @@ fn page_header(report: &Report, inputs: &PageInputs<'_>, summary: &ReportSummary
             }
         }
         dl.facts {
-            @for (name, value, detail) in key_facts(report, inputs, summary) {
+            @for (name, value, detail) in headline_figures(report, inputs, summary) {
                 div { dt { (name) } dd { b { (value) } " " (detail) } }
             }
         }
@@ -182,9 +191,10 @@ fn bug_link(reference: &str) -> Markup {
     }
 }
 
-fn key_facts(
+/// Returns the six figures at the top of the page, each as `(label, value, detail)`.
+fn headline_figures(
     report: &Report,
-    inputs: &PageInputs<'_>,
+    inputs: &HtmlReportInputs<'_>,
     summary: &ReportSummary<'_>,
 ) -> Vec<(&'static str, String, String)> {
     let stats = &report.numbers;
@@ -227,13 +237,13 @@ fn key_facts(
 /// Renders the timeline section: a static chart that the script replaces with an interactive one.
 fn timeline_section(axis: &TimeAxis) -> Markup {
     let keys = [
-        ("v", "✕ Violation", axis.has_flags()),
+        ("v", "✕ Violation", axis.has_violation_markers()),
         ("0", "Whole run", true),
         ("n", "Next fault", axis.has_faults()),
         ("+", "Zoom in", true),
         ("-", "Zoom out", true),
     ];
-    let (drawn, all) = (axis.n_drawn() as u64, axis.n_operations());
+    let (drawn, all) = (axis.n_drawn_operations() as u64, axis.n_operations());
     html! {
         div.panel {
             p.tools {
@@ -261,7 +271,8 @@ fn timeline_section(axis: &TimeAxis) -> Markup {
         }
         @if drawn < all {
             p.note {
-                (format_count(drawn)) " of " (format_count(all)) " operations are drawn individually: "
+                (format_count(drawn)) " of " (format_count(all))
+                " operations are drawn individually: "
                 "the unusual ones (such as slow operations), "
                 "and a uniform sample of the rest. The tables include all operations."
             }
@@ -282,5 +293,5 @@ fn timeline_link(from_ns: u64, to_ns: u64, text: &str) -> Markup {
 
 /// Describes a fault's target with the same text as the terminal report.
 fn fault_target_text(fault: &super::stats::FaultStats) -> String {
-    stats_text::target_with_remark(fault, &super::ReportLimits::COMPACT)
+    stats_text::format_target_and_status(fault, &super::TextReportLimits::COMPACT)
 }

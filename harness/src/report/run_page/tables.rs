@@ -15,9 +15,9 @@ use crate::report::formatting::{
 };
 use crate::report::page::{html_table, text_cells};
 use crate::report::serve::RUN_FILES;
-use crate::report::stats::{FaultImpact, FaultStats, FirstSuccess};
+use crate::report::stats::{FaultImpact, FaultStats, TimeToFirstSuccess};
 use crate::report::summary::ReportSummary;
-use crate::report::{PageInputs, Report, debug_build};
+use crate::report::{HtmlReportInputs, Report, debug_build};
 use crate::results::RunDirectory;
 
 /// Maximum number of faults, and of files, that are listed.
@@ -25,7 +25,7 @@ const ROWS_MAX: usize = 1_000;
 /// Maximum number of characters shown of an embedded file.
 const FILE_CHARS_MAX: usize = 20_000;
 
-pub(super) fn rules_table(summary: &ReportSummary<'_>) -> Markup {
+pub(super) fn render_rule_verdicts_table(summary: &ReportSummary<'_>) -> Markup {
     let rows = summary.rules.iter().map(|rule| {
         let found = html! {
             (rule.message)
@@ -80,23 +80,23 @@ fn fault_row(row: &FaultStats) -> ([Markup; 9], bool) {
         let until_ns = felt.applied_ns + felt.lasted_ms * 1_000_000;
         cells[2] = timeline_link(felt.applied_ns, until_ns, &ns_as_seconds(felt.applied_ns));
         cells[3] = html! { (ns_as_seconds(felt.lasted_ms * 1_000_000)) };
-        let [served, first, slowest, healed] = self::impact(felt);
+        let [served, first, slowest, healed] = self::fault_impact_cells(felt);
         (cells[5], cells[6], cells[7], cells[8]) = (served, first, slowest, healed);
     }
     (cells, false)
 }
 
-fn impact(felt: &FaultImpact) -> [Markup; 4] {
-    let first = |first: FirstSuccess| match first {
-        FirstSuccess::NothingTried => "-".to_owned(),
-        FirstSuccess::AfterMs(time_ms) => format_count(time_ms),
-        FirstSuccess::Never => "never".to_owned(),
+fn fault_impact_cells(impact: &FaultImpact) -> [Markup; 4] {
+    let first = |first: TimeToFirstSuccess| match first {
+        TimeToFirstSuccess::NothingTried => "-".to_owned(),
+        TimeToFirstSuccess::AfterMs(time_ms) => format_count(time_ms),
+        TimeToFirstSuccess::Never => "never".to_owned(),
     };
     text_cells([
-        percent(felt.availability.ok, felt.availability.attempted),
-        first(felt.first_success),
-        first(felt.first_success_worst_client),
-        first(felt.first_success_healed),
+        percent(impact.availability.ok, impact.availability.attempted),
+        first(impact.first_success),
+        first(impact.first_success_worst_client),
+        first(impact.first_success_healed),
     ])
 }
 
@@ -133,7 +133,7 @@ pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Markup {
 /// Renders the last section: notes, the plan, node start commands, and links to logs and files.
 pub(super) fn files_section(
     report: &Report,
-    inputs: &PageInputs<'_>,
+    inputs: &HtmlReportInputs<'_>,
     summary: &ReportSummary<'_>,
 ) -> Markup {
     let header = inputs.history.header.as_ref();
@@ -142,9 +142,17 @@ pub(super) fn files_section(
         @if let Some(line) = report.objects.summary_line() { p.note { (line) } }
         @if let Some(run_dir) = inputs.folder {
             (collapsible_file("Test plan", &run_dir.plan()))
-            (collapsible_file("How the plan was executed on this machine", &run_dir.resolved_plan()))
+            (
+                collapsible_file(
+                    "How the plan was executed on this machine", &run_dir.resolved_plan_file()
+                )
+            )
             @for node in header.iter().flat_map(|header| &header.nodes).take(100) {
-                (collapsible_file(&format!("Start command of {node}"), &run_dir.node(node).command()))
+                (
+                    collapsible_file(
+                        &format!("Start command of {node}"), &run_dir.node(node).command()
+                    )
+                )
             }
             (log_links(run_dir, header.map(|header| header.nodes.as_slice()).unwrap_or_default()))
             (file_list(run_dir.root()))

@@ -3,21 +3,21 @@
 use base64::Engine;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use squall_checker::check::AvailableTraces;
+use squall_checker::check::NodeTraceAvailability;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
 use super::{SCRIPT, SCRIPT_HASH};
 use crate::report::tests::fixture::RunFixture;
-use crate::report::{PageInputs, Report};
+use crate::report::{HtmlReportInputs, Report};
 use crate::results::RenderedReport;
 
 fn render_page(fixture: &RunFixture) -> RenderedReport {
     let history = History::read(fixture.to_jsonl().as_bytes()).unwrap();
     let traces = NodeTraces::default();
-    let report = Report::from_history(&history, AvailableTraces::AtHand(&traces));
+    let report = Report::from_history(&history, NodeTraceAvailability::AtHand(&traces));
     let material =
-        PageInputs { history: &history, traces: Some(&traces), folder: None, named: "a-run" };
+        HtmlReportInputs { history: &history, traces: Some(&traces), folder: None, named: "a-run" };
     let page = report.page(&material);
     assert_eq!(page, report.page(&material), "it follows from the history alone");
     page
@@ -95,8 +95,8 @@ fn a_truncated_or_unhealed_run_explains_why_it_has_no_verdict() {
 #[test]
 fn a_history_without_operations_has_a_page_without_an_axis() {
     let history = History::read(&b""[..]).unwrap();
-    let report = Report::from_history(&history, AvailableTraces::Missing);
-    let material = PageInputs { history: &history, traces: None, folder: None, named: "x" };
+    let report = Report::from_history(&history, NodeTraceAvailability::Missing);
+    let material = HtmlReportInputs { history: &history, traces: None, folder: None, named: "x" };
     let html = report.page(&material).html;
     assert!(!html.contains("<script") && html.contains("VACUOUS"), "{html}");
 }

@@ -18,8 +18,11 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// Streams `dir` to `sender` as a `.tar.gz` whose entries are under `name/`.
 pub(super) fn stream_archive(dir: &Path, name: &str, sender: Sender<Bytes, io::Error>) {
-    let pipe =
-        BodyWriter { sender, chunk: Vec::with_capacity(CHUNK_BYTES), runtime: Handle::current() };
+    let pipe = ResponseBodyWriter {
+        sender,
+        chunk: Vec::with_capacity(CHUNK_BYTES),
+        runtime: Handle::current(),
+    };
     let mut archive = Builder::new(GzEncoder::new(pipe, Compression::fast()));
     // On an error the client has either disconnected or will detect the truncation from gzip's
     // trailer.
@@ -50,13 +53,13 @@ fn append_dir(archive: &mut Builder<impl Write>, dir: &Path, name: &Path) -> io:
 }
 
 /// Adapter through which the blocking compression thread writes to the response body.
-struct BodyWriter {
+struct ResponseBodyWriter {
     sender: Sender<Bytes, io::Error>,
     chunk: Vec<u8>,
     runtime: Handle,
 }
 
-impl Write for BodyWriter {
+impl Write for ResponseBodyWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.chunk.extend_from_slice(bytes);
         if self.chunk.len() >= CHUNK_BYTES {

@@ -7,14 +7,15 @@ use std::path::Path;
 use serde_json::Value;
 use squall_checker::verdict::Verdict;
 
-use super::runs::{RunIndexEntry, empty_card};
+use super::runs::{RunIndexEntry, empty_list_entry};
 use crate::codec;
-use crate::report::RunCard;
+use crate::report::RunListEntry;
 use crate::report::formatting::truncate_chars;
 
-/// A kind of job that makes many runs, with the names of its output files.
+/// A kind of job that consists of many runs, such as a fuzzing campaign, and the names of its
+/// output files.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct JobKind {
+pub(super) struct MultiRunJobKind {
     /// Identifier used in the `?kind=` filter.
     pub(super) kind: &'static str,
     /// File name of the HTML report.
@@ -25,20 +26,20 @@ pub(super) struct JobKind {
     text_file: &'static str,
 }
 
-pub(super) const JOB_KINDS: [JobKind; 3] = [
-    JobKind {
+pub(super) const JOB_KINDS: [MultiRunJobKind; 3] = [
+    MultiRunJobKind {
         kind: "night",
         page: "fuzz.html",
         json_file: "summary.json",
         text_file: "summary.txt",
     },
-    JobKind {
+    MultiRunJobKind {
         kind: "comparison",
         page: "compare.html",
         json_file: "compare.json",
         text_file: "compare.txt",
     },
-    JobKind {
+    MultiRunJobKind {
         kind: "release check",
         page: "gate.html",
         json_file: "gate.json",
@@ -46,7 +47,8 @@ pub(super) const JOB_KINDS: [JobKind; 3] = [
     },
 ];
 
-/// Returns the display name of a kind of result. URLs keep the released `?kind=` values.
+/// Returns the display name for a `?kind=` value, such as "fuzzing campaign" for `night`. The
+/// values themselves stay unchanged, so that existing URLs keep working.
 pub(super) fn kind_label(kind: &'static str) -> &'static str {
     match kind {
         "night" => "fuzzing campaign",
@@ -55,7 +57,8 @@ pub(super) fn kind_label(kind: &'static str) -> &'static str {
     }
 }
 
-/// The files of a job that may be served in addition to its page.
+/// Files in the directory of a campaign, comparison or release gate that may be served, besides its
+/// HTML report.
 pub(super) const JOB_FILES: [&str; 12] = [
     "summary.json",
     "summary.txt",
@@ -76,7 +79,7 @@ const SENTENCE_MAX: usize = 200;
 
 /// Returns the list entry of a job directory, or `None` if `dir` holds no job. `cached` is reused
 /// if the result file is unchanged.
-pub(super) fn read_job_entry(
+pub(super) fn read_multi_run_job_entry(
     dir: &Path,
     name: &str,
     cached: Option<&RunIndexEntry>,
@@ -87,7 +90,7 @@ pub(super) fn read_job_entry(
         // A campaign that is still running, was interrupted, or is one shard of several.
         let sentence = "no verdict yet: the campaign is still running, was interrupted, or is a shard that \
              needs `squall merge`";
-        let card = RunCard { sentence: sentence.into(), ..initial_card(dir, name) };
+        let card = RunListEntry { sentence: sentence.into(), ..partial_list_entry(dir, name) };
         let changed = changed("night.json")?;
         return Some(RunIndexEntry {
             modified_at: changed,
@@ -109,24 +112,26 @@ pub(super) fn read_job_entry(
     let word = verdict.map(|verdict| verdict.label().to_uppercase()).unwrap_or_default();
     let sentence = first.strip_prefix(&word).unwrap_or(&first).trim();
     let sentence = truncate_chars(sentence, SENTENCE_MAX);
-    let card = RunCard { verdict, sentence, ..initial_card(dir, name) };
+    let card = RunListEntry { verdict, sentence, ..partial_list_entry(dir, name) };
     Some(RunIndexEntry { modified_at: changed, started_at: changed, card, job: Some(job) })
 }
 
-/// Returns a job's card with the fields that are known before it has a verdict.
-fn initial_card(dir: &Path, name: &str) -> RunCard {
+/// Returns the run list's row for a job such as a fuzzing campaign. Only the name, systems and seed
+/// are filled in.
+fn partial_list_entry(dir: &Path, name: &str) -> RunListEntry {
     let campaign = read_json(&dir.join("night.json")).unwrap_or_default();
     let systems = campaign["systems"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    RunCard {
+    RunListEntry {
         name: name.to_owned(),
         system: systems.collect::<Vec<_>>().join(", "),
         seed: campaign["seed"].as_u64().unwrap_or(0),
-        ..empty_card()
+        ..empty_list_entry()
     }
 }
 
-/// Reads the verdict of a job. Comparisons have none.
-fn read_job_verdict(job: &JobKind, dir: &Path) -> Option<Verdict> {
+/// Reads the verdict of a fuzzing campaign or release gate from its result file. Returns `None` for
+/// a comparison job, which has no verdict.
+fn read_job_verdict(job: &MultiRunJobKind, dir: &Path) -> Option<Verdict> {
     if job.kind == "comparison" {
         return None;
     }

@@ -8,7 +8,7 @@ use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
 use super::runs::RunIndexEntry;
-use crate::report::RunCard;
+use crate::report::RunListEntry;
 
 pub(super) const ROWS_PER_PAGE: usize = 200;
 
@@ -56,7 +56,7 @@ pub(super) struct ListQuery {
     /// Search terms, all of which must appear in a row.
     pub(super) search: String,
     pub(super) verdict: Option<Verdict>,
-    /// The failure group to show; empty for all.
+    /// Shows only runs in this group of similar failures. An empty string disables the filter.
     pub(super) group: String,
     /// The kind of result to show, such as `run` or `comparison`; empty for all.
     pub(super) kind: String,
@@ -112,7 +112,7 @@ impl ListQuery {
                 && self.verdict.is_none_or(|verdict| card.verdict == Some(verdict))
                 && (self.group.is_empty() || card.group.as_ref() == Some(&self.group))
                 && (terms.is_empty() || {
-                    let text = search_text(card);
+                    let text = searchable_text(card);
                     terms.iter().all(|term| text.contains(term))
                 })
         };
@@ -135,13 +135,13 @@ impl ListQuery {
 }
 
 /// Returns the searchable text of a row, in lower case.
-fn search_text(card: &RunCard) -> String {
-    let verdict = card.verdict.map_or("", Verdict::label);
+fn searchable_text(row: &RunListEntry) -> String {
+    let verdict = row.verdict.map_or("", Verdict::label);
     let mut text = format!(
         "{} {verdict} {} {} {} seed{}",
-        card.name, card.sentence, card.system, card.workload, card.seed
+        row.name, row.sentence, row.system, row.workload, row.seed
     );
-    for fault in &card.faults {
+    for fault in &row.faults {
         text.push(' ');
         text.push_str(fault);
     }

@@ -22,7 +22,8 @@ use crate::report::runs_page::{RunListRow, RunListing, render_live_page};
 use crate::results::RunDirectory;
 use crate::tasks;
 
-/// Path of the campaign trends page. Its links are relative to the results directory.
+/// URL path of the page that shows failure trends across fuzzing campaigns. The links on that page
+/// are relative to the results directory.
 const TRENDS_PATH: &str = "nights.html";
 
 pub(super) type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
@@ -143,7 +144,7 @@ fn route(
     let job = JOB_KINDS.iter().find(|job| dir.join(job.page).is_file());
     let page = job.map_or("report.html", |job| job.page);
     if file.is_empty() && !dir.join(page).exists() {
-        return live_response(&run, name).unwrap_or_else(not_found);
+        return serve_progress_page(&run, name).unwrap_or_else(not_found);
     }
     let file = if file.is_empty() { page } else { file };
     let is_log = file == "log.txt" && dir.parent().is_some_and(|it| it.ends_with("nodes"));
@@ -165,7 +166,8 @@ fn route(
     }
 }
 
-/// Adds links to the run list and to the run's parent job. They work only on the server.
+/// Adds navigation links to a page: to the list of runs, and to the job that the run belongs to.
+/// They are added when serving, because they do not work in a saved file.
 fn add_back_links(page: Vec<u8>, name: &str) -> Vec<u8> {
     let page = match String::from_utf8(page) {
         Ok(page) => page,
@@ -244,8 +246,8 @@ fn render_listing(
     })
 }
 
-/// Responds with the live page of a run that has no report yet.
-fn live_response(run: &RunDirectory, name: &str) -> Option<Response<ResponseBody>> {
+/// Responds with a progress page for a run that has no report yet.
+fn serve_progress_page(run: &RunDirectory, name: &str) -> Option<Response<ResponseBody>> {
     // The last line may be incomplete, which the history reader tolerates.
     let bytes = std::fs::read(run.history()).ok()?;
     let history = History::read(bytes.as_slice()).ok()?;

@@ -13,9 +13,9 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::jobs::{self, JobKind};
+use super::jobs::{self, MultiRunJobKind};
 use crate::codec;
-use crate::report::RunCard;
+use crate::report::RunListEntry;
 use crate::results::{LATEST, RunDirectory};
 
 /// Maximum number of bytes read to find a history's header.
@@ -41,13 +41,17 @@ pub(super) struct RunIndexEntry {
     pub(super) modified_at: SystemTime,
     /// Start time parsed from the run's name, or else the modification time.
     pub(super) started_at: SystemTime,
-    pub(super) card: RunCard,
+    pub(super) card: RunListEntry,
     /// The kind of job; `None` for a single run.
-    pub(super) job: Option<&'static JobKind>,
+    pub(super) job: Option<&'static MultiRunJobKind>,
 }
 
 impl RunIndexEntry {
-    pub(super) fn from_run(modified_at: SystemTime, name: &str, card: RunCard) -> RunIndexEntry {
+    pub(super) fn from_run(
+        modified_at: SystemTime,
+        name: &str,
+        row: RunListEntry,
+    ) -> RunIndexEntry {
         let begin = name.get(..16).unwrap_or_default();
         let begin = NaiveDateTime::parse_from_str(begin, "%Y%m%dT%H%M%SZ").ok();
         let at = begin.map_or(modified_at, |begin| begin.and_utc().into());
@@ -55,7 +59,7 @@ impl RunIndexEntry {
         RunIndexEntry {
             modified_at,
             started_at: at,
-            card: RunCard { name: name.to_owned(), ..card },
+            card: RunListEntry { name: name.to_owned(), ..row },
             job: None,
         }
     }
@@ -135,24 +139,24 @@ impl RunIndex {
         let Some((at, path)) = reports else {
             // The run was never checked: it is still in progress or was interrupted.
             let Some(at) = changed(&dir.history()).or_else(|| changed(&dir.plan())) else {
-                return jobs::read_job_entry(dir.root(), name, cached);
+                return jobs::read_multi_run_job_entry(dir.root(), name, cached);
             };
-            let card = card_from_header(&dir).unwrap_or_else(empty_card);
+            let card = list_entry_from_history_header(&dir).unwrap_or_else(empty_list_entry);
             return Some(RunIndexEntry::from_run(at, name, card));
         };
         if let Some(cached) = cached.filter(|it| it.modified_at == at && it.card.verdict.is_some())
         {
             return Some(cached.clone());
         }
-        let card = RunCard::from_report_file(&path)
-            .or_else(|| card_from_verdict_file(&dir))
-            .unwrap_or_else(empty_card);
+        let card = RunListEntry::from_report_file(&path)
+            .or_else(|| list_entry_from_verdict_file(&dir))
+            .unwrap_or_else(empty_list_entry);
         Some(RunIndexEntry::from_run(at, name, card))
     }
 }
 
-pub(super) fn empty_card() -> RunCard {
-    RunCard {
+pub(super) fn empty_list_entry() -> RunListEntry {
+    RunListEntry {
         name: String::new(),
         verdict: None,
         sentence: String::new(),
@@ -165,27 +169,29 @@ pub(super) fn empty_card() -> RunCard {
     }
 }
 
-/// Builds the card of a run without a verdict from its history header.
-fn card_from_header(dir: &RunDirectory) -> Option<RunCard> {
+/// Builds the summary shown in the run list from the history's header, for a run that has no
+/// verdict.
+fn list_entry_from_history_header(dir: &RunDirectory) -> Option<RunListEntry> {
     let mut line = String::new();
     let history = File::open(dir.history()).ok()?.take(HEAD_BYTES);
     BufReader::new(history).read_line(&mut line).ok()?;
     let HistoryHeader { system, workload, seed, .. } = codec::from_json(&line).ok()?;
-    Some(RunCard { system, workload, seed, ..empty_card() })
+    Some(RunListEntry { system, workload, seed, ..empty_list_entry() })
 }
 
-/// Builds a card from `verdict.json`, for runs of older versions that have no `report.json`.
-fn card_from_verdict_file(dir: &RunDirectory) -> Option<RunCard> {
+/// Builds the summary shown in the run list from `verdict.json`, for runs of older versions that
+/// have no `report.json`.
+fn list_entry_from_verdict_file(dir: &RunDirectory) -> Option<RunListEntry> {
     let file = BufReader::new(File::open(dir.verdict()).ok()?);
     let verdict: Value = serde_json::from_reader(file).ok()?;
     let outcomes = verdict.pointer("/numbers/outcomes")?.as_object()?;
     let text = |path: &str| verdict.pointer(path).and_then(Value::as_str).unwrap_or_default();
-    Some(RunCard {
+    Some(RunListEntry {
         verdict: codec::from_value::<Verdict>(verdict.get("verdict")?).ok(),
         sentence: text("/findings/0/message").to_owned(),
         operations: outcomes.values().filter_map(Value::as_u64).sum(),
         seed: verdict.get("seed").and_then(Value::as_u64).unwrap_or(0),
-        ..empty_card()
+        ..empty_list_entry()
     })
 }
 

@@ -11,11 +11,11 @@ use squall_checker::verdict::Verdict;
 use super::query::{ListQuery, SortColumn};
 use super::routes::ResultsSite;
 use super::runs::RunIndexEntry;
-use crate::report::RunCard;
+use crate::report::RunListEntry;
 use crate::results::RunDirectory;
 
-fn sample_card(name: &str, verdict: Verdict, operations: u64) -> RunCard {
-    RunCard {
+fn sample_card(name: &str, verdict: Verdict, operations: u64) -> RunListEntry {
+    RunListEntry {
         name: name.into(),
         verdict: Some(verdict),
         sentence: format!("why {name}"),
@@ -29,10 +29,10 @@ fn sample_card(name: &str, verdict: Verdict, operations: u64) -> RunCard {
 }
 
 /// Creates a results directory with a minimal run directory for each card.
-fn results_dir(cards: &[RunCard]) -> tempfile::TempDir {
+fn results_dir(cards: &[RunListEntry]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for card in cards {
-        let run = RunDirectory::create_exactly(&dir.path().join(&card.name)).unwrap();
+        let run = RunDirectory::create_at_path(&dir.path().join(&card.name)).unwrap();
         let (card_json, more) = (serde_json::to_string(card).unwrap(), "x".repeat(9_000));
         let json = format!("{{\"squall_report\": 1, \"run\": {card_json}, \"more\": \"{more}\"}}");
         std::fs::write(run.report_data(), json).unwrap();

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use squall_checker::check::RuleFinding;
 use squall_checker::seconds::seconds_with_digits;
 use squall_checker::sorting::LightSort as _;
-use squall_checker::trace::neighbourhood::NeighbourEvent;
+use squall_checker::trace::neighbourhood::DiagramEvent;
 
 use super::labels::{is_send_or_receive, place_labels};
 use super::layout::{
@@ -16,7 +16,8 @@ use crate::report::svg::{
 };
 use crate::report::witness::short_text::{format_duration, truncate_long, width_in_columns};
 
-/// Heights below the last lane of the time axis and of the labels for omitted time.
+/// Vertical space below the last lane: the height of the time axis, and the extra height of the
+/// labels that mark time gaps.
 const FOOT_PX: (f64, f64) = (30.0, 16.0);
 /// Half the height of an event's diamond: normal, and for an event that violates the rule.
 const MARK_PX: (f64, f64) = (4.5, 7.5);
@@ -194,7 +195,7 @@ fn draw_event(layout: &SpacetimeLayout<'_>, index: usize) -> Markup {
     html! { g { title { (event_tooltip(layout, event)) } (mark) } }
 }
 
-fn event_tooltip(layout: &SpacetimeLayout<'_>, event: &NeighbourEvent) -> String {
+fn event_tooltip(layout: &SpacetimeLayout<'_>, event: &DiagramEvent) -> String {
     let node = layout.neighbourhood.lanes.get(event.lane).map_or_else(String::new, lane_name);
     format!(
         "{}, {}; {node}, trace line {}, at {}, Lamport timestamp {}",

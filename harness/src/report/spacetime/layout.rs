@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use squall_checker::sorting;
-use squall_checker::trace::neighbourhood::{NeighbourMessage, Neighbourhood, NodeLane};
+use squall_checker::trace::neighbourhood::{DiagramLane, DiagramMessage, SpaceTimeDiagram};
 
 use crate::report::compressed_axis::{CompressedAxis, MinWidthSpan, compress_times};
 use crate::report::svg::CHAR_PX;
@@ -20,7 +20,8 @@ const MARGIN_PX: f64 = 34.0;
 const WIDTH_MIN_PX: f64 = 760.0;
 /// Horizontal length of the stub drawn for a message whose other end is unknown.
 const STUB_PX: f64 = 26.0;
-/// Vertical length of a message stub, as a fraction of the distance between lanes.
+/// Height of the short arrow drawn for a message whose other end is unknown, as a fraction of the
+/// distance between two nodes' lanes.
 const STUB_FRACTION: f64 = 0.4;
 /// Gaps between events that are longer than this are marked as omitted time.
 const PAUSE_NS: u64 = 1_000_000_000;
@@ -28,15 +29,16 @@ const PAUSE_NS: u64 = 1_000_000_000;
 /// `(x, y)` coordinates in pixels.
 pub(super) type PixelPoint = (f64, f64);
 
-/// What the events in the diagram show about a message's delivery.
+/// Whether a message was delivered, as far as the events in the diagram show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageDelivery {
     /// Both the send and the receive are in the diagram.
     Received,
-    /// Lost or still in transit: the receiver's events reach back to the send but include no
-    /// receive.
+    /// The message was lost or is still in transit: the diagram shows the receiver from before the
+    /// send onwards, and it never receives the message.
     Lost,
-    /// Delivery is unknown, because the receiver's events start after the send.
+    /// The message may have arrived before the first of the receiver's events that the diagram
+    /// shows.
     Unknown,
     /// The message was sent before the diagram starts.
     SentEarlier,
@@ -45,7 +47,7 @@ pub(super) enum MessageDelivery {
 /// A message and the position of its arrow.
 #[derive(Debug)]
 pub(super) struct MessageArrow<'a> {
-    pub(super) message: &'a NeighbourMessage,
+    pub(super) message: &'a DiagramMessage,
     pub(super) from: PixelPoint,
     pub(super) to: PixelPoint,
     pub(super) delivery: MessageDelivery,
@@ -58,7 +60,7 @@ pub(super) struct MessageArrow<'a> {
 /// Positions of all elements of a space-time diagram, in pixels.
 #[derive(Debug)]
 pub(super) struct SpacetimeLayout<'a> {
-    pub(super) neighbourhood: &'a Neighbourhood,
+    pub(super) neighbourhood: &'a SpaceTimeDiagram,
     /// Position of each event.
     pub(super) points: Vec<PixelPoint>,
     pub(super) arrows: Vec<MessageArrow<'a>>,
@@ -73,7 +75,7 @@ pub(super) struct SpacetimeLayout<'a> {
 
 impl<'a> SpacetimeLayout<'a> {
     /// Lays out the events and messages around a violation.
-    pub(super) fn new(neighbourhood: &'a Neighbourhood) -> SpacetimeLayout<'a> {
+    pub(super) fn new(neighbourhood: &'a SpaceTimeDiagram) -> SpacetimeLayout<'a> {
         let times_ns = causal_times_ns(neighbourhood);
         let axis = build_time_axis(neighbourhood, &times_ns);
         let names =
@@ -90,9 +92,9 @@ impl<'a> SpacetimeLayout<'a> {
             arrows: neighbourhood
                 .messages
                 .iter()
-                .filter_map(|message| layout_arrow(neighbourhood, &points, message))
+                .filter_map(|message| lay_out_message_arrow(neighbourhood, &points, message))
                 .collect(),
-            pauses: find_pauses(&times_ns, |moment_ns| left + axis.time_to_x(moment_ns)),
+            pauses: find_long_time_gaps(&times_ns, |moment_ns| left + axis.time_to_x(moment_ns)),
             span: (left, right),
             width: (right + MARGIN_PX).max(WIDTH_MIN_PX),
             bottom: lane_y(neighbourhood.lanes.len()) - LANE_PX / 2.0,
@@ -112,7 +114,7 @@ impl<'a> SpacetimeLayout<'a> {
 }
 
 /// Returns a lane's label: `n2`, or `n2 (n2-b)` if the member name differs from the node name.
-pub(super) fn lane_name(lane: &NodeLane) -> String {
+pub(super) fn lane_name(lane: &DiagramLane) -> String {
     match &lane.member {
         Some(member) => format!("{} ({})", abbreviate(&lane.node), abbreviate(member)),
         None => abbreviate(&lane.node),
@@ -124,19 +126,16 @@ pub(super) fn lane_y(lane: usize) -> f64 {
     TOP_PX + LANE_PX * (lane as f64 + 0.5)
 }
 
-/// Returns each event's time relative to the earliest event. It is the node's own timestamp, moved
-/// later where necessary to follow the events that happened before it.
-fn causal_times_ns(neighbourhood: &Neighbourhood) -> Vec<u64> {
-    let first_ns = neighbourhood.events.iter().map(|event| event.time_ns).min().unwrap_or(0);
+/// Returns each event's time, measured from the earliest event. Timestamps are moved later where
+/// necessary to respect happens-before, so that a receive always follows its send.
+fn causal_times_ns(diagram: &SpaceTimeDiagram) -> Vec<u64> {
+    let first_ns = diagram.events.iter().map(|event| event.time_ns).min().unwrap_or(0);
     let causes: BTreeMap<usize, usize> = sorting::collect_map(
-        neighbourhood
-            .messages
-            .iter()
-            .filter_map(|message| Some((message.received?, message.sent?))),
+        diagram.messages.iter().filter_map(|message| Some((message.received?, message.sent?))),
     );
     let mut last_ns: BTreeMap<usize, u64> = BTreeMap::new();
-    let mut times_ns: Vec<u64> = Vec::with_capacity(neighbourhood.events.len());
-    for (index, event) in neighbourhood.events.iter().enumerate() {
+    let mut times_ns: Vec<u64> = Vec::with_capacity(diagram.events.len());
+    for (index, event) in diagram.events.iter().enumerate() {
         let sent_ns = causes.get(&index).and_then(|&sent| times_ns.get(sent).copied());
         let after_ns = last_ns.get(&event.lane).copied().max(sent_ns);
         let own_ns = event.time_ns.abs_diff(first_ns);
@@ -147,14 +146,14 @@ fn causal_times_ns(neighbourhood: &Neighbourhood) -> Vec<u64> {
     times_ns
 }
 
-fn build_time_axis(neighbourhood: &Neighbourhood, times_ns: &[u64]) -> CompressedAxis {
+fn build_time_axis(diagram: &SpaceTimeDiagram, times_ns: &[u64]) -> CompressedAxis {
     let mut is_violating_at: BTreeMap<u64, bool> = BTreeMap::new();
-    for (event, &moment_ns) in neighbourhood.events.iter().zip(times_ns) {
+    for (event, &moment_ns) in diagram.events.iter().zip(times_ns) {
         *is_violating_at.entry(moment_ns).or_default() |= event.breaks;
     }
     // Give an arrow more width for each lane that it crosses, so that it is not too steep to
     // follow.
-    let spans: Vec<MinWidthSpan> = neighbourhood
+    let spans: Vec<MinWidthSpan> = diagram
         .messages
         .iter()
         .filter_map(|message| {
@@ -171,10 +170,10 @@ fn build_time_axis(neighbourhood: &Neighbourhood, times_ns: &[u64]) -> Compresse
     compress_times(&is_violating_at, &spans)
 }
 
-fn layout_arrow<'a>(
-    neighbourhood: &Neighbourhood,
+fn lay_out_message_arrow<'a>(
+    diagram: &SpaceTimeDiagram,
     points: &[PixelPoint],
-    message: &'a NeighbourMessage,
+    message: &'a DiagramMessage,
 ) -> Option<MessageArrow<'a>> {
     let point = |index: Option<usize>| points.get(index?).copied();
     let towards = |own_y: f64, lane: Option<usize>| {
@@ -185,8 +184,7 @@ fn layout_arrow<'a>(
     let (from, to, delivery) = match (point(message.sent), point(message.received)) {
         (Some(from), Some(to)) => (from, to, MessageDelivery::Received),
         (Some(from), None) => {
-            let first =
-                neighbourhood.events.iter().position(|event| Some(event.lane) == message.to);
+            let first = diagram.events.iter().position(|event| Some(event.lane) == message.to);
             let is_seen =
                 first.and_then(|first| points.get(first)).is_some_and(|first| first.0 <= from.0);
             let delivery = if is_seen { MessageDelivery::Lost } else { MessageDelivery::Unknown };
@@ -203,16 +201,14 @@ fn layout_arrow<'a>(
         from,
         to,
         delivery,
-        is_violating: ends
-            .filter_map(|index| neighbourhood.events.get(index))
-            .any(|event| event.breaks),
+        is_violating: ends.filter_map(|index| diagram.events.get(index)).any(|event| event.breaks),
         is_backwards: to.0 <= from.0,
     })
 }
 
-fn find_pauses(times_ns: &[u64], x: impl Fn(u64) -> f64) -> Vec<(f64, u64)> {
+fn find_long_time_gaps(times_ns: &[u64], time_to_x: impl Fn(u64) -> f64) -> Vec<(f64, u64)> {
     let mut sorted_ns = times_ns.to_vec();
     sorted_ns.sort_unstable();
     let long = sorted_ns.windows(2).filter(|pair| pair[1] - pair[0] > PAUSE_NS);
-    long.map(|pair| ((x(pair[0]) + x(pair[1])) / 2.0, pair[1] - pair[0])).collect()
+    long.map(|pair| ((time_to_x(pair[0]) + time_to_x(pair[1])) / 2.0, pair[1] - pair[0])).collect()
 }

@@ -22,8 +22,8 @@ use self::layout::SpacetimeLayout;
 use super::page::{ViolationFigure, breadcrumb};
 use crate::results::DiagramFiles;
 
-/// Renders the diagram files for the most severe violation that has trace events. `findings` must
-/// be sorted most severe first.
+/// Renders the space-time diagram as standalone files. It shows the first of `findings` that has
+/// trace events, so `findings` must be sorted most severe first.
 pub(super) fn render_diagram_files(
     header: Option<&HistoryHeader>,
     findings: &[RuleFinding],

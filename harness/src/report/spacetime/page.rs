@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 use squall_checker::check::RuleFinding;
-use squall_checker::trace::neighbourhood::NeighbourEvent;
+use squall_checker::trace::neighbourhood::DiagramEvent;
 
 use super::draw::format_signed_time;
 use super::labels::is_send_or_receive;
@@ -13,7 +13,8 @@ use crate::report::page::{ViolationFigure, html_table, render_legend, text_cells
 use crate::report::svg::SvgDrawing;
 use crate::report::witness::short_text::truncate_long;
 
-/// Longest line of evidence on the page, in characters.
+/// Maximum length, in characters, of one line in the explanation of a violation. Longer lines are
+/// truncated.
 const LINE_CHARS_MAX: usize = 2_000;
 
 /// Combines the diagram with its explanation, legend and event tables.
@@ -33,11 +34,13 @@ pub(super) fn build_figure(
         heading: format!("{}: {}", finding.rule, truncate_chars(&finding.message, LINE_CHARS_MAX)),
         explanation: explanation.collect(),
         drawing,
-        legend: html! { (diagram_legend(layout)) p.note { (reading_note(layout)) } },
+        legend: html! { (diagram_legend(layout)) p.note { (how_to_read_note(layout)) } },
         evidence: html! {
             h3 { "Events that violate the rule" }
             (event_table(layout, |event| event.breaks))
-            details { summary { "All " (event_count) " in the diagram" } (event_table(layout, |_| true)) }
+            details {
+                summary { "All " (event_count) " in the diagram" } (event_table(layout, |_| true))
+            }
         },
     }
 }
@@ -70,7 +73,7 @@ fn diagram_legend(layout: &SpacetimeLayout<'_>) -> Markup {
     ])
 }
 
-fn reading_note(layout: &SpacetimeLayout<'_>) -> String {
+fn how_to_read_note(layout: &SpacetimeLayout<'_>) -> String {
     let mut text =
         "Causes are drawn to the left of their effects. Distances are not to scale; the axis \
          shows the nodes' clock times."
@@ -85,7 +88,7 @@ fn reading_note(layout: &SpacetimeLayout<'_>) -> String {
     text
 }
 
-fn event_table(layout: &SpacetimeLayout<'_>, include: impl Fn(&NeighbourEvent) -> bool) -> Markup {
+fn event_table(layout: &SpacetimeLayout<'_>, include: impl Fn(&DiagramEvent) -> bool) -> Markup {
     let rows = layout.neighbourhood.events.iter().filter(|event| include(event)).map(|event| {
         let text = truncate_chars(&event.text, LINE_CHARS_MAX);
         let texts = [

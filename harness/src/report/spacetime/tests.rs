@@ -2,15 +2,15 @@
 
 use squall_checker::check::{RuleFinding, ViolationClass};
 use squall_checker::trace::neighbourhood::{
-    NeighbourEvent, NeighbourMessage, Neighbourhood, NodeLane,
+    DiagramEvent, DiagramLane, DiagramMessage, SpaceTimeDiagram,
 };
 
 use super::layout::{MessageDelivery, SpacetimeLayout};
 use super::render_diagram_files;
 use crate::results::DiagramFiles;
 
-fn event(lane: usize, time_ms: i64, kind: &str, label: &str, is_violation: bool) -> NeighbourEvent {
-    NeighbourEvent {
+fn event(lane: usize, time_ms: i64, kind: &str, label: &str, is_violation: bool) -> DiagramEvent {
+    DiagramEvent {
         lane,
         line: time_ms.unsigned_abs() + 1,
         time_ns: time_ms * 1_000_000,
@@ -22,13 +22,8 @@ fn event(lane: usize, time_ms: i64, kind: &str, label: &str, is_violation: bool)
     }
 }
 
-fn message(
-    from: usize,
-    to: usize,
-    sent: Option<usize>,
-    received: Option<usize>,
-) -> NeighbourMessage {
-    NeighbourMessage {
+fn message(from: usize, to: usize, sent: Option<usize>, received: Option<usize>) -> DiagramMessage {
+    DiagramMessage {
         from: Some(from),
         to: Some(to),
         sent,
@@ -40,9 +35,11 @@ fn message(
 
 /// Builds a trace in which n1 requests votes from n2 and n3, and n2 votes twice. The request to n3
 /// is lost, and one message was sent before the diagram starts.
-fn double_vote_trace(name: &str) -> Neighbourhood {
-    Neighbourhood {
-        lanes: ["n1", name, "n3"].map(|node| NodeLane { node: node.into(), member: None }).into(),
+fn double_vote_trace(name: &str) -> SpaceTimeDiagram {
+    SpaceTimeDiagram {
+        lanes: ["n1", name, "n3"]
+            .map(|node| DiagramLane { node: node.into(), member: None })
+            .into(),
         events: vec![
             event(2, 0, "role", "follower t1", false),
             event(0, 1, "vote", "vote n1 t2", false),
@@ -61,7 +58,7 @@ fn double_vote_trace(name: &str) -> Neighbourhood {
     }
 }
 
-fn double_vote_finding(neighbourhood: Neighbourhood) -> RuleFinding {
+fn double_vote_finding(neighbourhood: SpaceTimeDiagram) -> RuleFinding {
     let mut finding =
         RuleFinding::violation("trace T2", ViolationClass::Safety, "n2 voted twice in term 2")
             .with_evidence(["one vote".to_owned()]);
@@ -69,7 +66,7 @@ fn double_vote_finding(neighbourhood: Neighbourhood) -> RuleFinding {
     finding
 }
 
-fn render_diagram(neighbourhood: Neighbourhood) -> DiagramFiles {
+fn render_diagram(neighbourhood: SpaceTimeDiagram) -> DiagramFiles {
     render_diagram_files(None, &[double_vote_finding(neighbourhood)]).expect("it has events")
 }
 
@@ -136,10 +133,10 @@ fn hostile_text_stays_text() {
 #[ignore = "a very large input"]
 fn twelve_nodes_full_of_events_stay_within_bounds() {
     let long = "東".repeat(10_000);
-    let events: Vec<NeighbourEvent> =
+    let events: Vec<DiagramEvent> =
         (0..360).map(|at| event(at as usize % 12, at, "send", "append t2", at > 350)).collect();
-    let neighbourhood = Neighbourhood {
-        lanes: vec![NodeLane { node: long.clone(), member: Some(long) }; 12],
+    let neighbourhood = SpaceTimeDiagram {
+        lanes: vec![DiagramLane { node: long.clone(), member: Some(long) }; 12],
         messages: (0..359)
             .map(|index| message(index % 12, (index + 1) % 12, Some(index), Some(index + 1)))
             .collect(),

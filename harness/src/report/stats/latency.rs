@@ -9,12 +9,13 @@ use squall_checker::history::operation::{Operation, Outcome};
 
 use super::OutcomeCounts;
 
-/// Maximum number of (kind, phase) pairs with their own histogram. A real run has about ten, but a
-/// history file can contain many names, and a histogram of extreme latencies takes 350 kB.
+/// Maximum number of rows in the latency table. A real run needs about ten. The limit bounds
+/// memory: a history file can contain many operation names, and each row's histogram can take 350
+/// kB.
 const ROWS_MAX: usize = 200;
 
-/// Kind name of the row that collects all pairs beyond [`ROWS_MAX`].
-const OTHER: &str = "other";
+/// Name of the row that collects all remaining operations once there are [`ROWS_MAX`] rows.
+const OVERFLOW_ROW_NAME: &str = "other";
 
 /// Statistics for the operations of one kind invoked in one phase. Latencies cover only successful
 /// operations and are accurate to 0.1 %.
@@ -22,7 +23,8 @@ const OTHER: &str = "other";
 pub struct LatencyRow {
     /// The operation kind, such as `read`.
     pub f: String,
-    /// The phase; `all` in a history without phases.
+    /// Name of the phase of the run in which the operations were invoked; `all` if the history has
+    /// no phases.
     pub phase: String,
     /// Number of operations with each outcome.
     pub outcomes: OutcomeCounts,
@@ -38,7 +40,8 @@ pub struct LatencyRow {
     pub max_us: u64,
 }
 
-/// Returns one row per kind and phase that has operations, sorted by kind, then by phase start.
+/// Builds the latency table. It has a row for each kind of operation in each phase of the run,
+/// sorted by kind and then by time. Empty rows are left out.
 ///
 /// `phases` holds the start time and name of each phase, in chronological order.
 pub(super) fn latency_rows(history: &History, phases: &[(u64, String)]) -> Vec<LatencyRow> {
@@ -47,7 +50,11 @@ pub(super) fn latency_rows(history: &History, phases: &[(u64, String)]) -> Vec<L
         // Phase 0 is the time before the first phase.
         let phase = phases.partition_point(|(began_ns, _)| *began_ns <= operation.invoked_ns);
         let key = (history.function(operation), phase);
-        let key = if cells.len() < ROWS_MAX || cells.contains_key(&key) { key } else { (OTHER, 0) };
+        let key = if cells.len() < ROWS_MAX || cells.contains_key(&key) {
+            key
+        } else {
+            (OVERFLOW_ROW_NAME, 0)
+        };
         cells.entry(key).or_default().add(operation);
     }
     let name = |phase: usize| match phase.checked_sub(1) {
@@ -61,7 +68,8 @@ pub(super) fn latency_rows(history: &History, phases: &[(u64, String)]) -> Vec<L
 #[derive(Default)]
 struct LatencyAccumulator {
     outcomes: OutcomeCounts,
-    /// Allocated on the first success, so that a kind that never succeeds costs no memory.
+    /// Latencies of the successful operations. The histogram is large, so it is allocated only on
+    /// the first success.
     latency_us: Option<Histogram<u64>>,
 }
 
@@ -70,7 +78,7 @@ impl LatencyAccumulator {
         self.outcomes.add(operation.outcome);
         if let (Outcome::Ok, Some(returned_ns)) = (operation.outcome, operation.returned_ns()) {
             let histogram = self.latency_us.get_or_insert_with(|| {
-                Histogram::new(3).expect("three digits are within the allowed five")
+                Histogram::new(3).expect("a histogram allows up to five significant digits")
             });
             let latency_us = returned_ns.saturating_sub(operation.invoked_ns) / 1_000;
             histogram

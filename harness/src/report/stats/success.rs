@@ -7,19 +7,21 @@ use serde::Serialize;
 use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::sorting::LightSort as _;
 
-/// Prefix sums and suffix minima over operations, for success queries by binary search.
+/// Operations sorted by invocation time, with precomputed totals. A binary search then gives the
+/// success ratio of any interval, or the first success after any time.
 #[derive(Debug, Default)]
 struct SuccessSeries {
     /// Invocation times, in ascending order.
     invoked_ns: Vec<u64>,
     /// Number of successes before each index; has one more entry than `invoked_ns`.
     ok_before: Vec<u64>,
-    /// Earliest completion time of a successful operation at or after each index.
-    first_return_from: Vec<u64>,
+    /// Element `i` is the earliest completion time among the successful operations with index `i`
+    /// or higher.
+    earliest_success_ns: Vec<u64>,
 }
 
 impl SuccessSeries {
-    /// `operations` must be sorted by invocation time.
+    /// Builds the series from `operations`, which must be sorted by invocation time.
     fn from_operations<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> SuccessSeries {
         let mut series = SuccessSeries { ok_before: vec![0], ..SuccessSeries::default() };
         let mut ok = 0;
@@ -28,35 +30,35 @@ impl SuccessSeries {
             ok += u64::from(returned_ns.is_some());
             series.invoked_ns.push(operation.invoked_ns);
             series.ok_before.push(ok);
-            series.first_return_from.push(returned_ns.unwrap_or(u64::MAX));
+            series.earliest_success_ns.push(returned_ns.unwrap_or(u64::MAX));
         }
         let mut earliest = u64::MAX;
-        for returned_ns in series.first_return_from.iter_mut().rev() {
+        for returned_ns in series.earliest_success_ns.iter_mut().rev() {
             earliest = earliest.min(*returned_ns);
             *returned_ns = earliest;
         }
         series
     }
 
-    fn first_index_from(&self, time_ns: u64) -> usize {
+    fn first_index_at_or_after(&self, time_ns: u64) -> usize {
         self.invoked_ns.partition_point(|invoked_ns| *invoked_ns < time_ns)
     }
 
-    fn success_ratio(&self, from_ns: u64, to_ns: u64) -> SuccessRatio {
-        let from = self.first_index_from(from_ns);
-        let to = self.first_index_from(to_ns).max(from);
+    fn success_ratio_between(&self, from_ns: u64, to_ns: u64) -> SuccessRatio {
+        let from = self.first_index_at_or_after(from_ns);
+        let to = self.first_index_at_or_after(to_ns).max(from);
         SuccessRatio {
             ok: self.ok_before[to] - self.ok_before[from],
             attempted: (to - from) as u64,
         }
     }
 
-    fn first_success(&self, time_ns: u64) -> FirstSuccess {
-        match self.first_return_from.get(self.first_index_from(time_ns)) {
-            None => FirstSuccess::NothingTried,
-            Some(&u64::MAX) => FirstSuccess::Never,
+    fn time_to_first_success(&self, from_ns: u64) -> TimeToFirstSuccess {
+        match self.earliest_success_ns.get(self.first_index_at_or_after(from_ns)) {
+            None => TimeToFirstSuccess::NothingTried,
+            Some(&u64::MAX) => TimeToFirstSuccess::Never,
             Some(returned_ns) => {
-                FirstSuccess::AfterMs(returned_ns.saturating_sub(time_ns).div_ceil(1_000_000))
+                TimeToFirstSuccess::AfterMs(returned_ns.saturating_sub(from_ns).div_ceil(1_000_000))
             }
         }
     }
@@ -75,7 +77,7 @@ pub struct SuccessRatio {
 /// ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum FirstSuccess {
+pub enum TimeToFirstSuccess {
     /// No operation was invoked.
     NothingTried,
     /// The delay in milliseconds, rounded up.
@@ -92,7 +94,8 @@ pub(super) struct SuccessIndex {
 }
 
 impl SuccessIndex {
-    /// `client_of` maps a process to its client, or to `None` if its operations count only overall.
+    /// Indexes `operations`, both overall and per client. `client_of` maps a process to its client;
+    /// a process without one counts only in the overall figures.
     pub(super) fn new(
         operations: &[Operation],
         client_of: impl Fn(u64) -> Option<u64>,
@@ -114,21 +117,21 @@ impl SuccessIndex {
 
     /// Returns the success ratio of the operations invoked in `from_ns..to_ns`.
     pub(super) fn success_ratio(&self, from_ns: u64, to_ns: u64) -> SuccessRatio {
-        self.all.success_ratio(from_ns, to_ns)
+        self.all.success_ratio_between(from_ns, to_ns)
     }
 
-    /// Returns the delay from `time_ns` to any client's first success.
-    pub(super) fn first_success(&self, time_ns: u64) -> FirstSuccess {
-        self.all.first_success(time_ns)
+    /// Returns the time from `from_ns` until the first successful operation of any client.
+    pub(super) fn time_to_first_success(&self, from_ns: u64) -> TimeToFirstSuccess {
+        self.all.time_to_first_success(from_ns)
     }
 
-    /// Returns the delay to the slowest client's first success, or [`FirstSuccess::NothingTried`]
-    /// if the history does not identify clients.
-    pub(super) fn slowest_first_success(&self, time_ns: u64) -> FirstSuccess {
+    /// Returns the time from `from_ns` until every client has had a successful operation. Returns
+    /// [`TimeToFirstSuccess::NothingTried`] if the history does not identify clients.
+    pub(super) fn time_until_all_clients_succeed(&self, from_ns: u64) -> TimeToFirstSuccess {
         self.by_client
             .values()
-            .map(|series| series.first_success(time_ns))
+            .map(|series| series.time_to_first_success(from_ns))
             .max()
-            .unwrap_or(FirstSuccess::NothingTried)
+            .unwrap_or(TimeToFirstSuccess::NothingTried)
     }
 }

@@ -18,15 +18,15 @@ use crate::report::formatting::truncate_chars;
 use crate::results::RunDirectory;
 use crate::results::group::group_name;
 
-/// Maximum length of each text field, in characters.
+/// Maximum number of characters in each string of a [`RunListEntry`]; longer ones are truncated.
 const CHARS_MAX: usize = 200;
 
-/// Number of bytes at the start of `report.json` that are searched for the card.
+/// Number of bytes to read from the start of `report.json` to find the run's summary.
 const HEAD_BYTES: u64 = 8 << 10;
 
 /// A short summary of a run, for one row of a run list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunCard {
+pub struct RunListEntry {
     /// The run's name; empty for a history from another tool.
     pub name: String,
     /// The verdict; `None` if the run is in progress or was never checked.
@@ -43,19 +43,21 @@ pub struct RunCard {
     pub operations: u64,
     /// The seed from which the plan was generated.
     pub seed: u64,
-    /// Name of the run's failure group, as used by fuzzing campaigns; `None` unless it is invalid.
+    /// The name under which fuzzing groups this run with similar failures; `None` if the run found
+    /// no violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
 
-impl RunCard {
-    /// Reads the card from the `report.json` of a checked run.
-    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<RunCard> {
-        RunCard::from_report_file(&run_dir.report_data())
+impl RunListEntry {
+    /// Reads the run's summary from the `report.json` of a checked run.
+    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<RunListEntry> {
+        RunListEntry::from_report_file(&run_dir.report_data())
     }
 
-    /// Reads the card, which is the first nested JSON object, from the start of a `report.json`.
-    pub(in crate::report) fn from_report_file(path: &Path) -> Option<RunCard> {
+    /// Reads the run's summary, which is the first nested JSON object, from the start of a
+    /// `report.json`.
+    pub(in crate::report) fn from_report_file(path: &Path) -> Option<RunListEntry> {
         let mut head = Vec::with_capacity(HEAD_BYTES as usize);
         File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
         let begin = head.iter().skip(1).position(|byte| *byte == b'{')? + 1;
@@ -63,20 +65,24 @@ impl RunCard {
         codec::from_value(&first).ok()
     }
 
-    pub(super) fn from_report(history: &History, report: &Report, sentence: &str) -> RunCard {
+    pub(super) fn from_report(
+        history: &History,
+        report: &Report,
+        explanation: &str,
+    ) -> RunListEntry {
         let header = history.header.as_ref();
         let text = |text: &str| truncate_chars(text, CHARS_MAX);
         let system = header.and_then(|header| header.system.split([',', ' ']).next());
-        let decisive = report.judgement.decisive_finding();
+        let decisive = report.judgement.most_severe_finding();
         let violation = decisive.filter(|_| report.exit_code() == exit::INVALID);
         // Most rows are valid runs, so use the finding's shorter message for them.
         let valid = decisive.filter(|found| found.verdict == Verdict::Valid);
-        let sentence = valid.map_or(sentence, |found| found.message.as_str());
+        let explanation = valid.map_or(explanation, |found| found.message.as_str());
         let injected = report.numbers.faults.iter().filter(|fault| fault.skipped.is_none());
-        RunCard {
+        RunListEntry {
             name: header.map_or_else(String::new, |header| text(&header.run)),
             verdict: Some(report.judgement.verdict),
-            sentence: text(sentence),
+            sentence: text(explanation),
             system: header.map_or_else(String::new, |header| text(&header.system)),
             workload: header.map_or_else(String::new, |header| text(&header.workload)),
             faults: injected.take(100).map(|fault| text(&fault.kind)).collect(),

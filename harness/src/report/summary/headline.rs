@@ -10,16 +10,17 @@ use squall_checker::verdict::Verdict;
 use crate::report::Report;
 use crate::report::formatting::plural;
 use crate::report::page::to_sentence;
-use crate::report::witness::ResolvedConflict;
+use crate::report::witness::ConflictingOperations;
 use crate::report::witness::short_text::{self as names, abbreviate, format_duration};
 
 /// Describes the anomaly that a client observed.
 pub(super) fn describe_witness(
     history: &History,
     witness: &LinearizabilityWitness,
-    conflict: Option<ResolvedConflict<'_>>,
+    conflict: Option<ConflictingOperations<'_>>,
 ) -> String {
-    let checker_sentence = || to_sentence(&names::processes_to_clients(history, &witness.sentence));
+    let checker_sentence =
+        || to_sentence(&names::replace_process_names_with_clients(history, &witness.sentence));
     // Only registers get a custom sentence; for other objects the checker's is already plain.
     match conflict.filter(|_| witness.heart.is_none()) {
         Some(conflict) => {
@@ -29,8 +30,11 @@ pub(super) fn describe_witness(
     }
 }
 
-fn describe_register_anomaly(history: &History, conflict: &ResolvedConflict<'_>) -> Option<String> {
-    let ResolvedConflict { impossible: read, against, .. } = *conflict;
+fn describe_register_anomaly(
+    history: &History,
+    conflict: &ConflictingOperations<'_>,
+) -> Option<String> {
+    let ConflictingOperations { impossible: read, contradicted: against, .. } = *conflict;
     let reader = client_label(history, read);
     let seen = abbreviate(&history.display_value(read.observed()?));
     let Some(newer) = against else {
@@ -81,7 +85,9 @@ fn client_label(history: &History, operation: &Operation) -> String {
 /// Explains the report's verdict in plain language.
 pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
     let result = &report.judgement;
-    let Some(finding) = result.decisive_finding() else { return "Nothing was checked.".to_owned() };
+    let Some(finding) = result.most_severe_finding() else {
+        return "Nothing was checked.".to_owned();
+    };
     let message = to_sentence(&finding.message.replace('`', ""));
     if result.verdict != Verdict::Valid {
         return message;

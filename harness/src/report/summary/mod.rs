@@ -17,17 +17,17 @@ use squall_checker::seconds::seconds;
 use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
 
-pub use self::card::RunCard;
-use self::rules::RuleRow;
-use self::setting::SettingAdvice;
+pub use self::card::RunListEntry;
+use self::rules::RuleResultRow;
+use self::setting::ConfigurationAdvice;
 use self::suggestions::SuggestedCommand;
-use super::axis::ViolationSpan;
+use super::axis::ViolationInterval;
 use super::outages::Outages;
 use super::page::to_sentence;
 use super::stats::{FaultStats, LatencyRow, OutcomeCounts};
 use super::stats_text::describe_fault_target;
-use super::witness::{ResolvedConflict, resolve_conflict};
-use super::{PageInputs, Report, debug_build};
+use super::witness::{ConflictingOperations, find_conflicting_operations};
+use super::{HtmlReportInputs, Report, debug_build};
 use crate::codec;
 use crate::plan::Plan;
 
@@ -42,8 +42,9 @@ const NAMED_MAX: usize = 1_000;
 #[derive(Debug, Serialize)]
 pub(super) struct ReportSummary<'a> {
     squall_report: u32,
-    /// Must be the first JSON object, so that a run list needs to read only the start of the file.
-    run: RunCard,
+    /// A short summary of the run. It must be the first nested object in `report.json`, so that
+    /// listing runs needs to read only the start of each file.
+    run: RunListEntry,
     pub(super) verdict: Verdict,
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<ViolationClass>,
@@ -54,25 +55,27 @@ pub(super) struct ReportSummary<'a> {
     /// Name and message of the violated rule that decided the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rule: Option<String>,
-    /// A sentence naming the faults that were active during the violation.
+    /// A sentence that lists the faults that were active when the violation occurred.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) meanwhile: Option<String>,
     /// The store setting that allows the anomaly, and the one that prevents it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) setting: Option<SettingAdvice>,
-    /// The violating objects, starting with the one whose violation was certain earliest.
+    pub(super) setting: Option<ConfigurationAdvice>,
+    /// The objects (such as keys) that have a violation. The one whose violation became certain
+    /// first leads the list.
     pub(super) violations: Vec<ObjectViolation>,
-    /// Number of violating objects omitted from `violations`.
+    /// Number of further objects with a violation, which did not fit in `violations`.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) more_violations: usize,
-    pub(super) rules: Vec<RuleRow>,
+    pub(super) rules: Vec<RuleResultRow>,
     /// Suggested follow-up commands.
     pub(super) next: Vec<SuggestedCommand>,
     pub(super) notes: &'a [String],
     /// Unrecognised fields in a history from another tool.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     ignored_fields: &'a [String],
-    /// Summary of what a recorded run confirmed and what it could not observe.
+    /// What the run was able to verify, and what it could not observe. Present only if Squall
+    /// recorded the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) account: Option<&'a RunEvidence>,
     pub(super) outages: Outages,
@@ -82,9 +85,9 @@ pub(super) struct ReportSummary<'a> {
     /// Whether an unoptimised build measured the latencies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) debug_build: bool,
-    /// Time ranges of the violations, for the time-axis chart.
+    /// The time range of each violation, to be marked on the report's timeline.
     #[serde(skip)]
-    pub(super) broken: Vec<ViolationSpan>,
+    pub(super) broken: Vec<ViolationInterval>,
 }
 
 /// An object whose history violates its consistency model.
@@ -92,10 +95,11 @@ pub(super) struct ReportSummary<'a> {
 pub(super) struct ObjectViolation {
     /// The object's name, such as `key k3`.
     pub(super) object: String,
-    /// Plain-language explanation; `None` if the object has no witness in the report.
+    /// One sentence that explains the violation; `None` if the report lists the object only by
+    /// name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sentence: Option<String>,
-    /// History line of the invocation of the operation that cannot be linearized.
+    /// Line number, in the history file, at which the non-linearizable operation was invoked.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u64>,
     #[serde(skip)]
@@ -110,7 +114,7 @@ impl<'a> ReportSummary<'a> {
     /// Builds the summary of a checked history.
     pub(super) fn new(
         report: &'a Report,
-        inputs: &PageInputs<'_>,
+        inputs: &HtmlReportInputs<'_>,
         timeline: &Timeline,
     ) -> ReportSummary<'a> {
         let history = inputs.history;
@@ -118,8 +122,8 @@ impl<'a> ReportSummary<'a> {
         let plan = plan.and_then(|text| Plan::from_json(&text).ok());
         let result = &report.judgement;
         let witnesses = collect_witnesses(history, result);
-        let conflicts: Vec<Option<ResolvedConflict<'_>>> =
-            witnesses.iter().map(|witness| resolve_conflict(history, witness)).collect();
+        let conflicts: Vec<Option<ConflictingOperations<'_>>> =
+            witnesses.iter().map(|witness| find_conflicting_operations(history, witness)).collect();
         let first = conflicts.first().copied().flatten();
         let violations =
             witnesses.into_iter().zip(&conflicts).map(|(witness, conflict)| ObjectViolation {
@@ -129,15 +133,15 @@ impl<'a> ReportSummary<'a> {
                 witness: Some(witness),
             });
         let mut violations: Vec<ObjectViolation> = violations.collect();
-        let more_violations = append_unwitnessed(history, result, &mut violations);
-        let broken = violation_spans(history, result, &violations, &conflicts);
-        let decisive = result.decisive_finding();
+        let more_violations = list_remaining_violations_by_name(history, result, &mut violations);
+        let broken = violation_time_ranges(history, result, &violations, &conflicts);
+        let decisive = result.most_severe_finding();
         let explanation = violations.first().and_then(|violation| violation.sentence.clone());
         let plain = headline::describe_verdict(report, timeline);
         let sentence = explanation.filter(|_| result.verdict == Verdict::Invalid).unwrap_or(plain);
         ReportSummary {
             squall_report: FORMAT_VERSION,
-            run: RunCard::from_report(history, report, &sentence),
+            run: RunListEntry::from_report(history, report, &sentence),
             verdict: result.verdict,
             class: decisive.and_then(|finding| finding.class),
             interrupted: result.interrupted,
@@ -156,7 +160,7 @@ impl<'a> ReportSummary<'a> {
             next: suggestions::suggest_commands(report, inputs.named, inputs.folder),
             notes: &result.notes,
             ignored_fields: &report.objects.evidence.ignored_fields,
-            account: report.objects.evidence.account.as_ref(),
+            account: report.objects.evidence.run_evidence.as_ref(),
             outages: report.objects.evidence.outages,
             outcomes: &report.numbers.outcomes,
             faults: &report.numbers.faults,
@@ -174,7 +178,8 @@ impl<'a> ReportSummary<'a> {
     }
 }
 
-/// Returns a witness for each violating object, up to the limit, with the decisive one first.
+/// Returns one witness per object that has a violation, at most [`WITNESSES_MAX`]. The witness that
+/// the verdict cites comes first.
 fn collect_witnesses(history: &History, result: &CheckResult) -> Vec<LinearizabilityWitness> {
     let Some(first) = &result.witness else { return Vec::new() };
     let examination = &result.examination;
@@ -184,12 +189,13 @@ fn collect_witnesses(history: &History, result: &CheckResult) -> Vec<Linearizabi
     let others = invalid
         .take(WITNESSES_MAX)
         .filter_map(|object| object.witness(history, examination.model))
-        .filter(|witness| witness.subject() != first.subject());
+        .filter(|witness| witness.object_type_and_name() != first.object_type_and_name());
     std::iter::once(first.clone()).chain(others).take(WITNESSES_MAX).collect()
 }
 
-/// Appends the violating objects that have no witness. Returns how many exceeded the limit.
-fn append_unwitnessed(
+/// Appends, by name only, the invalid objects for which the report has no witness. Returns how many
+/// were left out because the list was full.
+fn list_remaining_violations_by_name(
     history: &History,
     result: &CheckResult,
     violations: &mut Vec<ObjectViolation>,
@@ -212,17 +218,17 @@ fn append_unwitnessed(
     n_omitted
 }
 
-/// Returns the time range and label of each violation, for the time-axis chart.
-fn violation_spans(
+/// Returns the time range and label of each violation, to be marked on the report's timeline.
+fn violation_time_ranges(
     history: &History,
     result: &CheckResult,
     violations: &[ObjectViolation],
-    conflicts: &[Option<ResolvedConflict<'_>>],
-) -> Vec<ViolationSpan> {
+    conflicts: &[Option<ConflictingOperations<'_>>],
+) -> Vec<ViolationInterval> {
     let from_witnesses = violations.iter().zip(conflicts).filter_map(|(violation, conflict)| {
         let conflict = conflict.as_ref()?;
         let line = conflict.impossible.invoke_line();
-        Some(ViolationSpan {
+        Some(ViolationInterval {
             from_ns: conflict.span_ns.0,
             to_ns: conflict.span_ns.1,
             label: violation.object.clone(),
@@ -235,7 +241,7 @@ fn violation_spans(
     let from_isolation =
         result.levels.as_ref().and_then(IsolationReport::primary_violation).map(|violation| {
             let (from_ns, to_ns) = violation.span_ns();
-            ViolationSpan {
+            ViolationInterval {
                 from_ns,
                 to_ns,
                 label: violation.anomaly.to_owned(),
@@ -250,7 +256,7 @@ fn violation_spans(
             violating.map(|event| u64::try_from(event.time_ns).unwrap_or(0))
         };
         let label = format!("{}: {}", finding.rule, finding.message);
-        Some(ViolationSpan {
+        Some(ViolationInterval {
             from_ns: times().min()?,
             to_ns: times().max()?,
             label,
@@ -261,7 +267,7 @@ fn violation_spans(
 }
 
 /// Describes the faults active during a violation or, if there were none, the last fault before it.
-fn describe_active_faults(timeline: &Timeline, violation: &ViolationSpan) -> String {
+fn describe_active_faults(timeline: &Timeline, violation: &ViolationInterval) -> String {
     let end_ns =
         |fault: &InjectionRecord| fault.heal_asked_ns.or(fault.healed_ns).unwrap_or(u64::MAX);
     let name = |fault: &InjectionRecord| {

@@ -11,25 +11,31 @@ use crate::report::formatting::{format_count, plural};
 
 /// One row of the report's table of rules.
 #[derive(Debug, Serialize)]
-pub(in crate::report) struct RuleRow {
+pub(in crate::report) struct RuleResultRow {
     pub(in crate::report) name: String,
     pub(in crate::report) verdict: Verdict,
-    /// The rule's finding or, if it passed, how much it checked.
+    /// A description of the problem found. If there was none, a summary such as
+    /// `3 faults verified as healed`.
     pub(in crate::report) message: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::report) evidence: Vec<String>,
 }
 
-/// Returns a row for each finding, followed by rows for the implicit rules that passed.
-pub(super) fn rule_rows(history: &History, report: &Report, timeline: &Timeline) -> Vec<RuleRow> {
-    let found = report.judgement.findings.iter().map(|finding| RuleRow {
+/// Builds the report's table of rules and their verdicts. The checker's findings come first. Rules
+/// that report only failures, such as `crash` and `readiness`, get a row at the end if they passed.
+pub(super) fn rule_rows(
+    history: &History,
+    report: &Report,
+    timeline: &Timeline,
+) -> Vec<RuleResultRow> {
+    let found = report.judgement.findings.iter().map(|finding| RuleResultRow {
         name: finding.rule.clone(),
         verdict: finding.verdict,
         message: finding.message.clone(),
         evidence: finding.evidence.clone(),
     });
-    let mut rules: Vec<RuleRow> = found.collect();
-    if !history.header.as_ref().is_some_and(|header| header.describes_run()) {
+    let mut rules: Vec<RuleResultRow> = found.collect();
+    if !history.header.as_ref().is_some_and(|header| header.has_nodes_or_faults()) {
         return rules;
     }
     let expected = timeline.exits.iter().filter(|exit| exit.expected).count() as u64;
@@ -43,13 +49,13 @@ pub(super) fn rule_rows(history: &History, report: &Report, timeline: &Timeline)
     for (name, message) in passed {
         if rules.iter().all(|rule| rule.name != name) {
             let (name, evidence) = (name.to_owned(), Vec::new());
-            rules.push(RuleRow { name, verdict: Verdict::Valid, message, evidence });
+            rules.push(RuleResultRow { name, verdict: Verdict::Valid, message, evidence });
         }
     }
     let is_traced = history.header.as_ref().is_some_and(|header| header.traces);
     if is_traced && rules.iter().all(|rule| !rule.name.starts_with("trace")) {
         let nodes = history.header.as_ref().map_or(0, |header| header.nodes.len());
-        rules.push(RuleRow {
+        rules.push(RuleResultRow {
             name: "traces".into(),
             verdict: Verdict::Valid,
             message: format!(

@@ -5,29 +5,30 @@ use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
 
 use crate::plan::Plan;
-use crate::report::witness::ResolvedConflict;
+use crate::report::witness::ConflictingOperations;
 use crate::systems::SystemPlan;
 use crate::systems::raft::ReadModeOption;
 
 /// Explanation of an anomaly that the store's configuration permits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(in crate::report) struct SettingAdvice {
+pub(in crate::report) struct ConfigurationAdvice {
     /// The setting that allows the anomaly and why, such as `R+W ≤ N (1+1 ≤ 3): …`.
     pub(in crate::report) allows: String,
-    /// The setting that prevents the anomaly, such as `--r 2 --w 2`.
+    /// A configuration that would prevent the anomaly, such as the quorum sizes `--r 2 --w 2`.
     pub(in crate::report) forbids: String,
 }
 
-/// Returns advice if a setting explains a stale register read. No setting explains other
-/// violations.
+/// Returns advice if the store's configuration explains a stale read, as quorums with R+W ≤ N do.
+/// Returns `None` for all other violations.
 pub(super) fn advice_for_stale_read(
     plan: &Plan,
     history: &History,
-    conflict: &ResolvedConflict<'_>,
-) -> Option<SettingAdvice> {
-    let newer = conflict.against?;
-    let advice =
-        |allows: String, forbids: &str| Some(SettingAdvice { allows, forbids: forbids.into() });
+    conflict: &ConflictingOperations<'_>,
+) -> Option<ConfigurationAdvice> {
+    let newer = conflict.contradicted?;
+    let advice = |allows: String, forbids: &str| {
+        Some(ConfigurationAdvice { allows, forbids: forbids.into() })
+    };
     match &plan.system {
         SystemPlan::Quorum(quorum) if quorum.bug.is_none() => {
             let (n, r, w) = (quorum.n, quorum.r, quorum.w);
@@ -43,7 +44,7 @@ pub(super) fn advice_for_stale_read(
             }
             // Missing write-back explains only a conflict between two reads.
             let is_read = history.function(newer) == "read" && newer.f == OpFunction::Read;
-            (is_read && !quorum.write_back).then(|| SettingAdvice {
+            (is_read && !quorum.write_back).then(|| ConfigurationAdvice {
                 allows: "without write-back, one read can see a value that the next read misses"
                     .into(),
                 forbids: "write-back (remove --no-write-back)".into(),

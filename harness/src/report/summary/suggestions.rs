@@ -7,7 +7,7 @@ use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::hints::{shell_quote_path, uses_cluster_file};
+use crate::report::hints::{run_used_cluster_file, shell_quote_path};
 use crate::report::untested::{self, UntestedFeatures};
 use crate::results::RunDirectory;
 
@@ -18,7 +18,8 @@ pub(in crate::report) struct SuggestedCommand {
     pub(in crate::report) command: String,
 }
 
-/// Returns the suggestions for the run or history file at `input_path`, most useful first.
+/// Returns shell commands that the user may want to run next on the run or history at `input_path`,
+/// most useful first.
 pub(super) fn suggest_commands(
     report: &Report,
     input_path: &str,
@@ -26,7 +27,7 @@ pub(super) fn suggest_commands(
 ) -> Vec<SuggestedCommand> {
     let input_path = shell_quote_path(Path::new(input_path));
     let has_plan = run_dir.is_some_and(|run_dir| run_dir.plan().exists());
-    let check = report.objects.check_command(&input_path);
+    let check = report.objects.recheck_command_line(&input_path);
     let mut next = Vec::new();
     let mut add =
         |what: &'static str, command| next.push(SuggestedCommand { what: what.into(), command });
@@ -41,7 +42,7 @@ pub(super) fn suggest_commands(
             let command = format!("{check} --budget 10m,8GiB");
             add("Give the checker more time and memory", command);
         }
-        Verdict::HarnessError if uses_cluster_file(report) => {
+        Verdict::HarnessError if run_used_cluster_file(report) => {
             add("Read the node logs", format!("tail {input_path}/nodes/*/log.txt"));
         }
         // A vacuous verdict already includes its own advice.

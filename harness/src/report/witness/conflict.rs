@@ -6,7 +6,7 @@ use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::linearizability::FailingOperation;
 use squall_checker::sorting::LightSort as _;
 
-use super::linearize::{RegisterOpEffect, TimedEffect, find_linearization};
+use super::linearize::{DiagramRegisterOp, RegisterOpEffect, find_linearization};
 use super::short_text::{abbreviate, format_duration};
 
 /// The reason why a witness is not linearizable. Indices refer to the witness's operations.
@@ -16,15 +16,18 @@ pub(super) struct WitnessConflict {
     pub(super) impossible: usize,
     /// A short explanation, shown in the diagram.
     pub(super) sentence: String,
-    /// Index of the operation whose value should have been observed instead, if it is known.
-    pub(super) against: Option<usize>,
-    /// The gap from one operation's completion to another's invocation, if that order is the cause.
+    /// Index of the operation that the failing one contradicts, if it is known. The failing
+    /// operation should have observed this operation's value.
+    pub(super) contradicted: Option<usize>,
+    /// The real-time gap that causes the violation, if any, as `(completion, invocation)` times.
+    /// For a stale read, it runs from the completion of the newer write to the invocation of the
+    /// read.
     pub(super) gap_ns: Option<(u64, u64)>,
 }
 
-/// Builds the conflict from the checker's own explanation. Returns `None` if the failing operation
-/// is not among `operations`.
-pub(super) fn conflict_from_checker(
+/// Converts the failing operation that the checker reported into a conflict for the diagram.
+/// Returns `None` if that operation is not among `operations`.
+pub(super) fn conflict_from_failing_operation(
     failing: &FailingOperation,
     operations: &[&Operation],
 ) -> Option<WitnessConflict> {
@@ -37,10 +40,11 @@ pub(super) fn conflict_from_checker(
         None => failing.words.clone(),
     };
     let gap_ns = failing.gap.map(|(from_ns, to_ns, _)| (from_ns, to_ns));
-    Some(WitnessConflict { impossible, sentence, against: None, gap_ns })
+    Some(WitnessConflict { impossible, sentence, contradicted: None, gap_ns })
 }
 
-/// Finds the read whose removal makes `operations` linearizable, trying the latest first.
+/// Finds the read to blame in a register's witness: the one without which `operations` are
+/// linearizable. Later reads are tried first.
 pub(super) fn find_register_conflict(
     history: &History,
     operations: &[&Operation],
@@ -51,7 +55,7 @@ pub(super) fn find_register_conflict(
         .collect();
     let error_ns = history.clock_error_ns();
     let item = |i: usize| {
-        Some(TimedEffect {
+        Some(DiagramRegisterOp {
             effect: effects[i].clone()?,
             invoked_ns: operations[i].invoked_ns,
             returned_ns: operations[i]
@@ -62,36 +66,44 @@ pub(super) fn find_register_conflict(
     let mut readers: Vec<usize> = (0..operations.len())
         .filter(|&i| {
             operations[i].outcome == Outcome::Ok
-                && effects[i].as_ref().is_some_and(|effect| effect.required_value().is_some())
+                && effects[i]
+                    .as_ref()
+                    .is_some_and(|effect| effect.expected_value_before().is_some())
         })
         .collect();
     readers.light_sort_by_key(|&i| std::cmp::Reverse((operations[i].invoked_ns, i)));
     readers.into_iter().find_map(|impossible| {
         let indices: Vec<usize> =
             (0..operations.len()).filter(|&i| i != impossible && effects[i].is_some()).collect();
-        let items: Vec<TimedEffect> = indices.iter().filter_map(|&i| item(i)).collect();
+        let items: Vec<DiagramRegisterOp> = indices.iter().filter_map(|&i| item(i)).collect();
         let order: Vec<usize> =
             find_linearization(&items)?.into_iter().map(|index| indices[index]).collect();
-        Some(explain_conflict(history, operations, &effects, impossible, &order))
+        Some(explain_register_conflict(history, operations, &effects, impossible, &order))
     })
 }
 
-fn explain_conflict(
+fn explain_register_conflict(
     history: &History,
     operations: &[&Operation],
     effects: &[Option<RegisterOpEffect>],
-    impossible: usize,
-    order: &[usize],
+    failing_index: usize,
+    linearization: &[usize],
 ) -> WitnessConflict {
-    let failing = operations[impossible];
-    let observed =
-        effects[impossible].as_ref().and_then(RegisterOpEffect::required_value).unwrap_or("null");
+    let failing = operations[failing_index];
+    let observed = effects[failing_index]
+        .as_ref()
+        .and_then(RegisterOpEffect::expected_value_before)
+        .unwrap_or("null");
     let writes_observed =
         |i: usize| effects[i].as_ref().and_then(RegisterOpEffect::written_value) == Some(observed);
     let writers: Vec<usize> =
-        (0..operations.len()).filter(|&i| i != impossible && writes_observed(i)).collect();
-    let conflict =
-        |sentence, gap_ns| WitnessConflict { impossible, sentence, against: None, gap_ns };
+        (0..operations.len()).filter(|&i| i != failing_index && writes_observed(i)).collect();
+    let conflict = |sentence, gap_ns| WitnessConflict {
+        impossible: failing_index,
+        sentence,
+        contradicted: None,
+        gap_ns,
+    };
     if observed != "null" && writers.is_empty() {
         let refused = operations.iter().any(|operation| {
             operation.outcome == Outcome::Fail && history.value(operation.argument) == observed
@@ -116,8 +128,9 @@ fn explain_conflict(
     }
     // A completed operation that is linearized after the value's write, and that ended before the
     // read was invoked, shows that the value had been overwritten.
-    let written = order.iter().position(|&i| writes_observed(i)).map_or(0, |position| position + 1);
-    let replaced = order[written..].iter().copied().filter(|&i| {
+    let written =
+        linearization.iter().position(|&i| writes_observed(i)).map_or(0, |position| position + 1);
+    let replaced = linearization[written..].iter().copied().filter(|&i| {
         let other = effects[i].as_ref().is_some_and(|effect| effect.value_after() != observed);
         other && ended_ns(operations[i]).is_some_and(|ended_ns| ended_ns < failing.invoked_ns)
     });
@@ -137,7 +150,7 @@ fn explain_conflict(
         format_duration(failing.invoked_ns - end_ns)
     );
     WitnessConflict {
-        against: Some(first),
+        contradicted: Some(first),
         ..conflict(sentence, Some((end_ns, failing.invoked_ns)))
     }
 }

@@ -9,15 +9,16 @@ use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::sorting::LightSort as _;
 
-use super::conflict::{WitnessConflict, conflict_from_checker, find_register_conflict};
-use super::labels::{full_value, generic_label, register_label};
-use super::linearize::{RegisterOpEffect, TimedEffect, find_linearization};
+use super::conflict::{WitnessConflict, conflict_from_failing_operation, find_register_conflict};
+use super::labels::{generic_label, register_label, untruncated_value};
+use super::linearize::{DiagramRegisterOp, RegisterOpEffect, find_linearization};
 use super::short_text::{abbreviate, client_name, truncate_long};
 use crate::report::stats_text;
 
-/// Maximum number of context operations; more would be hard to read.
-const CONTEXT_MAX: usize = 20;
-/// Number of rows beyond which no context operations of further clients are added.
+/// Maximum number of nearby operations drawn in addition to those of the witness. More would be
+/// hard to read.
+const NEARBY_OPS_MAX: usize = 20;
+/// Maximum number of client rows. Only the witness's own operations may add rows beyond this.
 const ROWS_MAX: usize = 12;
 /// Maximum number of witness operations drawn. `witness.txt` lists all of them.
 const WITNESS_OPS_MAX: usize = 20;
@@ -37,7 +38,7 @@ pub(super) enum OperationRole {
 
 /// An operation as a box in the diagram.
 #[derive(Debug, Clone)]
-pub(super) struct OperationBox<'a> {
+pub(super) struct DiagramOperationBox<'a> {
     pub(super) operation: &'a Operation,
     pub(super) role: OperationRole,
     /// Zero-based index of the box's row.
@@ -58,7 +59,7 @@ pub(super) struct FaultBar {
     pub(super) kind: String,
     pub(super) label: String,
     pub(super) from_ns: u64,
-    /// `None` if the fault lasted until the end of the history.
+    /// End time of the fault, or `None` if it lasted until the end of the history.
     pub(super) to_ns: Option<u64>,
 }
 
@@ -69,34 +70,36 @@ pub(super) struct DiagramContent<'a> {
     pub(super) history: &'a History,
     /// Name of the object, such as `k3`, `the register` or `queue q`.
     pub(super) key: String,
-    /// Whether the ribbon shows the object's value, which is the case only for a register.
-    pub(super) has_value: bool,
+    /// Whether the diagram shows the object's value over time, which it does only for a register.
+    pub(super) shows_value: bool,
     /// Row names, in the order of their first operation.
     pub(super) rows: Vec<String>,
-    pub(super) boxes: Vec<OperationBox<'a>>,
+    pub(super) boxes: Vec<DiagramOperationBox<'a>>,
     /// Indices into `boxes` in linearization order; empty if no order was found.
     pub(super) order: Vec<usize>,
-    /// Whether `order` also covers the context operations.
-    pub(super) orders_context: bool,
-    /// Here, [`WitnessConflict::impossible`] is an index into `boxes`.
+    /// Whether `order` covers the nearby operations too, rather than only those of the witness.
+    pub(super) order_includes_nearby_ops: bool,
+    /// The reason why the witness is not linearizable. Its [`WitnessConflict::impossible`] is an
+    /// index into `boxes`.
     pub(super) conflict: Option<WitnessConflict>,
     pub(super) faults: Vec<FaultBar>,
-    /// Time of the first event of the operations; `to_ns` is that of the last.
+    /// Time of the earliest invocation in the diagram. `to_ns` is the time of its latest event.
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
 }
 
 impl DiagramContent<'_> {
-    /// Returns whether the diagram has context operations that the linearization does not cover.
-    pub(super) fn order_omits_context(&self) -> bool {
+    /// Returns whether the diagram draws nearby operations, but shows a linearization of only the
+    /// witness's operations.
+    pub(super) fn linearization_omits_nearby_ops(&self) -> bool {
         !self.order.is_empty()
-            && !self.orders_context
+            && !self.order_includes_nearby_ops
             && self.boxes.iter().any(|shown| shown.role == OperationRole::Context)
     }
 }
 
-/// A witness and its possible context operations, nearest first. [`DiagramCandidates::select`]
-/// takes a given number of them.
+/// The operations that a diagram could show: the witness, and other operations on its key, closest
+/// in time first. [`DiagramCandidates::build_diagram`] chooses how many of the others to draw.
 pub(super) struct DiagramCandidates<'a> {
     history: &'a History,
     witness: &'a LinearizabilityWitness,
@@ -107,14 +110,15 @@ pub(super) struct DiagramCandidates<'a> {
 }
 
 impl<'a> DiagramCandidates<'a> {
-    /// Collects the candidates in one pass. Returns `None` if the witness is not from `history`.
+    /// Collects the witness's operations, and the operations on the same key that are closest in
+    /// time. Returns `None` if the witness is not from `history`.
     pub(super) fn new(
         history: &'a History,
         witness: &'a LinearizabilityWitness,
     ) -> Option<DiagramCandidates<'a>> {
-        let (witness_ops, conflict) = resolve_witness(history, witness)?;
+        let (witness_ops, conflict) = look_up_witness_operations(history, witness)?;
         let key = witness_ops.first()?.key;
-        let focus_ns = focus_interval_ns(&witness_ops, conflict.as_ref());
+        let focus_ns = violation_interval_ns(&witness_ops, conflict.as_ref());
         let lines: Vec<u64> = witness_ops.iter().map(|operation| operation.invoke_line()).collect();
         // Keep the nearest operations so far. Ties are broken by history line, for determinism.
         let mut nearest: BTreeMap<(u64, u64), &Operation> = BTreeMap::new();
@@ -126,13 +130,13 @@ impl<'a> DiagramCandidates<'a> {
                 continue;
             }
             let distance = (distance_ns(operation, focus_ns), operation.invoke_line());
-            if nearest.len() == CONTEXT_MAX
+            if nearest.len() == NEARBY_OPS_MAX
                 && nearest.last_key_value().is_some_and(|(farthest, _)| *farthest < distance)
             {
                 continue;
             }
             nearest.insert(distance, operation);
-            if nearest.len() > CONTEXT_MAX {
+            if nearest.len() > NEARBY_OPS_MAX {
                 nearest.pop_last();
             }
         }
@@ -147,19 +151,20 @@ impl<'a> DiagramCandidates<'a> {
     }
 
     /// Returns the number of available context operations.
-    pub(super) fn n_context(&self) -> usize {
+    pub(super) fn n_nearby_ops(&self) -> usize {
         self.context.len()
     }
 
-    /// Builds the diagram's content with at most `n_context` context operations.
-    pub(super) fn select(&self, n_context: usize) -> DiagramContent<'a> {
-        let (shown, rows) = self.build_boxes(n_context);
+    /// Builds the diagram's content from the witness's operations and up to `nearby_ops_max` other
+    /// operations on the same key.
+    pub(super) fn build_diagram(&self, nearby_ops_max: usize) -> DiagramContent<'a> {
+        let (shown, rows) = self.build_boxes(nearby_ops_max);
         let from_ns = shown.iter().map(|shown| shown.operation.invoked_ns).min().unwrap_or(0);
-        let last_ns = |shown: &OperationBox<'_>| {
+        let last_ns = |shown: &DiagramOperationBox<'_>| {
             shown.operation.returned_ns().unwrap_or(shown.operation.invoked_ns)
         };
         let to_ns = shown.iter().map(last_ns).max().unwrap_or(from_ns);
-        let (order, orders_context) = self.linearize_boxes(&shown);
+        let (order, orders_context) = self.linearize_drawn_ops(&shown);
         let impossible = shown.iter().position(|shown| shown.role == OperationRole::Impossible);
         let conflict = self
             .conflict
@@ -168,15 +173,15 @@ impl<'a> DiagramCandidates<'a> {
             .map(|(conflict, impossible)| WitnessConflict { impossible, ..conflict });
         DiagramContent {
             history: self.history,
-            key: match self.witness.subject() {
+            key: match self.witness.object_type_and_name() {
                 ("key", Some(name)) => abbreviate(name),
                 (noun, Some(name)) => format!("{noun} {}", abbreviate(name)),
                 (noun, None) => format!("the {noun}"),
             },
-            has_value: self.witness.heart.is_none(),
+            shows_value: self.witness.heart.is_none(),
             rows,
             order,
-            orders_context,
+            order_includes_nearby_ops: orders_context,
             conflict,
             faults: overlapping_faults(&self.timeline, from_ns, to_ns),
             from_ns,
@@ -185,7 +190,7 @@ impl<'a> DiagramCandidates<'a> {
         }
     }
 
-    fn build_boxes(&self, n_context: usize) -> (Vec<OperationBox<'a>>, Vec<String>) {
+    fn build_boxes(&self, n_context_ops: usize) -> (Vec<DiagramOperationBox<'a>>, Vec<String>) {
         let impossible = self.conflict.as_ref().map(|conflict| conflict.impossible);
         let witness_ops = self.witness_ops.iter().enumerate().map(|(index, &operation)| {
             let role = if Some(index) == impossible {
@@ -200,7 +205,7 @@ impl<'a> DiagramCandidates<'a> {
         for (operation, role) in witness_ops.chain(
             self.context
                 .iter()
-                .take(n_context)
+                .take(n_context_ops)
                 .map(|&operation| (operation, OperationRole::Context)),
         ) {
             let is_new = !processes.contains(&operation.process);
@@ -215,7 +220,7 @@ impl<'a> DiagramCandidates<'a> {
         chosen.light_sort_by_key(|(operation, _)| (operation.invoked_ns, operation.invoke_line()));
         processes.clear();
         let is_register = self.witness.heart.is_none();
-        let shown: Vec<OperationBox<'_>> = chosen
+        let shown: Vec<DiagramOperationBox<'_>> = chosen
             .into_iter()
             .map(|(operation, role)| {
                 let row = processes
@@ -226,9 +231,9 @@ impl<'a> DiagramCandidates<'a> {
                         processes.len() - 1
                     });
                 if !is_register {
-                    let seen = self.witness_result(operation);
+                    let seen = self.result_recorded_in_witness(operation);
                     let described = self.witness.description(operation.invoke_line());
-                    return OperationBox {
+                    return DiagramOperationBox {
                         operation,
                         role,
                         row,
@@ -237,12 +242,12 @@ impl<'a> DiagramCandidates<'a> {
                             str::to_owned,
                         ),
                         value_after: None,
-                        full_value: full_value(self.history, operation, seen),
+                        full_value: untruncated_value(self.history, operation, seen),
                         is_write: false,
                     };
                 }
                 let effect = RegisterOpEffect::from_operation(self.history, operation);
-                OperationBox {
+                DiagramOperationBox {
                     operation,
                     role,
                     row,
@@ -263,34 +268,36 @@ impl<'a> DiagramCandidates<'a> {
         (shown, rows)
     }
 
-    /// Returns the result of `operation` as the witness recorded it, if it succeeded.
-    fn witness_result(&self, operation: &Operation) -> Option<&str> {
+    /// Returns the checker's own record of the result of `operation`, as JSON text. Returns `None`
+    /// unless the witness lists the operation as successful.
+    fn result_recorded_in_witness(&self, operation: &Operation) -> Option<&str> {
         let line = operation.invoke_line();
         let recorded =
             self.witness.operations.iter().find(|op| op.invoke_line == line && op.folded == 0);
         recorded.filter(|op| op.outcome == Outcome::Ok).map(|op| op.value.as_str())
     }
 
-    /// Linearizes all boxes but the failing one or, if that fails, only those of the witness. The
-    /// flag says whether the context is included.
-    fn linearize_boxes(&self, shown: &[OperationBox<'_>]) -> (Vec<usize>, bool) {
+    /// Finds a linearization of the drawn operations, leaving out the failing one. Returns it as
+    /// indices into `boxes`, with a flag that says whether it includes the nearby operations. They
+    /// are dropped if no linearization exists with them.
+    fn linearize_drawn_ops(&self, boxes: &[DiagramOperationBox<'_>]) -> (Vec<usize>, bool) {
         if self.conflict.is_none() || self.witness.heart.is_some() {
             return (Vec::new(), false);
         }
         let error_ns = self.history.clock_error_ns();
-        let linearize = |include: &dyn Fn(&OperationBox<'_>) -> bool| {
-            let (indices, items): (Vec<usize>, Vec<TimedEffect>) = shown
+        let linearize = |include: &dyn Fn(&DiagramOperationBox<'_>) -> bool| {
+            let (indices, items): (Vec<usize>, Vec<DiagramRegisterOp>) = boxes
                 .iter()
                 .enumerate()
-                .filter(|(_, shown)| shown.role != OperationRole::Impossible && include(shown))
-                .filter_map(|(box_index, shown)| {
-                    let returned_ns = shown
+                .filter(|(_, boxes)| boxes.role != OperationRole::Impossible && include(boxes))
+                .filter_map(|(box_index, boxes)| {
+                    let returned_ns = boxes
                         .operation
                         .returned_ns()
                         .map(|returned_ns| returned_ns.saturating_add(error_ns));
-                    let item = TimedEffect {
-                        effect: RegisterOpEffect::from_operation(self.history, shown.operation)?,
-                        invoked_ns: shown.operation.invoked_ns,
+                    let item = DiagramRegisterOp {
+                        effect: RegisterOpEffect::from_operation(self.history, boxes.operation)?,
+                        invoked_ns: boxes.operation.invoked_ns,
                         returned_ns,
                     };
                     Some((box_index, item))
@@ -306,25 +313,25 @@ impl<'a> DiagramCandidates<'a> {
         match linearize(&|_| true) {
             Some(order) => (order, true),
             None => (
-                linearize(&|shown| shown.role != OperationRole::Context).unwrap_or_default(),
+                linearize(&|boxes| boxes.role != OperationRole::Context).unwrap_or_default(),
                 false,
             ),
         }
     }
 
-    /// Counts the operations on the key that the diagram omits, by the index of the interval
-    /// between consecutive `times_ns` in which they were invoked.
-    pub(super) fn count_hidden(
+    /// Counts the operations on the key that are not drawn. Entry `i` counts those invoked between
+    /// `boundaries_ns[i]` and `boundaries_ns[i + 1]`.
+    pub(super) fn count_omitted_ops_per_interval(
         &self,
         content: &DiagramContent<'_>,
-        times_ns: &[u64],
+        boundaries_ns: &[u64],
     ) -> BTreeMap<usize, u64> {
         let key = self.witness_ops.first().and_then(|operation| operation.key);
         let mut lines: Vec<u64> =
             content.boxes.iter().map(|shown| shown.operation.invoke_line()).collect();
         lines.sort_unstable();
         let mut hidden = BTreeMap::new();
-        let (Some(&from_ns), Some(&to_ns)) = (times_ns.first(), times_ns.last()) else {
+        let (Some(&from_ns), Some(&to_ns)) = (boundaries_ns.first(), boundaries_ns.last()) else {
             return hidden;
         };
         for operation in &self.history.operations {
@@ -337,8 +344,8 @@ impl<'a> DiagramCandidates<'a> {
             {
                 continue;
             }
-            let after = times_ns.partition_point(|time_ns| *time_ns <= operation.invoked_ns);
-            if after > 0 && after < times_ns.len() {
+            let after = boundaries_ns.partition_point(|time_ns| *time_ns <= operation.invoked_ns);
+            if after > 0 && after < boundaries_ns.len() {
                 *hidden.entry(after - 1).or_default() += 1;
             }
         }
@@ -346,9 +353,9 @@ impl<'a> DiagramCandidates<'a> {
     }
 }
 
-/// Returns the witness operations to draw and their conflict, or `None` if they are not in
-/// `history`.
-pub(super) fn resolve_witness<'a>(
+/// Looks up the witness's operations in `history`, and finds the conflict among them. Returns
+/// `None` if an operation is not in `history`.
+pub(super) fn look_up_witness_operations<'a>(
     history: &'a History,
     witness: &LinearizabilityWitness,
 ) -> Option<(Vec<&'a Operation>, Option<WitnessConflict>)> {
@@ -365,14 +372,18 @@ pub(super) fn resolve_witness<'a>(
         .map(|operation| at_line(operation.invoke_line))
         .collect::<Option<_>>()?;
     let conflict = match &witness.heart {
-        Some(failing) => conflict_from_checker(failing, &witness_ops),
+        Some(failing) => conflict_from_failing_operation(failing, &witness_ops),
         None => find_register_conflict(history, &witness_ops),
     };
     Some((witness_ops, conflict))
 }
 
-/// Returns the interval of interest: the conflict and its failing operation, or the whole witness.
-fn focus_interval_ns(witness_ops: &[&Operation], conflict: Option<&WitnessConflict>) -> (u64, u64) {
+/// Returns the interval on which the diagram focuses: from the cause of the violation to the
+/// failing operation, or the whole witness if the cause is unknown.
+fn violation_interval_ns(
+    witness_ops: &[&Operation],
+    conflict: Option<&WitnessConflict>,
+) -> (u64, u64) {
     let end_ns = |operation: &Operation| operation.returned_ns().unwrap_or(operation.invoked_ns);
     match conflict {
         Some(conflict) => {
@@ -387,15 +398,23 @@ fn focus_interval_ns(witness_ops: &[&Operation], conflict: Option<&WitnessConfli
     }
 }
 
-/// Returns an operation's distance from the focus interval. An indeterminate operation counts only
-/// at its invocation; otherwise thousands of them would overlap every later interval.
+/// Returns the time between `operation` and the interval `from_ns..=to_ns`, or 0 if they overlap.
+///
+/// An indeterminate operation is treated as ending at its invocation. If it were left open,
+/// thousands of old ones would be at distance 0.
 fn distance_ns(operation: &Operation, (from_ns, to_ns): (u64, u64)) -> u64 {
     let end_ns = operation.returned_ns().unwrap_or(operation.invoked_ns);
     from_ns.saturating_sub(end_ns).max(operation.invoked_ns.saturating_sub(to_ns))
 }
 
-/// Returns a label such as `client 31 at n2`. The node is named only if the row uses no other.
-fn row_label(history: &History, process: u64, row: usize, shown: &[OperationBox<'_>]) -> String {
+/// Returns the label of a diagram row, such as `client 31 at n2`. The node is omitted unless all
+/// operations in the row went to the same one.
+fn row_label(
+    history: &History,
+    process: u64,
+    row: usize,
+    shown: &[DiagramOperationBox<'_>],
+) -> String {
     let client = client_name(history, process);
     let mut nodes =
         shown.iter().filter(|shown| shown.row == row).map(|shown| history.node(shown.operation));
@@ -407,8 +426,8 @@ fn row_label(history: &History, process: u64, row: usize, shown: &[OperationBox<
     }
 }
 
-/// Returns the faults active within `from_ns..=to_ns`. Of too many, it keeps those that started
-/// last.
+/// Returns the faults active within `from_ns..=to_ns`. If there are more than `FAULTS_MAX`, keeps
+/// those that started last.
 fn overlapping_faults(timeline: &Timeline, from_ns: u64, to_ns: u64) -> Vec<FaultBar> {
     let to_bar = |injection: &InjectionRecord| {
         let began_ns = injection.applied_ns.filter(|_| injection.skipped.is_none())?;

@@ -8,9 +8,9 @@ use squall_checker::history::operation::Outcome;
 use squall_checker::seconds::digits_to_distinguish;
 use squall_checker::sorting;
 
-use super::content::{DiagramContent, FaultBar, OperationBox, OperationRole};
+use super::content::{DiagramContent, DiagramOperationBox, FaultBar, OperationRole};
 use super::layout::{
-    AxisBreak, BOX_PX, FAULTS_TOP_PX, LANE_PX, ROW_PX, WitnessLayout, ribbon_label,
+    AxisBreak, BOX_PX, FAULT_LANE_PX, FAULTS_TOP_PX, ROW_PX, WitnessLayout, value_row_label,
 };
 use super::short_text::{abbreviate, format_duration, truncate_long, width_in_columns};
 use crate::report::formatting::plural;
@@ -19,9 +19,8 @@ use crate::report::svg::{
     CHAR_PX, SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, rounded_rect, text,
 };
 
-/// Top and height of the ribbon, the strip above the rows that shows the register's value over
-/// time.
-const RIBBON_PX: (f64, f64) = (8.0, 22.0);
+/// Top and height of the strip above the rows that shows the register's value over time.
+const VALUE_STRIP_PX: (f64, f64) = (8.0, 22.0);
 /// Minimum distance between two time labels on the axis.
 const TIME_LABEL_GAP_PX: f64 = 72.0;
 
@@ -35,14 +34,14 @@ pub(super) fn draw_witness(
     let marks = html! {
         (canvas.draw_faults())
         (canvas.draw_rows())
-        (canvas.draw_conflict_gap())
+        (canvas.draw_real_time_gap())
         (canvas.draw_axis_breaks())
         (canvas.draw_connectors())
         (canvas.draw_fault_labels())
         @for index in 0..content.boxes.len() { (canvas.draw_operation(index)) }
         (canvas.draw_linearization_points())
         (canvas.draw_conflict())
-        (canvas.draw_value_ribbon())
+        (canvas.draw_register_value_strip())
         (canvas.draw_time_axis())
     };
     SvgDrawing { width: layout.width, height: layout.height, name, elements: marks }
@@ -64,7 +63,7 @@ impl WitnessCanvas<'_> {
                 _ => right,
             };
             let class = fault_color(&fault.kind);
-            let y = FAULTS_TOP_PX + LANE_PX * lane as f64;
+            let y = FAULTS_TOP_PX + FAULT_LANE_PX * lane as f64;
             html! {
                 g.shade { (rect(x0, y, x1 - x0, self.layout.bottom - y, class)) }
                 g.bar { (rounded_rect([x0, y, x1 - x0, 4.0], 2.0, class)) }
@@ -77,7 +76,7 @@ impl WitnessCanvas<'_> {
     fn draw_fault_labels(&self) -> Markup {
         let (left, right) = self.layout.x_range();
         let name = |(lane, fault): (usize, &FaultBar)| {
-            let y = FAULTS_TOP_PX + LANE_PX * lane as f64 + 15.5;
+            let y = FAULTS_TOP_PX + FAULT_LANE_PX * lane as f64 + 15.5;
             let width = width_in_columns(&fault.label) * SMALL_CHAR_PX;
             // Place the label at the start of the bar, or further left if it would not fit.
             let x = (self.fault_start_x(fault) + 4.0).min(right - width).max(left);
@@ -111,8 +110,8 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_conflict_gap(&self) -> Markup {
-        let Some((x0, x1)) = self.conflict_gap_edges() else { return html! {} };
+    fn draw_real_time_gap(&self) -> Markup {
+        let Some((x0, x1)) = self.real_time_gap_x_range() else { return html! {} };
         let (top, bottom) = (self.layout.top - 2.0, self.layout.bottom);
         html! {
             (rect(x0, top, x1 - x0, bottom - top, "zone"))
@@ -120,7 +119,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn conflict_gap_edges(&self) -> Option<(f64, f64)> {
+    fn real_time_gap_x_range(&self) -> Option<(f64, f64)> {
         let (from_ns, to_ns) = self.content.conflict.as_ref()?.gap_ns?;
         Some((self.layout.time_to_x(from_ns), self.layout.time_to_x(to_ns)))
     }
@@ -136,10 +135,10 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    /// Connects each linearization point to the ribbon. Drawn below the boxes so as not to cross
-    /// text.
+    /// Draws a vertical line from each linearization point to the strip that shows the register's
+    /// value. The lines go behind the boxes so as not to cross text.
     fn draw_connectors(&self) -> Markup {
-        let bottom = RIBBON_PX.0 + RIBBON_PX.1;
+        let bottom = VALUE_STRIP_PX.0 + VALUE_STRIP_PX.1;
         html! {
             @for (index, x) in self.linearization_points() {
                 (line(x, bottom, x, self.box_top(index), "tie"))
@@ -183,9 +182,17 @@ impl WitnessCanvas<'_> {
         };
         html! {
             g id=(format!("op{}", op_box.operation.invoke_line())) {
-                title { (operation_tooltip(self.content.history, op_box, &self.content.rows[op_box.row])) }
+                title {
+                    (
+                        operation_tooltip(
+                            self.content.history, op_box, &self.content.rows[op_box.row]
+                        )
+                    )
+                }
                 (rounded_rect([x0, y - BOX_PX / 2.0, width, BOX_PX], 5.0, box_class(op_box)))
-                @if is_indeterminate { (path(&format!("M{} {}l-9 -6v12z", coord(x1 + 1.0), coord(y)), "arrow")) }
+                @if is_indeterminate {
+                    (path(&format!("M{} {}l-9 -6v12z", coord(x1 + 1.0), coord(y)), "arrow"))
+                }
                 @if width_in_columns(&op_box.label) * char_px + inset <= width + 1.0 {
                     (text(x0 + inset, y + 4.3, "start", class, &op_box.label))
                 }
@@ -206,7 +213,7 @@ impl WitnessCanvas<'_> {
             coord(y - BOX_PX / 2.0 - 5.0)
         );
         let width = width_in_columns(sentence) * CHAR_PX;
-        let Some((z0, z1)) = self.conflict_gap_edges() else {
+        let Some((z0, z1)) = self.real_time_gap_x_range() else {
             let (left, right) = self.layout.x_range();
             let x = middle.min(right - width / 2.0).max(left + width / 2.0);
             return html! {
@@ -229,11 +236,11 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    /// Draws the strip that shows the register's value between linearization points.
-    fn draw_value_ribbon(&self) -> Markup {
+    /// Draws the horizontal strip that shows the register's value over time.
+    fn draw_register_value_strip(&self) -> Markup {
         let (left, right) = self.layout.x_range();
-        let (top, height) = RIBBON_PX;
-        let mut states: Vec<(f64, &OperationBox<'_>)> = Vec::new();
+        let (top, height) = VALUE_STRIP_PX;
+        let mut states: Vec<(f64, &DiagramOperationBox<'_>)> = Vec::new();
         for (box_index, x) in self.linearization_points() {
             let op_box = &self.content.boxes[box_index];
             if op_box.is_write {
@@ -243,7 +250,7 @@ impl WitnessCanvas<'_> {
                 states.push((left - 8.0, op_box));
             }
         }
-        let state = |index: usize, x0: f64, op_box: &OperationBox<'_>| {
+        let state = |index: usize, x0: f64, op_box: &DiagramOperationBox<'_>| {
             let x1 = states.get(index + 1).map_or(right, |(x, _)| *x - 3.0);
             let class = if op_box.role == OperationRole::Context { "context" } else { "proof" };
             let full = op_box.value_after.as_deref().unwrap_or_default();
@@ -259,7 +266,7 @@ impl WitnessCanvas<'_> {
             }
         };
         html! {
-            (text(left - 18.0, top + 15.0, "end", "quiet", &ribbon_label(self.content)))
+            (text(left - 18.0, top + 15.0, "end", "quiet", &value_row_label(self.content)))
             @for (index, (x0, op_box)) in states.iter().enumerate() { (state(index, *x0, op_box)) }
         }
     }
@@ -280,15 +287,15 @@ impl WitnessCanvas<'_> {
                 (line(x, y, x, y + 4.0, "axis"))
             }
             (self.draw_time_labels(y + 18.0))
-            (self.draw_break_labels(y + 34.0))
-            @if self.content.order_omits_context() {
+            (self.draw_axis_break_labels(y + 34.0))
+            @if self.content.linearization_omits_nearby_ops() {
                 (text(left - 8.0, self.layout.height - 10.0, "start", "small", note))
             }
         }
     }
 
-    /// Labels the times of the witness's operations where they fit, starting with the conflict's
-    /// gap.
+    /// Labels the time axis with the invocations and completions of the witness's operations,
+    /// skipping labels that would overlap. The two times that cause the violation take priority.
     fn draw_time_labels(&self, y: f64) -> Markup {
         let conflict = self.content.conflict.as_ref();
         let mut times_ns: Vec<u64> = conflict
@@ -319,7 +326,7 @@ impl WitnessCanvas<'_> {
         }
     }
 
-    fn draw_break_labels(&self, y: f64) -> Markup {
+    fn draw_axis_break_labels(&self, y: f64) -> Markup {
         // A label that would overlap the previous one goes on the second line.
         let mut ends = [f64::MIN; 2];
         let draw_label = |axis_break: &AxisBreak| {
@@ -366,7 +373,7 @@ fn draw_zigzag(x: f64, top: f64, bottom: f64) -> Markup {
     html! { polyline points=(points.join(" ")) class="axis" {} }
 }
 
-fn box_class(op_box: &OperationBox<'_>) -> &'static str {
+fn box_class(op_box: &DiagramOperationBox<'_>) -> &'static str {
     match (op_box.role, op_box.operation.outcome) {
         (OperationRole::Impossible, _) => "bad",
         (_, Outcome::Unknown) => "open",
@@ -377,7 +384,7 @@ fn box_class(op_box: &OperationBox<'_>) -> &'static str {
 }
 
 /// Returns the tooltip of an operation's box.
-fn operation_tooltip(history: &History, op_box: &OperationBox<'_>, row: &str) -> String {
+fn operation_tooltip(history: &History, op_box: &DiagramOperationBox<'_>, row: &str) -> String {
     let operation = op_box.operation;
     let returned = operation.returned_ns().map_or_else(
         || "outcome unknown".to_owned(),

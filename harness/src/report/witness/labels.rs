@@ -42,8 +42,8 @@ pub(super) fn register_label(
     }
 }
 
-/// Returns the label of an operation on any object other than a register. `result` overrides the
-/// history's value with the one that the witness kept.
+/// Returns the label of an operation on any object other than a register. If `result` is given, it
+/// is shown instead of the result in the history.
 pub(super) fn generic_label(
     history: &History,
     operation: &Operation,
@@ -55,12 +55,12 @@ pub(super) fn generic_label(
     let result = result.or(observed.as_deref()).filter(|_| operation.outcome == Outcome::Ok);
     let text = match (history.function(operation), result) {
         ("acquire" | "inc" | "dec" | "increment" | "decrement", Some(result))
-            if argument == "null" && is_number_or_object(result) =>
+            if argument == "null" && is_json_number_or_object(result) =>
         {
             format!("{f} → {}", abbreviate(result))
         }
         ("inc" | "dec" | "increment" | "decrement" | "add", Some(result))
-            if result != argument && is_number_or_object(result) =>
+            if result != argument && is_json_number_or_object(result) =>
         {
             format!("{f} {} → {}", abbreviate(&argument), abbreviate(result))
         }
@@ -89,12 +89,12 @@ pub(super) fn generic_label(
 }
 
 /// Returns whether a result is a number or an object, such as a counter's sum or a lock's token.
-fn is_number_or_object(result: &str) -> bool {
+fn is_json_number_or_object(result: &str) -> bool {
     result.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '-' | '{'))
 }
 
 /// Returns the operation's untruncated result or, if that is null, its argument.
-pub(super) fn full_value(
+pub(super) fn untruncated_value(
     history: &History,
     operation: &Operation,
     result: Option<&str>,

@@ -17,13 +17,14 @@ pub(super) const BOX_PX: f64 = 30.0;
 /// Top of the first fault bar.
 pub(super) const FAULTS_TOP_PX: f64 = 40.0;
 /// Height of a fault bar with its label.
-pub(super) const LANE_PX: f64 = 20.0;
+pub(super) const FAULT_LANE_PX: f64 = 20.0;
 /// Margin between the row labels and the first event, and after the last event.
 const MARGIN_PX: f64 = 12.0;
-/// Widest diagram that fits a 1440 px screen at 90 % scale. Less context is better than scrolling.
+/// Maximum width of the diagram, which fits a 1440 px screen at 90 % scale. Surrounding operations
+/// are left out so that the reader need not scroll.
 const WIDTH_MAX_PX: f64 = 1420.0;
-/// Gaps between events that are longer than this are marked as omitted time.
-const PAUSE_NS: u64 = 1_000_000_000;
+/// A gap between two events that is longer than this is drawn as a break in the time axis.
+const AXIS_BREAK_GAP_NS: u64 = 1_000_000_000;
 /// Maximum number of axis breaks.
 const BREAKS_MAX: usize = 4;
 
@@ -52,20 +53,21 @@ pub(super) struct WitnessLayout {
     pub(super) height: f64,
     /// Y coordinate of the lower edge of the last row.
     pub(super) bottom: f64,
-    /// X coordinate of each linearization point in [`DiagramContent::order`]; empty if they do not
-    /// fit.
+    /// X coordinate of the linearization point of each operation in [`DiagramContent::order`].
+    /// Empty if the boxes are too narrow to hold the points in that order.
     pub(super) points: Vec<f64>,
     pub(super) breaks: Vec<AxisBreak>,
     /// Total number of operations on the key that are in the shown interval but are not drawn.
     pub(super) n_hidden: u64,
 }
 
-/// Selects as many context operations as fit the maximum width, and lays out the diagram.
+/// Lays out the diagram. Besides the witness, it includes as many surrounding operations as fit in
+/// the maximum width.
 pub(super) fn fit_to_width<'a>(
     candidates: &DiagramCandidates<'a>,
 ) -> (DiagramContent<'a>, WitnessLayout) {
-    for n_context in (1..=candidates.n_context()).rev() {
-        let content = candidates.select(n_context);
+    for n_context in (1..=candidates.n_nearby_ops()).rev() {
+        let content = candidates.build_diagram(n_context);
         if row_label_width(&content) + build_time_axis(&content, &[]).width() + 2.0 * MARGIN_PX
             <= WIDTH_MAX_PX
         {
@@ -73,13 +75,14 @@ pub(super) fn fit_to_width<'a>(
             return (content, layout);
         }
     }
-    let content = candidates.select(0);
+    let content = candidates.build_diagram(0);
     let layout = WitnessLayout::new(&content, candidates);
     (content, layout)
 }
 
-/// Returns all event times in the diagram, each with whether it belongs to the witness.
-fn times(content: &DiagramContent<'_>) -> BTreeMap<u64, bool> {
+/// Returns every time that the diagram must show. A time maps to `true` if an operation of the
+/// witness begins or ends then.
+fn times_on_axis(content: &DiagramContent<'_>) -> BTreeMap<u64, bool> {
     let mut moments: BTreeMap<u64, bool> = [(axis_end_ns(content), false)].into();
     for op_box in &content.boxes {
         for time_ns in [Some(op_box.operation.invoked_ns), op_box.operation.returned_ns()]
@@ -120,31 +123,31 @@ fn build_time_axis(content: &DiagramContent<'_>, extra_spans: &[MinWidthSpan]) -
         Some(MinWidthSpan { from_ns, to_ns, width })
     });
     let spans: Vec<MinWidthSpan> = boxes.chain(gap).chain(extra_spans.iter().copied()).collect();
-    compress_times(&times(content), &spans)
+    compress_times(&times_on_axis(content), &spans)
 }
 
 fn row_label_width(content: &DiagramContent<'_>) -> f64 {
     let names = content.rows.iter().map(|name| width_in_columns(name) * CHAR_PX);
-    names.fold(width_in_columns(&ribbon_label(content)) * CHAR_PX, f64::max) + 32.0
+    names.fold(width_in_columns(&value_row_label(content)) * CHAR_PX, f64::max) + 32.0
 }
 
-/// Returns the label to the left of the value ribbon.
-pub(super) fn ribbon_label(content: &DiagramContent<'_>) -> String {
-    if content.has_value { format!("value of {}", content.key) } else { content.key.clone() }
+/// Returns the label to the left of the strip that shows the register's value over time.
+pub(super) fn value_row_label(content: &DiagramContent<'_>) -> String {
+    if content.shows_value { format!("value of {}", content.key) } else { content.key.clone() }
 }
 
 impl WitnessLayout {
     fn new(content: &DiagramContent<'_>, candidates: &DiagramCandidates<'_>) -> WitnessLayout {
-        let times_ns: Vec<u64> = times(content).into_keys().collect();
-        let hidden = candidates.count_hidden(content, &times_ns);
+        let times_ns: Vec<u64> = times_on_axis(content).into_keys().collect();
+        let hidden = candidates.count_omitted_ops_per_interval(content, &times_ns);
         let mut omitted: Vec<(u64, u64, usize)> = times_ns
             .windows(2)
             .enumerate()
             .map(|(step, pair)| (hidden.get(&step).copied().unwrap_or(0), pair[1] - pair[0], step))
-            .filter(|(hidden, time_ns, _)| *hidden > 0 || *time_ns > PAUSE_NS)
+            .filter(|(hidden, time_ns, _)| *hidden > 0 || *time_ns > AXIS_BREAK_GAP_NS)
             .collect();
         omitted.light_sort_by_key(|&(hidden, time_ns, step)| {
-            (std::cmp::Reverse((time_ns > PAUSE_NS, hidden, time_ns)), step)
+            (std::cmp::Reverse((time_ns > AXIS_BREAK_GAP_NS, hidden, time_ns)), step)
         });
         omitted.truncate(BREAKS_MAX);
         omitted.light_sort_by_key(|(.., step)| *step);
@@ -167,12 +170,12 @@ impl WitnessLayout {
                 n_hidden: hidden,
             })
             .collect();
-        let top = FAULTS_TOP_PX + 4.0 + LANE_PX * content.faults.len() as f64;
+        let top = FAULTS_TOP_PX + 4.0 + FAULT_LANE_PX * content.faults.len() as f64;
         let bottom = top + ROW_PX * content.rows.len() as f64 + 4.0;
         // The footer holds the time axis, up to two lines of break labels, and a note.
         let foot = 32.0
             + 16.0 * breaks.len().min(2) as f64
-            + if content.order_omits_context() { 20.0 } else { 0.0 };
+            + if content.linearization_omits_nearby_ops() { 20.0 } else { 0.0 };
         let mut layout = WitnessLayout {
             end_ns: axis_end_ns(content),
             left,
@@ -185,7 +188,7 @@ impl WitnessLayout {
             n_hidden: hidden.values().sum(),
             axis,
         };
-        layout.points = layout.place_points(content);
+        layout.points = layout.place_linearization_points(content);
         layout
     }
 
@@ -212,9 +215,9 @@ impl WitnessLayout {
         (self.time_to_x(operation.invoked_ns), end)
     }
 
-    /// Chooses a linearization point inside each box, in linearization order and as well spaced as
-    /// possible.
-    fn place_points(&self, content: &DiagramContent<'_>) -> Vec<f64> {
+    /// Returns the x coordinate of each operation's linearization point. The points lie inside the
+    /// operations' boxes, in linearization order, and are spread apart for legibility.
+    fn place_linearization_points(&self, content: &DiagramContent<'_>) -> Vec<f64> {
         let edges: Vec<(f64, f64)> =
             content.order.iter().map(|&index| self.box_edges(content, index)).collect();
         // Prefer gaps that are wide enough to show each written value on the ribbon.
@@ -231,32 +234,32 @@ impl WitnessLayout {
         let even = [14.0, 7.0, 3.0, 0.0].map(|gap| vec![gap; edges.len()]);
         std::iter::once(labeled)
             .chain(even)
-            .find_map(|gaps| spread_points(&edges, &gaps))
+            .find_map(|gaps| place_points_in_intervals(&edges, &gaps))
             .unwrap_or_default()
     }
 }
 
 /// Chooses one point per interval, as near its centre as possible, with point `i + 1` at least
-/// `gaps[i]` to the right of point `i`. Returns `None` if that is impossible.
-fn spread_points(edges: &[(f64, f64)], gaps: &[f64]) -> Option<Vec<f64>> {
+/// `min_gaps[i]` to the right of point `i`. Returns `None` if that is impossible.
+fn place_points_in_intervals(intervals: &[(f64, f64)], min_gaps: &[f64]) -> Option<Vec<f64>> {
     // A point on the very edge of a box looks as if it were outside.
     let inset = |index: usize| {
-        let (from, to) = edges[index];
-        let inset = gaps[index].min(8.0).min((to - from) / 4.0);
+        let (from, to) = intervals[index];
+        let inset = min_gaps[index].min(8.0).min((to - from) / 4.0);
         (from + inset, to - inset)
     };
-    let mut latest: Vec<f64> = (0..edges.len()).map(|index| inset(index).1).collect();
+    let mut latest: Vec<f64> = (0..intervals.len()).map(|index| inset(index).1).collect();
     for index in (1..latest.len()).rev() {
-        latest[index - 1] = latest[index - 1].min(latest[index] - gaps[index - 1]);
+        latest[index - 1] = latest[index - 1].min(latest[index] - min_gaps[index - 1]);
     }
-    let mut points: Vec<f64> = Vec::with_capacity(edges.len());
+    let mut points: Vec<f64> = Vec::with_capacity(intervals.len());
     for (index, latest) in latest.into_iter().enumerate() {
-        let after = points.last().map_or(f64::MIN, |before| before + gaps[index - 1]);
+        let after = points.last().map_or(f64::MIN, |before| before + min_gaps[index - 1]);
         let earliest = after.max(inset(index).0);
         if earliest > latest + 1e-6 {
             return None;
         }
-        let middle = (edges[index].0 + edges[index].1) / 2.0;
+        let middle = (intervals[index].0 + intervals[index].1) / 2.0;
         points.push(middle.clamp(earliest, latest.max(earliest)));
     }
     Some(points)
@@ -264,16 +267,19 @@ fn spread_points(edges: &[(f64, f64)], gaps: &[f64]) -> Option<Vec<f64>> {
 
 #[cfg(test)]
 mod tests {
-    use super::spread_points;
+    use super::place_points_in_intervals;
 
     #[test]
     fn points_stay_in_their_boxes_and_in_order() {
         assert_eq!(
-            spread_points(&[(0.0, 100.0), (0.0, 100.0)], &[14.0; 2]),
+            place_points_in_intervals(&[(0.0, 100.0), (0.0, 100.0)], &[14.0; 2]),
             Some(vec![50.0, 64.0])
         );
-        assert_eq!(spread_points(&[(0.0, 100.0), (0.0, 40.0)], &[0.0; 2]), Some(vec![40.0, 40.0]));
-        assert_eq!(spread_points(&[(50.0, 100.0), (0.0, 40.0)], &[0.0; 2]), None);
-        assert_eq!(spread_points(&[], &[]), Some(vec![]));
+        assert_eq!(
+            place_points_in_intervals(&[(0.0, 100.0), (0.0, 40.0)], &[0.0; 2]),
+            Some(vec![40.0, 40.0])
+        );
+        assert_eq!(place_points_in_intervals(&[(50.0, 100.0), (0.0, 40.0)], &[0.0; 2]), None);
+        assert_eq!(place_points_in_intervals(&[], &[]), Some(vec![]));
     }
 }

@@ -52,7 +52,7 @@ impl RegisterOpEffect {
     }
 
     /// Returns the value that the register must hold beforehand, if any.
-    pub(super) fn required_value(&self) -> Option<&str> {
+    pub(super) fn expected_value_before(&self) -> Option<&str> {
         match self {
             RegisterOpEffect::Read(value) | RegisterOpEffect::Cas(value, _) => Some(value),
             RegisterOpEffect::Write(_) => None,
@@ -84,7 +84,7 @@ pub(super) fn parse_cas_argument(json: &str) -> Option<(String, String)> {
 
 /// A register operation to linearize.
 #[derive(Debug, Clone)]
-pub(super) struct TimedEffect {
+pub(super) struct DiagramRegisterOp {
     pub(super) effect: RegisterOpEffect,
     pub(super) invoked_ns: u64,
     /// Latest time at which the operation can take effect. `None` if its outcome is unknown, in
@@ -96,31 +96,40 @@ pub(super) struct TimedEffect {
 /// this is too tangled to read anyway.
 const STEPS_MAX: usize = 50_000;
 
-/// Returns a linearization of the completed items and of the indeterminate items that they depend
-/// on, as indices. The register starts with a value that no item writes. Returns `None` if there is
-/// no linearization or the budget runs out.
-pub(super) fn find_linearization(items: &[TimedEffect]) -> Option<Vec<usize>> {
-    if items.len() > 64 {
+/// Returns a linearization as indices into `operations`, or `None` if there is none or the search
+/// gives up.
+///
+/// An operation with an unknown outcome is included only if another one depends on it. The
+/// register's initial value may be any value that no operation writes.
+pub(super) fn find_linearization(operations: &[DiagramRegisterOp]) -> Option<Vec<usize>> {
+    if operations.len() > 64 {
         return None;
     }
-    let mut search = RegisterOrderSearch { items, visited: BTreeSet::new(), order: Vec::new() };
-    search.extend_order(0, None).then_some(search.order)
+    let mut search =
+        RegisterOrderSearch { items: operations, visited: BTreeSet::new(), order: Vec::new() };
+    search.complete_linearization(0, None).then_some(search.order)
 }
 
 struct RegisterOrderSearch<'a> {
-    items: &'a [TimedEffect],
+    items: &'a [DiagramRegisterOp],
     /// Visited states: the bit set of linearized items, and the item linearized last.
     visited: BTreeSet<(u64, Option<usize>)>,
     order: Vec<usize>,
 }
 
 impl RegisterOrderSearch<'_> {
-    fn extend_order(&mut self, done: u64, last: Option<usize>) -> bool {
-        let is_remaining = |index: &usize| done & (1 << index) == 0;
+    fn complete_linearization(
+        &mut self,
+        linearized_mask: u64,
+        last_linearized: Option<usize>,
+    ) -> bool {
+        let is_remaining = |index: &usize| linearized_mask & (1 << index) == 0;
         let remaining: Vec<usize> = (0..self.items.len()).filter(is_remaining).collect();
         let limit_ns = remaining.iter().filter_map(|&index| self.items[index].returned_ns).min();
         let Some(limit_ns) = limit_ns else { return true };
-        if self.visited.len() >= STEPS_MAX || !self.visited.insert((done, last)) {
+        if self.visited.len() >= STEPS_MAX
+            || !self.visited.insert((linearized_mask, last_linearized))
+        {
             return false;
         }
         let mut next: Vec<usize> = remaining
@@ -128,7 +137,7 @@ impl RegisterOrderSearch<'_> {
             .copied()
             .filter(|&index| {
                 self.items[index].invoked_ns <= limit_ns
-                    && self.can_linearize_next(index, last, &remaining)
+                    && self.can_linearize_next(index, last_linearized, &remaining)
             })
             .collect();
         next.light_sort_by_key(|&index| {
@@ -139,14 +148,14 @@ impl RegisterOrderSearch<'_> {
             )
         });
         // A read of the current value changes nothing, so linearizing it at once is never worse.
-        if last.is_some()
+        if last_linearized.is_some()
             && next.first().is_some_and(|&first| self.items[first].effect.written_value().is_none())
         {
             next.truncate(1);
         }
         for index in next {
             self.order.push(index);
-            if self.extend_order(done | 1 << index, Some(index)) {
+            if self.complete_linearization(linearized_mask | 1 << index, Some(index)) {
                 return true;
             }
             self.order.pop();
@@ -154,11 +163,18 @@ impl RegisterOrderSearch<'_> {
         false
     }
 
-    fn can_linearize_next(&self, index: usize, last: Option<usize>, remaining: &[usize]) -> bool {
-        let item = &self.items[index];
-        let value_matches = match (item.effect.required_value(), last) {
+    fn can_linearize_next(
+        &self,
+        candidate: usize,
+        last_linearized: Option<usize>,
+        remaining: &[usize],
+    ) -> bool {
+        let item = &self.items[candidate];
+        let value_matches = match (item.effect.expected_value_before(), last_linearized) {
             (None, _) => true,
-            (Some(needed), Some(last)) => self.items[last].effect.value_after() == needed,
+            (Some(needed), Some(last_linearized)) => {
+                self.items[last_linearized].effect.value_after() == needed
+            }
             // The initial value can be anything that no item writes.
             (Some(needed), None) => {
                 self.items.iter().all(|other| other.effect.written_value() != Some(needed))
@@ -166,9 +182,9 @@ impl RegisterOrderSearch<'_> {
         };
         let needed = || {
             let value = item.effect.written_value();
-            remaining
-                .iter()
-                .any(|&other| self.items[other].effect.required_value() == value && other != index)
+            remaining.iter().any(|&other| {
+                self.items[other].effect.expected_value_before() == value && other != candidate
+            })
         };
         value_matches && (item.returned_ns.is_some() || needed())
     }
@@ -182,15 +198,19 @@ mod tests {
         effect: RegisterOpEffect,
         invoked_ns: u64,
         returned_ns: impl Into<Option<u64>>,
-    ) -> TimedEffect {
-        TimedEffect { effect, invoked_ns, returned_ns: returned_ns.into() }
+    ) -> DiagramRegisterOp {
+        DiagramRegisterOp { effect, invoked_ns, returned_ns: returned_ns.into() }
     }
 
-    fn write(value: &str, invoked_ns: u64, returned_ns: impl Into<Option<u64>>) -> TimedEffect {
+    fn write(
+        value: &str,
+        invoked_ns: u64,
+        returned_ns: impl Into<Option<u64>>,
+    ) -> DiagramRegisterOp {
         item(RegisterOpEffect::Write(value.into()), invoked_ns, returned_ns)
     }
 
-    fn read(value: &str, invoked_ns: u64, returned_ns: u64) -> TimedEffect {
+    fn read(value: &str, invoked_ns: u64, returned_ns: u64) -> DiagramRegisterOp {
         item(RegisterOpEffect::Read(value.into()), invoked_ns, returned_ns)
     }
 
@@ -223,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_hard_search_stops_at_its_budget() {
-        let items: Vec<TimedEffect> = (0..40)
+        let items: Vec<DiagramRegisterOp> = (0..40)
             .map(|index| write(&index.to_string(), index, 1_000))
             .chain([read("no", 500, 1_000), read("way", 500, 1_000)])
             .collect();

@@ -53,28 +53,28 @@ pub(super) fn describe_operation(history: &History, operation: &Operation) -> St
 
 /// The operation of a witness that cannot be linearized, and the operation that it contradicts.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ResolvedConflict<'a> {
+pub(super) struct ConflictingOperations<'a> {
     pub(super) impossible: &'a Operation,
     /// The operation whose value should have been observed instead, if it is known.
-    pub(super) against: Option<&'a Operation>,
+    pub(super) contradicted: Option<&'a Operation>,
     /// Times of the first and the last of the contradicting events.
     pub(super) span_ns: (u64, u64),
 }
 
-/// Finds the witness's failing operation. Returns `None` if no single removal makes it
-/// linearizable.
-pub(super) fn resolve_conflict<'a>(
+/// Finds the operation that makes the witness non-linearizable, and the operation that it
+/// contradicts. Returns `None` if no single operation is to blame.
+pub(super) fn find_conflicting_operations<'a>(
     history: &'a History,
     witness: &LinearizabilityWitness,
-) -> Option<ResolvedConflict<'a>> {
-    let (operations, conflict) = content::resolve_witness(history, witness)?;
+) -> Option<ConflictingOperations<'a>> {
+    let (operations, conflict) = content::look_up_witness_operations(history, witness)?;
     let conflict = conflict?;
     let impossible = operations[conflict.impossible];
     let returned_ns = impossible.returned_ns().unwrap_or(impossible.invoked_ns);
     let (from_ns, to_ns) = conflict.gap_ns.unwrap_or((impossible.invoked_ns, returned_ns));
-    Some(ResolvedConflict {
+    Some(ConflictingOperations {
         impossible,
-        against: conflict.against.map(|index| operations[index]),
+        contradicted: conflict.contradicted.map(|index| operations[index]),
         span_ns: (from_ns.min(impossible.invoked_ns), to_ns.max(returned_ns)),
     })
 }
@@ -87,7 +87,8 @@ pub(super) fn witness_figure(
 ) -> Option<ViolationFigure> {
     let candidates = DiagramCandidates::new(history, witness)?;
     let (content, layout) = layout::fit_to_width(&candidates);
-    let name = format!("{} {}: {}", witness.key_name(), witness.verb(), witness.sentence);
+    let name =
+        format!("{} {}: {}", witness.key_name(), witness.violation_phrase(), witness.sentence);
     let drawing = draw::draw_witness(&content, &layout, name);
     Some(page::build_figure(history, witness, &content, &layout, drawing))
 }

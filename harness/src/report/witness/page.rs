@@ -7,9 +7,9 @@ use squall_checker::history::operation::Outcome;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::seconds::digits_to_distinguish;
 
-use super::content::{DiagramContent, OperationBox, OperationRole};
+use super::content::{DiagramContent, DiagramOperationBox, OperationRole};
 use super::layout::WitnessLayout;
-use super::short_text::{client_name, processes_to_clients, truncate_long};
+use super::short_text::{client_name, replace_process_names_with_clients, truncate_long};
 use crate::report::formatting::{format_count, plural};
 use crate::report::operation_number;
 use crate::report::page::{ViolationFigure, html_table, render_legend, text_cells, to_sentence};
@@ -23,17 +23,19 @@ pub(super) fn build_figure(
     layout: &WitnessLayout,
     drawing: SvgDrawing,
 ) -> ViolationFigure {
-    let title = format!("{} {}", subject_name(witness), witness.verb());
+    let title = format!("{} {}", describe_checked_object(witness), witness.violation_phrase());
     let facts = std::iter::once(&witness.sentence).chain(&witness.because);
     ViolationFigure {
         heading: title.clone(),
         title,
-        explanation: facts.map(|fact| to_sentence(&processes_to_clients(history, fact))).collect(),
+        explanation: facts
+            .map(|fact| to_sentence(&replace_process_names_with_clients(history, fact)))
+            .collect(),
         drawing,
         legend: html! {
             (diagram_legend(content))
             p.note.push { "Scroll sideways to see the whole diagram." }
-            p.note { (reading_note(layout)) }
+            p.note { (how_to_read_caption(layout)) }
         },
         evidence: html! {
             h3 { (operations_title(witness)) }
@@ -42,8 +44,8 @@ pub(super) fn build_figure(
     }
 }
 
-fn subject_name(witness: &LinearizabilityWitness) -> String {
-    match witness.subject() {
+fn describe_checked_object(witness: &LinearizabilityWitness) -> String {
+    match witness.object_type_and_name() {
         (noun, Some(name)) => format!("{noun} {}", truncate_long(name)),
         (noun, None) => format!("the {noun}"),
     }
@@ -71,7 +73,7 @@ fn diagram_legend(content: &DiagramContent<'_>) -> Markup {
     ])
 }
 
-fn reading_note(layout: &WitnessLayout) -> String {
+fn how_to_read_caption(layout: &WitnessLayout) -> String {
     let mut text =
         "Order and overlap are exact. Distances are not to scale; the axis shows the real times."
             .to_owned();
@@ -95,7 +97,7 @@ fn operations_title(witness: &LinearizabilityWitness) -> String {
 }
 
 fn operations_table(history: &History, content: &DiagramContent<'_>) -> Markup {
-    let witness_boxes: Vec<&OperationBox<'_>> =
+    let witness_boxes: Vec<&DiagramOperationBox<'_>> =
         content.boxes.iter().filter(|op_box| op_box.role != OperationRole::Context).collect();
     let times_ns: Vec<u64> = witness_boxes
         .iter()

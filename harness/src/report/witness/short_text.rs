@@ -3,11 +3,11 @@
 use squall_checker::escape::printable;
 use squall_checker::history::History;
 
-use crate::report::axis::rows::client_count;
+use crate::report::axis::rows::client_count_from_header;
 
 /// Maximum length of a value in a diagram, in characters.
 const VALUE_CHARS_MAX: usize = 16;
-/// Maximum length of a value, name or key elsewhere on the page, in characters.
+/// Maximum length of a value, name or key in the report's text and tables, in characters.
 pub(in crate::report) const LONG_CHARS_MAX: usize = 64;
 
 /// Escapes and shortens a value or key for a diagram. Both ends are kept, because long values often
@@ -37,12 +37,15 @@ pub(in crate::report) fn truncate_long(text: &str) -> String {
 /// Returns the name of the client behind `process`. In a Squall run, a client gets a new process
 /// number after each unknown outcome.
 pub(in crate::report) fn client_name(history: &History, process: u64) -> String {
-    let client = client_count(history).map_or(process, |n_clients| process % n_clients);
+    let client = client_count_from_header(history).map_or(process, |n_clients| process % n_clients);
     abbreviate(&history.process_name(client))
 }
 
 /// Rewrites each "process N" in a checker message as the corresponding "client M".
-pub(in crate::report) fn processes_to_clients(history: &History, text: &str) -> String {
+pub(in crate::report) fn replace_process_names_with_clients(
+    history: &History,
+    text: &str,
+) -> String {
     let mut output = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("process ") {
@@ -52,7 +55,7 @@ pub(in crate::report) fn processes_to_clients(history: &History, text: &str) -> 
         output.push_str("client ");
         rest = &after[digits..];
         match after[..digits].parse::<u64>() {
-            Ok(process) if client_count(history).is_some() => {
+            Ok(process) if client_count_from_header(history).is_some() => {
                 output.push_str(&client_name(history, process))
             }
             _ => output.push_str(&after[..digits]),

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use squall_node::sim::SimTraceEntry;
 use squall_node::trace::{NodeTraceEvent, RaftNodeEvent};
 
-/// The kinds of trace lines that can change the abstract state.
+/// The `kind` values of the trace lines that matter for coverage.
 const RELEVANT_KINDS: &[&str] = &[
     "raft_start",
     "role",
@@ -33,8 +33,10 @@ pub(super) struct TimedCoverageEvent {
     pub(super) event: CoverageEvent,
 }
 
-/// An event that changes a cluster's abstract state. Its `Debug` output is hashed into stored state
-/// ids, so renaming a variant or field changes them.
+/// A node event that matters for coverage, such as a change of Raft role.
+///
+/// Do not rename variants or fields: the `Debug` output is hashed into state IDs that are saved to
+/// disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CoverageEvent {
     /// The node started serving.
@@ -49,7 +51,8 @@ pub(super) enum CoverageEvent {
     Install,
     /// A new cluster configuration took effect.
     Config { is_joint: bool },
-    /// The replies to a read differed: the number of versions, and of replicas without a value.
+    /// The replicas disagreed in a quorum read. They returned `versions` distinct versions, and
+    /// `silent` of them returned no value.
     Split { versions: usize, silent: usize },
     /// A hint was delivered (hinted handoff).
     Hint,
@@ -57,11 +60,11 @@ pub(super) enum CoverageEvent {
     Repair,
     /// A tombstone was garbage-collected.
     Reap,
-    /// An operation did not succeed.
+    /// A client request ended with an outcome other than `ok`.
     NotOk { outcome: String },
 }
 
-/// A parsed trace line, with the fields of all relevant kinds.
+/// The fields of a node's trace line that coverage needs. Each kind of line sets only some of them.
 #[derive(Deserialize)]
 struct CoverageTraceLine<'a> {
     #[serde(default)]
@@ -102,7 +105,7 @@ impl CoverageTraceLine<'_> {
             "truncate" => CoverageEvent::Truncate,
             "snap_install" => CoverageEvent::Install,
             "config" => CoverageEvent::Config { is_joint: self.voters_old.is_some() },
-            "get" => self.divergent_read()?,
+            "get" => self.to_replica_mismatch_event()?,
             "hint_send" => CoverageEvent::Hint,
             "repair" => CoverageEvent::Repair,
             "reap" => CoverageEvent::Reap,
@@ -114,8 +117,9 @@ impl CoverageTraceLine<'_> {
         })
     }
 
-    /// Returns a `Split` event if the replies to a read differed.
-    fn divergent_read(&self) -> Option<CoverageEvent> {
+    /// Returns a coverage event if the replicas disagreed in the quorum read that this line
+    /// records.
+    fn to_replica_mismatch_event(&self) -> Option<CoverageEvent> {
         let mut versions: Vec<&str> =
             self.replies.iter().filter_map(|reply| Some(reply.version?.get())).collect();
         let silent = self.replies.len() - versions.len();
@@ -166,7 +170,7 @@ pub(super) fn parse_trace(
     origin_ns: u64,
 ) -> Vec<TimedCoverageEvent> {
     let (mut events, mut offset_ns) = (Vec::new(), 0_i64);
-    for line in source.lines().map_while(Result::ok).filter(|line| has_relevant_kind(line)) {
+    for line in source.lines().map_while(Result::ok).filter(|line| is_coverage_event_line(line)) {
         let Ok(line) = serde_json::from_str::<CoverageTraceLine<'_>>(&line) else { continue };
         let Some(event) = line.to_event() else { continue };
         if event == CoverageEvent::Start {
@@ -178,8 +182,9 @@ pub(super) fn parse_trace(
     events
 }
 
-/// Checks a line's `kind` field by substring search, without parsing the JSON.
-fn has_relevant_kind(line: &str) -> bool {
+/// Returns whether a trace line matters for coverage. It finds the `kind` field by substring
+/// search, without parsing the JSON.
+fn is_coverage_event_line(line: &str) -> bool {
     const FIELD: &str = "\"kind\":\"";
     let kind = line.find(FIELD).map(|index| &line[index + FIELD.len()..]);
     let kind = kind.and_then(|rest| rest.split('"').next());

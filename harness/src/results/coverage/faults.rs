@@ -7,16 +7,17 @@ use serde_json::Value;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
-/// The faults of a run that were applied.
-pub(super) struct AppliedFaults<'a> {
+/// The faults that were injected during a run, whether or not they had an effect.
+pub(super) struct RunFaultLog<'a> {
     all: Vec<&'a InjectionRecord>,
-    /// Ids of the faults that were active during the violation.
+    /// IDs of the faults that were active when the run's violation occurred. If none was active,
+    /// the ID of the last fault before it.
     during_violation: Vec<u64>,
 }
 
-/// A fault whose effect a probe confirmed.
+/// An injected fault that was verified to have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct EffectiveFault<'a> {
+pub(super) struct ConfirmedFault<'a> {
     pub(super) at_ns: u64,
     pub(super) kind: &'a str,
     pub(super) targets: Vec<&'a str>,
@@ -24,21 +25,19 @@ pub(super) struct EffectiveFault<'a> {
     pub(super) is_during_violation: bool,
 }
 
-impl<'a> AppliedFaults<'a> {
-    /// `violation_ns` is the interval of the violation, if there was one.
-    pub(super) fn new(
-        timeline: &'a Timeline,
-        violation_ns: Option<(u64, u64)>,
-    ) -> AppliedFaults<'a> {
+impl<'a> RunFaultLog<'a> {
+    /// Collects the injected faults from `timeline`. `violation_ns` is the start and end of the
+    /// run's violation, if it had one.
+    pub(super) fn new(timeline: &'a Timeline, violation_ns: Option<(u64, u64)>) -> RunFaultLog<'a> {
         let all = timeline.injected().filter(|fault| fault.applied_ns.is_some());
         let all: Vec<&InjectionRecord> = all.collect();
-        let during_violation =
-            violation_ns.map_or_else(Vec::new, |violation_ns| faults_during(&all, violation_ns));
-        AppliedFaults { all, during_violation }
+        let during_violation = violation_ns
+            .map_or_else(Vec::new, |violation_ns| fault_ids_during_or_before(&all, violation_ns));
+        RunFaultLog { all, during_violation }
     }
 
     /// Counts the faults that took effect, by kind.
-    pub(super) fn count_effective(&self) -> BTreeMap<String, u32> {
+    pub(super) fn count_confirmed_by_kind(&self) -> BTreeMap<String, u32> {
         let mut counts = BTreeMap::new();
         for fault in self.all.iter().filter(|fault| fault.bit == Some(true)) {
             *counts.entry(fault.kind.clone()).or_default() += 1;
@@ -47,7 +46,7 @@ impl<'a> AppliedFaults<'a> {
     }
 
     /// Returns the fault kinds active at `at_ns`, joined as in `kill+partition`.
-    pub(super) fn active_kinds(&self, at_ns: u64) -> String {
+    pub(super) fn describe_active_faults(&self, at_ns: u64) -> String {
         let is_active = |fault: &&&InjectionRecord| {
             fault.applied_ns.is_some_and(|applied_ns| applied_ns <= at_ns)
                 && fault.heal_asked_ns.is_none_or(|healed_ns| at_ns < healed_ns)
@@ -59,48 +58,52 @@ impl<'a> AppliedFaults<'a> {
     }
 
     /// Returns the faults that took effect, in chronological order.
-    pub(super) fn effective(&self) -> Vec<EffectiveFault<'a>> {
+    pub(super) fn confirmed_faults(&self) -> Vec<ConfirmedFault<'a>> {
         let took_effect = self.all.iter().filter(|fault| fault.bit == Some(true));
         let hits = took_effect.filter_map(|fault| {
-            Some(EffectiveFault {
+            Some(ConfirmedFault {
                 at_ns: fault.applied_ns?,
                 kind: fault.kind.as_str(),
                 targets: target_nodes(fault.resolved.as_ref()?),
                 is_during_violation: self.during_violation.contains(&fault.id),
             })
         });
-        let mut hits: Vec<EffectiveFault<'a>> = hits.collect();
+        let mut hits: Vec<ConfirmedFault<'a>> = hits.collect();
         hits.light_sort();
         hits
     }
 }
 
-/// Returns the ids of the effective faults active in the interval or, if none, of the last one
-/// before it.
-fn faults_during(all: &[&InjectionRecord], (from_ns, to_ns): (u64, u64)) -> Vec<u64> {
+/// Returns the IDs of the faults that were in effect between `from_ns` and `to_ns`. If there were
+/// none, returns the last fault that took effect before then.
+fn fault_ids_during_or_before(
+    injections: &[&InjectionRecord],
+    (from_ns, to_ns): (u64, u64),
+) -> Vec<u64> {
     let healed_ns = |fault: &InjectionRecord| fault.heal_asked_ns.unwrap_or(u64::MAX);
     let before = |fault: &&&InjectionRecord| {
         fault.bit == Some(true) && fault.applied_ns.is_some_and(|applied_ns| applied_ns <= to_ns)
     };
-    let active = all.iter().filter(before).filter(|fault| healed_ns(fault) >= from_ns);
+    let active = injections.iter().filter(before).filter(|fault| healed_ns(fault) >= from_ns);
     let active: Vec<u64> = active.map(|fault| fault.id).collect();
     if active.is_empty() {
-        let last = all.iter().filter(before).max_by_key(|fault| healed_ns(fault));
+        let last = injections.iter().filter(before).max_by_key(|fault| healed_ns(fault));
         return last.map(|fault| fault.id).into_iter().collect();
     }
     active
 }
 
-/// Returns the nodes that a fault names or, for a partition, the nodes with the most cut links.
-fn target_nodes(resolved: &Value) -> Vec<&str> {
-    let resolved = &resolved["resolved"];
-    let named = resolved["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str);
+/// Returns the nodes that a fault targeted. A partition names no nodes, so for it these are the
+/// nodes with the most cut links.
+fn target_nodes(resolved_fault: &Value) -> Vec<&str> {
+    let resolved_fault = &resolved_fault["resolved"];
+    let named = resolved_fault["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let named: Vec<&str> = named.collect();
     if !named.is_empty() {
         return named;
     }
     let mut cuts: BTreeMap<&str, usize> = BTreeMap::new();
-    for pair in resolved["state"]["cuts"].as_array().into_iter().flatten() {
+    for pair in resolved_fault["state"]["cuts"].as_array().into_iter().flatten() {
         for name in pair.as_array().into_iter().flatten().filter_map(Value::as_str) {
             *cuts.entry(name).or_default() += 1;
         }

@@ -25,23 +25,25 @@ use squall_checker::history::History;
 use squall_node::sim::SimTraceLog;
 
 use self::events::{CoverageEvent, TimedCoverageEvent};
-use self::faults::AppliedFaults;
+use self::faults::RunFaultLog;
 use crate::results::RunDirectory;
 
-/// The faults and abstract states that one run, or several together, reached.
+/// What one or more runs exercised: the faults that took effect, and the cluster states that were
+/// reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunCoverage {
     /// Number of faults that took effect, by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) faults: BTreeMap<String, u32>,
-    /// Names of the rare states that were reached.
+    /// Names of the hard-to-reach situations that occurred, such as `two leaders at once`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) rare: BTreeSet<String>,
-    /// Hashes of abstract states, and fault situations such as
-    /// `kill of the leader during an election`.
+    /// The distinct situations that the run covered. An entry is either the hash of a cluster
+    /// state, or a description of a fault such as `kill of the leader during an election`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) sights: BTreeSet<String>,
-    /// The faults that were active during the violation, such as `kill of the leader`.
+    /// Descriptions of the faults that were active when the run's violation occurred, such as
+    /// `kill of the leader`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) scene: BTreeSet<String>,
 }
@@ -64,7 +66,8 @@ impl RunCoverage {
         compute_coverage(history, &names, events, violation_ns)
     }
 
-    /// Computes the coverage of a run of real processes. Without traces, only the faults count.
+    /// Computes the coverage of a real (not simulated) run. If the nodes wrote no traces, it covers
+    /// only the injected faults, not cluster states.
     pub(crate) fn from_run(
         run_dir: &RunDirectory,
         history: &History,
@@ -92,7 +95,7 @@ fn compute_coverage(
     violation_ns: Option<(u64, u64)>,
 ) -> RunCoverage {
     let timeline = Timeline::from_history(history);
-    let faults = AppliedFaults::new(&timeline, violation_ns);
+    let faults = RunFaultLog::new(&timeline, violation_ns);
     for exit in &timeline.exits {
         if let Some(node) = nodes.iter().position(|name| **name == *exit.node) {
             events.push(TimedCoverageEvent {
@@ -104,16 +107,18 @@ fn compute_coverage(
     }
     // The sort is stable, so events with equal times stay in node order.
     events.sort_by_key(|timed| timed.at_ns);
-    let mut coverage = RunCoverage { faults: faults.count_effective(), ..RunCoverage::default() };
+    let mut coverage =
+        RunCoverage { faults: faults.count_confirmed_by_kind(), ..RunCoverage::default() };
     if events.iter().any(|timed| matches!(timed.event, CoverageEvent::Role { .. })) {
-        raft::record_states(&events, nodes, &faults, &mut coverage);
+        raft::record_state_coverage(&events, nodes, &faults, &mut coverage);
     } else {
-        quorum::record_states(&events, nodes, &faults, &mut coverage);
+        quorum::record_state_coverage(&events, nodes, &faults, &mut coverage);
     }
     coverage
 }
 
-/// Returns a short id for an abstract state or other text: its FNV-1a hash, stable across versions.
+/// Returns the FNV-1a hash of `state` as eight hex digits. It is used as an ID, and is the same in
+/// every Squall version.
 pub(crate) fn short_hash(state: &str) -> String {
     let hash = state
         .bytes()
@@ -121,9 +126,9 @@ pub(crate) fn short_hash(state: &str) -> String {
     format!("{hash:08x}")
 }
 
-/// Returns the display name of a rare state. The stored name cannot change, as campaigns persist
-/// it.
-pub(crate) fn describe_rare(state: &str) -> &str {
+/// Translates the stored name of a coverage target into the name shown to users. The stored names
+/// cannot change, because fuzzing campaigns save them to disk.
+pub(crate) fn rare_state_display_name(state: &str) -> &str {
     match state {
         "a hint handed over" => "hinted handoff",
         "a replica mended by anti-entropy" => "anti-entropy repair",
@@ -135,8 +140,9 @@ pub(crate) fn describe_rare(state: &str) -> &str {
     }
 }
 
-/// Returns the names of the rare states that runs of `system` can reach.
-pub(crate) fn rare_states(system: &str) -> &'static [&'static str] {
+/// Returns the names of the hard-to-reach situations that coverage tracks for `system`, such as
+/// `two leaders at once`.
+pub(crate) fn rare_state_names(system: &str) -> &'static [&'static str] {
     match system {
         "raft" => raft::RARE_STATES,
         "quorum" => quorum::RARE_STATES,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use squall_checker::sorting::LightSort as _;
 
 use super::events::{CoverageEvent, TimedCoverageEvent};
-use super::faults::AppliedFaults;
+use super::faults::RunFaultLog;
 use super::{RunCoverage, short_hash};
 
 /// The last known Raft state of one node.
@@ -25,28 +25,33 @@ struct TracedRaftCluster {
 }
 
 /// Adds every state that the cluster reached to `coverage`.
-pub(super) fn record_states(
+pub(super) fn record_state_coverage(
     events: &[TimedCoverageEvent],
-    names: &[&str],
-    faults: &AppliedFaults<'_>,
+    node_names: &[&str],
+    faults: &RunFaultLog<'_>,
     coverage: &mut RunCoverage,
 ) {
-    let mut cluster =
-        TracedRaftCluster { nodes: vec![TracedRaftNode::default(); names.len()], is_joint: false };
-    let mut effective = faults.effective().into_iter().peekable();
+    let mut cluster = TracedRaftCluster {
+        nodes: vec![TracedRaftNode::default(); node_names.len()],
+        is_joint: false,
+    };
+    let mut effective = faults.confirmed_faults().into_iter().peekable();
     for timed in events {
         while let Some(fault) = effective.next_if(|fault| fault.at_ns < timed.at_ns) {
-            let description =
-                format!("{} of {}", fault.kind, cluster.describe_targets(names, &fault.targets));
+            let description = format!(
+                "{} of {}",
+                fault.kind,
+                cluster.describe_fault_targets(node_names, &fault.targets)
+            );
             coverage.sights.insert(format!("{description} {}", cluster.protocol_phase()));
             coverage.scene.extend(fault.is_during_violation.then_some(description));
         }
-        let active = faults.active_kinds(timed.at_ns);
+        let active = faults.describe_active_faults(timed.at_ns);
         cluster.apply_event(timed);
         for rare in cluster.rare_states(&timed.event, !active.is_empty()) {
             coverage.rare.insert(rare.to_owned());
         }
-        coverage.sights.insert(short_hash(&format!("{} {active}", cluster.abstract_state())));
+        coverage.sights.insert(short_hash(&format!("{} {active}", cluster.summarise_state())));
     }
 }
 
@@ -68,8 +73,9 @@ impl TracedRaftCluster {
         }
     }
 
-    /// Describes each node's role, term lag and log state, without node names.
-    fn abstract_state(&self) -> String {
+    /// Summarises the cluster's state for coverage: each node's role, and how far its term and log
+    /// are behind. Node names are left out, so that equivalent states compare equal.
+    fn summarise_state(&self) -> String {
         let newest = self.nodes.iter().map(|node| node.term).max().unwrap_or_default();
         let longest = self.nodes.iter().map(|node| node.last_entry).max().unwrap_or_default();
         let mut parts: Vec<String> = Vec::with_capacity(self.nodes.len());
@@ -104,12 +110,13 @@ impl TracedRaftCluster {
     }
 
     /// Describes a fault's targets by role, such as `the leader`, `a follower` or `a majority`.
-    fn describe_targets(&self, names: &[&str], targets: &[&str]) -> String {
-        let indices = targets.iter().filter_map(|target| names.iter().position(|it| it == target));
+    fn describe_fault_targets(&self, node_names: &[&str], targets: &[&str]) -> String {
+        let indices =
+            targets.iter().filter_map(|target| node_names.iter().position(|it| it == target));
         let mut roles: Vec<&str> = indices.map(|index| self.nodes[index].role.as_str()).collect();
         roles.sort_unstable();
         roles.dedup();
-        match (targets.len() * 2 > names.len(), roles.as_slice()) {
+        match (targets.len() * 2 > node_names.len(), roles.as_slice()) {
             (true, _) => "a majority".into(),
             (_, ["leader"]) => "the leader".into(),
             (_, ["" | "follower" | "learner"]) => "a follower".into(),
@@ -119,7 +126,8 @@ impl TracedRaftCluster {
         }
     }
 
-    /// Returns the names of the rare states that the cluster is in after `event`.
+    /// Returns the names of the hard-to-reach situations, such as `two leaders at once`, that hold
+    /// after `event`.
     fn rare_states(&self, event: &CoverageEvent, is_under_fault: bool) -> Vec<&'static str> {
         let n_candidates = self.nodes.iter().filter(|node| node.role == "candidate").count();
         let conditions = [

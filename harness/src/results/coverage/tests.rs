@@ -69,7 +69,7 @@ fn serialised_and_in_memory_traces_yield_the_same_events() {
 #[ignore = "a long sweep"]
 fn every_reported_rare_state_is_listed() {
     for system in ["raft", "quorum"] {
-        let listed = rare_states(system);
+        let listed = rare_state_names(system);
         for seed in 0..4 {
             let coverage = simulate_coverage(&format!("{system} --seed {seed} --time 6s"));
             assert!(coverage.rare.iter().all(|rare| listed.contains(&rare.as_str())));

@@ -20,7 +20,7 @@ pub(crate) use self::steps::run_self_test;
 /// One step of the client self-test and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SelfTestStep {
-    /// The property that the step tests.
+    /// Description of the client behaviour that this step checks.
     pub(crate) tried: String,
     pub(crate) result: SelfTestOutcome,
 }
@@ -29,30 +29,33 @@ pub(crate) struct SelfTestStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum SelfTestOutcome {
-    /// The property holds.
+    /// The client behaved correctly in this step.
     Fine,
     /// The property is provably violated. The message says what happened and how to fix it.
     Wrong(String),
-    /// A remark on behaviour that may be intentional.
+    /// The step did not fail, but has advice for the user, for example about behaviour that may be
+    /// intentional.
     Note(String),
     /// The step could not be carried out, for the given reason.
     NotExamined(String),
-    /// The behaviour was not observed, for the given reason. A correct store may never show it.
+    /// The situation that the step checks never arose, and the string says why. This is not a
+    /// failure: with a correct store it may never arise.
     NotObserved(String),
 }
 
 impl SelfTestStep {
     /// Returns whether the step could not be carried out.
-    pub(crate) fn is_untested(&self) -> bool {
+    pub(crate) fn could_not_run(&self) -> bool {
         matches!(self.result, SelfTestOutcome::NotExamined(_))
     }
 
-    /// Returns whether the behaviour was not observed, which may be correct for this store.
-    pub(crate) fn is_unobserved(&self) -> bool {
+    /// Returns whether the situation that the step checks never arose. This is not a failure: with
+    /// a correct store it may never arise.
+    pub(crate) fn had_nothing_to_check(&self) -> bool {
         matches!(self.result, SelfTestOutcome::NotObserved(_))
     }
 
-    pub(crate) fn is_wrong(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         matches!(self.result, SelfTestOutcome::Wrong(_))
     }
 }

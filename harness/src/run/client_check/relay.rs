@@ -17,12 +17,14 @@ use crate::tasks;
 /// A loopback address that only the relay uses in the clients' network namespace.
 pub(super) const RELAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
 
-/// Occurrences of the key on one connection within this time count as a single request.
+/// If the watched key appears again on the same connection within this time, it is counted as part
+/// of the same request rather than as a retry.
 const SAME_REQUEST_WINDOW: Duration = Duration::from_millis(50);
 
-/// What the relay does with the response to a request that contains the watched key.
+/// How the proxy treats a node's response. It applies only to requests that contain the key passed
+/// to [`TcpRelay::intercept_key`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ResponseAction {
+pub(super) enum RelayResponseAction {
     Forward,
     /// Drops the response and keeps the connection open.
     Discard,
@@ -34,10 +36,10 @@ pub(super) enum ResponseAction {
 
 /// The key that the relay watches for, and the matching traffic seen so far.
 #[derive(Debug)]
-struct KeyWatch {
+struct KeyInterceptionState {
     /// Byte patterns of the key, in plain text and in base64.
     patterns: Vec<Vec<u8>>,
-    action: ResponseAction,
+    action: RelayResponseAction,
     /// Time of each request that contained the key.
     request_times: Vec<Instant>,
     /// Time at which the first bytes of a response arrived.
@@ -46,7 +48,7 @@ struct KeyWatch {
 
 /// A TCP proxy in front of one node.
 pub(super) struct TcpRelay {
-    watch: Arc<Mutex<KeyWatch>>,
+    watch: Arc<Mutex<KeyInterceptionState>>,
     accepting: JoinHandle<()>,
 }
 
@@ -54,9 +56,9 @@ impl TcpRelay {
     /// Starts a relay to `node_addr`, listening on the same port at the relay's address.
     pub(super) async fn open(node_addr: SocketAddr) -> std::io::Result<TcpRelay> {
         let listener = TcpListener::bind((RELAY_ADDRESS, node_addr.port())).await?;
-        let watch = KeyWatch {
+        let watch = KeyInterceptionState {
             patterns: Vec::new(),
-            action: ResponseAction::Forward,
+            action: RelayResponseAction::Forward,
             request_times: Vec::new(),
             responded_at: None,
         };
@@ -77,9 +79,9 @@ impl TcpRelay {
         Ok(TcpRelay { watch, accepting })
     }
 
-    /// Starts watching for `key` and applying `action` to its responses. Resets earlier
-    /// observations.
-    pub(super) fn watch_for(&self, key: &str, action: ResponseAction) {
+    /// Starts recording the requests that contain `key`, and applies `response_action` to the
+    /// responses to them. Forgets the requests recorded so far.
+    pub(super) fn intercept_key(&self, key: &str, response_action: RelayResponseAction) {
         // Base64 encodes the key differently at each of three alignments. Keep only the characters
         // that do not depend on neighbouring bytes.
         let shifted = |shift: usize| {
@@ -89,8 +91,12 @@ impl TcpRelay {
             encoded.as_bytes()[begin..end].to_vec()
         };
         let patterns = (0..3).map(shifted).chain([key.as_bytes().to_vec()]).collect();
-        *lock(&self.watch) =
-            KeyWatch { patterns, action, request_times: Vec::new(), responded_at: None };
+        *lock(&self.watch) = KeyInterceptionState {
+            patterns,
+            action: response_action,
+            request_times: Vec::new(),
+            responded_at: None,
+        };
     }
 
     /// Returns the number of requests seen that contained the key.
@@ -98,8 +104,8 @@ impl TcpRelay {
         lock(&self.watch).request_times.len()
     }
 
-    /// Returns how long the node took to respond to the first request with the key.
-    pub(super) fn node_latency(&self) -> Option<Duration> {
+    /// Returns the node's response time for the first request that contained the intercepted key.
+    pub(super) fn first_response_latency(&self) -> Option<Duration> {
         let watch = lock(&self.watch);
         Some(watch.responded_at?.duration_since(*watch.request_times.first()?))
     }
@@ -111,11 +117,15 @@ impl Drop for TcpRelay {
     }
 }
 
-fn lock(watch: &Mutex<KeyWatch>) -> MutexGuard<'_, KeyWatch> {
+fn lock(watch: &Mutex<KeyInterceptionState>) -> MutexGuard<'_, KeyInterceptionState> {
     watch.lock().expect("no holder of this lock panics")
 }
 
-async fn relay_connection(client: TcpStream, node: TcpStream, watch: Arc<Mutex<KeyWatch>>) {
+async fn relay_connection(
+    client: TcpStream,
+    node: TcpStream,
+    watch: Arc<Mutex<KeyInterceptionState>>,
+) {
     let _ = (client.set_nodelay(true), node.set_nodelay(true));
     let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
     // Whether a request with the key was sent on this connection.
@@ -130,7 +140,7 @@ async fn relay_connection(client: TcpStream, node: TcpStream, watch: Arc<Mutex<K
 async fn forward_requests(
     mut client: OwnedReadHalf,
     mut node: OwnedWriteHalf,
-    watch: Arc<Mutex<KeyWatch>>,
+    watch: Arc<Mutex<KeyInterceptionState>>,
     saw_key: Arc<Mutex<bool>>,
 ) {
     let (mut buffer, mut tail) = (vec![0; 1 << 16], Vec::new());
@@ -167,7 +177,7 @@ async fn forward_requests(
 async fn forward_responses(
     mut node: OwnedReadHalf,
     mut client: OwnedWriteHalf,
-    watch: Arc<Mutex<KeyWatch>>,
+    watch: Arc<Mutex<KeyInterceptionState>>,
     saw_key: Arc<Mutex<bool>>,
 ) {
     let mut buffer = vec![0; 1 << 16];
@@ -178,13 +188,13 @@ async fn forward_responses(
             if saw_key {
                 watch.responded_at.get_or_insert_with(Instant::now);
             }
-            if saw_key { watch.action } else { ResponseAction::Forward }
+            if saw_key { watch.action } else { RelayResponseAction::Forward }
         };
         match action {
-            ResponseAction::Forward => {}
-            ResponseAction::Discard => continue,
-            ResponseAction::Disconnect => return,
-            ResponseAction::Delay(by) => tokio::time::sleep(by).await,
+            RelayResponseAction::Forward => {}
+            RelayResponseAction::Discard => continue,
+            RelayResponseAction::Disconnect => return,
+            RelayResponseAction::Delay(by) => tokio::time::sleep(by).await,
         }
         if client.write_all(&buffer[..read]).await.is_err() {
             return;
@@ -210,7 +220,7 @@ mod tests {
             let relay = TcpRelay::open(to).await.expect("the port is free there, too");
             let key = "squall-lost-7";
             for (shift, plain) in [(0, true), (0, false), (1, false), (2, false)] {
-                relay.watch_for(key, ResponseAction::Disconnect);
+                relay.intercept_key(key, RelayResponseAction::Disconnect);
                 let text = format!("{}{key}/more", "x".repeat(shift));
                 let text = if plain { text } else { BASE64_STANDARD.encode(text) };
                 let mut client =

@@ -7,10 +7,10 @@ use squall_nemeses::process::{Signal, signal};
 use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue};
 
 use super::SelfTestOutcome;
-use super::steps::{POLL_INTERVAL, SETTLE_TIMEOUT, SelfTestBench};
+use super::steps::{ClientSelfTest, POLL_INTERVAL, SETTLE_TIMEOUT};
 use crate::systems::Member;
 
-impl SelfTestBench<'_> {
+impl ClientSelfTest<'_> {
     /// Checks that an acknowledged write survives killing and restarting all nodes.
     pub(super) async fn check_durability(&self) -> SelfTestOutcome {
         let key = "squall-durable";
@@ -68,23 +68,26 @@ impl SelfTestBench<'_> {
             )),
             None => SelfTestOutcome::NotExamined(format!(
                 "after the restart, no node served a read {}: {error}",
-                self.timeout_hint()
+                self.describe_recovery_timeout()
             )),
         }
     }
 
     /// Checks that another node takes over and accepts a write after the leader is killed. Returns
-    /// `None` if the store has no leader or is too small. `is_declared` means that the cluster file
-    /// sets `failover`.
-    pub(super) async fn check_failover(&self, is_declared: bool) -> Option<SelfTestOutcome> {
+    /// `None` if the store has no leader or too few nodes. Two nodes suffice if the cluster file
+    /// sets `takes_over` (`is_failover_configured`); otherwise three are needed.
+    pub(super) async fn check_failover(
+        &self,
+        is_failover_configured: bool,
+    ) -> Option<SelfTestOutcome> {
         let members = self.cluster.members();
-        if !self.has_leaders || members.len() < if is_declared { 2 } else { 3 } {
+        if !self.has_leaders || members.len() < if is_failover_configured { 2 } else { 3 } {
             return None;
         }
         let Some(leader) = self.await_leader(None).await else {
             return Some(SelfTestOutcome::NotExamined(format!(
                 "no node became leader {}",
-                self.timeout_hint()
+                self.describe_recovery_timeout()
             )));
         };
         self.cluster.expect_exit(&leader.id);
@@ -98,9 +101,9 @@ impl SelfTestBench<'_> {
             let why = format!(
                 "the leader {} was killed, and no other node became leader {}",
                 leader.id,
-                self.timeout_hint()
+                self.describe_recovery_timeout()
             );
-            return Some(match is_declared {
+            return Some(match is_failover_configured {
                 true => SelfTestOutcome::NotExamined(why),
                 false => SelfTestOutcome::NotObserved(format!(
                     "{why}. Set `takes_over` (the failover time) in the cluster file; otherwise \
@@ -128,7 +131,7 @@ impl SelfTestBench<'_> {
         Some(SelfTestOutcome::NotExamined(format!(
             "{} became leader, but no write succeeded {}",
             successor.id,
-            self.timeout_hint()
+            self.describe_recovery_timeout()
         )))
     }
 
@@ -153,7 +156,7 @@ impl SelfTestBench<'_> {
     }
 
     /// Returns text such as `within 45 s`, with advice on how to wait longer.
-    fn timeout_hint(&self) -> String {
+    fn describe_recovery_timeout(&self) -> String {
         let seconds = self.recovery_timeout.as_secs();
         format!("within {seconds} s (use `--wait {}s` to wait longer)", seconds.max(1) * 3)
     }

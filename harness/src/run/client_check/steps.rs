@@ -12,7 +12,7 @@ use squall_workloads::{
     ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue, StoreClient, StoreRequest,
 };
 
-use super::relay::{RELAY_ADDRESS, ResponseAction, TcpRelay};
+use super::relay::{RELAY_ADDRESS, RelayResponseAction, TcpRelay};
 use super::times::RecoveryTimes;
 use super::{SelfTestOutcome, SelfTestStep};
 use crate::plan::Plan;
@@ -31,7 +31,8 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Client overhead per operation above which short consistency violations can be hidden.
+/// Latency that the client may add to each operation before the self-test warns. A slower client
+/// can miss consistency violations that last only briefly.
 const CLIENT_OVERHEAD_MAX: Duration = Duration::from_millis(10);
 
 /// Number of operations in each latency measurement.
@@ -53,14 +54,14 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &Plan) -> Ve
     let relay = match TcpRelay::open(address).await {
         Ok(relay) => relay,
         Err(error) => {
-            return vec![new_step(
+            return vec![self_test_step(
                 "a proxy can be placed between the client and a node",
                 SelfTestOutcome::NotExamined(error.to_string()),
             )];
         }
     };
     let via_relay = Member { id: RELAY_ADDRESS.to_string(), address: RELAY_ADDRESS };
-    let bench = SelfTestBench {
+    let bench = ClientSelfTest {
         cluster,
         member,
         via_relay,
@@ -70,13 +71,16 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &Plan) -> Ve
         has_leaders,
     };
     let mut steps = vec![
-        new_step("reads return the values that were written", bench.check_value_round_trip().await),
-        new_step(
+        self_test_step(
+            "reads return the values that were written",
+            bench.check_value_round_trip().await,
+        ),
+        self_test_step(
             "writes to a healthy store return no errors that leave the outcome unknown",
             bench.check_write_errors().await,
         ),
     ];
-    let routing = bench.check_uses_given_node().await;
+    let routing = bench.check_client_contacts_assigned_node().await;
     let can_intercept = routing == SelfTestOutcome::Fine;
     steps.push(super::SelfTestStep {
         tried: "the client sends a request first to the node that Squall specifies, rather than \
@@ -86,8 +90,8 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &Plan) -> Ve
     });
     if can_intercept {
         for (how, answer) in [
-            ("is lost", ResponseAction::Discard),
-            ("is lost and the connection closes", ResponseAction::Disconnect),
+            ("is lost", RelayResponseAction::Discard),
+            ("is lost and the connection closes", RelayResponseAction::Disconnect),
         ] {
             let tried = format!(
                 "if the response to a write {how}, the client reports `unknown` and does not retry"
@@ -109,11 +113,11 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &Plan) -> Ve
     }
     steps.push(super::SelfTestStep {
         tried: "requests are not slowed down by TCP delayed acknowledgements".into(),
-        result: bench.check_delayed_acks().await,
+        result: bench.check_tcp_delayed_ack_latency().await,
     });
     steps.push(super::SelfTestStep {
         tried: "a value written through one node can be read from every node".into(),
-        result: bench.check_replication().await,
+        result: bench.check_write_visible_on_all_nodes().await,
     });
     steps.push(super::SelfTestStep {
         tried: "an acknowledged write survives killing and restarting all nodes".into(),
@@ -130,13 +134,13 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &Plan) -> Ve
     }
     steps.push(super::SelfTestStep {
         tried: "faults last long enough for the store to restart and fail over".into(),
-        result: bench.times.compare_with_declared(declared, needs_takeover),
+        result: bench.times.compare_with_cluster_file(declared, needs_takeover),
     });
     steps
 }
 
-fn new_step(tried: &str, result: SelfTestOutcome) -> SelfTestStep {
-    SelfTestStep { tried: tried.into(), result }
+fn self_test_step(description: &str, result: SelfTestOutcome) -> SelfTestStep {
+    SelfTestStep { tried: description.into(), result }
 }
 
 /// Returns the leader if it serves clients, and otherwise the first node that does.
@@ -151,8 +155,9 @@ async fn pick_serving_member(cluster: &NodeCluster) -> Member {
     serving.next().unwrap_or(&cluster.members()[0]).clone()
 }
 
-/// The cluster under the client self-test, with a relay in front of one node.
-pub(super) struct SelfTestBench<'a> {
+/// State of the self-test that checks a store's client against a running cluster. One node is also
+/// reachable through a TCP proxy, which lets the test observe and disturb the client's traffic.
+pub(super) struct ClientSelfTest<'a> {
     pub(super) cluster: &'a Arc<NodeCluster>,
     pub(super) member: Member,
     /// The same node as `member`, but addressed through the relay.
@@ -165,7 +170,7 @@ pub(super) struct SelfTestBench<'a> {
     pub(super) has_leaders: bool,
 }
 
-impl SelfTestBench<'_> {
+impl ClientSelfTest<'_> {
     /// Creates a fresh client, so that no step inherits connections or state from another.
     pub(super) fn new_client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         self.cluster.system().client(member, name)
@@ -239,9 +244,9 @@ impl SelfTestBench<'_> {
     }
 
     /// Checks that the client sends its requests to the address that it is given, here the relay's.
-    async fn check_uses_given_node(&self) -> SelfTestOutcome {
+    async fn check_client_contacts_assigned_node(&self) -> SelfTestOutcome {
         let key = "squall-way";
-        self.relay.watch_for(key, ResponseAction::Forward);
+        self.relay.intercept_key(key, RelayResponseAction::Forward);
         let mut client = self.new_client(&self.via_relay, "way");
         let outcome = self.write_with_retries(&mut *client, key, 1).await;
         match (outcome, self.relay.n_requests()) {
@@ -261,9 +266,10 @@ impl SelfTestBench<'_> {
     }
 
     /// Checks that a write whose response is lost is reported as unknown and is not resent.
-    async fn check_lost_response(&self, action: ResponseAction) -> SelfTestOutcome {
-        let key = if action == ResponseAction::Discard { "squall-lost" } else { "squall-cut-off" };
-        self.relay.watch_for(key, action);
+    async fn check_lost_response(&self, action: RelayResponseAction) -> SelfTestOutcome {
+        let key =
+            if action == RelayResponseAction::Discard { "squall-lost" } else { "squall-cut-off" };
+        self.relay.intercept_key(key, action);
         let mut client = self.new_client(&self.via_relay, key);
         let began = Instant::now();
         let outcome = self.execute(&mut *client, &ClientOperation::write(key, 5)).await;
@@ -314,7 +320,8 @@ impl SelfTestBench<'_> {
             let mut client = self.new_client(&self.member, "late-writer");
             self.write_with_retries(&mut *client, key, value).await;
         }
-        self.relay.watch_for("squall-late", ResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
+        self.relay
+            .intercept_key("squall-late", RelayResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
         let mut client = self.new_client(&self.via_relay, "late");
         let first = self.execute(&mut *client, &ClientOperation::read("squall-late")).await;
         if matches!(first, ClientOutcome::Ok(_)) {
@@ -349,7 +356,7 @@ impl SelfTestBench<'_> {
         let mut overheads = Vec::new();
         for number in 0..N_TIMED_OPS {
             let key = format!("squall-timed-{number}");
-            self.relay.watch_for(&key, ResponseAction::Forward);
+            self.relay.intercept_key(&key, RelayResponseAction::Forward);
             let operation = ClientOperation::read(&*key).into();
             if client.prepare(&operation, IdempotencyKey(1), PREPARE_TIMEOUT).await.is_err() {
                 return SelfTestOutcome::NotExamined(
@@ -359,7 +366,8 @@ impl SelfTestBench<'_> {
             let began = Instant::now();
             client.perform(&operation, OP_TIMEOUT).await;
             let took = began.elapsed();
-            overheads.extend(self.relay.node_latency().map(|node| took.saturating_sub(node)));
+            overheads
+                .extend(self.relay.first_response_latency().map(|node| took.saturating_sub(node)));
         }
         overheads.light_sort();
         match overheads.get(overheads.len() / 2) {
@@ -376,7 +384,7 @@ impl SelfTestBench<'_> {
     }
 
     /// Checks whether reads take the 40 ms of a TCP delayed acknowledgement.
-    async fn check_delayed_acks(&self) -> SelfTestOutcome {
+    async fn check_tcp_delayed_ack_latency(&self) -> SelfTestOutcome {
         let mut client = self.new_client(&self.member, "delayed");
         let mut times = Vec::new();
         for number in 0..N_TIMED_OPS {
@@ -405,7 +413,7 @@ impl SelfTestBench<'_> {
         }
     }
 
-    async fn check_replication(&self) -> SelfTestOutcome {
+    async fn check_write_visible_on_all_nodes(&self) -> SelfTestOutcome {
         let key = "squall-everywhere";
         let mut client = self.new_client(&self.member, "everywhere");
         if !matches!(self.write_with_retries(&mut *client, key, 3).await, ClientOutcome::Ok(_)) {
@@ -455,8 +463,8 @@ impl SelfTestBench<'_> {
     }
 }
 
-/// Returns whether at least 80 % of `times` match a delayed ACK. A merely slow program is less
-/// regular.
+/// Returns whether the latencies point to TCP delayed ACKs: at least 80 % of them are close to
+/// Linux's 40 ms ACK delay. A program that is just slow has more varied latencies.
 fn suggests_delayed_acks(times: &[Duration]) -> bool {
     let n_delayed = times.iter().filter(|took| DELAYED_ACK_RANGE.contains(took)).count();
     !times.is_empty() && n_delayed * 5 >= times.len() * 4

@@ -8,7 +8,8 @@ use super::SelfTestOutcome;
 use crate::parse::duration::format_time_ms;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 
-/// Suggested times get a 25 % margin and are then rounded up to a multiple of this.
+/// Granularity of the restart and failover times that are suggested for the cluster file. They are
+/// rounded up to a multiple of it.
 const ROUNDING_MS: u64 = 500;
 
 /// The restart and failover times measured during the client self-test.
@@ -21,23 +22,25 @@ pub(super) struct RecoveryTimes {
 }
 
 impl RecoveryTimes {
-    /// Suggests the timing fields that the cluster file lacks or sets too low. `needs_takeover`
-    /// means that the store has a leader to replace.
-    pub(super) fn compare_with_declared(
+    /// Compares the measured restart and failover times with those `configured` in the cluster
+    /// file. Suggests a value for each that is missing or too low. `has_leader` means that the
+    /// store has a leader, and so needs a failover time.
+    pub(super) fn compare_with_cluster_file(
         &self,
-        declared: Option<StoreRecoveryTimes>,
-        needs_takeover: bool,
+        configured: Option<StoreRecoveryTimes>,
+        has_leader: bool,
     ) -> SelfTestOutcome {
         let fields = [
-            ("returns", &self.restart, declared.map(|declared| declared.restart_ms)),
-            ("takes_over", &self.failover, declared.map(|declared| declared.failover_ms)),
+            ("returns", &self.restart, configured.map(|configured| configured.restart_ms)),
+            ("takes_over", &self.failover, configured.map(|configured| configured.failover_ms)),
         ];
-        let missing = fields.iter().filter_map(|(name, measured, declared)| {
+        let missing = fields.iter().filter_map(|(name, measured, configured)| {
             let measured_ms = u64::try_from(measured.get()?.as_millis()).ok()?;
             // A declared time is sufficient if it is at least the measured one.
             let is_covered =
-                declared.is_some_and(|declared| declared > 0 && measured_ms <= declared);
-            (!is_covered).then(|| format!("{name} = \"{}\"", format_with_margin(measured_ms)))
+                configured.is_some_and(|configured| configured > 0 && measured_ms <= configured);
+            (!is_covered)
+                .then(|| format!("{name} = \"{}\"", format_suggested_recovery_time(measured_ms)))
         });
         let missing: Vec<String> = missing.collect();
         if self.restart.get().is_none() && self.failover.get().is_none() {
@@ -50,7 +53,7 @@ impl RecoveryTimes {
                 (None, _) => {
                     SelfTestOutcome::NotObserved("the restart time could not be measured".into())
                 }
-                (_, None) if needs_takeover => {
+                (_, None) if has_leader => {
                     SelfTestOutcome::NotObserved("the failover time could not be measured".into())
                 }
                 _ => SelfTestOutcome::Fine,
@@ -64,8 +67,9 @@ impl RecoveryTimes {
     }
 }
 
-/// Formats a measured time, with a safety margin, in the syntax of a cluster file.
-fn format_with_margin(measured_ms: u64) -> String {
+/// Adds a 25 % margin to a measured time, rounds it up, and formats it as a duration for a cluster
+/// file.
+fn format_suggested_recovery_time(measured_ms: u64) -> String {
     format_time_ms((measured_ms * 5 / 4).max(1).next_multiple_of(ROUNDING_MS))
 }
 
@@ -77,12 +81,12 @@ mod tests {
     fn missing_or_short_times_are_suggested() {
         let times = RecoveryTimes::default();
         assert!(matches!(
-            times.compare_with_declared(None, false),
+            times.compare_with_cluster_file(None, false),
             SelfTestOutcome::NotExamined(_)
         ));
         times.restart.set(Duration::from_millis(1_500)).expect("it is new");
         times.failover.set(Duration::from_millis(4_700)).expect("it is new");
-        let SelfTestOutcome::Note(note) = times.compare_with_declared(None, false) else {
+        let SelfTestOutcome::Note(note) = times.compare_with_cluster_file(None, false) else {
             panic!("it is to be told")
         };
         assert!(
@@ -92,12 +96,16 @@ mod tests {
         let rhythm = |returns_ms, takes_over_ms| {
             Some(StoreRecoveryTimes { restart_ms: returns_ms, failover_ms: takes_over_ms })
         };
-        assert_eq!(times.compare_with_declared(rhythm(2_000, 6_000), false), SelfTestOutcome::Fine);
-        let SelfTestOutcome::Note(note) = times.compare_with_declared(rhythm(2_000, 1_000), false)
+        assert_eq!(
+            times.compare_with_cluster_file(rhythm(2_000, 6_000), false),
+            SelfTestOutcome::Fine
+        );
+        let SelfTestOutcome::Note(note) =
+            times.compare_with_cluster_file(rhythm(2_000, 1_000), false)
         else {
             panic!("too short")
         };
         assert!(!note.contains("returns") && note.contains("takes_over = \"6s\""), "{note}");
-        assert_eq!(format_with_margin(300), "500ms");
+        assert_eq!(format_suggested_recovery_time(300), "500ms");
     }
 }

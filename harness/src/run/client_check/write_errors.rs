@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use squall_workloads::{ClientOperation, ClientOutcome, OperationError, StoreClient};
 
 use super::SelfTestOutcome;
-use super::steps::SelfTestBench;
+use super::steps::ClientSelfTest;
 use crate::systems::cluster_file::ERROR_IN_RESPONSE;
 
 /// Number of test writes; enough to see an intermittent error.
@@ -35,7 +35,7 @@ const TIMEOUT_PHRASES: [&str; 9] = [
 /// HTTP statuses that indicate a timeout: Request Timeout and Gateway Timeout.
 const TIMEOUT_STATUSES: [&str; 2] = ["http-408", "http-504"];
 
-impl SelfTestBench<'_> {
+impl ClientSelfTest<'_> {
     /// Writes a value, retrying a few times if it does not succeed.
     pub(super) async fn write_with_retries(
         &self,
@@ -53,8 +53,8 @@ impl SelfTestBench<'_> {
         outcome
     }
 
-    /// Checks whether the healthy store answers writes with errors that are recorded as unknown
-    /// outcomes.
+    /// Sends writes to the healthy cluster, looking for errors that leave a write's outcome
+    /// unknown. If there are any, advises the user on how to classify them.
     pub(super) async fn check_write_errors(&self) -> SelfTestOutcome {
         let mut client = self.new_client(&self.member, "told");
         let (began, mut errors, mut any_succeeded) = (Instant::now(), BTreeMap::new(), false);

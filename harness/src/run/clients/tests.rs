@@ -14,7 +14,7 @@ use squall_workloads::{
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::{ClientDriver, ClientIndex, ClientReport, DriverSettings, drive};
+use super::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
 use crate::run::record::Recorder;
 use crate::run::record::test_support::{read_events, temp_recorder};
 
@@ -128,7 +128,7 @@ fn runtime() -> tokio::runtime::Runtime {
 fn run_script(
     script: &[ScriptedAction],
     operations: Vec<ClientOperation>,
-) -> (ClientReport, Vec<String>) {
+) -> (ClientStats, Vec<String>) {
     let (dir, recorder) = temp_recorder();
     let client =
         ScriptedClient { script: script.iter().copied().collect(), ..ScriptedClient::default() };
@@ -219,7 +219,7 @@ fn a_refused_operation_keeps_process_and_connection() {
         (report.failed, report.unreachable, report.reconnects, report.written.len()),
         (1, 0, 0, 0)
     );
-    assert_eq!(report.operations(), 2);
+    assert_eq!(report.n_operations(), 2);
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn ends_when_the_stop_channel_is_closed() {
         0,
         stop,
     ));
-    assert_eq!(report.operations(), 0);
+    assert_eq!(report.n_operations(), 0);
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn ends_when_the_recorder_is_closed() {
     let endless =
         FixedRequests(vec![RequestStep::Ask(ClientOperation::read("k").into()); 5].into());
     let report = runtime().block_on(drive(driver, Box::new(endless), 0, stop));
-    assert_eq!(report.operations(), 0);
+    assert_eq!(report.n_operations(), 0);
 }
 
 /// Performs two updates on a client that follows `script`. Returns the recorded lines, the
@@ -325,7 +325,7 @@ fn run_with_retries(
     retry: RetryPolicy,
     update: fn(i64) -> ClientOperation,
     script: &[ScriptedAction],
-) -> (Vec<String>, Vec<u64>, ClientReport) {
+) -> (Vec<String>, Vec<u64>, ClientStats) {
     let (dir, recorder) = temp_recorder();
     let client =
         ScriptedClient { script: script.iter().copied().collect(), ..ScriptedClient::default() };

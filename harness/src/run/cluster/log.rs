@@ -10,7 +10,7 @@ use crate::run::record::RunClock;
 
 /// Number of log lines included in a finding.
 const TAIL_LINES: usize = 10;
-/// Longer lines are split, because a node may print anything.
+/// Maximum length of a line of node output. Longer lines are split, to bound memory use.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The last lines of a log, the oldest first.

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use serde_json::json;
 use squall_checker::escape::printable;
-use squall_checker::history::logged::LogMatch;
+use squall_checker::history::logged::MatchedLogLine;
 use squall_checker::history::mark::UNMOVED_DEADLINE;
 use squall_nemeses::syscalls::UNMOVED_WAIT;
 
@@ -26,12 +26,12 @@ const ALARM_CHARS_MAX: usize = 120;
 const LINE_BYTES_MAX: usize = 4_096;
 
 /// Callback that is invoked as soon as a node logs a forbidden line.
-pub(crate) type LogAlarm = Box<dyn Fn(&str) + Send + Sync>;
+pub(crate) type ForbiddenLineCallback = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Matches node log lines against the cluster file's log rules.
 pub(super) struct LogScanner {
     rules: LogRules,
-    alarm: Option<LogAlarm>,
+    alarm: Option<ForbiddenLineCallback>,
     state: Mutex<LogScanState>,
 }
 
@@ -50,17 +50,25 @@ struct LogScanState {
 }
 
 impl NodeCluster {
-    /// Starts scanning the nodes' logs. Call it before starting any node. Unless `are_joined` is
-    /// set, leader announcements are ignored until [`NodeCluster::mark_set_up`], since each node
-    /// may lead itself.
-    pub(crate) fn scan_logs(&self, rules: LogRules, are_joined: bool, alarm: Option<LogAlarm>) {
-        let state = Mutex::new(LogScanState { are_joined, ..LogScanState::default() });
+    /// Starts scanning the nodes' logs. Call it before starting any node.
+    ///
+    /// Until the nodes form one cluster, each may lead a cluster of its own. Unless
+    /// `is_cluster_formed` is set, leader announcements are therefore ignored until
+    /// [`NodeCluster::mark_cluster_formed`].
+    pub(crate) fn scan_logs(
+        &self,
+        rules: LogRules,
+        is_cluster_formed: bool,
+        alarm: Option<ForbiddenLineCallback>,
+    ) {
+        let state =
+            Mutex::new(LogScanState { are_joined: is_cluster_formed, ..LogScanState::default() });
         let is_first = self.log_scanner.set(LogScanner { rules, alarm, state }).is_ok();
         debug_assert!(is_first, "a run can have only one cluster file");
     }
 
     /// Records that the nodes have formed one cluster.
-    pub(crate) fn mark_set_up(&self) {
+    pub(crate) fn mark_cluster_formed(&self) {
         self.update_scan_state(|state| state.are_joined = true);
     }
 
@@ -71,7 +79,7 @@ impl NodeCluster {
     }
 
     /// Records that a node is ready to serve.
-    pub(super) fn mark_serving(&self, node: &str) {
+    pub(super) fn mark_restart_finished(&self, node: &str) {
         self.update_scan_state(|state| state.starting.retain(|name| name != node));
     }
 
@@ -102,10 +110,10 @@ impl NodeCluster {
         let (exit_expected, may_be_out) = self.with_state(node, |node| {
             let process = node.process.as_ref();
             let exit_expected =
-                process.is_some_and(|process| process.exit_expected || process.departs);
-            (exit_expected, node.may_exit())
+                process.is_some_and(|process| process.exit_expected || process.is_being_removed);
+            (exit_expected, node.may_not_be_a_member())
         });
-        let may_exit = exit_expected || may_be_out || self.is_damaged(node);
+        let may_exit = exit_expected || may_be_out || self.is_disk_damaged(node);
         let mut state = state.lock().expect("no holder of this lock panics");
         if state.is_stopped {
             return;
@@ -122,7 +130,7 @@ impl NodeCluster {
                 if let Some(alarm) = alarm.as_ref().filter(|_| !may_exit) {
                     alarm(&format!("node {node} logged: {}", printable(&line, ALARM_CHARS_MAX)));
                 }
-                self.history.record_log_line(&LogMatch::LoggedNever {
+                self.history.record_log_line(&MatchedLogLine::LoggedNever {
                     node,
                     expression,
                     line,
@@ -137,7 +145,12 @@ impl NodeCluster {
             && state.leaders.insert((node.to_owned(), group.clone(), term))
         {
             let (node, decides) = (node.to_owned(), rules.leader_decides);
-            self.history.record_log_line(&LogMatch::LoggedLeader { node, group, term, decides });
+            self.history.record_log_line(&MatchedLogLine::LoggedLeader {
+                node,
+                group,
+                term,
+                decides,
+            });
         }
     }
 }

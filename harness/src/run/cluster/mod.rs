@@ -24,9 +24,9 @@ use squall_nemeses::limits::{NodeCgroup, RunCgroups};
 use tokio::sync::watch;
 
 use self::log::LogTail;
-pub(crate) use self::log_scanner::LogAlarm;
+pub(crate) use self::log_scanner::ForbiddenLineCallback;
 use self::log_scanner::LogScanner;
-use self::node_state::ClusterNodeState;
+use self::node_state::NodeLifecycleState;
 pub(crate) use self::process::is_disk_full;
 use crate::plan::upgrade::NodeVersions;
 use crate::results::RunDirectory;
@@ -35,7 +35,7 @@ use crate::run::record::{RecorderHandle, RunClock};
 use crate::sandbox::SandboxNetwork;
 use crate::sandbox::disks::NodeDisks;
 use crate::sandbox::launch::NodeCommandLine;
-use crate::systems::{JoinMode, Member, NodeFiles, Peers, System};
+use crate::systems::{JoinMode, Member, NodeFiles, NodePeers, System};
 
 /// All nodes of the cluster under test: the initial members, and spare nodes that membership faults
 /// can add and remove.
@@ -44,7 +44,7 @@ pub struct NodeCluster {
     /// The initial members, followed by the spare nodes.
     nodes: Vec<Member>,
     n_members: usize,
-    slots: LiteMap<String, NodeSlot>,
+    slots: LiteMap<String, NodeResources>,
     disks: Option<NodeDisks>,
     /// Set to an error message when one of the harness's own processes fails.
     failure: watch::Sender<Option<String>>,
@@ -63,7 +63,7 @@ pub struct NodeCluster {
 }
 
 /// A node's sandbox resources, files and runtime state.
-struct NodeSlot {
+struct NodeResources {
     namespace: PathBuf,
     interface: String,
     dir: PathBuf,
@@ -72,39 +72,42 @@ struct NodeSlot {
     log: PathBuf,
     tail: Arc<Mutex<LogTail>>,
     group: NodeCgroup,
-    state: Mutex<ClusterNodeState>,
+    state: Mutex<NodeLifecycleState>,
 }
 
 impl NodeCluster {
     /// Creates the nodes' directories and cgroups, but starts no node. The first `n_members` nodes
-    /// are members and the rest are spares. If `gate` is set, triggers can hold a node there.
+    /// form the initial cluster; the rest are spares that may join later.
+    ///
+    /// `trigger_socket` names the socket that lets the harness pause a node at a trace event, so
+    /// that a fault can be injected at exactly that point.
     ///
     /// # Errors
     /// If a directory cannot be created.
     pub fn new(
         system: Arc<dyn System>,
-        (star, n_members): (&SandboxNetwork, usize),
+        (network, n_members): (&SandboxNetwork, usize),
         run_dir: &RunDirectory,
-        (groups, disks, gate): (&RunCgroups, Option<NodeDisks>, Option<&'static str>),
+        (cgroups, disks, trigger_socket): (&RunCgroups, Option<NodeDisks>, Option<&'static str>),
         clocks: Option<NodeClocks>,
         history: RecorderHandle,
         clock: RunClock,
     ) -> Result<Arc<NodeCluster>> {
         let mut nodes = Vec::new();
         let mut slots = LiteMap::new();
-        for node in &star.nodes {
+        for node in &network.nodes {
             let paths = run_dir.node(&node.id);
             paths.create()?;
             let member = Member { id: node.id.clone(), address: node.address };
-            let slot = NodeSlot {
+            let slot = NodeResources {
                 namespace: node.namespace.clone(),
                 interface: node.interface.clone(),
                 dir: paths.root().to_owned(),
                 run_dir: run_dir.root().to_owned(),
-                files: NodeFiles { data: paths.data(), trace: paths.trace(), gate },
+                files: NodeFiles { data: paths.data(), trace: paths.trace(), gate: trigger_socket },
                 log: paths.log(),
                 tail: Arc::default(),
-                group: NodeCgroup::create(groups, &node.id)?,
+                group: NodeCgroup::create(cgroups, &node.id)?,
                 state: Mutex::default(),
             };
             slots.insert(node.id.clone(), slot);
@@ -134,7 +137,7 @@ impl NodeCluster {
         for member in &cluster.nodes {
             let command = cluster.start_command(member);
             let path = run_dir.node(&member.id).command();
-            std::fs::write(&path, command.line() + "\n")
+            std::fs::write(&path, command.display_line() + "\n")
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(cluster)
@@ -160,9 +163,11 @@ impl NodeCluster {
         self.members().iter().map(|member| member.id.clone()).collect()
     }
 
-    /// Returns whether a node is not running because it is not a member.
-    pub(crate) fn has_departed(&self, node: &str) -> bool {
-        let may_be_out = self.is_spare(node) || self.with_state(node, |node| node.is_out());
+    /// Returns whether the node is down for a normal reason: it is a spare, or was removed from the
+    /// cluster.
+    pub(crate) fn is_down_and_not_a_member(&self, node: &str) -> bool {
+        let may_be_out =
+            self.is_spare(node) || self.with_state(node, |node| node.is_outside_cluster());
         may_be_out && !self.is_running(node)
     }
 
@@ -176,51 +181,52 @@ impl NodeCluster {
         self.with_state(node, |node| node.has_run)
     }
 
-    /// Calls `f` on a node's state while holding its lock, so `f` must not query the same node.
+    /// Calls `f` with the node's state locked. `f` must not access the same node through the
+    /// cluster, or it will deadlock.
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
     pub(crate) fn with_state<T>(
         &self,
         node: &str,
-        f: impl FnOnce(&mut ClusterNodeState) -> T,
+        f: impl FnOnce(&mut NodeLifecycleState) -> T,
     ) -> T {
-        f(&mut self.slot(node).state.lock().expect("no holder of this lock panics"))
+        f(&mut self.node_resources(node).state.lock().expect("no holder of this lock panics"))
     }
 
-    fn slot(&self, node: &str) -> &NodeSlot {
-        self.slots.get(node).expect("plans name nodes of their cluster")
+    fn node_resources(&self, node: &str) -> &NodeResources {
+        self.slots.get(node).expect("a validated plan names only nodes of its cluster")
     }
 
     /// Returns the names of the nodes that are outside the cluster.
-    pub(crate) fn non_members(&self) -> BTreeSet<String> {
-        self.names_where(self.nodes(), ClusterNodeState::is_out)
+    pub(crate) fn non_member_names(&self) -> BTreeSet<String> {
+        self.filter_node_names(self.nodes(), NodeLifecycleState::is_outside_cluster)
     }
 
     /// Returns the initial members that a fault has ever asked to leave.
-    pub(crate) fn members_asked_to_leave(&self) -> BTreeSet<String> {
-        self.names_where(self.members(), ClusterNodeState::was_targeted)
+    pub(crate) fn members_targeted_for_removal(&self) -> BTreeSet<String> {
+        self.filter_node_names(self.members(), NodeLifecycleState::had_membership_change_request)
     }
 
     /// Returns the spare nodes that a fault has ever asked to join.
     pub(crate) fn spares_asked_to_join(&self) -> BTreeSet<String> {
-        self.names_where(self.spares(), ClusterNodeState::was_targeted)
+        self.filter_node_names(self.spares(), NodeLifecycleState::had_membership_change_request)
     }
 
-    fn names_where(
+    fn filter_node_names(
         &self,
         nodes: &[Member],
-        predicate: impl Fn(&ClusterNodeState) -> bool,
+        predicate: impl Fn(&NodeLifecycleState) -> bool,
     ) -> BTreeSet<String> {
         let names = nodes.iter().map(|node| &node.id);
         names.filter(|node| self.with_state(node, |state| predicate(state))).cloned().collect()
     }
 
-    /// Records that an announced node has started serving. If `may_exit` is set, another fault may
-    /// still make it exit.
-    pub fn mark_joined(&self, node: &str, may_exit: bool) {
+    /// Records that a node has joined the cluster and is serving. From now on its exit counts as a
+    /// crash, unless `is_exit_allowed` says that another active fault could cause it.
+    pub fn mark_joined(&self, node: &str, is_exit_allowed: bool) {
         self.with_state(node, |node| node.mark_joined());
-        if !may_exit {
+        if !is_exit_allowed {
             self.expect_no_exit(node);
         }
     }
@@ -228,12 +234,12 @@ impl NodeCluster {
     fn start_command(&self, member: &Member) -> NodeCommandLine {
         let entry = self.with_state(&member.id, |node| node.last_join().cloned());
         let peers =
-            Peers { founders: self.members(), spares: self.spares(), entry: entry.as_ref() };
+            NodePeers { founders: self.members(), spares: self.spares(), entry: entry.as_ref() };
         let files = &self.slots[&member.id].files;
         let Some(versions) = self.versions.get() else {
             return self.system.command(member, peers, files);
         };
-        if versions.is_old(&member.id) {
+        if versions.runs_old_version(&member.id) {
             return versions.old.command(member, peers, files);
         }
         let mut command = self.system.command(member, peers, files);
@@ -248,7 +254,7 @@ impl NodeCluster {
     }
 
     /// Returns which program version each node runs, if the run includes an upgrade.
-    pub(crate) fn versions(&self) -> Option<&NodeVersions> {
+    pub(crate) fn program_versions(&self) -> Option<&NodeVersions> {
         self.versions.get()
     }
 
@@ -268,7 +274,7 @@ impl NodeCluster {
     }
 
     /// Subscribes to the error message that is set when one of the harness's own processes fails.
-    pub fn failure(&self) -> watch::Receiver<Option<String>> {
+    pub fn subscribe_to_harness_failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
     }
 
@@ -282,7 +288,7 @@ impl NodeCluster {
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
     pub fn target(&self, node: &str) -> TargetNode {
-        let slot = self.slot(node);
+        let slot = self.node_resources(node);
         TargetNode {
             id: node.to_owned(),
             address: self.member(node).address,
@@ -297,8 +303,8 @@ impl NodeCluster {
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn group(&self, node: &str) -> &NodeCgroup {
-        &self.slot(node).group
+    pub fn cgroup(&self, node: &str) -> &NodeCgroup {
+        &self.node_resources(node).group
     }
 
     /// Returns the directory in which a node runs.
@@ -306,12 +312,12 @@ impl NodeCluster {
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
     pub fn node_dir(&self, node: &str) -> &Path {
-        &self.slot(node).dir
+        &self.node_resources(node).dir
     }
 
     /// Returns the last lines of a node's log, oldest first.
     pub fn log_tail(&self, node: &str) -> Vec<String> {
-        self.slot(node)
+        self.node_resources(node)
             .tail
             .lock()
             .expect("no holder of this lock panics")
@@ -328,7 +334,7 @@ impl NodeCluster {
         self.nodes
             .iter()
             .find(|member| member.id == node)
-            .expect("nodes are named by validated plans")
+            .expect("a validated plan names only nodes of its cluster")
     }
 }
 

@@ -5,12 +5,11 @@
 
 use tokio::task::JoinHandle;
 
-use crate::systems::{JoinRecord, Member};
+use crate::systems::{Member, NodeJoinInfo};
 
-/// The process and membership state of one node. Some systems require a node to be announced to the
-/// cluster before it starts.
+/// Whether a node's process is running, and how far the node is in joining or leaving the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct ClusterNodeState {
+pub(crate) struct NodeLifecycleState {
     /// The node's process, while it is running.
     pub(super) process: Option<NodeProcess>,
     /// Whether the node has ever run, and therefore has data.
@@ -19,14 +18,16 @@ pub(crate) struct ClusterNodeState {
     pub(super) exit_status: Option<String>,
     /// The last incarnation number that the node reported.
     pub(super) incarnation: Option<u64>,
-    /// Details of the node's most recent join to a running cluster.
-    entry: Option<JoinRecord>,
-    /// The node was, or may have been, announced to the cluster and has not been started since.
-    is_announced: bool,
-    /// The node was started in order to join and has not served yet.
+    /// The node's latest attempt to join the running cluster, if it has made one.
+    last_join: Option<NodeJoinInfo>,
+    /// Whether the cluster may have been asked to add this node, which has yet to be started. Some
+    /// systems require these two steps in this order.
+    is_add_requested: bool,
+    /// Whether the node was started as a new member and is not yet ready to serve clients.
     is_joining: bool,
-    /// The node is not a member, or was announced and does not vote yet.
-    is_out: bool,
+    /// Whether the node is currently not a voting member. This includes a node that is still being
+    /// added.
+    is_not_a_voter: bool,
     /// A removal of the node was requested, and its outcome is unknown.
     is_removal_uncertain: bool,
     /// A fault has at some point asked the node to join or leave.
@@ -39,26 +40,30 @@ pub(super) struct NodeProcess {
     pub(super) init_pid: u32,
     /// Set before a fault terminates the process, so that the exit does not count as a crash.
     pub(super) exit_expected: bool,
-    /// The node is being removed from the cluster, and may exit on its own at any time.
-    pub(super) departs: bool,
+    /// Whether the node is being removed from the cluster. Its process may then exit without that
+    /// counting as a crash.
+    pub(super) is_being_removed: bool,
     pub(super) watcher: JoinHandle<()>,
 }
 
-impl ClusterNodeState {
-    /// Records that the node was, or may have been, announced as a member that has not run yet.
-    pub(crate) fn mark_announced(&mut self) {
-        self.is_announced = true;
+impl NodeLifecycleState {
+    /// Records that the cluster was asked to add this node, before the node is started. Also call
+    /// it if the request's outcome is unknown.
+    pub(crate) fn mark_add_requested(&mut self) {
+        self.is_add_requested = true;
     }
 
-    /// Returns whether the node was announced but has not been started since.
-    pub(crate) fn is_announced(&self) -> bool {
-        self.is_announced
+    /// Returns whether the cluster was told to add this node, and the node has not been started
+    /// since.
+    pub(crate) fn awaits_start_after_add_request(&self) -> bool {
+        self.is_add_requested
     }
 
-    /// Makes the node's next start a join to `members`, as a new member with no data.
+    /// Prepares the node to join the cluster of `members` when it next starts. It joins as a new
+    /// member, with no data.
     pub(crate) fn begin_join(&mut self, members: Vec<Member>) {
-        self.entry = Some(JoinRecord { life: self.n_joins() + 1, members });
-        self.is_announced = false;
+        self.last_join = Some(NodeJoinInfo { life: self.n_join_attempts() + 1, members });
+        self.is_add_requested = false;
         // The node joins under a new identity, so a pending removal of the old one does not affect
         // it.
         self.is_removal_uncertain = false;
@@ -66,51 +71,52 @@ impl ClusterNodeState {
     }
 
     /// Returns the details of the node's most recent join, if it has ever joined.
-    pub(super) fn last_join(&self) -> Option<&JoinRecord> {
-        self.entry.as_ref()
+    pub(super) fn last_join(&self) -> Option<&NodeJoinInfo> {
+        self.last_join.as_ref()
     }
 
     /// Returns how many times the node has been prepared to join.
-    pub(crate) fn n_joins(&self) -> u32 {
-        self.entry.as_ref().map_or(0, |entry| entry.life)
+    pub(crate) fn n_join_attempts(&self) -> u32 {
+        self.last_join.as_ref().map_or(0, |entry| entry.life)
     }
 
     /// Records that the node is a voting member, which keeps its data across restarts.
     pub(crate) fn mark_voter(&mut self) {
-        self.is_out = false;
+        self.is_not_a_voter = false;
     }
 
     /// Records that the node votes and serves.
     pub(super) fn mark_joined(&mut self) {
         self.is_joining = false;
-        self.is_out = false;
+        self.is_not_a_voter = false;
     }
 
-    /// Records that any pending removal has either completed or never will.
-    pub(super) fn settle_membership(&mut self) {
+    /// Records that no request to remove this node can still take effect.
+    pub(super) fn mark_removal_settled(&mut self) {
         self.is_removal_uncertain = false;
     }
 
-    /// Returns whether the node was started in order to join and has not served yet.
+    /// Returns whether the node was started as a new member and is not yet ready to serve clients.
     pub(crate) fn is_joining(&self) -> bool {
         self.is_joining
     }
 
     /// Records that a fault asked the node to join or leave, so its membership is checked at the
     /// end.
-    pub(crate) fn mark_targeted(&mut self) {
+    pub(crate) fn mark_membership_change_requested(&mut self) {
         self.was_targeted = true;
     }
 
-    /// Returns whether a fault has ever asked the node to join or leave.
-    pub(super) fn was_targeted(&self) -> bool {
+    /// Returns whether any fault in this run has tried to add this node to the cluster or remove
+    /// it.
+    pub(super) fn had_membership_change_request(&self) -> bool {
         self.was_targeted
     }
 
     /// Records that the node is not a member and that the cluster has forgotten it.
     pub(crate) fn mark_removed(&mut self) {
-        self.is_out = true;
-        self.is_announced = false;
+        self.is_not_a_voter = true;
+        self.is_add_requested = false;
         self.is_joining = false;
         self.is_removal_uncertain = false;
     }
@@ -124,14 +130,16 @@ impl ClusterNodeState {
         self.is_removal_uncertain
     }
 
-    /// Returns whether the node is outside the cluster. It is then never restarted on its old data.
-    pub(crate) fn is_out(&self) -> bool {
-        self.is_out
+    /// Returns whether the node is currently not a voting member of the cluster. Such a node must
+    /// not be restarted with its old data.
+    pub(crate) fn is_outside_cluster(&self) -> bool {
+        self.is_not_a_voter
     }
 
-    /// Returns whether the node may exit on its own because it is not, or may not be, a member.
-    pub(super) fn may_exit(&self) -> bool {
-        self.is_joining || self.is_out || self.is_removal_uncertain
+    /// Returns whether the node is, or could be, outside the cluster's membership. Many systems
+    /// shut such a node down, so its exit is not a crash.
+    pub(super) fn may_not_be_a_member(&self) -> bool {
+        self.is_joining || self.is_not_a_voter || self.is_removal_uncertain
     }
 }
 
@@ -145,12 +153,12 @@ mod tests {
 
     #[test]
     fn each_join_is_counted_and_lists_the_current_members() {
-        let mut node = ClusterNodeState::default();
-        assert_eq!((node.last_join(), node.n_joins()), (None, 0));
-        node.mark_announced();
-        assert!(node.is_announced());
+        let mut node = NodeLifecycleState::default();
+        assert_eq!((node.last_join(), node.n_join_attempts()), (None, 0));
+        node.mark_add_requested();
+        assert!(node.awaits_start_after_add_request());
         node.begin_join(vec![member("n1")]);
-        assert!(!node.is_announced(), "what is known of it is about to run");
+        assert!(!node.awaits_start_after_add_request(), "what is known of it is about to run");
         node.begin_join(vec![member("n1"), member("n2")]);
         let entry = node.last_join().expect("it entered twice");
         assert_eq!((entry.life, entry.members.len()), (2, 2));
@@ -158,31 +166,42 @@ mod tests {
 
     #[test]
     fn an_uncertain_removal_lasts_until_it_is_settled_or_the_node_rejoins() {
-        let mut node = ClusterNodeState::default();
+        let mut node = NodeLifecycleState::default();
         node.mark_removal_uncertain();
         node.mark_joined();
-        assert!(node.may_exit(), "it serves, and the removal may come about all the same");
-        node.settle_membership();
-        assert!(!node.may_exit());
+        assert!(
+            node.may_not_be_a_member(),
+            "it serves, and the removal may come about all the same"
+        );
+        node.mark_removal_settled();
+        assert!(!node.may_not_be_a_member());
         node.mark_removal_uncertain();
         node.begin_join(Vec::new());
         node.mark_joined();
-        assert!(!node.may_exit(), "whoever was to be taken out is another one");
+        assert!(!node.may_not_be_a_member(), "whoever was to be taken out is another one");
     }
 
     #[test]
     fn a_non_member_may_exit_but_a_rejoined_node_may_not() {
-        let mut node = ClusterNodeState::default();
+        let mut node = NodeLifecycleState::default();
         node.mark_removal_uncertain();
-        assert!(node.may_exit() && !node.is_out(), "it may be a member still");
+        assert!(
+            node.may_not_be_a_member() && !node.is_outside_cluster(),
+            "it may be a member still"
+        );
         node.mark_removed();
-        assert!(node.may_exit() && node.is_out() && !node.is_removal_uncertain());
+        assert!(
+            node.may_not_be_a_member() && node.is_outside_cluster() && !node.is_removal_uncertain()
+        );
         node.begin_join(Vec::new());
-        assert!(node.may_exit(), "a cluster that changes meanwhile may refuse it");
-        assert!(node.is_out() && node.is_joining());
+        assert!(node.may_not_be_a_member(), "a cluster that changes meanwhile may refuse it");
+        assert!(node.is_outside_cluster() && node.is_joining());
         node.mark_voter();
-        assert!(!node.is_out() && node.may_exit(), "it votes, and was never seen to serve");
+        assert!(
+            !node.is_outside_cluster() && node.may_not_be_a_member(),
+            "it votes, and was never seen to serve"
+        );
         node.mark_joined();
-        assert!(!node.may_exit() && !node.is_out() && !node.is_joining());
+        assert!(!node.may_not_be_a_member() && !node.is_outside_cluster() && !node.is_joining());
     }
 }

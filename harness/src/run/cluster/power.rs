@@ -23,8 +23,9 @@ impl NodeCluster {
             age_ms,
             lost_name,
         };
-        let scratch =
-            scratch::clear(node).context("cannot clear the node's /tmp and /dev/shm")?.into_iter();
+        let scratch = scratch::clear_node_dirs(node)
+            .context("cannot clear the node's /tmp and /dev/shm")?
+            .into_iter();
         let scratch = scratch.map(|(path, bytes)| (path.to_string_lossy().into_owned(), bytes));
         let loss = PowerLoss {
             node: node.to_owned(),

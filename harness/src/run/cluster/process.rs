@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::disk::SimulatedDisk;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -16,14 +16,14 @@ use tokio::task::JoinHandle;
 use super::NodeCluster;
 use super::log::pump_log;
 use super::node_state::NodeProcess;
-use crate::deadline::with_deadline;
+use crate::deadline::await_with_deadline;
 use crate::sandbox::exposed::paths_to_expose;
 use crate::sandbox::launch::{LaunchSpec, describe_exit};
 use crate::tasks;
 
-/// Environment variable that gives a built-in node its 1-based position among all node starts of
-/// the run (node/src/lamport.rs).
-const START_ENV_VAR: &str = "SQUALL_START";
+/// Environment variable that gives a built-in node its start number. Starts are numbered from 1
+/// across all nodes of the run, and seed the node's Lamport clock (see node/src/lamport.rs).
+const START_NUMBER_ENV_VAR: &str = "SQUALL_START";
 
 /// Time allowed for the launcher to report the node's init process. Only a broken sandbox exceeds
 /// it.
@@ -37,7 +37,8 @@ impl NodeCluster {
     /// Starts a node that is not running.
     ///
     /// # Errors
-    /// If the process cannot be started. The message includes the launcher's output.
+    /// If the process cannot be started. The message includes the output of the process that sets
+    /// up the node's sandbox.
     pub async fn start(self: &Arc<Self>, node: &str) -> Result<()> {
         if self.is_running(node) {
             bail!("{node} is already running");
@@ -45,13 +46,13 @@ impl NodeCluster {
         if self.has_run(node) {
             self.mark_restarting(node);
         }
-        let slot = self.slot(node);
+        let slot = self.node_resources(node);
         let member = self.member(node);
         let mut command = self.start_command(member);
         let nth = self.n_starts.fetch_add(1, Ordering::Relaxed) + 1;
         // Nodes that write traces use this number in their event timestamps.
         if self.system.traces() {
-            command.env.insert(START_ENV_VAR.to_owned(), nth.to_string());
+            command.env.insert(START_NUMBER_ENV_VAR.to_owned(), nth.to_string());
         }
         let launch = LaunchSpec {
             node: node.to_owned(),
@@ -67,8 +68,8 @@ impl NodeCluster {
         let mut child = Command::from(launch.command()?)
             .spawn()
             .with_context(|| format!("cannot launch {node}"))?;
-        let stdout = child.stdout.take().expect("stdout was asked to be a pipe");
-        let stderr = child.stderr.take().expect("stderr was asked to be a pipe");
+        let stdout = child.stdout.take().expect("stdout is piped");
+        let stderr = child.stderr.take().expect("stderr is piped");
         let (cluster, node_name) = (Arc::clone(self), node.to_owned());
         let pump = tasks::spawn(pump_log(
             stderr,
@@ -79,7 +80,7 @@ impl NodeCluster {
         ));
         let mut output = BufReader::new(stdout.take(64)).lines();
         let limit = AdaptiveDeadline::for_processes(LAUNCH_TIMEOUT, child.id());
-        let reported = with_deadline(&limit, async {
+        let reported = await_with_deadline(&limit, async {
             let init_pid =
                 output.next_line().await.ok()??.strip_prefix("init ")?.parse::<u32>().ok()?;
             (output.next_line().await.ok()?? == "started").then_some(init_pid)
@@ -104,38 +105,42 @@ impl NodeCluster {
         self.with_state(node, |state| {
             let watcher = tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump));
             state.has_run = true;
-            state.process = Some(NodeProcess { init_pid, exit_expected, departs: false, watcher });
+            state.process =
+                Some(NodeProcess { init_pid, exit_expected, is_being_removed: false, watcher });
         });
         Ok(())
     }
 
     /// Returns the binaries needed by all program versions in this run.
     fn binaries(&self) -> Vec<PathBuf> {
-        let old = self.versions().map(|versions| versions.old.binaries());
+        let old = self.program_versions().map(|versions| versions.old.binaries());
         self.system.binaries().into_iter().chain(old.into_iter().flatten()).collect()
     }
 
-    /// Records that a fault will or may terminate the node's process, so that its exit is no crash.
+    /// Records that a fault is about to kill the node or may make it exit. The exit is then not
+    /// reported as a crash.
     pub fn expect_exit(&self, node: &str) {
         self.update_process(node, |process| process.exit_expected = true);
     }
 
-    /// Records that a node is about to be removed from the cluster, which makes some systems exit.
-    /// `departs == false` records that it definitely was not removed.
-    pub fn expect_departure(&self, node: &str, departs: bool) {
-        self.update_process(node, |process| process.departs = departs);
+    /// Sets whether the node is being removed from the cluster. Some systems shut a removed node
+    /// down, so its exit is then not reported as a crash. Pass `false` once the removal has
+    /// definitely failed.
+    pub fn expect_departure(&self, node: &str, is_being_removed: bool) {
+        self.update_process(node, |process| process.is_being_removed = is_being_removed);
     }
 
-    /// Records that any membership change requested for a member has completed or never will, so
-    /// that the node must keep running.
-    pub fn settle_membership(&self, node: &str) {
-        self.with_state(node, |node| node.settle_membership());
+    /// Records that no request to change this node's membership can still take effect. From now on,
+    /// an exit of the node counts as a crash again.
+    pub fn mark_membership_change_finished(&self, node: &str) {
+        self.with_state(node, |node| node.mark_removal_settled());
         self.expect_departure(node, false);
         self.expect_no_exit(node);
     }
 
-    /// Records that an exit of the node is a crash again, unless the node is damaged or not a
-    /// member.
+    /// Undoes [`NodeCluster::expect_exit`], so that an exit of the node counts as a crash again.
+    /// The node may still exit if its disk is corrupted or if it may have been removed from the
+    /// cluster.
     pub fn expect_no_exit(&self, node: &str) {
         let may_exit = self.is_exit_allowed(node);
         self.update_process(node, |process| process.exit_expected = may_exit);
@@ -145,14 +150,14 @@ impl NodeCluster {
         self.with_state(node, |node| node.process.as_mut().map(change));
     }
 
-    /// Returns whether the node may exit on its own after any start, because its disk is
-    /// permanently damaged or it may not be a member.
+    /// Returns whether the node may exit without that counting as a crash: its disk is permanently
+    /// corrupted, or it may be outside the cluster.
     fn is_exit_allowed(&self, node: &str) -> bool {
-        self.is_damaged(node) || self.with_state(node, |node| node.may_exit())
+        self.is_disk_damaged(node) || self.with_state(node, |node| node.may_not_be_a_member())
     }
 
     /// Returns whether the node's disk is permanently damaged.
-    pub(super) fn is_damaged(&self, node: &str) -> bool {
+    pub(super) fn is_disk_damaged(&self, node: &str) -> bool {
         self.disk(node).is_some_and(SimulatedDisk::is_damaged)
     }
 
@@ -210,7 +215,7 @@ impl NodeCluster {
         let Some(ended) = ended else { return };
         // Nodes share the disk with the history. An exit caused by a full disk is not the system's
         // fault.
-        let is_requested = ended.exit_expected || ended.departs;
+        let is_requested = ended.exit_expected || ended.is_being_removed;
         let disk_full = !is_requested && is_disk_full(&self.slots[&node].run_dir);
         let expected = is_requested || disk_full;
         let status = describe_exit(code)
@@ -219,7 +224,7 @@ impl NodeCluster {
             } else {
                 ""
             };
-        self.history.finding(HarnessFinding::Exit {
+        self.history.record_finding(HarnessObservation::Exit {
             log_tail: if expected { Vec::new() } else { self.log_tail(&node) },
             node,
             expected,
@@ -230,9 +235,10 @@ impl NodeCluster {
         }
     }
 
-    /// Awaits `work`, giving up `grace` after any node crashes. The run has failed by then, and the
-    /// other nodes may wait for the dead one for ever.
-    pub(crate) async fn unless_crashed<T>(
+    /// Awaits `work`. If any node crashes meanwhile, waits only for a further `grace` and then
+    /// returns `None`. The run has already failed, and the other nodes might wait for the dead one
+    /// for ever.
+    pub(crate) async fn await_unless_node_crashes<T>(
         &self,
         grace: Duration,
         work: impl Future<Output = T>,

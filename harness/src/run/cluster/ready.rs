@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use squall_checker::history::mark::HarnessFinding;
+use squall_checker::history::mark::HarnessObservation;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
 use super::NodeCluster;
@@ -19,7 +19,8 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Delay after which the user is told why a node is not ready yet.
 const SLOW_START_NOTICE: Duration = Duration::from_secs(8);
 
-/// How long a node may listen on an unreachable address before that counts as a mistake.
+/// How long to wait after a node starts before checking whether it listens on the wrong address. A
+/// starting node may still change its address.
 const LISTEN_GRACE: Duration = Duration::from_secs(5);
 
 impl NodeCluster {
@@ -44,7 +45,7 @@ impl NodeCluster {
             }
             let message = match self.system.status(member).await {
                 Ok(status) if status.ready => {
-                    self.mark_serving(node);
+                    self.mark_restart_finished(node);
                     return Ok(status);
                 }
                 Ok(status) => status.said,
@@ -77,11 +78,11 @@ impl NodeCluster {
     ) -> Option<NodeStatus> {
         let began = Instant::now();
         let result = self.poll_until_ready(node, timeout).await;
-        if result.is_err() && self.is_damaged(node) && !self.is_running(node) {
+        if result.is_err() && self.is_disk_damaged(node) && !self.is_running(node) {
             return None; // The node may refuse to start on a disk that a fault has damaged.
         }
         let reason = result.as_ref().err().cloned();
-        self.history.finding(HarnessFinding::Ready {
+        self.history.record_finding(HarnessObservation::Ready {
             node: node.to_owned(),
             at: phase.to_owned(),
             ok: result.is_ok(),

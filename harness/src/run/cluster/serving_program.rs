@@ -10,7 +10,7 @@ use crate::systems::program::{ListeningProcess, sha256};
 
 impl NodeCluster {
     /// Returns the program that listens on the node's port, or `None` if it cannot be determined.
-    pub(crate) fn serving_program(&self, node: &str) -> Option<ListeningProcess> {
+    pub(crate) fn listening_process(&self, node: &str) -> Option<ListeningProcess> {
         let sockets = listening_sockets(self.target(node).init_pid?, self.system.port()?);
         let processes = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
             let pid: u32 = entry.file_name().to_str()?.parse().ok()?;

@@ -10,17 +10,17 @@ const TCP_LISTEN: &str = "0A";
 
 /// Diagnosis of a node that listens on the wrong address or port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ListenMismatch {
+pub(super) struct WrongListenAddress {
     pub(super) message: String,
-    /// Whether waiting cannot help. A wrong port may be temporary, because many stores talk to
-    /// their peers and copy data before they serve clients.
+    /// True if the problem will not go away by waiting. A wrong port may be temporary: many stores
+    /// open only their peer port until they have copied the data.
     pub(super) is_permanent: bool,
 }
 
 impl NodeCluster {
     /// Explains why a listening node is unreachable, or returns `None` if its address is not the
     /// cause.
-    pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<ListenMismatch> {
+    pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<WrongListenAddress> {
         let port = self.system.port()?;
         let target = self.target(node);
         let sockets =
@@ -76,7 +76,7 @@ fn diagnose_listeners(
     node: &str,
     expected: SocketAddr,
     listeners: &[SocketAddrV4],
-) -> Option<ListenMismatch> {
+) -> Option<WrongListenAddress> {
     let serves = |at: &&SocketAddrV4| {
         at.port() == expected.port() && (at.ip().is_unspecified() || at.ip() == &expected.ip())
     };
@@ -90,7 +90,7 @@ fn diagnose_listeners(
             "{node} listens on the loopback address {loopback}, which clients and other nodes \
                  cannot reach; make it listen on $IP"
         );
-        return Some(ListenMismatch { message, is_permanent: true });
+        return Some(WrongListenAddress { message, is_permanent: true });
     }
     let ports: Vec<String> = listeners.iter().map(|at| at.port().to_string()).collect();
     let message = format!(
@@ -100,7 +100,7 @@ fn diagnose_listeners(
         ports.join(" and "),
         expected.port()
     );
-    Some(ListenMismatch { message, is_permanent: false })
+    Some(WrongListenAddress { message, is_permanent: false })
 }
 
 #[cfg(test)]

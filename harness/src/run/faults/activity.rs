@@ -62,22 +62,22 @@ impl ClientActivity {
         }
     }
 
-    /// Returns whether clients write, but no write that began after `since` has been acknowledged
-    /// yet.
-    pub(crate) fn lacks_write_since(&self, since: Instant) -> bool {
+    /// Returns whether no write that began after `since` has succeeded yet. Always false if no
+    /// client has ever attempted a write.
+    pub(crate) fn has_no_successful_write_since(&self, since: Instant) -> bool {
         let latest = *self.acknowledged_write.lock().expect("no holder of this lock panics");
         self.has_writes.load(Ordering::Relaxed) && latest.is_none_or(|began| began < since)
     }
 
-    /// Returns the key in use at index `pick`, modulo the number of such keys, in alphabetical
-    /// order.
-    pub(crate) fn pick_key(&self, pick: u32) -> Option<Arc<str>> {
+    /// Returns one of the keys that clients are currently using: the one at `position` in
+    /// alphabetical order, wrapping around. Returns `None` if no key is in use.
+    pub(crate) fn nth_key_in_use(&self, position: u32) -> Option<Arc<str>> {
         let keys: BTreeSet<Arc<str>> = sorting::collect_set(
             self.keys
                 .iter()
                 .filter_map(|slot| slot.lock().expect("no holder of this lock panics").clone()),
         );
-        let index = (pick as usize).checked_rem(keys.len())?;
+        let index = (position as usize).checked_rem(keys.len())?;
         keys.into_iter().nth(index)
     }
 }

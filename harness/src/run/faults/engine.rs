@@ -16,13 +16,13 @@ use tracing::{Instrument, info_span};
 use super::activity::ClientActivity;
 use super::heal::FaultObservations;
 use super::inject::InjectionOutcome;
-use super::mechanism::{self, Injector, StateUpdate};
+use super::mechanism::{self, FaultStateUpdate, Injector};
 use super::membership::MembershipInjector;
 use super::network::RunNetwork;
 use super::targets::TargetResolver;
 use super::triggers::gate::TriggerWatcher;
-use super::triggers::{FaultTriggers, TriggerEvent};
-use crate::plan::{Injection, Plan};
+use super::triggers::{FaultTriggers, FiredTrigger};
+use crate::plan::{FaultInjection, Plan};
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 use crate::systems::cluster_file::CustomFaultRunner;
@@ -75,18 +75,18 @@ impl FaultEngine {
     /// If a mechanism fails. A fault that has no effect is not an error; its probe records that.
     pub(crate) async fn run_schedule(
         self: &Arc<Self>,
-        schedule: &[Injection],
+        schedule: &[FaultInjection],
         began: Instant,
         end: Instant,
     ) -> Result<()> {
         let mut tasks = JoinSet::new();
-        for (injection, is_last) in with_last_of_kind(schedule) {
-            let last = LastFaultDeadline {
+        for (injection, is_last) in mark_last_of_each_fault_kind(schedule) {
+            let last = InjectionRetryDeadline {
                 latest_start: end - Duration::from_millis(injection.for_ms),
                 end,
             };
             let span = info_span!("fault", id = injection.id, kind = injection.fault.kind());
-            let times = FaultWindow { began, end, last: is_last.then_some(last) };
+            let times = FaultWindow { workload_start: began, end, last: is_last.then_some(last) };
             tasks.spawn(Arc::clone(self).run_fault(injection.clone(), times).instrument(span));
         }
         while let Some(task) = tasks.join_next().await {
@@ -95,9 +95,10 @@ impl FaultEngine {
         Ok(())
     }
 
-    /// Waits until no fault is half injected or half healed, and freezes all faults while the guard
-    /// is held. The schedule must no longer be running.
-    pub(crate) async fn freeze_faults(&self) -> MutexGuard<'_, ActiveFaults> {
+    /// Locks the set of active faults, so that none is injected or healed while the guard is held.
+    /// Waits for any injection or heal in progress. Call it only after the fault schedule has
+    /// stopped.
+    pub(crate) async fn lock_active_faults(&self) -> MutexGuard<'_, ActiveFaults> {
         self.active_faults.lock().await
     }
 
@@ -109,20 +110,25 @@ impl FaultEngine {
     /// it.
     pub(crate) async fn check_no_leftovers(&self) -> Result<()> {
         for mechanism in &self.mechanisms {
-            if let Some(leftover) = mechanism.find_leftover().await? {
+            if let Some(leftover) = mechanism.describe_unhealed_fault().await? {
                 bail!("a fault is still in effect after all faults were healed: {leftover}");
             }
         }
         Ok(())
     }
 
-    /// Waits for one fault's time and trigger, injects it, holds it and heals it.
-    async fn run_fault(self: Arc<Self>, injection: Injection, times: FaultWindow) -> Result<()> {
-        let FaultWindow { began, end, last } = times;
+    /// Runs one fault from start to finish. Waits until it is due and its trigger (if any) fires,
+    /// injects it, and heals it after its duration.
+    async fn run_fault(
+        self: Arc<Self>,
+        injection: FaultInjection,
+        times: FaultWindow,
+    ) -> Result<()> {
+        let FaultWindow { workload_start: began, end, last } = times;
         let duration = Duration::from_millis(injection.for_ms);
         tokio::time::sleep_until(began + Duration::from_millis(injection.at_ms)).await;
         let mut event = match &injection.when {
-            None if injection.required_lookups().leader => {
+            None if injection.roles_to_look_up().leader => {
                 // As with a trigger, wait only while the fault can still last its full duration.
                 self.targets.await_leader(end - duration).await;
                 None
@@ -132,7 +138,7 @@ impl FaultEngine {
                 Ok(event) => Some(event),
                 Err(why) => {
                     let why = format!("the fault's trigger ({when}) {why}");
-                    self.record_skip(&injection, why, InjectionOutcome::Skipped);
+                    self.record_skipped_fault(&injection, why, InjectionOutcome::Skipped);
                     return Ok(());
                 }
             },
@@ -140,22 +146,22 @@ impl FaultEngine {
         if injection.fault.mechanism() == FaultMechanism::System {
             // The nodes must carry out this fault themselves, which a node held at its gate cannot
             // do.
-            event.iter_mut().for_each(TriggerEvent::release_node);
+            event.iter_mut().for_each(FiredTrigger::unblock_node);
         }
         // Hold the turn until the heal, so that the nodes of an upgrade restart one at a time.
-        let turn = match self.targets.versions() {
-            Some(versions) => versions.begin_switch(&injection.fault).await,
+        let turn = match self.targets.node_program_versions() {
+            Some(versions) => versions.begin_version_switch(&injection.fault).await,
             None => None,
         };
         let due = Instant::now();
-        self.triggers.before_injection(&injection.fault);
+        self.triggers.notify_if_membership_change(&injection.fault);
         let injected = self.inject(&injection, event.as_ref(), (last, end)).await?;
         if let (Some(turn), InjectionOutcome::Active(..)) = (&turn, &injected) {
-            turn.change_program();
+            turn.switch_node_version();
         }
         // Release the node that the trigger held, so that it runs into the fault.
         let packet = match event {
-            Some(event) => event.release().await,
+            Some(event) => event.release_node_or_packet().await,
             None => None,
         };
         match injected {
@@ -168,19 +174,20 @@ impl FaultEngine {
                     Some(_) if since >= end => since + duration,
                     _ => (since + duration).min(end.max(due + duration)),
                 };
-                let pulses = match injection.fault.pulse() {
-                    Some(pulse) => {
-                        Some(self.run_pulses(injection.id, &resolved.state, pulse, until).await?)
-                    }
+                let pulses = match injection.fault.duty_cycle() {
+                    Some(pulse) => Some(
+                        self.toggle_fault_until(injection.id, &resolved.state, pulse, until)
+                            .await?,
+                    ),
                     None => None,
                 };
-                self.injector_for(&injection.fault)?.hold(&resolved, until).await?;
+                self.injector_for(&injection.fault)?.keep_active_until(&resolved, until).await?;
                 self.heal(&injection, &resolved, FaultObservations { pulses, packet, secession })
                     .await
             }
             InjectionOutcome::Unconfirmed => {
                 tokio::time::sleep_until(due + duration).await;
-                self.revert_unconfirmed(injection.id).await
+                self.revert_unconfirmed_fault(injection.id).await
             }
         }
     }
@@ -198,24 +205,24 @@ impl FaultEngine {
     }
 
     /// Changes the cluster from the state `before` to the state that the active faults request.
-    /// Changes that only the system itself can make are not included.
+    /// Skips changes that must be requested from the system under test, such as membership changes.
     pub(super) async fn apply_desired_state(
         &self,
         before: DesiredState,
         active_faults: &ActiveFaults,
-    ) -> Result<StateUpdate> {
+    ) -> Result<FaultStateUpdate> {
         // The progress bar shows this count.
         self.network
             .n_active_faults
             .store(active_faults.active().count() as u64, Ordering::Relaxed);
         let after = active_faults.desired();
-        let change = self.membership.without_needless_restarts(after.change_from(&before), &after);
-        let mut update = StateUpdate { before, after, change, ..StateUpdate::default() };
+        let change = self.membership.drop_unneeded_restarts(after.change_from(&before), &after);
+        let mut update = FaultStateUpdate { before, after, change, ..FaultStateUpdate::default() };
         for mechanism in &self.mechanisms {
             mechanism.apply(&mut update).await?;
         }
         for mechanism in self.mechanisms.iter().rev() {
-            mechanism.finish(&mut update).await?;
+            mechanism.finish_update(&mut update).await?;
         }
         Ok(update)
     }
@@ -223,26 +230,28 @@ impl FaultEngine {
 
 /// The time window in which a fault may be active.
 struct FaultWindow {
-    /// Start of the load.
-    began: Instant,
+    /// Time at which the clients started. Faults are scheduled relative to it.
+    workload_start: Instant,
     /// End of the fault phase.
     end: Instant,
     /// Set if this is the last scheduled fault of its kind.
-    last: Option<LastFaultDeadline>,
+    last: Option<InjectionRetryDeadline>,
 }
 
-/// How long the last fault of a kind waits if it cannot be injected yet. Without waiting, the kind
-/// might never take effect and the run would prove nothing about it.
+/// The deadline for injecting the last scheduled fault of each kind. If that fault cannot be
+/// injected on time, it waits instead of being skipped. Otherwise the run might never test that
+/// kind of fault.
 #[derive(Clone, Copy)]
-pub(super) struct LastFaultDeadline {
-    /// Latest start at which the fault can still last its full duration.
+pub(super) struct InjectionRetryDeadline {
+    /// The latest time at which the fault can be injected and still last its full duration.
     pub(super) latest_start: Instant,
-    /// End of the fault phase, the deadline for systems that need longer.
+    /// End of the run's fault phase. For systems that are slow to accept membership changes, the
+    /// deadline is computed from this time instead of `latest_start`.
     pub(super) end: Instant,
 }
 
 /// Pairs each injection with whether it is the last of its kind in the schedule.
-fn with_last_of_kind(schedule: &[Injection]) -> Vec<(&Injection, bool)> {
+fn mark_last_of_each_fault_kind(schedule: &[FaultInjection]) -> Vec<(&FaultInjection, bool)> {
     let mut seen = BTreeSet::new();
     let mut marked: Vec<_> = schedule
         .iter()

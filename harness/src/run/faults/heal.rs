@@ -7,31 +7,35 @@ use squall_nemeses::switch::ReleaseReport;
 use tracing::info;
 
 use super::engine::FaultEngine;
-use super::mechanism::FaultTransition;
+use super::mechanism::FaultToVerify;
 use super::membership::secession::SecessionRequest;
-use super::probe::{HealReport, StageProbe};
+use super::probe::{FaultHealReport, FaultVerification};
 use super::pulse::PulseCounts;
 use super::stages::{StageEvent, record_stage, to_json};
-use crate::plan::Injection;
+use crate::plan::FaultInjection;
 
 /// Observations made while a fault was active, which are recorded with its heal.
 pub(super) struct FaultObservations {
-    /// How often the fault was toggled, if it is intermittent.
+    /// For an intermittent fault, how many times it was switched on and how many of those took
+    /// effect.
     pub(super) pulses: Option<PulseCounts>,
-    /// The fate of the packet that triggered the fault, once it was released.
+    /// If a network packet triggered the fault: how long the packet was held back, and whether it
+    /// was then delivered or dropped.
     pub(super) packet: Option<ReleaseReport>,
-    /// The request sent to the partitioned leader by a `secede` fault.
+    /// For a `secede` fault, the request that asked the partitioned leader to remove all other
+    /// members.
     pub(super) secession: Option<SecessionRequest>,
 }
 
 impl FaultEngine {
-    /// Heals one fault, verifies the heal, and records the probe together with `observations`.
+    /// Heals one fault and verifies that it is gone. Records the evidence in the history, together
+    /// with the `observations` made while the fault was active.
     ///
     /// # Errors
-    /// If a mechanism fails.
+    /// If the fault cannot be removed or checked.
     pub(super) async fn heal(
         &self,
-        injection: &Injection,
+        injection: &FaultInjection,
         resolved: &ResolvedFault,
         observations: FaultObservations,
     ) -> Result<()> {
@@ -42,9 +46,10 @@ impl FaultEngine {
         mechanism.save_counters().await?;
         let before = active_faults.desired();
         if active_faults.active().any(|active| active == id) {
-            let held = mechanism.verify_held(resolved, &before).await?;
+            let held = mechanism.verify_stayed_active(resolved, &before).await?;
             if !held.is_empty() {
-                let probe = StageProbe::from_injection(mechanism_kind, resolved, held);
+                let probe =
+                    FaultVerification::from_injection_evidence(mechanism_kind, resolved, held);
                 record_stage(&self.history, id, kind, StageEvent::Probed(to_json(probe)));
             }
         }
@@ -52,7 +57,7 @@ impl FaultEngine {
         if active_faults.heal(id).is_none() {
             return Ok(()); // `heal_all` has already healed the fault.
         }
-        let mut fault = FaultTransition {
+        let mut fault = FaultToVerify {
             id,
             mechanism: mechanism_kind,
             resolved,
@@ -66,26 +71,26 @@ impl FaultEngine {
             Some(secession) => Some(self.membership.undo_secession(secession).await?),
             None => None,
         };
-        let probe = to_json(HealReport { probe, beats: pulses, packet, request });
+        let probe = to_json(FaultHealReport { probe, beats: pulses, packet, request });
         info!(%probe, "healed");
         record_stage(&self.history, id, kind, StageEvent::Healed(probe));
         Ok(())
     }
 
-    /// Reverts a fault that the system was asked for but did not confirm. The history lists the
-    /// fault as skipped, so no heal is recorded.
+    /// Undoes a fault, such as a membership change, that the system under test was asked to perform
+    /// but never confirmed. The history lists the fault as skipped, so no heal is recorded.
     ///
     /// # Errors
     /// If a mechanism fails.
-    pub(super) async fn revert_unconfirmed(&self, id: u64) -> Result<()> {
+    pub(super) async fn revert_unconfirmed_fault(&self, fault_id: u64) -> Result<()> {
         let mut active_faults = self.active_faults.lock().await;
         let before = active_faults.desired();
-        if active_faults.heal(id).is_none() {
+        if active_faults.heal(fault_id).is_none() {
             return Ok(());
         }
         let change = self.apply_desired_state(before, &active_faults).await?.change;
         drop(active_faults);
-        self.membership.restore(&change).await
+        self.membership.restore_membership(&change).await
     }
 
     /// Heals every fault that is still active, and restores the plan's cluster membership.
@@ -94,8 +99,8 @@ impl FaultEngine {
     /// If a mechanism fails.
     pub(crate) async fn heal_all(&self) -> Result<()> {
         self.heal_active().await?;
-        let (probe, lingering) = self.membership.reconcile().await?;
-        self.record_joint_heal(lingering, probe);
+        let (probe, lingering) = self.membership.restore_original_members().await?;
+        self.record_faults_healed_together(lingering, probe);
         Ok(())
     }
 
@@ -114,16 +119,24 @@ impl FaultEngine {
         }
         // Release the lock first, because restarting removed nodes needs it.
         drop(active_faults);
-        self.membership.restore(&update.change).await?;
+        self.membership.restore_membership(&update.change).await?;
         let ok = evidence.iter().all(|item| item.ok);
-        self.record_joint_heal(active, StageProbe::from_evidence(ok, evidence));
+        self.record_faults_healed_together(
+            active,
+            FaultVerification::from_evidence_list(ok, evidence),
+        );
         Ok(())
     }
 
-    /// Records one shared heal probe for faults that were healed together.
-    fn record_joint_heal(&self, ids: impl IntoIterator<Item = u64>, probe: StageProbe) {
+    /// Records in the history that several faults were healed at once. `probe` is the evidence for
+    /// all of them.
+    fn record_faults_healed_together(
+        &self,
+        fault_ids: impl IntoIterator<Item = u64>,
+        probe: FaultVerification,
+    ) {
         let probe = to_json(probe);
-        for id in ids {
+        for id in fault_ids {
             record_stage(&self.history, id, "heal-all", StageEvent::Healed(probe.clone()));
         }
     }

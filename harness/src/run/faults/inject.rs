@@ -1,68 +1,83 @@
 //! Injects a fault: resolves its targets, applies it, and verifies that it took effect.
 
 use anyhow::Result;
-use squall_nemeses::{Fault, Receipt, ResolvedFault, StateTransition};
+use squall_nemeses::{Fault, FaultReceipt, ResolvedFault, StateTransition};
 use tokio::time::Instant;
 use tracing::info;
 
-use super::engine::{FaultEngine, LastFaultDeadline};
-use super::mechanism::FaultTransition;
+use super::engine::{FaultEngine, InjectionRetryDeadline};
+use super::mechanism::FaultToVerify;
 use super::membership::secession::SecessionRequest;
 use super::stages::{StageEvent, record_stage, to_json};
-use super::triggers::TriggerEvent;
-use crate::plan::Injection;
+use super::triggers::FiredTrigger;
+use crate::plan::FaultInjection;
 
 /// The outcome of an attempt to inject a fault.
 pub(super) enum InjectionOutcome {
     /// The fault was not injected.
     Skipped,
-    /// The fault has been active since the given time. A `secede` fault also carries its request.
+    /// The fault was injected. The fields are:
+    ///
+    /// - the fault with its target nodes
+    /// - the time at which it became active
+    /// - for a `secede` fault only, the request that asks the isolated leader to remove all other
+    ///   members
     Active(Box<ResolvedFault>, Instant, Option<SecessionRequest>),
-    /// The system did not confirm the request, but the fault may still take effect.
+    /// The system under test did not confirm a change that the fault asked for, such as adding a
+    /// member. The change may still happen.
     Unconfirmed,
 }
 
 impl FaultEngine {
-    /// Injects a fault. `event` is the trigger event, if any. `last` is set for the last fault of
-    /// its kind and limits how long it may wait.
+    /// Injects a fault and verifies that it took effect. `event` is the event that triggered the
+    /// fault, if any.
+    ///
+    /// `last_deadline` is set only for the last scheduled fault of each kind. That fault may wait
+    /// until the deadline if it cannot be injected yet.
     pub(super) async fn inject(
         &self,
-        injection: &Injection,
-        event: Option<&TriggerEvent>,
-        (last, phase_end): (Option<LastFaultDeadline>, Instant),
+        injection: &FaultInjection,
+        event: Option<&FiredTrigger>,
+        (last_deadline, phase_end): (Option<InjectionRetryDeadline>, Instant),
     ) -> Result<InjectionOutcome> {
         let (id, kind) = (injection.id, injection.fault.kind());
         let mechanism = self.injector_for(&injection.fault)?;
         record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
         let requested_at = Instant::now();
         let (mut active_faults, resolved) =
-            self.targets.resolve_with_retry(injection, event, last).await;
+            self.targets.choose_targets_with_retry(injection, event, last_deadline).await;
         let waited_ms = u64::try_from(requested_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         mechanism.save_counters().await?;
         let resolved = match resolved {
             Ok(resolved) => resolved,
             Err(reason) => {
-                return Ok(self.record_skip(injection, reason, InjectionOutcome::Skipped));
+                return Ok(self.record_skipped_fault(injection, reason, InjectionOutcome::Skipped));
             }
         };
         // Faults are serialised, so a slow heal delays all others. Skip late faults so that the run
         // ends.
-        if last.is_none() && Instant::now() >= phase_end {
+        if last_deadline.is_none() && Instant::now() >= phase_end {
             let reason = "the fault phase ended before this fault could be injected".to_owned();
-            return Ok(self.record_skip(injection, reason, InjectionOutcome::Skipped));
+            return Ok(self.record_skipped_fault(injection, reason, InjectionOutcome::Skipped));
         }
         let before = active_faults.desired();
         active_faults.inject(id, resolved.state.clone());
-        let mut fault = FaultTransition {
+        let mut fault = FaultToVerify {
             id,
             mechanism: injection.fault.mechanism(),
             resolved: &resolved,
             update: self.apply_desired_state(before, &active_faults).await?,
             guard: Some(active_faults),
         };
-        let refused = self.membership.request_change(&mut fault, last.map(|last| last.end)).await?;
+        let refused = self
+            .membership
+            .request_membership_change(
+                &mut fault,
+                last_deadline.map(|last_deadline| last_deadline.end),
+            )
+            .await?;
         if let Some(reason) = refused {
-            return self.handle_unconfirmed(injection, &fault.update.change, reason).await;
+            return self.handle_unconfirmed_fault(injection, &fault.update.change, reason).await;
         }
         let since = Instant::now();
         // Send the request before probing, because a partitioned leader soon notices and steps
@@ -70,14 +85,14 @@ impl FaultEngine {
         let seceding =
             resolved.nodes.first().filter(|_| matches!(injection.fault, Fault::Secede(_)));
         let secession = seceding.map(|leader| self.membership.request_secession(leader));
-        let receipt = Receipt {
-            back_end: mechanism.back_end(&fault),
+        let receipt = FaultReceipt {
+            back_end: mechanism.back_end_name(&fault),
             resolved: resolved.clone(),
             links: fault.update.links.take(),
             clocks: std::mem::take(&mut fault.update.clocks),
-            beat: injection.fault.pulse(),
+            beat: injection.fault.duty_cycle(),
             waited_ms,
-            trigger: event.map(TriggerEvent::receipt),
+            trigger: event.map(FiredTrigger::to_record),
         };
         record_stage(&self.history, id, kind, StageEvent::Applied(&receipt));
         let probe = to_json(mechanism.verify_injected(&mut fault).await?);
@@ -87,11 +102,12 @@ impl FaultEngine {
         Ok(InjectionOutcome::Active(Box::new(resolved), since, secession))
     }
 
-    /// Handles a fault that the system did not confirm. It is reverted at once if it killed a node,
-    /// and otherwise at its scheduled end, in case it takes effect later.
-    async fn handle_unconfirmed(
+    /// Handles a fault, such as a membership change, that the system under test did not confirm. If
+    /// the fault killed a node, it is undone immediately. Otherwise it is undone at its scheduled
+    /// end, in case it still takes effect.
+    async fn handle_unconfirmed_fault(
         &self,
-        injection: &Injection,
+        injection: &FaultInjection,
         change: &StateTransition,
         reason: String,
     ) -> Result<InjectionOutcome> {
@@ -99,10 +115,10 @@ impl FaultEngine {
             let reason = format!(
                 "{reason}; the fault will still be healed on schedule, in case it takes effect later"
             );
-            return Ok(self.record_skip(injection, reason, InjectionOutcome::Unconfirmed));
+            return Ok(self.record_skipped_fault(injection, reason, InjectionOutcome::Unconfirmed));
         }
-        self.revert_unconfirmed(injection.id).await?;
-        Ok(self.record_skip(
+        self.revert_unconfirmed_fault(injection.id).await?;
+        Ok(self.record_skipped_fault(
             injection,
             format!("{reason}; the fault was healed immediately"),
             InjectionOutcome::Skipped,
@@ -110,9 +126,9 @@ impl FaultEngine {
     }
 
     /// Records why a fault was not injected, and returns `outcome`.
-    pub(super) fn record_skip(
+    pub(super) fn record_skipped_fault(
         &self,
-        injection: &Injection,
+        injection: &FaultInjection,
         reason: String,
         outcome: InjectionOutcome,
     ) -> InjectionOutcome {

@@ -16,16 +16,18 @@ use squall_nemeses::balancer::{
     BalancerConfig, BalancerFaultState, BalancerProbe, BalancerReport, LoadBalancer,
 };
 use squall_nemeses::disk::DurabilityRules;
-use squall_nemeses::effect::{EffectReport, LinkProber, PreparedConnections, QualityChange};
+use squall_nemeses::effect::{
+    ConnectionsAwaitingReset, LinkEffectReport, LinkProber, LinkQualityChange,
+};
 use squall_nemeses::fabric::LeafRouter;
 use squall_nemeses::limits::{CgroupController, CgroupVersion};
 use squall_nemeses::link_control::{
-    AppliedLinks, BackEnd, LinkController, Shaping, ShapingCapabilities,
+    BackEnd, LinkChangeSummary, LinkController, ShapingCapabilities, ShapingMechanism,
 };
 use squall_nemeses::link_quality::{DirectedLink, LinkQuality};
 use squall_nemeses::partition::NodeCuts;
 use squall_nemeses::probe::{PartitionProber, ProbeReport};
-use squall_nemeses::switch::{PassingPacket, ReleaseReport, Switch};
+use squall_nemeses::switch::{ReleaseReport, Switch, TcpDataPacket};
 use squall_nemeses::{Fabric, KernelNetwork, NetworkKind, Topology, netns};
 
 use self::counters::read_retransmits;
@@ -40,17 +42,19 @@ use crate::sandbox::{NetworkEndpoint, SandboxNetwork};
 /// Timeout for a probe. It takes milliseconds on an idle machine; the rest allows for load.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest time the switch holds a packet. It exceeds the trigger's own timeout, so that the
-/// trigger releases the packet first and learns the result.
+/// Longest time for which the user-space switch delays a packet that has triggered a fault. It
+/// exceeds the trigger's own timeout, so that the trigger releases the packet first and learns
+/// whether it was delivered.
 const PACKET_HOLD_TIMEOUT: Duration = Duration::from_secs(HOLD_TIMEOUT.as_secs() + 1);
 
-/// A run's network links and probes. Methods block for milliseconds, so call them outside the async
-/// threads.
+/// The network between the nodes of a run, with the probes that verify network faults. Its methods
+/// block for milliseconds, so do not call them on async worker threads.
 pub(crate) struct RunNetwork {
     nodes: Vec<NetworkEndpoint>,
-    links: NetworkImpl,
-    /// Link qualities without faults. Links that are not listed are perfect.
-    base: BTreeMap<DirectedLink, LinkQuality>,
+    links: NetworkBackEnd,
+    /// The quality of each link when no fault is active, such as the latency between failure
+    /// domains. A link without an entry has no delay or loss.
+    baseline_qualities: BTreeMap<DirectedLink, LinkQuality>,
     balancer: Option<(LoadBalancer, BalancerProbe)>,
     prober: Mutex<PartitionProber>,
     link_prober: Mutex<LinkProber>,
@@ -61,56 +65,58 @@ pub(crate) struct RunNetwork {
 }
 
 /// The implementation behind a run's links.
-enum NetworkImpl {
+enum NetworkBackEnd {
     Kernel(KernelNetwork),
     Fabric(Fabric),
     Switch(Switch),
 }
 
-impl NetworkImpl {
+impl NetworkBackEnd {
     fn as_network(&self) -> &dyn squall_nemeses::Network {
         match self {
-            NetworkImpl::Kernel(network) => network,
-            NetworkImpl::Fabric(fabric) => fabric,
-            NetworkImpl::Switch(switch) => switch,
+            NetworkBackEnd::Kernel(network) => network,
+            NetworkBackEnd::Fabric(fabric) => fabric,
+            NetworkBackEnd::Switch(switch) => switch,
         }
     }
 
-    /// Returns the link faults that the kernel network supports, if the plan uses any.
-    fn abilities(&self) -> Option<&ShapingCapabilities> {
+    /// Returns which traffic shaping features the kernel offers on this host. Returns `None` for
+    /// other back ends, and if the plan needs no traffic shaping.
+    fn shaping_capabilities(&self) -> Option<&ShapingCapabilities> {
         match self {
-            NetworkImpl::Kernel(network) => network.abilities(),
-            NetworkImpl::Fabric(_) | NetworkImpl::Switch(_) => None,
+            NetworkBackEnd::Kernel(network) => network.shaping_capabilities(),
+            NetworkBackEnd::Fabric(_) | NetworkBackEnd::Switch(_) => None,
         }
     }
 
     /// Returns the name of the mechanism that injects link faults other than partitions.
-    fn shaping_back_end(&self) -> Option<String> {
+    fn traffic_shaper_name(&self) -> Option<String> {
         match self {
-            NetworkImpl::Kernel(network) => {
-                network.abilities().map(|abilities| abilities.shaping.describe().to_owned())
-            }
-            NetworkImpl::Fabric(_) => None,
-            NetworkImpl::Switch(_) => Some("switch".to_owned()),
+            NetworkBackEnd::Kernel(network) => network
+                .shaping_capabilities()
+                .map(|abilities| abilities.shaping.describe().to_owned()),
+            NetworkBackEnd::Fabric(_) => None,
+            NetworkBackEnd::Switch(_) => Some("switch".to_owned()),
         }
     }
 
-    /// Returns whether random link faults follow the plan's seed. netem uses the kernel's RNG.
-    fn is_seeded(&self) -> bool {
+    /// Returns whether random link faults, such as packet loss, are determined by the plan's seed.
+    /// With netem they are not, because it uses the kernel's RNG.
+    fn uses_plan_seed(&self) -> bool {
         match self {
-            NetworkImpl::Kernel(network) => {
-                network.abilities().is_some_and(|abilities| abilities.shaping == Shaping::Emulated)
-            }
-            NetworkImpl::Fabric(_) => false,
-            NetworkImpl::Switch(_) => true,
+            NetworkBackEnd::Kernel(network) => network
+                .shaping_capabilities()
+                .is_some_and(|abilities| abilities.shaping == ShapingMechanism::Emulated),
+            NetworkBackEnd::Fabric(_) => false,
+            NetworkBackEnd::Switch(_) => true,
         }
     }
 
-    fn unavailable_back_ends(&self) -> BTreeMap<String, String> {
+    fn unavailable_back_ends_with_reasons(&self) -> BTreeMap<String, String> {
         let refused = match self {
-            NetworkImpl::Kernel(network) => network.refused(),
-            NetworkImpl::Fabric(fabric) => fabric.refused(),
-            NetworkImpl::Switch(_) => &[],
+            NetworkBackEnd::Kernel(network) => network.unavailable_back_ends(),
+            NetworkBackEnd::Fabric(fabric) => fabric.unavailable_back_ends(),
+            NetworkBackEnd::Switch(_) => &[],
         };
         let reason =
             |(back_end, why): &(BackEnd, String)| (back_end.name().to_owned(), why.clone());
@@ -118,21 +124,25 @@ impl NetworkImpl {
     }
 }
 
-/// Contents of `resolved.json`: the mechanisms chosen to run the plan on this machine.
+/// Contents of `resolved.json`, which records how faults were injected on this machine: the network
+/// back end, cgroup controllers and so on.
 #[derive(Serialize)]
-struct ResolvedMechanisms<'a> {
+struct FaultMechanismsReport<'a> {
     squall_resolved: u32,
     network: NetworkKind,
     #[serde(skip_serializing_if = "Option::is_none")]
     network_seed: Option<u64>,
-    /// Number of leaf routers, if the kernel network has a leaf-spine topology.
+    /// Number of leaf routers in the kernel network's leaf-spine topology; 0 without such a
+    /// topology.
     #[serde(skip_serializing_if = "is_zero")]
     leaves: usize,
     partitions_by: &'a str,
-    /// Mechanism for link faults other than partitions.
+    /// Name of the traffic shaper that injects delay, loss and other link faults apart from
+    /// partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     links_by: Option<String>,
-    /// Link faults that this mechanism cannot inject here, with reasons. Kernel network only.
+    /// The traffic shaping features that are unavailable on this machine, each with the reason. Set
+    /// only for the kernel network.
     #[serde(skip_serializing_if = "Option::is_none")]
     links: Option<&'a ShapingCapabilities>,
     refused: BTreeMap<String, String>,
@@ -148,77 +158,91 @@ struct ResolvedMechanisms<'a> {
 }
 
 impl RunNetwork {
-    /// Opens the links and probes of `star`, and writes `resolved.json` with the chosen mechanisms
-    /// and the reasons why better ones were unavailable.
+    /// Sets up link faults and probes on the network `sandbox`. Writes `resolved.json`, which lists
+    /// the chosen mechanisms and the reasons why better ones were unavailable.
     pub(crate) fn open(
-        star: &SandboxNetwork,
+        sandbox: &SandboxNetwork,
         run_dir: &RunDirectory,
         plan: &Plan,
-        provided: &HostResources,
+        host_resources: &HostResources,
     ) -> Result<RunNetwork> {
-        let links = match star.kind {
-            NetworkKind::Kernel if star.leaves.is_empty() => {
-                NetworkImpl::Kernel(open_kernel(star, plan)?)
+        let links = match sandbox.kind {
+            NetworkKind::Kernel if sandbox.leaves.is_empty() => {
+                NetworkBackEnd::Kernel(open_kernel_network(sandbox, plan)?)
             }
-            NetworkKind::Kernel => NetworkImpl::Fabric(open_fabric(star, plan.balancer)?),
-            NetworkKind::Switch => NetworkImpl::Switch(star.start_switch(plan.network_seed())?),
+            NetworkKind::Kernel => {
+                NetworkBackEnd::Fabric(open_leaf_spine_network(sandbox, plan.balancer)?)
+            }
+            NetworkKind::Switch => {
+                NetworkBackEnd::Switch(sandbox.start_switch(plan.network_seed())?)
+            }
         };
-        let resolved = ResolvedMechanisms {
+        let resolved = FaultMechanismsReport {
             squall_resolved: 1,
-            network: star.kind,
-            network_seed: links.is_seeded().then(|| plan.network_seed()),
-            leaves: star.leaves.len(),
+            network: sandbox.kind,
+            network_seed: links.uses_plan_seed().then(|| plan.network_seed()),
+            leaves: sandbox.leaves.len(),
             partitions_by: links.as_network().back_end().name(),
-            links_by: links.shaping_back_end(),
-            links: links.abilities(),
-            refused: links.unavailable_back_ends(),
-            groups: provided
+            links_by: links.traffic_shaper_name(),
+            links: links.shaping_capabilities(),
+            refused: links.unavailable_back_ends_with_reasons(),
+            groups: host_resources
                 .groups
                 .folders
                 .iter()
                 .map(|(controller, run_dir)| (*controller, run_dir.version))
                 .collect(),
-            disks: (plan.needs_disks() && provided.no_disks.is_none()).then_some(plan.disk_rules),
-            left_out: &provided.left_out,
+            disks: (plan.needs_disks() && host_resources.no_disks.is_none())
+                .then_some(plan.disk_rules),
+            left_out: &host_resources.left_out,
         };
         let text = codec::to_pretty_json(&resolved) + "\n";
-        std::fs::write(run_dir.resolved_plan(), text).context("cannot write resolved.json")?;
-        let targets: Vec<_> = star.nodes.iter().map(NetworkEndpoint::target).collect();
+        std::fs::write(run_dir.resolved_plan_file(), text).context("cannot write resolved.json")?;
+        let targets: Vec<_> = sandbox.nodes.iter().map(NetworkEndpoint::target).collect();
         let network = RunNetwork {
-            nodes: star.nodes.clone(),
+            nodes: sandbox.nodes.clone(),
             links,
-            base: plan.topology.as_ref().map(Topology::baseline_link_qualities).unwrap_or_default(),
-            balancer: plan.balancer.then(|| open_balancer(star, plan)).transpose()?,
+            baseline_qualities: plan
+                .topology
+                .as_ref()
+                .map(Topology::baseline_link_qualities)
+                .unwrap_or_default(),
+            balancer: plan.balancer.then(|| open_balancer(sandbox, plan)).transpose()?,
             prober: Mutex::new(
                 PartitionProber::open(&targets)
                     .context("cannot open the sockets for partition probes")?,
             ),
             link_prober: Mutex::new(
-                LinkProber::open(&star.ends())
+                LinkProber::open(&sandbox.probe_targets())
                     .context("cannot open the sockets for link probes")?,
             ),
             dropped: Mutex::default(),
             n_active_faults: AtomicU64::new(0),
         };
-        network.apply_base_latency().context("cannot set the latency between failure domains")?;
+        network
+            .apply_topology_latency()
+            .context("cannot set the latency between failure domains")?;
         Ok(network)
     }
 
     /// Applies and verifies the fault-free link qualities (latency between failure domains).
-    fn apply_base_latency(&self) -> Result<()> {
-        if self.base.is_empty() {
+    fn apply_topology_latency(&self) -> Result<()> {
+        if self.baseline_qualities.is_empty() {
             return Ok(());
         }
-        self.links.as_network().apply(&self.base)?;
+        self.links.as_network().apply(&self.baseline_qualities)?;
         let to_transition = |(pair, quality): (&DirectedLink, &LinkQuality)| {
             let to_transition =
-                QualityChange { before: LinkQuality::default(), now: quality.clone() };
+                LinkQualityChange { before: LinkQuality::default(), now: quality.clone() };
             (pair.clone(), to_transition)
         };
-        let transitions = self.base.iter().map(to_transition).collect();
+        let transitions = self.baseline_qualities.iter().map(to_transition).collect();
         let mut prober = self.link_prober.lock().expect("no holder of this lock panics");
-        let report =
-            prober.prove(&transitions, &mut PreparedConnections::default(), PROBE_TIMEOUT)?;
+        let report = prober.verify_changes(
+            &transitions,
+            &mut ConnectionsAwaitingReset::default(),
+            PROBE_TIMEOUT,
+        )?;
         ensure!(
             report.ok,
             "the measured latency of these links does not match the plan: {}",
@@ -237,119 +261,132 @@ impl RunNetwork {
     /// # Errors
     /// If the run has no balancer, or if the kernel refuses the rules.
     pub(crate) fn set_balancer_backends(&self, nodes: &BTreeSet<String>) -> Result<()> {
-        let (balancer, _) = self.require_balancer()?;
+        let (balancer, _) = self.load_balancer_or_error()?;
         let nodes = nodes.iter().map(String::as_str);
         Ok(balancer.set_backends(nodes, &squall_nemeses::program_directories())?)
     }
 
-    fn require_balancer(&self) -> Result<&(LoadBalancer, BalancerProbe)> {
+    fn load_balancer_or_error(&self) -> Result<&(LoadBalancer, BalancerProbe)> {
         self.balancer.as_ref().context("this run has no load balancer")
     }
 
-    /// Changes the load balancer's fault state and verifies it. Verification uses test connections
-    /// if `is_reachable`, and only the flow table if clients are cut off from every node.
+    /// Changes the load balancer's fault state from `before` to `after`, and verifies the change
+    /// with test connections. If clients cannot reach any node, it inspects the conntrack table
+    /// instead.
     pub(crate) fn apply_balancer_fault(
         &self,
         before: BalancerFaultState,
-        now: BalancerFaultState,
-        is_reachable: bool,
+        after: BalancerFaultState,
+        can_clients_reach_nodes: bool,
     ) -> Result<BalancerReport> {
-        let (balancer, probe) = self.require_balancer()?;
-        if !is_reachable {
-            balancer.apply(now)?;
-            return Ok(balancer.verify_table(now)?);
+        let (balancer, probe) = self.load_balancer_or_error()?;
+        if !can_clients_reach_nodes {
+            balancer.apply(after)?;
+            return Ok(balancer.verify_table(after)?);
         }
-        let bound = probe.reach_timeout();
-        let connection = if before.no_ports { None } else { probe.prepare(bound)? };
-        balancer.apply(now)?;
-        Ok(probe.verify_transition((before, now), connection, bound, || {
+        let bound = probe.worst_case_connect_timeout();
+        let connection = if before.no_ports { None } else { probe.open_connection(bound)? };
+        balancer.apply(after)?;
+        Ok(probe.verify_fault_state_change((before, after), connection, bound, || {
             balancer.reoccupy_ports().map(drop)
         })?)
     }
 
-    /// Exhausts load balancer ports that have become free again.
-    pub(crate) fn exhaust_freed_ports(&self) -> Result<()> {
-        Ok(self.require_balancer()?.0.reoccupy_ports().map(drop)?)
+    /// During a port exhaustion fault, occupies the load balancer's ports that have become free
+    /// again.
+    pub(crate) fn keep_balancer_ports_exhausted(&self) -> Result<()> {
+        Ok(self.load_balancer_or_error()?.0.reoccupy_ports().map(drop)?)
     }
 
-    /// Verifies that the load balancer's ports are still exhausted.
-    pub(crate) fn verify_ports_exhausted(&self, is_reachable: bool) -> Result<BalancerReport> {
-        let (balancer, probe) = self.require_balancer()?;
-        Ok(balancer.prove_still_exhausted(is_reachable.then_some(probe))?)
+    /// Verifies that the load balancer still has no free ports during a port exhaustion fault. It
+    /// tries a test connection only if clients can reach a node.
+    pub(crate) fn verify_balancer_ports_exhausted(
+        &self,
+        can_clients_reach_nodes: bool,
+    ) -> Result<BalancerReport> {
+        let (balancer, probe) = self.load_balancer_or_error()?;
+        Ok(balancer.verify_ports_still_exhausted(can_clients_reach_nodes.then_some(probe))?)
     }
 
     /// Combines a link's injected `quality` with its fault-free quality.
-    fn with_base(&self, pair: &DirectedLink, quality: &LinkQuality) -> LinkQuality {
-        self.base.get(pair).map_or_else(|| quality.clone(), |base| base.with(quality))
+    fn add_baseline_quality(&self, link: &DirectedLink, quality: &LinkQuality) -> LinkQuality {
+        self.baseline_qualities
+            .get(link)
+            .map_or_else(|| quality.clone(), |base| base.combined_with(quality))
     }
 
-    /// Returns the quality of every imperfect link, combining `links` with the base qualities.
-    fn links_with_base(
+    /// Returns the effective quality of every degraded link: the injected faults in `links`
+    /// combined with the topology's baseline latency.
+    fn effective_link_qualities(
         &self,
         links: &BTreeMap<DirectedLink, LinkQuality>,
     ) -> BTreeMap<DirectedLink, LinkQuality> {
-        let mut all = self.base.clone();
+        let mut all = self.baseline_qualities.clone();
         all.extend(
-            links.iter().map(|(pair, quality)| (pair.clone(), self.with_base(pair, quality))),
+            links
+                .iter()
+                .map(|(pair, quality)| (pair.clone(), self.add_baseline_quality(pair, quality))),
         );
         all
     }
 
-    fn transitions_with_base(
+    fn add_baseline_to_changes(
         &self,
-        transitions: &BTreeMap<DirectedLink, QualityChange>,
-    ) -> BTreeMap<DirectedLink, QualityChange> {
-        let turn = |(pair, turn): (&DirectedLink, &QualityChange)| {
-            let turn = QualityChange {
-                before: self.with_base(pair, &turn.before),
-                now: self.with_base(pair, &turn.now),
+        transitions: &BTreeMap<DirectedLink, LinkQualityChange>,
+    ) -> BTreeMap<DirectedLink, LinkQualityChange> {
+        let turn = |(pair, turn): (&DirectedLink, &LinkQualityChange)| {
+            let turn = LinkQualityChange {
+                before: self.add_baseline_quality(pair, &turn.before),
+                now: self.add_baseline_quality(pair, &turn.now),
             };
             (pair.clone(), turn)
         };
         transitions.iter().map(turn).collect()
     }
 
-    /// Returns the network's label for the history header, or `None` for the kernel network with
-    /// partitions only. The label marks performance figures as not comparable with that default.
-    pub(crate) fn label(&self) -> Option<String> {
+    /// Returns the network back end's name for the history header, or `None` for the default back
+    /// end. The name warns readers that performance figures are not comparable with the default's.
+    ///
+    /// The default is the kernel network without traffic shaping.
+    pub(crate) fn back_end_label(&self) -> Option<String> {
         match &self.links {
-            NetworkImpl::Switch(_) => Some("network switch".to_owned()),
-            NetworkImpl::Kernel(_) | NetworkImpl::Fabric(_) => {
-                self.links.shaping_back_end().map(|by| format!("network kernel ({by})"))
+            NetworkBackEnd::Switch(_) => Some("network switch".to_owned()),
+            NetworkBackEnd::Kernel(_) | NetworkBackEnd::Fabric(_) => {
+                self.links.traffic_shaper_name().map(|by| format!("network kernel ({by})"))
             }
         }
     }
 
     /// Starts capturing all packets to the run directory, with timestamps on the history's clock.
     pub(crate) fn start_capture(&self, dir: &RunDirectory, clock: &RunClock) -> Result<()> {
-        let NetworkImpl::Switch(switch) = &self.links else {
+        let NetworkBackEnd::Switch(switch) = &self.links else {
             anyhow::bail!(
                 "packets cannot be captured with `--network kernel`; use `--network switch`"
             );
         };
-        let dir = dir.packets();
+        let dir = dir.pcap_dir();
         std::fs::create_dir_all(&dir)
             .with_context(|| format!("cannot create {}", dir.display()))?;
-        switch.capture(&dir, clock.now_ns())?;
+        switch.start_capture(&dir, clock.now_ns())?;
         Ok(())
     }
 
     /// Stops the capture started by [`RunNetwork::start_capture`], if any.
     pub(crate) fn stop_capture(&self) -> Result<()> {
-        if let NetworkImpl::Switch(switch) = &self.links {
+        if let NetworkBackEnd::Switch(switch) = &self.links {
             let n_missed = switch.stop_capture()?;
             tracing::debug!(n_missed, "packet capture finished");
         }
         Ok(())
     }
 
-    /// Installs a hook that decides whether to hold each packet with a payload before it enters its
-    /// link; see [`Switch::set_packet_trigger`].
+    /// Installs a hook that sees each packet with a payload before it enters its link. If the hook
+    /// returns true, the packet is held back until released; see [`Switch::set_packet_trigger`].
     pub(crate) fn set_packet_hook(
         &self,
-        hook: impl Fn(&PassingPacket<'_>) -> bool + Send + Sync + 'static,
+        hook: impl Fn(&TcpDataPacket<'_>) -> bool + Send + Sync + 'static,
     ) -> Result<()> {
-        let NetworkImpl::Switch(switch) = &self.links else {
+        let NetworkBackEnd::Switch(switch) = &self.links else {
             anyhow::bail!(
                 "packets cannot be held back for a fault trigger with `--network kernel`; use \
                  `--network switch`"
@@ -359,9 +396,9 @@ impl RunNetwork {
     }
 
     /// Releases a held packet. Returns its fate, or `None` if it was no longer held.
-    pub(crate) fn release_packet(&self, number: u64) -> Option<ReleaseReport> {
-        let NetworkImpl::Switch(switch) = &self.links else { return None };
-        match switch.release(number) {
+    pub(crate) fn release_held_packet(&self, packet_number: u64) -> Option<ReleaseReport> {
+        let NetworkBackEnd::Switch(switch) = &self.links else { return None };
+        match switch.release_held_packet(packet_number) {
             Ok(released) => released,
             Err(error) => {
                 tracing::warn!(%error, "cannot release a held packet; it will be released when its timeout expires");
@@ -370,47 +407,53 @@ impl RunNetwork {
         }
     }
 
-    /// Sets the quality of all links, including partitions. Also returns the baseline that
-    /// [`RunNetwork::verify_link_changes`] needs.
+    /// Sets the quality of all links, including partitions.
+    ///
+    /// Beforehand, it opens test connections over the links that the change will reset. It returns
+    /// them for [`RunNetwork::verify_link_changes`].
     pub(crate) fn apply_links(
         &self,
         links: &BTreeMap<DirectedLink, LinkQuality>,
-        transitions: &BTreeMap<DirectedLink, QualityChange>,
-    ) -> Result<(AppliedLinks, PreparedConnections)> {
+        transitions: &BTreeMap<DirectedLink, LinkQualityChange>,
+    ) -> Result<(LinkChangeSummary, ConnectionsAwaitingReset)> {
         let prober = self.link_prober.lock().expect("no holder of this lock panics");
-        let prepared = prober.prepare(&self.transitions_with_base(transitions))?;
-        Ok((self.links.as_network().apply(&self.links_with_base(links))?, prepared))
+        let prepared = prober.prepare(&self.add_baseline_to_changes(transitions))?;
+        Ok((self.links.as_network().apply(&self.effective_link_qualities(links))?, prepared))
     }
 
     /// Verifies the new behaviour of each changed link, apart from partitions.
     pub(crate) fn verify_link_changes(
         &self,
-        transitions: &BTreeMap<DirectedLink, QualityChange>,
-        prepared: &mut PreparedConnections,
-    ) -> Result<EffectReport> {
+        transitions: &BTreeMap<DirectedLink, LinkQualityChange>,
+        test_connections: &mut ConnectionsAwaitingReset,
+    ) -> Result<LinkEffectReport> {
         let mut prober = self.link_prober.lock().expect("no holder of this lock panics");
-        Ok(prober.prove(&self.transitions_with_base(transitions), prepared, PROBE_TIMEOUT)?)
+        Ok(prober.verify_changes(
+            &self.add_baseline_to_changes(transitions),
+            test_connections,
+            PROBE_TIMEOUT,
+        )?)
     }
 
-    /// Verifies that exactly `cuts` are cut: all other pairs deliver packets, and cut pairs stay
-    /// silent for the longest delay in `links`.
-    pub(crate) fn verify_cuts(
+    /// Verifies that packets are dropped between exactly the node pairs in `cuts`. A pair counts as
+    /// cut if nothing arrives within the longest delay in `links`.
+    pub(crate) fn verify_partitions(
         &self,
         cuts: &NodeCuts,
         links: &BTreeMap<DirectedLink, LinkQuality>,
     ) -> Result<ProbeReport> {
-        let links = self.links_with_base(links);
+        let links = self.effective_link_qualities(links);
         let slowest_us =
             links.values().map(|quality| quality.delay_us + 3 * quality.jitter_us).max();
         let mut prober = self.prober.lock().expect("no holder of this lock panics");
-        prober.wait_longer(Duration::from_micros(slowest_us.unwrap_or(0)));
-        Ok(prober.prove(cuts, PROBE_TIMEOUT)?)
+        prober.set_extra_grace_period(Duration::from_micros(slowest_us.unwrap_or(0)));
+        Ok(prober.verify_partition(cuts, PROBE_TIMEOUT)?)
     }
 
     /// Returns, per node, the TCP segments it retransmitted and the packets to it that partitions
     /// dropped.
     pub(crate) fn counters(&self) -> BTreeMap<String, BTreeMap<String, u64>> {
-        self.count_drops();
+        self.accumulate_dropped_packets();
         let counts = self.links.as_network().dropped().is_ok_and(|dropped| dropped.is_some());
         let dropped = self.dropped.lock().expect("no holder of this lock panics");
         let node_counters = |node: &NetworkEndpoint| {
@@ -425,10 +468,11 @@ impl RunNetwork {
         self.nodes.iter().map(node_counters).collect()
     }
 
-    /// Accumulates the drop counters of the current partitions. Call this before changing them,
-    /// which discards their counters, and before the change is requested, because reading the
-    /// counters may spawn a program.
-    pub(crate) fn count_drops(&self) {
+    /// Adds the number of packets that the current partitions have dropped to the run's totals.
+    ///
+    /// Changing the partitions resets their counters, so call this first. It may spawn a program,
+    /// so call it even before the change is requested.
+    pub(crate) fn accumulate_dropped_packets(&self) {
         let network = self.links.as_network();
         let Ok(Some(by_link)) = network.dropped() else { return };
         let mut dropped = self.dropped.lock().expect("no holder of this lock panics");
@@ -444,49 +488,53 @@ impl RunNetwork {
     }
 }
 
-fn open_kernel(star: &SandboxNetwork, plan: &Plan) -> Result<KernelNetwork> {
-    let router = netns::open(&star.router.namespace)?;
-    let ends = star.ends();
+fn open_kernel_network(sandbox: &SandboxNetwork, plan: &Plan) -> Result<KernelNetwork> {
+    let router = netns::open(&sandbox.router.namespace)?;
+    let ends = sandbox.probe_targets();
     let n_ends = u8::try_from(ends.len()).context("too many nodes")?;
-    let links =
-        LinkController::open_for(n_ends, &router, None, &squall_nemeses::program_directories())
-            .context("cannot set up network partitions on this machine")?;
+    let links = LinkController::open_for_cluster_size(
+        n_ends,
+        &router,
+        None,
+        &squall_nemeses::program_directories(),
+    )
+    .context("cannot set up network partitions on this machine")?;
     if plan.has_link_faults() {
         let network = KernelNetwork::with_shaping(links, &ends, None, plan.network_seed())
             .context("cannot set up link faults on this machine")?;
         // Repeat the capability check made outside the sandbox; the result in here is
         // authoritative.
         let refused = network
-            .abilities()
+            .shaping_capabilities()
             .and_then(|abilities| plan.unsupported_link_faults(abilities).pop_first());
         return match refused {
             Some((kind, why)) => Err(anyhow::anyhow!("fault {kind}: {why}")),
             None => Ok(network),
         };
     }
-    let addresses = star.nodes.iter().map(|node| (node.id.clone(), node.underlay)).collect();
+    let addresses = sandbox.nodes.iter().map(|node| (node.id.clone(), node.underlay)).collect();
     Ok(KernelNetwork::new(links, addresses))
 }
 
-fn open_fabric(star: &SandboxNetwork, has_balancer: bool) -> Result<Fabric> {
+fn open_leaf_spine_network(sandbox: &SandboxNetwork, has_balancer: bool) -> Result<Fabric> {
     let leaf = |(namespace, ends): &(PathBuf, BTreeSet<String>)| -> Result<LeafRouter> {
         Ok(LeafRouter { namespace: netns::open(namespace)?, ends: ends.clone() })
     };
-    let leaves = star.leaves.iter().map(leaf).collect::<Result<Vec<_>>>()?;
-    let ends = star.nodes.iter().chain([&star.clients]).cloned();
+    let leaves = sandbox.leaves.iter().map(leaf).collect::<Result<Vec<_>>>()?;
+    let ends = sandbox.nodes.iter().chain([&sandbox.clients]).cloned();
     let addresses = ends.map(|end| (end.id, end.underlay)).collect();
     let fabric = Fabric::open(leaves, addresses, &squall_nemeses::program_directories())
         .context("cannot set up network partitions on the leaf routers")?;
-    Ok(if has_balancer { fabric.with_balancer(star.balancer) } else { fabric })
+    Ok(if has_balancer { fabric.with_balancer(sandbox.balancer) } else { fabric })
 }
 
 /// Sets up the load balancer and verifies that it forwards connections.
-fn open_balancer(star: &SandboxNetwork, plan: &Plan) -> Result<(LoadBalancer, BalancerProbe)> {
+fn open_balancer(sandbox: &SandboxNetwork, plan: &Plan) -> Result<(LoadBalancer, BalancerProbe)> {
     // The load balancer does not know about nodes that join later.
-    let members = || star.nodes.iter().take(plan.system.nodes() as usize);
+    let members = || sandbox.nodes.iter().take(plan.system.nodes() as usize);
     let setup = BalancerConfig {
-        router: netns::open(&star.router.namespace)?,
-        address: star.balancer,
+        router: netns::open(&sandbox.router.namespace)?,
+        address: sandbox.balancer,
         port: plan.system.port(),
         nodes: members().map(|node| (node.id.clone(), node.address)).collect(),
     };
@@ -496,9 +544,9 @@ fn open_balancer(star: &SandboxNetwork, plan: &Plan) -> Result<(LoadBalancer, Ba
              is missing",
     )?;
     let nodes: Vec<_> = members().map(NetworkEndpoint::target).collect();
-    let probe = BalancerProbe::open(star.clients.target(), &nodes, star.balancer)?;
+    let probe = BalancerProbe::open(sandbox.clients.target(), &nodes, sandbox.balancer)?;
     ensure!(
-        probe.prepare(probe.reach_timeout())?.is_some(),
+        probe.open_connection(probe.worst_case_connect_timeout())?.is_some(),
         "the load balancer does not forward connections to any node"
     );
     Ok((balancer, probe))

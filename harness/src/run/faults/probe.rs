@@ -9,15 +9,16 @@ use squall_nemeses::{FaultMechanism, ProbeEvidence, ResolvedFault};
 
 use super::pulse::PulseCounts;
 
-/// The probe result for one stage of a fault.
+/// The result of verifying that a fault was injected, or that it was healed.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
-pub(super) enum StageProbe {
-    /// An observation of a single node or of the whole fault.
+pub(super) enum FaultVerification {
+    /// A single observation, about either one node or the fault as a whole.
     One(FaultObservation),
     /// Several observations, in order.
     Several { ok: bool, proofs: Vec<FaultObservation> },
-    /// The system's response to one request. A refusal is not necessarily a failure.
+    /// The system's response to a fault that is a request, such as a leadership transfer. A refusal
+    /// does not necessarily make `ok` false.
     Request { ok: bool, proof: Box<ProbeEvidence> },
 }
 
@@ -27,42 +28,57 @@ pub(super) enum StageProbe {
 pub(super) enum FaultObservation {
     /// Evidence gathered by a probe.
     Proof(Box<ProbeEvidence>),
-    /// There was no effect to observe, for the given reason.
+    /// The fault had no observable effect. `reason` says why, and `ok` says whether that is
+    /// acceptable.
     Nothing {
         ok: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         node: Option<String>,
         reason: String,
     },
-    /// The node has restarted. `incarnation` is set if the system reports one.
+    /// A node was restarted. `incarnation` identifies its new process, if the system reports one,
+    /// and `ok` is false if that incarnation is not new.
     Returned { ok: bool, node: String, launched: bool, incarnation: Option<u64> },
 }
 
-/// The probe result of healing a fault, plus events from the time it was active.
+/// The record written when a fault is healed. It says whether the healing was verified, and what
+/// happened while the fault was active.
 #[derive(Debug, Serialize)]
-pub(super) struct HealReport {
+pub(super) struct FaultHealReport {
     #[serde(flatten)]
-    pub(super) probe: StageProbe,
-    /// Pulse counts, if the fault was intermittent.
+    pub(super) probe: FaultVerification,
+    /// For an intermittent fault, the number of times it was switched on and the number of times it
+    /// took effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) beats: Option<PulseCounts>,
-    /// Fate of the held packet that triggered the fault.
+    /// If a packet triggered the fault: how long that packet was held back, and whether it was then
+    /// dropped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) packet: Option<ReleaseReport>,
-    /// Outcome of the membership request of a `secede` fault.
+    /// The leader's response to a `secede` fault, which isolates the leader and asks it to remove
+    /// all other members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) request: Option<String>,
 }
 
 impl FaultObservation {
-    /// Records that the fault as a whole had no observable effect.
-    pub(super) fn no_effect(ok: bool, reason: &str) -> FaultObservation {
-        FaultObservation::Nothing { ok, node: None, reason: reason.to_owned() }
+    /// Creates the observation that the fault had no visible effect at all, for the given `reason`.
+    pub(super) fn no_effect(is_acceptable: bool, reason: &str) -> FaultObservation {
+        FaultObservation::Nothing { ok: is_acceptable, node: None, reason: reason.to_owned() }
     }
 
-    /// Records that the fault had no observable effect on `node`.
-    pub(super) fn no_effect_on(node: &str, ok: bool, reason: &str) -> FaultObservation {
-        FaultObservation::Nothing { ok, node: Some(node.to_owned()), reason: reason.to_owned() }
+    /// Creates the observation that the fault had no visible effect on `node`, for the given
+    /// `reason`.
+    pub(super) fn no_effect_on_node(
+        node: &str,
+        is_acceptable: bool,
+        reason: &str,
+    ) -> FaultObservation {
+        FaultObservation::Nothing {
+            ok: is_acceptable,
+            node: Some(node.to_owned()),
+            reason: reason.to_owned(),
+        }
     }
 
     fn is_ok(&self) -> bool {
@@ -79,58 +95,73 @@ impl From<ProbeEvidence> for FaultObservation {
     }
 }
 
-impl StageProbe {
-    /// Builds the result of an injection, which must be observed on every target node. A fault that
-    /// changed nothing, for example because its node was already down, is not `ok`.
-    pub(super) fn from_injection(
+impl FaultVerification {
+    /// Builds the result of verifying that a fault was injected. It is `ok` only if the fault was
+    /// observed on every target node. For example, it is not `ok` if a target was already down, so
+    /// that nothing changed.
+    pub(super) fn from_injection_evidence(
         mechanism: FaultMechanism,
         resolved: &ResolvedFault,
-        proofs: Vec<ProbeEvidence>,
-    ) -> StageProbe {
-        StageProbe::from_stage(mechanism, resolved, proofs, false, "the fault changed nothing")
+        evidence: Vec<ProbeEvidence>,
+    ) -> FaultVerification {
+        FaultVerification::from_evidence_for_targets(
+            mechanism,
+            resolved,
+            evidence,
+            false,
+            "the fault changed nothing",
+        )
     }
 
-    /// Builds the result of healing. `reason` explains a node for which there is no evidence.
-    pub(super) fn from_heal(
+    /// Builds the result of verifying a heal. A target node without any evidence counts as healed,
+    /// with `no_evidence_reason` as the explanation.
+    pub(super) fn from_heal_evidence(
         mechanism: FaultMechanism,
         resolved: &ResolvedFault,
-        proofs: Vec<ProbeEvidence>,
-        reason: &str,
-    ) -> StageProbe {
-        StageProbe::from_stage(mechanism, resolved, proofs, true, reason)
+        evidence: Vec<ProbeEvidence>,
+        no_evidence_reason: &str,
+    ) -> FaultVerification {
+        FaultVerification::from_evidence_for_targets(
+            mechanism,
+            resolved,
+            evidence,
+            true,
+            no_evidence_reason,
+        )
     }
 
-    /// Wraps `proofs` in a list, even if there is only one.
-    pub(super) fn from_evidence(ok: bool, proofs: Vec<ProbeEvidence>) -> StageProbe {
-        StageProbe::Several { ok, proofs: proofs.into_iter().map(FaultObservation::from).collect() }
+    /// Wraps `proofs` in a [`FaultVerification::Several`], even if the list has only one element.
+    pub(super) fn from_evidence_list(ok: bool, proofs: Vec<ProbeEvidence>) -> FaultVerification {
+        FaultVerification::Several {
+            ok,
+            proofs: proofs.into_iter().map(FaultObservation::from).collect(),
+        }
     }
 
     /// Combines observations into a result that is `ok` only if all of them are.
-    pub(super) fn from_observations(mut observations: Vec<FaultObservation>) -> StageProbe {
+    pub(super) fn from_observations(mut observations: Vec<FaultObservation>) -> FaultVerification {
         if observations.len() == 1 {
-            return StageProbe::One(observations.remove(0));
+            return FaultVerification::One(observations.remove(0));
         }
-        StageProbe::Several {
+        FaultVerification::Several {
             ok: observations.iter().all(FaultObservation::is_ok),
             proofs: observations,
         }
     }
 
-    fn from_stage(
+    fn from_evidence_for_targets(
         mechanism: FaultMechanism,
         resolved: &ResolvedFault,
         proofs: Vec<ProbeEvidence>,
-        ok: bool,
-        reason: &str,
-    ) -> StageProbe {
+        ok_without_evidence: bool,
+        no_evidence_reason: &str,
+    ) -> FaultVerification {
         if resolved.nodes.len() < 2 || !mechanism.is_per_node() {
-            let worst = proofs.into_iter().reduce(prefer_failure);
-            return StageProbe::One(
-                worst.map_or_else(
-                    || FaultObservation::no_effect(ok, reason),
-                    FaultObservation::from,
-                ),
-            );
+            let worst = proofs.into_iter().reduce(first_if_failed_else_second);
+            return FaultVerification::One(worst.map_or_else(
+                || FaultObservation::no_effect(ok_without_evidence, no_evidence_reason),
+                FaultObservation::from,
+            ));
         }
         let is_on_target = |proof: &ProbeEvidence| {
             proof.node.as_ref().is_some_and(|node| resolved.nodes.contains(node))
@@ -139,21 +170,28 @@ impl StageProbe {
             proofs.into_iter().partition(is_on_target);
         let observe_node = |node: &String| {
             let own = on_targets.iter().filter(|proof| proof.node.as_ref() == Some(node));
-            let worst = own.cloned().reduce(prefer_failure);
+            let worst = own.cloned().reduce(first_if_failed_else_second);
             worst.map_or_else(
-                || FaultObservation::no_effect_on(node, ok, reason),
+                || {
+                    FaultObservation::no_effect_on_node(
+                        node,
+                        ok_without_evidence,
+                        no_evidence_reason,
+                    )
+                },
                 FaultObservation::from,
             )
         };
-        let others = others.into_iter().reduce(prefer_failure).map(FaultObservation::from);
-        StageProbe::from_observations(
+        let others =
+            others.into_iter().reduce(first_if_failed_else_second).map(FaultObservation::from);
+        FaultVerification::from_observations(
             resolved.nodes.iter().map(observe_node).chain(others).collect(),
         )
     }
 }
 
 /// Returns `first` if it is a failure, and `second` otherwise.
-fn prefer_failure(first: ProbeEvidence, second: ProbeEvidence) -> ProbeEvidence {
+fn first_if_failed_else_second(first: ProbeEvidence, second: ProbeEvidence) -> ProbeEvidence {
     if first.ok { second } else { first }
 }
 
@@ -169,7 +207,7 @@ mod tests {
         resolved: &ResolvedFault,
         proofs: Vec<ProbeEvidence>,
     ) -> Value {
-        json!(StageProbe::from_injection(mechanism, resolved, proofs))
+        json!(FaultVerification::from_injection_evidence(mechanism, resolved, proofs))
     }
 
     fn heal_json(
@@ -178,7 +216,7 @@ mod tests {
         proofs: Vec<ProbeEvidence>,
         reason: &str,
     ) -> Value {
-        json!(StageProbe::from_heal(mechanism, resolved, proofs, reason))
+        json!(FaultVerification::from_heal_evidence(mechanism, resolved, proofs, reason))
     }
 
     fn targeting(nodes: &[&str]) -> ResolvedFault {
@@ -274,20 +312,20 @@ mod tests {
             launched: true,
             incarnation: None,
         };
-        let healed = |probe: StageProbe, beats: Option<PulseCounts>| {
-            json!(HealReport { probe, beats, packet: None, request: None })
+        let healed = |probe: FaultVerification, beats: Option<PulseCounts>| {
+            json!(FaultHealReport { probe, beats, packet: None, request: None })
         };
         assert_eq!(
-            healed(StageProbe::One(returned), Some(PulseCounts { came: 3, bit: 2 })),
+            healed(FaultVerification::One(returned), Some(PulseCounts { came: 3, bit: 2 })),
             json!({"ok": true, "node": "n1", "launched": true, "incarnation": null, "beats": {"came": 3, "bit": 2}})
         );
         assert_eq!(
-            healed(StageProbe::from_evidence(true, vec![evidence("n1", true)]), None),
+            healed(FaultVerification::from_evidence_list(true, vec![evidence("n1", true)]), None),
             json!({"ok": true, "proofs": [{"ok": true, "node": "n1"}]})
         );
         let proof = Box::new(evidence("n1", false));
         assert_eq!(
-            healed(StageProbe::Request { ok: true, proof }, None),
+            healed(FaultVerification::Request { ok: true, proof }, None),
             json!({"ok": true, "proof": {"ok": false, "node": "n1"}})
         );
     }

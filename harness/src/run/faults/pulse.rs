@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::engine::FaultEngine;
 
-/// Pulses of an intermittent fault: the total (`came`) and those verified to take effect (`bit`).
+/// Statistics of an intermittent fault. `came` is the number of times it was switched on, and `bit`
+/// is the number of times a probe confirmed its effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) struct PulseCounts {
     pub(super) came: u64,
@@ -21,24 +22,25 @@ pub(super) struct PulseCounts {
 
 impl FaultEngine {
     /// Toggles a just-injected fault off and on until the time `until`, or until it is healed.
-    pub(super) async fn run_pulses(
+    pub(super) async fn toggle_fault_until(
         &self,
-        id: u64,
+        fault_id: u64,
         state: &DesiredState,
-        pulse: DutyCycle,
+        duty_cycle: DutyCycle,
         until: Instant,
     ) -> Result<PulseCounts> {
         let mut pulses = PulseCounts { came: 1, bit: 1 };
         loop {
-            if !sleep_within_deadline(pulse.on_ms, until).await
-                || self.set_fault_state(id, DesiredState::default()).await?.is_none()
+            if !sleep_within_deadline(duty_cycle.on_ms, until).await
+                || self.apply_new_fault_state(fault_id, DesiredState::default()).await?.is_none()
             {
                 return Ok(pulses);
             }
-            if !sleep_within_deadline(pulse.off_ms, until).await {
+            if !sleep_within_deadline(duty_cycle.off_ms, until).await {
                 return Ok(pulses);
             }
-            let Some(took_effect) = self.set_fault_state(id, state.clone()).await? else {
+            let Some(took_effect) = self.apply_new_fault_state(fault_id, state.clone()).await?
+            else {
                 return Ok(pulses);
             };
             pulses.came += 1;
@@ -46,15 +48,20 @@ impl FaultEngine {
         }
     }
 
-    /// Replaces the desired state of fault `id`. Returns whether that had a verified effect, or
-    /// `None` if the fault is no longer active.
-    async fn set_fault_state(&self, id: u64, state: DesiredState) -> Result<Option<bool>> {
+    /// Replaces the desired state of an active fault, and applies it. Returns `Some(true)` if
+    /// probes confirmed the change, `Some(false)` if not, and `None` if the fault has already been
+    /// healed.
+    async fn apply_new_fault_state(
+        &self,
+        fault_id: u64,
+        state: DesiredState,
+    ) -> Result<Option<bool>> {
         let mut active_faults = self.active_faults.lock().await;
-        if !active_faults.active().any(|active| active == id) {
+        if !active_faults.active().any(|active| active == fault_id) {
             return Ok(None);
         }
         let before = active_faults.desired();
-        active_faults.inject(id, state);
+        active_faults.inject(fault_id, state);
         let proofs = self.apply_desired_state(before, &active_faults).await?.evidence;
         Ok(Some(!proofs.is_empty() && proofs.iter().all(|proof| proof.ok)))
     }

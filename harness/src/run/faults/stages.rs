@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use squall_checker::history::mark::{FaultStage, InjectionStage};
-use squall_nemeses::{Fault, Receipt};
+use squall_checker::history::mark::{FaultStageEvent, InjectionStage};
+use squall_nemeses::{Fault, FaultReceipt};
 
 use crate::codec;
 use crate::run::record::RecorderHandle;
@@ -18,7 +18,7 @@ pub(in crate::run) enum StageEvent<'a> {
     Asked(&'a Fault),
     /// The fault was not injected, for the given reason.
     Skipped(String),
-    Applied(&'a Receipt),
+    Applied(&'a FaultReceipt),
     /// The result of the probe that verifies the injection.
     Probed(Value),
     HealAsked,
@@ -33,25 +33,31 @@ pub(in crate::run) fn record_stage(
     kind: &str,
     event: StageEvent<'_>,
 ) {
-    let bare =
-        |stage| FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None };
+    let bare = |stage| FaultStageEvent {
+        id,
+        stage,
+        asked: None,
+        resolved: None,
+        probe: None,
+        reason: None,
+    };
     let stage = match event {
         StageEvent::Asked(fault) => {
-            FaultStage { asked: Some(to_json(fault)), ..bare(InjectionStage::Asked) }
+            FaultStageEvent { asked: Some(to_json(fault)), ..bare(InjectionStage::Asked) }
         }
         StageEvent::Skipped(why) => {
-            FaultStage { reason: Some(why), ..bare(InjectionStage::Skipped) }
+            FaultStageEvent { reason: Some(why), ..bare(InjectionStage::Skipped) }
         }
         StageEvent::Applied(receipt) => {
-            FaultStage { resolved: Some(to_json(receipt)), ..bare(InjectionStage::Applied) }
+            FaultStageEvent { resolved: Some(to_json(receipt)), ..bare(InjectionStage::Applied) }
         }
         StageEvent::Probed(probe) => {
-            FaultStage { probe: Some(probe), ..bare(InjectionStage::Probed) }
+            FaultStageEvent { probe: Some(probe), ..bare(InjectionStage::Probed) }
         }
         StageEvent::HealAsked => bare(InjectionStage::HealAsked),
         StageEvent::Healed(probe) => {
-            FaultStage { probe: Some(probe), ..bare(InjectionStage::Healed) }
+            FaultStageEvent { probe: Some(probe), ..bare(InjectionStage::Healed) }
         }
     };
-    history.fault(kind, stage);
+    history.record_fault(kind, stage);
 }

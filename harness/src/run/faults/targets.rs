@@ -5,39 +5,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_nemeses::{
-    ActiveFaults, ClusterLayout, DesiredState, KeyRoles, ObservedRoles, ResolvedFault, RoleQuery,
-    Topology,
+    ActiveFaults, ClusterLayout, DesiredState, KeyPlacement, NodeRoleQuery, ObservedRoles,
+    ResolvedFault, Topology,
 };
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::activity::ClientActivity;
-use super::engine::LastFaultDeadline;
+use super::engine::InjectionRetryDeadline;
 use super::membership::MembershipInjector;
 use super::membership::requests::RETRY_INTERVAL;
-use super::triggers::TriggerEvent;
-use crate::plan::Injection;
+use super::triggers::FiredTrigger;
+use crate::plan::FaultInjection;
 use crate::plan::upgrade::NodeVersions;
 use crate::run::cluster::NodeCluster;
 use crate::systems::{ElectionStatus, Member, System};
 
-/// Overall timeout for querying all nodes about their roles and key replicas.
+/// Total time allowed for asking all nodes who leads and which nodes replicate a key.
 const ROLE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time to wait for a leader: two slow elections, and much shorter than a fault.
+/// How long to wait for a leader before injecting a fault. It is enough for two slow elections, yet
+/// much shorter than a fault lasts.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Extra time for two elections, as a multiple of the highest latency between nodes.
-const ELECTION_LATENCIES: u32 = 25;
+/// On a slow network, the wait for a leader grows by this many times the highest latency between
+/// nodes. That is enough for two elections.
+const ELECTION_LATENCY_FACTOR: u32 = 25;
 const ELECTION_POLL: Duration = Duration::from_millis(50);
-/// Maximum age of role information once the active faults are locked. Older information is queried
-/// again, because another fault may have changed the leader.
+/// Maximum age of the nodes' reported roles when a fault's targets are chosen. Older roles are
+/// queried again, because another fault may have changed the leader in the meantime.
 const MAX_ROLES_AGE: Duration = Duration::from_millis(20);
 
 /// Resolves a planned fault to its target nodes.
 pub(super) struct TargetResolver {
     cluster: Arc<NodeCluster>,
     membership: Arc<MembershipInjector>,
-    /// The keys that clients work on.
+    /// Client activity, used to pick a key that is currently in use.
     activity: Arc<ClientActivity>,
     /// The nodes' failure domains, if the plan has any.
     topology: Option<Topology>,
@@ -65,26 +67,28 @@ impl TargetResolver {
     }
 
     /// Returns the version that each node runs, if the plan includes upgrades.
-    pub(super) fn versions(&self) -> Option<&NodeVersions> {
-        self.cluster.versions()
+    pub(super) fn node_program_versions(&self) -> Option<&NodeVersions> {
+        self.cluster.program_versions()
     }
 
-    /// Resolves a fault's targets. The last fault of its kind retries until a deadline, typically
-    /// waiting for conflicting faults to heal.
-    pub(super) async fn resolve_with_retry(
+    /// Chooses a fault's target nodes, and retries until `retry_deadline` if that is set. A retry
+    /// typically succeeds once a conflicting fault has healed.
+    ///
+    /// The deadline is set only for the last planned injection of each fault kind.
+    pub(super) async fn choose_targets_with_retry(
         &self,
-        injection: &Injection,
-        event: Option<&TriggerEvent>,
-        last: Option<LastFaultDeadline>,
+        injection: &FaultInjection,
+        event: Option<&FiredTrigger>,
+        retry_deadline: Option<InjectionRetryDeadline>,
     ) -> (MutexGuard<'_, ActiveFaults>, Result<ResolvedFault, String>) {
         // A triggered fault is tied to the moment of its event, so it is never retried.
-        let last = last.filter(|_| event.is_none());
-        let deadline = |LastFaultDeadline { latest_start: in_time, end }| {
-            self.membership.last_change_deadline(&injection.fault, end).unwrap_or(in_time)
+        let retry_deadline = retry_deadline.filter(|_| event.is_none());
+        let deadline = |InjectionRetryDeadline { latest_start: in_time, end }| {
+            self.membership.deadline_for_last_fault(&injection.fault, end).unwrap_or(in_time)
         };
         loop {
-            let (active_faults, resolved) = self.resolve_once(injection, event).await;
-            match (&resolved, last.map(deadline)) {
+            let (active_faults, resolved) = self.choose_targets_once(injection, event).await;
+            match (&resolved, retry_deadline.map(deadline)) {
                 (Err(_), Some(until)) if Instant::now() < until => drop(active_faults),
                 _ => return (active_faults, resolved),
             }
@@ -92,20 +96,23 @@ impl TargetResolver {
         }
     }
 
-    /// Resolves a fault's targets once, or returns why it has none, and returns the locked active
-    /// faults that the result is based on. The lock is not held while waiting for a role, so other
-    /// faults can proceed. The leader known to `event` is not queried again, because the event's
-    /// node may be held at its gate and unable to respond.
-    async fn resolve_once(
+    /// Makes one attempt to choose a fault's target nodes. Returns the targets, or the reason why
+    /// there are none. Also returns the lock on the active faults, because the choice depends on
+    /// them.
+    ///
+    /// While it waits for a leader or candidate it does not hold the lock, so other faults can
+    /// proceed. If `event` names the leader, it does not ask the nodes again: the trigger may have
+    /// blocked one of them.
+    async fn choose_targets_once(
         &self,
-        injection: &Injection,
-        event: Option<&TriggerEvent>,
+        injection: &FaultInjection,
+        event: Option<&FiredTrigger>,
     ) -> (MutexGuard<'_, ActiveFaults>, Result<ResolvedFault, String>) {
-        let mut query = injection.required_lookups();
+        let mut query = injection.roles_to_look_up();
         let leader = event.and_then(|event| event.leader.clone());
         query.leader &= leader.is_none();
         let mut roles = ObservedRoles::default();
-        if query != RoleQuery::default() {
+        if query != NodeRoleQuery::default() {
             let state = self.current_state(&*self.active_faults.lock().await);
             roles = self.wait_for_roles(query, &state.down).await;
         }
@@ -113,7 +120,7 @@ impl TargetResolver {
         let active_faults = self.active_faults.lock().await;
         let state = self.current_state(&active_faults);
         let nodes = self.all_nodes(&state);
-        if query != RoleQuery::default() && queried_at.elapsed() > MAX_ROLES_AGE {
+        if query != NodeRoleQuery::default() && queried_at.elapsed() > MAX_ROLES_AGE {
             roles = self.query_roles(query, &state.down).await;
         }
         roles.leader = leader.or(roles.leader);
@@ -124,7 +131,7 @@ impl TargetResolver {
         }
         let ground = ClusterLayout {
             nodes: &nodes,
-            spares: &self.membership.free_spares(&state),
+            spares: &self.membership.available_spare_nodes(&state),
             topology: self.topology.as_ref(),
         };
         let resolved =
@@ -132,18 +139,18 @@ impl TargetResolver {
         (active_faults, resolved)
     }
 
-    /// Returns the faults' desired state, extended by the nodes that are down for other reasons and
-    /// the removed members that have not rejoined.
+    /// Returns the cluster's actual fault state: what the active faults demand, plus the nodes that
+    /// are down for other reasons and the removed members that have not rejoined.
     fn current_state(&self, active_faults: &ActiveFaults) -> DesiredState {
         let mut state = active_faults.desired();
-        let out = self.cluster.non_members();
+        let out = self.cluster.non_member_names();
         state.removed.extend(out.into_iter().filter(|node| !self.cluster.is_spare(node)));
         let nodes = self.all_nodes(&state);
         state.down.extend(nodes.into_iter().filter(|node| !self.cluster.is_running(node)));
         state
     }
 
-    /// Returns the planned nodes and the spares that have joined.
+    /// Returns the initial members and the spare nodes that have joined the cluster.
     fn all_nodes(&self, state: &DesiredState) -> Vec<String> {
         self.nodes.iter().chain(&state.joined).cloned().collect()
     }
@@ -154,7 +161,7 @@ impl TargetResolver {
         loop {
             let down =
                 self.nodes.iter().filter(|node| !self.cluster.is_running(node)).cloned().collect();
-            let leader = self.query_roles(RoleQuery::LEADER, &down).await.leader;
+            let leader = self.query_roles(NodeRoleQuery::LEADER, &down).await.leader;
             if leader.is_some() || Instant::now() >= deadline {
                 return;
             }
@@ -162,12 +169,14 @@ impl TargetResolver {
         }
     }
 
-    /// Queries the roles and key replicas of the nodes that are not `down`, waiting for a leader or
-    /// candidate if one is needed. Dense faults often leave the cluster leaderless, and a fault
-    /// kind whose only injection fell into an election would go untested.
-    async fn wait_for_roles(&self, query: RoleQuery, down: &BTreeSet<String>) -> ObservedRoles {
+    /// Asks the nodes that are not `down` for their roles and for a key's replicas. If `query`
+    /// needs a leader or candidate, waits briefly for one to appear.
+    ///
+    /// Frequent faults often leave the cluster without a leader. Without the wait, a fault kind
+    /// that is planned only once could hit an election and go untested.
+    async fn wait_for_roles(&self, query: NodeRoleQuery, down: &BTreeSet<String>) -> ObservedRoles {
         let latency_us = self.topology.as_ref().map_or(0, Topology::max_latency_us);
-        let latency = Duration::from_micros(latency_us) * ELECTION_LATENCIES;
+        let latency = Duration::from_micros(latency_us) * ELECTION_LATENCY_FACTOR;
         let deadline = Instant::now() + ELECTION_TIMEOUT + latency;
         loop {
             let roles = self.query_roles(query, down).await;
@@ -182,10 +191,10 @@ impl TargetResolver {
 
     pub(super) async fn query_roles(
         &self,
-        query: RoleQuery,
+        query: NodeRoleQuery,
         down: &BTreeSet<String>,
     ) -> ObservedRoles {
-        let key = query.key_pick.and_then(|pick| self.activity.pick_key(pick));
+        let key = query.key_pick.and_then(|pick| self.activity.nth_key_in_use(pick));
         let mut requests = JoinSet::new();
         let is_up =
             |member: &&Member| !down.contains(&member.id) && self.cluster.is_running(&member.id);
@@ -209,7 +218,8 @@ impl TargetResolver {
             }
             roles.logs.extend(response.position.log_end.map(|end| (response.node, end)));
             if let (Some(key), Some(replicas)) = (&key, response.replicas) {
-                roles.key = Some(KeyRoles { key: key.to_string(), coordinator: None, replicas });
+                roles.key =
+                    Some(KeyPlacement { key: key.to_string(), coordinator: None, replicas });
             }
             let key_known = roles.key.is_some() || key.is_none();
             let leader_known = roles.leader.is_some() || !query.leader;
@@ -237,7 +247,7 @@ struct RoleResponse {
 async fn query_node_role(
     system: &dyn System,
     member: Member,
-    query: RoleQuery,
+    query: NodeRoleQuery,
     key: Option<&str>,
 ) -> RoleResponse {
     let leads = query.leader && system.is_leader(&member).await.ok().flatten().unwrap_or(false);

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::subscription::{FeedConsumer, run_feed};
-use super::read_program;
+use super::read_tested_program_info;
 use crate::plan::Plan;
 use crate::results::RunDirectory;
 use crate::run::record::RecorderHandle;
@@ -32,8 +32,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The change feed tasks of a run. Dropping this value aborts them.
 pub(super) struct FeedTasks {
-    /// Closes once every feed has been opened at least once.
-    opening: mpsc::Receiver<()>,
+    /// A channel that carries no messages, but closes once every feed has opened its first
+    /// subscription.
+    all_opened: mpsc::Receiver<()>,
     draining: watch::Sender<bool>,
     tasks: JoinSet<()>,
 }
@@ -53,12 +54,13 @@ impl FeedTasks {
         let (is_opening, opening) = mpsc::channel(1);
         let mut tasks = JoinSet::new();
         let SystemPlan::ClusterFile(settings) = &plan.system else {
-            return Ok(FeedTasks { opening, draining, tasks });
+            return Ok(FeedTasks { all_opened: opening, draining, tasks });
         };
         if plan.feeds > 0 {
-            let program = read_program(run_dir)?;
+            let program = read_tested_program_info(run_dir)?;
             let log = run_dir.client_log();
-            let programs = Arc::new(settings.feed_programs(members, (program.as_ref(), log))?);
+            let programs =
+                Arc::new(settings.build_change_feed_command(members, (program.as_ref(), log))?);
             let nodes: Arc<[String]> = members.iter().map(|member| member.id.clone()).collect();
             for number in 0..plan.feeds {
                 // Each feed has its own RNG stream, which nothing else uses.
@@ -70,18 +72,18 @@ impl FeedTasks {
                     nodes: Arc::clone(&nodes),
                     history: history.clone(),
                     is_draining: is_draining.clone(),
-                    is_opening: Some(is_opening.clone()),
+                    opened_signal: Some(is_opening.clone()),
                     rng,
                 }));
             }
         }
-        Ok(FeedTasks { opening, draining, tasks })
+        Ok(FeedTasks { all_opened: opening, draining, tasks })
     }
 
     /// Waits until all feeds are open, so that they see the workload from its start.
     pub(super) async fn wait_until_open(&mut self) {
         // A timeout is not an error: the history records why a feed did not open.
-        let _ = timeout(OPEN_TIMEOUT, self.opening.recv()).await;
+        let _ = timeout(OPEN_TIMEOUT, self.all_opened.recv()).await;
     }
 
     /// Signals that writes have stopped and that feeds must stay open from here on.
@@ -95,5 +97,6 @@ impl FeedTasks {
     }
 }
 
-/// First RNG stream number for feeds, well clear of the streams used elsewhere.
+/// Feed number `n` uses ChaCha stream `FEEDS_STREAM + n`. The value is high so that no other user
+/// of the plan's seed has the same stream.
 const FEEDS_STREAM: u64 = 0xfeed_0000;

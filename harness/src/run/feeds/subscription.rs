@@ -12,12 +12,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::FINAL_SILENCE;
 use crate::run::record::RecorderHandle;
-use crate::systems::cluster_file::{FeedLauncher, FeedProgram};
+use crate::systems::cluster_file::{ChangeFeedCommand, ChangeFeedProcess};
 
-/// Lifetime of a subscription during the fault phase. Short ones end while still catching up.
+/// Range of random lifetimes for a subscription while faults are injected. The short ones test
+/// disconnecting before the feed has caught up.
 const LIFETIME_MS: std::ops::Range<u64> = 100..4_000;
 
-/// Every third feed keeps its subscriptions open this many times longer.
+/// Every third feed multiplies its subscription lifetimes by this factor, so that some
+/// subscriptions outlast a network partition.
 const LONG_LIFETIME_FACTOR: u32 = 10;
 
 /// How long a slow consumer stops reading.
@@ -29,24 +31,26 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for establishing a subscription; allows for starting an interpreter on a busy machine.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long to keep resubscribing after the workload ends. Node availability is checked elsewhere.
+/// How long a feed keeps resubscribing after the workload ends. Giving up is not a violation,
+/// because node availability is checked separately.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The fields that a feed program may send.
 const FEED_FIELDS: [&str; 5] = ["opened", "event", "events", "bookmark", "closed"];
 
-/// Prefix of the keys that exist throughout the fault phase.
+/// Name prefix of the keys that stay in use for as long as faults are injected. Every third feed
+/// watches only these keys.
 const LONG_LIVED_PREFIX: &str = "s";
 
 /// The state of one change feed across its subscriptions.
 pub(super) struct FeedConsumer {
     pub(super) number: u32,
-    pub(super) programs: Arc<FeedLauncher>,
+    pub(super) programs: Arc<ChangeFeedCommand>,
     pub(super) nodes: Arc<[String]>,
     pub(super) history: RecorderHandle,
     pub(super) is_draining: watch::Receiver<bool>,
-    /// Dropped once the first subscription is established.
-    pub(super) is_opening: Option<mpsc::Sender<()>>,
+    /// Sender that is dropped to signal that the feed's first subscription is established.
+    pub(super) opened_signal: Option<mpsc::Sender<()>>,
     pub(super) rng: ChaCha8Rng,
 }
 
@@ -59,7 +63,8 @@ enum SubscriptionOutcome {
     Disconnected,
 }
 
-/// Subscribes to one node after another until the feed is drained or `DRAIN_TIMEOUT` expires.
+/// Consumes one change feed, resubscribing on the next node whenever a subscription ends. Once the
+/// workload is over, stops when the feed falls silent or `DRAIN_TIMEOUT` expires.
 pub(super) async fn run_feed(mut consumer: FeedConsumer) {
     let mut next_revision = None;
     let mut drain_deadline = None;
@@ -96,8 +101,8 @@ impl FeedConsumer {
         next_revision: &mut Option<i64>,
     ) -> SubscriptionOutcome {
         let was_draining = *self.is_draining.borrow();
-        let request = self.record_request(node, *next_revision);
-        let program = match self.programs.launch(node, &request).await {
+        let request = self.record_and_encode_subscribe_request(node, *next_revision);
+        let program = match self.programs.spawn(node, &request).await {
             Ok(program) => program,
             Err(why) => return self.record_disconnect(&why),
         };
@@ -110,7 +115,7 @@ impl FeedConsumer {
                 return self.record_disconnect("cut");
             }
             if !is_draining {
-                subscription.stall_if_due().await;
+                subscription.pause_reading_if_due().await;
             }
             let until = subscription.read_deadline(is_draining);
             let line = tokio::select! {
@@ -125,10 +130,12 @@ impl FeedConsumer {
                 Err(_) if subscription.opened.is_none() => {
                     Some(self.record_disconnect("the subscription was not established in time"))
                 }
-                Err(_) if is_draining => Some(self.record_drained(&subscription, was_draining)),
+                Err(_) if is_draining => {
+                    Some(self.record_close_at_end_of_run(&subscription, was_draining))
+                }
                 Err(_) => Some(self.record_disconnect("cut")),
                 Ok(None) => Some(self.record_disconnect("the feed program exited")),
-                Ok(Some(line)) => self.handle_line(&line, &mut subscription, next_revision),
+                Ok(Some(line)) => self.handle_feed_line(&line, &mut subscription, next_revision),
             };
             if let Some(ended) = ended {
                 return ended;
@@ -137,7 +144,11 @@ impl FeedConsumer {
     }
 
     /// Records a subscription request and returns the line to send to the feed program.
-    fn record_request(&self, node: &str, next_revision: Option<i64>) -> String {
+    fn record_and_encode_subscribe_request(
+        &self,
+        node: &str,
+        next_revision: Option<i64>,
+    ) -> String {
         let mut request = Map::from_iter([("f".to_owned(), json!("watch"))]);
         // Every third feed watches only a key prefix.
         if self.number % 3 == 2 {
@@ -154,7 +165,7 @@ impl FeedConsumer {
     }
 
     /// Handles a line from the feed program. Returns `Some` if the line ends the subscription.
-    fn handle_line(
+    fn handle_feed_line(
         &mut self,
         line: &str,
         subscription: &mut ActiveSubscription,
@@ -166,7 +177,7 @@ impl FeedConsumer {
         };
         if body.contains_key("opened") {
             subscription.opened.get_or_insert_with(Instant::now);
-            self.is_opening = None;
+            self.opened_signal = None;
         }
         if !body.contains_key("bookmark") {
             subscription.last_activity = Instant::now();
@@ -188,15 +199,16 @@ impl FeedConsumer {
         SubscriptionOutcome::Disconnected
     }
 
-    /// Records the final close. The length of the silence is recorded only if no fault can have
-    /// affected the connection.
-    fn record_drained(
+    /// Records in the history that the feed was closed at the end of the run, after it fell silent.
+    /// The length of the silence is included only if `opened_after_faults`. On an older connection,
+    /// a fault could be the cause.
+    fn record_close_at_end_of_run(
         &self,
         subscription: &ActiveSubscription,
-        is_untouched: bool,
+        opened_after_faults: bool,
     ) -> SubscriptionOutcome {
         let waited_ms =
-            is_untouched.then(|| subscription.last_activity.elapsed().as_millis() as u64);
+            opened_after_faults.then(|| subscription.last_activity.elapsed().as_millis() as u64);
         let end = json!({ "why": "end", "waited_ms": waited_ms });
         self.record(&Map::from_iter([("closed".to_owned(), end)]));
         SubscriptionOutcome::Drained
@@ -205,24 +217,30 @@ impl FeedConsumer {
 
 /// One subscription of a change feed to a node.
 struct ActiveSubscription {
-    program: FeedProgram,
+    program: ChangeFeedProcess,
     began: Instant,
     /// Time at which the program confirmed the subscription.
     opened: Option<Instant>,
     last_activity: Instant,
     /// Lifetime of the subscription during the fault phase.
     lifetime: Duration,
-    /// A one-off pause in reading, as its duration and its delay after opening.
+    /// A planned pause in reading, which simulates a slow consumer: `(length of the pause, time
+    /// from opening until it starts)`.
     stall: Option<(Duration, Duration)>,
 }
 
 impl ActiveSubscription {
-    fn new(program: FeedProgram, number: u32, rng: &mut ChaCha8Rng) -> ActiveSubscription {
+    fn new(
+        program: ChangeFeedProcess,
+        feed_number: u32,
+        rng: &mut ChaCha8Rng,
+    ) -> ActiveSubscription {
         let mut sample_ms = |ms| Duration::from_millis(rng.random_range(ms));
         let (cut_after, slow_after, slow_for) =
             (sample_ms(LIFETIME_MS), sample_ms(LIFETIME_MS), sample_ms(STALL_MS));
         // A long-lived subscription is needed to observe a node that is partitioned for a while.
-        let cut_after = if number % 3 == 1 { LONG_LIFETIME_FACTOR * cut_after } else { cut_after };
+        let cut_after =
+            if feed_number % 3 == 1 { LONG_LIFETIME_FACTOR * cut_after } else { cut_after };
         let slow = rng.random_ratio(1, 3).then_some((slow_for, slow_after));
         let began = Instant::now();
         ActiveSubscription {
@@ -235,15 +253,18 @@ impl ActiveSubscription {
         }
     }
 
-    /// Stops reading for a while if the stall is due, so that the pipe and the connection fill up.
-    async fn stall_if_due(&mut self) {
+    /// Simulates a slow consumer by sleeping once, when the time planned in `stall` has come.
+    /// Meanwhile unread events fill up the pipe and the connection.
+    async fn pause_reading_if_due(&mut self) {
         let open_for = self.opened.map_or(Duration::ZERO, |opened| opened.elapsed());
         if let Some((slow_for, _)) = self.stall.take_if(|(_, after)| open_for >= *after) {
             sleep(slow_for).await;
         }
     }
 
-    /// Returns the deadline for the next line from the feed program.
+    /// Returns how long to wait for the feed's next line before ending the subscription.
+    /// `is_draining` means that the workload is over, so the subscription stays open until it falls
+    /// silent.
     fn read_deadline(&self, is_draining: bool) -> Instant {
         match self.opened {
             None => self.began + SUBSCRIBE_TIMEOUT,
@@ -268,7 +289,8 @@ fn parse_feed_line(line: &str) -> Result<Map<String, Value>, String> {
     Ok(body)
 }
 
-/// Returns the revision after the highest one in the line's events and bookmark.
+/// Returns the revision from which to resume after the feed line `body`: one more than the highest
+/// revision that it mentions.
 fn next_revision_after(body: &Map<String, Value>) -> Option<i64> {
     let revision = |entry: &Value| entry.get("revision").unwrap_or(entry).as_i64();
     let events = body.get("events").and_then(Value::as_array).into_iter().flatten();
@@ -276,8 +298,9 @@ fn next_revision_after(body: &Map<String, Value>) -> Option<i64> {
     entries.filter_map(revision).max().map(|last| last + 1)
 }
 
-/// Returns the revision at which to resume after a compaction error: the compacted revision, or one
-/// past the requested revision if that was refused too.
+/// Returns the revision from which to resubscribe after the store refused `requested` because it
+/// had compacted its history up to `compacted`. That is normally `compacted`. If `requested` was
+/// already that high, it is `requested + 1`, so that the feed makes progress.
 fn revision_after_compaction(requested: Option<i64>, compacted: i64) -> i64 {
     requested.map_or(
         compacted,

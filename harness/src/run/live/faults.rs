@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::json;
-use squall_nemeses::{ActiveFaults, ObservedRoles, ProbeEvidence, Receipt, ResolvedFault};
+use squall_nemeses::{ActiveFaults, FaultReceipt, ObservedRoles, ProbeEvidence, ResolvedFault};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::ledger::FaultLedger;
-use crate::plan::Injection;
+use crate::plan::FaultInjection;
 use crate::run::faults::stages::{StageEvent, record_stage, to_json};
 use crate::run::lifeline::StopSignal;
 use crate::run::record::RecorderHandle;
@@ -25,7 +25,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Injects and heals command faults, and records their stages in the history.
+/// The nemesis for an existing cluster. It injects and heals faults by running the commands in the
+/// cluster file, and records each step in the history.
 pub(super) struct LiveNemesis {
     pub(super) commands: CustomFaultRunner,
     pub(super) ledger: FaultLedger,
@@ -43,10 +44,10 @@ impl LiveNemesis {
     /// ended, even if the run is stopped.
     pub(super) async fn run_schedule(
         self: &Arc<Self>,
-        schedule: &[Injection],
+        schedule: &[FaultInjection],
         began: Instant,
     ) -> Result<()> {
-        let spawn_fault = |injection: &Injection| {
+        let spawn_fault = |injection: &FaultInjection| {
             tasks::spawn(Arc::clone(self).inject_and_heal(injection.clone(), began))
         };
         let handles: Vec<_> = schedule.iter().map(spawn_fault).collect();
@@ -57,7 +58,7 @@ impl LiveNemesis {
         result
     }
 
-    pub(super) fn n_active(&self) -> u64 {
+    pub(super) fn n_active_faults(&self) -> u64 {
         self.lock_active_faults().active().count() as u64
     }
 
@@ -73,14 +74,18 @@ impl LiveNemesis {
         }
     }
 
-    async fn inject_and_heal(self: Arc<Self>, injection: Injection, began: Instant) -> Result<()> {
+    async fn inject_and_heal(
+        self: Arc<Self>,
+        injection: FaultInjection,
+        began: Instant,
+    ) -> Result<()> {
         let (id, kind) = (injection.id, injection.fault.kind());
         if !self.sleep_unless_stopped(began + Duration::from_millis(injection.at_ms)).await {
             return Ok(());
         }
         record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
         let requested_at = Instant::now();
-        let resolved = match self.resolve_and_register(&injection).await {
+        let resolved = match self.choose_targets_and_mark_active(&injection).await {
             Ok(resolved) => resolved,
             Err(why) => {
                 info!(why, "skipped");
@@ -90,9 +95,9 @@ impl LiveNemesis {
         };
         let faults = resolved.state.commands.clone();
         // Persist the fault before injecting it, so that it can be healed after a crash.
-        self.ledger.record_injected((&self.origin.0, &self.origin.1), faults.clone())?;
+        self.ledger.record_about_to_inject((&self.origin.0, &self.origin.1), faults.clone())?;
         let since = Instant::now();
-        let receipt = Receipt {
+        let receipt = FaultReceipt {
             back_end: "command".into(),
             resolved,
             links: None,
@@ -102,8 +107,8 @@ impl LiveNemesis {
             trigger: None,
         };
         record_stage(&self.history, id, kind, StageEvent::Applied(&receipt));
-        let proofs = self.run_commands(&faults, CustomFaultStep::Begin).await;
-        record_stage(&self.history, id, kind, StageEvent::Probed(evidence_to_json(&proofs)));
+        let proofs = self.run_commands(&faults, CustomFaultStep::Start).await;
+        record_stage(&self.history, id, kind, StageEvent::Probed(probe_results_to_json(&proofs)));
         self.sleep_unless_stopped(since + Duration::from_millis(injection.for_ms)).await;
         record_stage(&self.history, id, kind, StageEvent::HealAsked);
         let proofs = self.run_commands(&faults, CustomFaultStep::End).await;
@@ -112,7 +117,7 @@ impl LiveNemesis {
             faults.iter().try_for_each(|fault| self.ledger.record_healed(fault))?;
         }
         self.lock_active_faults().heal(id);
-        record_stage(&self.history, id, kind, StageEvent::Healed(evidence_to_json(&proofs)));
+        record_stage(&self.history, id, kind, StageEvent::Healed(probe_results_to_json(&proofs)));
         Ok(())
     }
 
@@ -130,11 +135,14 @@ impl LiveNemesis {
     }
 
     /// Resolves a fault's targets and registers the fault as active.
-    async fn resolve_and_register(&self, injection: &Injection) -> Result<ResolvedFault, String> {
+    async fn choose_targets_and_mark_active(
+        &self,
+        injection: &FaultInjection,
+    ) -> Result<ResolvedFault, String> {
         let mut roles =
             ObservedRoles { struck: injection.struck.clone(), ..ObservedRoles::default() };
         let until = Instant::now() + LEADER_TIMEOUT;
-        while injection.required_lookups().leader && roles.leader.is_none() {
+        while injection.roles_to_look_up().leader && roles.leader.is_none() {
             roles.leader = self.find_leader().await;
             if Instant::now() > until {
                 break;
@@ -159,10 +167,11 @@ impl LiveNemesis {
     }
 }
 
-/// Returns the probe result for the history, given the evidence for each target node.
-fn evidence_to_json(proofs: &[ProbeEvidence]) -> serde_json::Value {
-    match proofs {
+/// Combines the results of a fault's probes, one per target node, into one JSON value for the
+/// history.
+fn probe_results_to_json(results: &[ProbeEvidence]) -> serde_json::Value {
+    match results {
         [only] => to_json(only),
-        _ => json!({ "ok": proofs.iter().all(|proof| proof.ok), "proofs": to_json(proofs) }),
+        _ => json!({ "ok": results.iter().all(|proof| proof.ok), "proofs": to_json(results) }),
     }
 }

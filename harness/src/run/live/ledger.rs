@@ -43,10 +43,11 @@ pub(crate) struct NodeLocks {
     _locks: Vec<File>,
 }
 
-/// The process of a run that holds node locks. Each has its own, as either may outlive the other.
+/// The process that holds a set of node locks. A run consists of the process that the user started
+/// and a worker process. Each takes its own locks, because either may outlive the other.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LockHolder {
-    /// The process that the user started.
+    /// The parent process, which the user started from the command line.
     Run,
     /// The worker process that injects faults.
     Worker,
@@ -76,8 +77,9 @@ impl NodeLocks {
     }
 }
 
-/// Returns the node list of each cluster that has unhealed faults and shares a node with `nodes`.
-/// Overlap suffices, because the cluster file may have been edited since.
+/// Finds the clusters on which an earlier run left faults unhealed, and returns the node list of
+/// each. A cluster matches if it has any node in common with `nodes`, because the cluster file may
+/// have been edited since that run.
 ///
 /// # Errors
 /// If the state directory cannot be read.
@@ -132,14 +134,14 @@ impl FaultLedger {
     ///
     /// # Errors
     /// If the ledger cannot be written, in which case the faults must not be injected.
-    pub(crate) fn record_injected(
+    pub(crate) fn record_about_to_inject(
         &self,
-        (run, system): (&Path, &SystemPlan),
+        (run_dir, system): (&Path, &SystemPlan),
         faults: impl IntoIterator<Item = (String, String)>,
     ) -> Result<()> {
         let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || UnhealedFaults {
-            run: run.to_owned(),
+            run: run_dir.to_owned(),
             system: system.clone(),
             open: BTreeSet::new(),
         };
@@ -147,21 +149,21 @@ impl FaultLedger {
         self.write(unhealed.as_ref())
     }
 
-    /// Takes the fault commands from a newer cluster file, in case the user has fixed them,
-    /// provided that it defines all unhealed faults. Keeps the old node list, because faults refer
-    /// to nodes by position.
+    /// Replaces the stored fault commands with those of a newer cluster file, in case the user has
+    /// corrected them. Does nothing if that file lacks one of the unhealed faults. The node list is
+    /// never replaced, because faults refer to nodes by position.
     ///
     /// # Errors
     /// If the ledger cannot be written.
-    pub(crate) fn update_commands(&self, system: &SystemPlan) -> Result<()> {
+    pub(crate) fn update_fault_commands(&self, newer_system: &SystemPlan) -> Result<()> {
         let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
-        let kinds = system.settings().custom_fault_kinds();
+        let kinds = newer_system.settings().user_defined_fault_kinds();
         let is_defined = |(name, _): &(String, String)| kinds.iter().any(|kind| kind.name == name);
         let Some(open) = unhealed.as_mut().filter(|open| open.open.iter().all(is_defined)) else {
             return Ok(());
         };
         if let (SystemPlan::ClusterFile(stored), SystemPlan::ClusterFile(newer)) =
-            (&mut open.system, system)
+            (&mut open.system, newer_system)
         {
             stored.cluster.fault.clone_from(&newer.cluster.fault);
             stored.files.clone_from(&newer.files);
@@ -242,7 +244,7 @@ mod tests {
         let (first, system) = (ledger(&["a:1", "b:1"]), system());
         assert_eq!(first.unhealed_faults(), None);
         let faults = ["n1", "n2"].map(|node| ("x".to_owned(), node.to_owned()));
-        first.record_injected((Path::new("/runs/1"), &system), faults.clone()).unwrap();
+        first.record_about_to_inject((Path::new("/runs/1"), &system), faults.clone()).unwrap();
         first.record_healed(&faults[0]).unwrap();
         assert_eq!(ledger(&["c:1"]).unhealed_faults(), None, "that is another cluster");
         let again = ledger(&["b:1", "a:1"]);
@@ -261,7 +263,7 @@ mod tests {
         if let SystemPlan::ClusterFile(settings) = &mut reordered {
             settings.cluster.nodes.insert(0, "127.0.0.1:2".into());
         }
-        again.update_commands(&reordered).unwrap();
+        again.update_fault_commands(&reordered).unwrap();
         let with = |nodes: [&str; 2]| {
             find_unhealed_clusters_in(dir.path(), &nodes.map(String::from)).unwrap()
         };

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use squall_checker::history::mark::{EndReason, HarnessFinding};
+use squall_checker::history::mark::{EndReason, HarnessObservation};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -27,10 +27,10 @@ use super::faults::activity::ClientActivity;
 use super::header::build_header;
 use super::leader_watch::LeaderWatch;
 use super::lifeline::{RunStopReason, StopSignal};
-use super::min_evidence::{self, RecoveryStart};
+use super::min_evidence::{self, RecoveryBaseline};
 use super::record::{Recorder, RunClock};
 use super::stall::StallMeter;
-use super::stop_on_failure;
+use super::stop_run_on_failure;
 use crate::codec;
 use crate::plan::Plan;
 use crate::results::RunDirectory;
@@ -58,7 +58,7 @@ pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
         LockHolder::Worker,
     )?;
     let stop_signal = StopSignal::new();
-    listen_to_parent(stop_signal.clone())
+    watch_stdin_for_stop(stop_signal.clone())
         .context("cannot listen for messages from the parent process")?;
     let runtime = build_runtime()?;
     runtime.block_on(run_and_record(plan, run_dir, stop_signal))?;
@@ -70,12 +70,13 @@ pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
 ///
 /// # Errors
 /// If a fault cannot be healed; the error names the fault.
-pub(crate) fn heal_leftover_faults(nodes: &[String]) -> Result<i32> {
+pub(crate) fn heal_faults_from_earlier_run(nodes: &[String]) -> Result<i32> {
     let _claim = NodeLocks::acquire(nodes, LockHolder::Worker)?;
     let ledger = FaultLedger::open(nodes)?;
     let Some(unhealed) = ledger.unhealed_faults() else { return Ok(0) };
     let settings = existing_cluster_settings(&unhealed.system)?;
-    let own = settings.custom_fault_runner(&settings.external_members()?, None)?;
+    let own =
+        settings.build_custom_fault_runner(&settings.resolve_existing_cluster_nodes()?, None)?;
     build_runtime()?.block_on(async {
         for fault in &unhealed.open {
             let (name, node) = fault;
@@ -106,7 +107,9 @@ pub(crate) fn describe_fault(
 /// If the plan targets any other kind of system.
 pub(crate) fn existing_cluster_settings(system: &SystemPlan) -> Result<&ClusterFileSettings> {
     match system {
-        SystemPlan::ClusterFile(settings) if settings.cluster.is_existing_cluster() => Ok(settings),
+        SystemPlan::ClusterFile(settings) if settings.cluster.describes_existing_cluster() => {
+            Ok(settings)
+        }
         _ => bail!(
             "{} does not describe an existing cluster (one that Squall does not start itself)",
             system.name()
@@ -119,8 +122,9 @@ fn build_runtime() -> Result<tokio::runtime::Runtime> {
     builder.worker_threads(2).enable_all().build().context("cannot start the async runtime")
 }
 
-/// Spawns a thread that requests an orderly shutdown on a `stop` line or EOF on stdin.
-fn listen_to_parent(stop_signal: StopSignal) -> std::io::Result<()> {
+/// Spawns a thread that stops the run in an orderly way when the parent process writes `stop` to
+/// stdin or closes it.
+fn watch_stdin_for_stop(stop_signal: StopSignal) -> std::io::Result<()> {
     std::thread::Builder::new().name("lifeline".into()).spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
             if line == "stop" {
@@ -134,9 +138,9 @@ fn listen_to_parent(stop_signal: StopSignal) -> std::io::Result<()> {
 
 async fn run_and_record(plan: Plan, run_dir: RunDirectory, stop_signal: StopSignal) -> Result<()> {
     let settings = existing_cluster_settings(&plan.system)?;
-    let members = settings.external_members()?;
+    let members = settings.resolve_existing_cluster_nodes()?;
     let system: Arc<dyn System> = plan.open_system()?.into();
-    let own = settings.custom_fault_runner(&members, None)?;
+    let own = settings.build_custom_fault_runner(&members, None)?;
     let clock = RunClock::start();
     let description =
         format!("{}, {} nodes of an existing cluster", system.describe(), plan.system.nodes());
@@ -144,7 +148,11 @@ async fn run_and_record(plan: Plan, run_dir: RunDirectory, stop_signal: StopSign
     let recorder = Recorder::create(&run_dir.history(), &header, clock.clone());
     let recorder = recorder.context("cannot create the history file")?;
     let history = recorder.handle();
-    stop_on_failure(recorder.failed(), stop_signal.clone(), RunStopReason::RecordingFailed);
+    stop_run_on_failure(
+        recorder.subscribe_to_failure(),
+        stop_signal.clone(),
+        RunStopReason::RecordingFailed,
+    );
     let stall = StallMeter::start(history.clone())
         .context("cannot start the thread that detects stalls of the harness")?;
     let workload = plan.open_workload().map_err(|error| anyhow!(error))?;
@@ -168,7 +176,7 @@ async fn run_and_record(plan: Plan, run_dir: RunDirectory, stop_signal: StopSign
         clock,
         switch: stop_signal,
         stall,
-        read_count,
+        final_read_progress: read_count,
         skipped_workloads: left_out,
     };
     let run = LiveRun { pool, system, members, faults };
@@ -184,7 +192,7 @@ async fn run_and_record(plan: Plan, run_dir: RunDirectory, stop_signal: StopSign
         }
     };
     info!(?reason, ?detail, "end");
-    history.finding(HarnessFinding::End { reason, detail });
+    history.record_finding(HarnessObservation::End { reason, detail });
     let recorded = tasks::run_blocking(move || recorder.close())
         .await
         .context("cannot close the history file")?;
@@ -206,36 +214,38 @@ impl LiveRun {
     async fn run_phases(&self, run_dir: &RunDirectory) -> Result<(), RunStopReason> {
         let failed = |error: anyhow::Error| RunStopReason::HarnessError(format!("{error:#}"));
         self.pool
-            .unless_stopped(self.wait_until_ready("start", INITIAL_READY_TIMEOUT))
+            .await_unless_run_stops(self.wait_until_ready("start", INITIAL_READY_TIMEOUT))
             .await?
             .map_err(RunStopReason::HarnessError)?;
         let (nodes, n_clients) =
             ((&self.system, &*self.members), self.pool.plan.workload.clients());
         let begun = self.pool.set_up_workloads(nodes, n_clients, run_dir);
-        self.pool.unless_stopped(begun).await?.map_err(failed)?;
+        self.pool.await_unless_run_stops(begun).await?.map_err(failed)?;
 
         let timing = self.pool.plan.timing;
         let activity = ClientActivity::new(self.pool.plan.workload.clients());
         let nodes: Arc<[Member]> = self.members.clone().into();
         let ClientPool { plan, history, .. } = &self.pool;
         let leaders = LeaderWatch::start(plan, &self.system, &nodes, |_| true, history);
-        let load = self.pool.start_load((&self.system, &nodes), nodes.len(), &activity);
+        let load = self.pool.start_clients((&self.system, &nodes), nodes.len(), &activity);
         let (began, faults) = (load.began, Arc::clone(&self.faults));
-        let progress = self.pool.show_progress(began, &activity, move || faults.n_active());
+        let progress = self.pool.show_progress(began, &activity, move || faults.n_active_faults());
         let fault_phase = async {
             let warm = began + Duration::from_millis(timing.warm_up_ms);
-            self.pool.unless_stopped(tokio::time::sleep_until(warm)).await?;
-            self.pool.unless_stopped(min_evidence::wait_for_warm_up(plan, &activity)).await?;
+            self.pool.await_unless_run_stops(tokio::time::sleep_until(warm)).await?;
+            self.pool
+                .await_unless_run_stops(min_evidence::wait_for_warm_up(plan, &activity))
+                .await?;
             // Shift the schedule by the time that the warm-up was extended.
             let began = began + warm.elapsed();
             self.pool.enter_phase("storm");
             // Not cancelled on a stop request, so that every injected fault is healed first.
             self.faults.run_schedule(&self.pool.plan.schedule, began).await.map_err(failed)?;
             let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
-            self.pool.unless_stopped(tokio::time::sleep_until(end)).await.map(|()| began)
+            self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await.map(|()| began)
         };
         let recovered = match fault_phase.await {
-            Ok(began) => self.recover(began, &activity).await,
+            Ok(began) => self.run_recovery_phase(began, &activity).await,
             Err(stop) => Err(stop),
         };
         load.stop();
@@ -245,7 +255,7 @@ impl LiveRun {
             Ok(()) => {
                 let bound = Duration::from_millis(timing.recovery_bound_ms);
                 let nodes = (&self.system, self.members.clone());
-                self.pool.final_reads(nodes, &written, bound).await
+                self.pool.run_final_reads(nodes, &written, bound).await
             }
             stopped => stopped,
         };
@@ -276,7 +286,7 @@ impl LiveRun {
             if let Some(why) = &reason {
                 result = result.and(Err(why.clone()));
             }
-            self.pool.history.finding(HarnessFinding::Ready {
+            self.pool.history.record_finding(HarnessObservation::Ready {
                 node: member.id.clone(),
                 at: phase.to_owned(),
                 ok: reason.is_none(),
@@ -289,23 +299,26 @@ impl LiveRun {
     }
 
     fn settings(&self) -> &ClusterFileSettings {
-        existing_cluster_settings(&self.pool.plan.system).expect("the run has begun with it")
+        existing_cluster_settings(&self.pool.plan.system)
+            .expect("a live run has the settings of an existing cluster")
     }
 
     /// Runs the recovery phase: the workload continues while waiting for all nodes to be ready.
-    async fn recover(
+    async fn run_recovery_phase(
         &self,
         began: Instant,
         activity: &ClientActivity,
     ) -> Result<(), RunStopReason> {
         self.pool.enter_phase("recovery");
-        let recovery = RecoveryStart::now(activity);
+        let recovery = RecoveryBaseline::now(activity);
         let timing = self.pool.plan.timing;
         // A node that does not become ready is recorded as a finding for the checker.
         let bound = Duration::from_millis(timing.recovery_bound_ms);
-        let _ = self.pool.unless_stopped(self.wait_until_ready("recovery", bound)).await?;
+        let _ = self.pool.await_unless_run_stops(self.wait_until_ready("recovery", bound)).await?;
         let end = began + Duration::from_millis(timing.total_ms());
-        self.pool.unless_stopped(tokio::time::sleep_until(end)).await?;
-        self.pool.unless_stopped(recovery.wait_for_evidence(&self.pool.plan, activity)).await
+        self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await?;
+        self.pool
+            .await_unless_run_stops(recovery.wait_for_enough_operations(&self.pool.plan, activity))
+            .await
     }
 }

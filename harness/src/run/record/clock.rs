@@ -21,8 +21,8 @@ impl RunClock {
         monotonic_ns().saturating_sub(self.origin_ns)
     }
 
-    /// Returns the `CLOCK_MONOTONIC` value of the origin, which aligns the history with the raw
-    /// timestamps in traces and receipts.
+    /// Returns the `CLOCK_MONOTONIC` value at which the run's clock reads 0. Subtract it from a raw
+    /// monotonic timestamp, such as one in a node's trace, to get a history time.
     pub fn origin_ns(&self) -> u64 {
         self.origin_ns
     }

@@ -9,8 +9,8 @@ use std::sync::mpsc::Sender;
 use std::thread::Thread;
 
 use serde_json::Value;
-use squall_checker::history::logged::LogMatch;
-use squall_checker::history::mark::{FaultStage, HarnessFinding};
+use squall_checker::history::logged::MatchedLogLine;
+use squall_checker::history::mark::{FaultStageEvent, HarnessObservation};
 use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
 use tokio::sync::Semaphore;
 
@@ -45,7 +45,7 @@ pub(super) enum RecorderEntry {
     /// A finding reported by the harness.
     Finding {
         time_ns: u64,
-        finding: Box<HarnessFinding>,
+        finding: Box<HarnessObservation>,
     },
     /// Any other harness event.
     Info {
@@ -53,11 +53,11 @@ pub(super) enum RecorderEntry {
         f: String,
         value: Box<Value>,
     },
-    /// A fault entered a stage.
+    /// A step in the life of a fault, such as its injection or its healing.
     Fault {
         time_ns: u64,
         kind: String,
-        stage: Box<FaultStage>,
+        stage: Box<FaultStageEvent>,
     },
     /// A line from a change feed, as its JSON fields.
     Feed {
@@ -71,7 +71,7 @@ pub(super) enum RecorderEntry {
 
 impl RecorderEntry {
     /// Returns whether queue capacity was reserved for this entry.
-    pub(super) fn uses_capacity(&self) -> bool {
+    pub(super) fn has_reserved_capacity(&self) -> bool {
         matches!(self, RecorderEntry::Invoke { .. } | RecorderEntry::Complete { .. })
     }
 }
@@ -120,14 +120,14 @@ impl RecorderHandle {
 
     /// Records a finding and returns its timestamp. Never blocks: findings are rare and do not
     /// count against the queue's capacity.
-    pub fn finding(&self, finding: HarnessFinding) -> u64 {
+    pub fn record_finding(&self, finding: HarnessObservation) -> u64 {
         let time_ns = self.clock.now_ns();
         self.push(RecorderEntry::Finding { time_ns, finding: Box::new(finding) });
         time_ns
     }
 
     /// Records a line from a node's log with the current time. Never blocks.
-    pub(crate) fn record_log_line(&self, logged: &LogMatch) {
+    pub(crate) fn record_log_line(&self, logged: &MatchedLogLine) {
         let (f, value) = split_name_and_value(logged);
         self.record_info(f, value);
     }
@@ -138,7 +138,7 @@ impl RecorderHandle {
     }
 
     /// Records that a fault of `kind` entered a stage, and returns the timestamp. Never blocks.
-    pub fn fault(&self, kind: &str, stage: FaultStage) -> u64 {
+    pub fn record_fault(&self, kind: &str, stage: FaultStageEvent) -> u64 {
         let time_ns = self.clock.now_ns();
         self.push(RecorderEntry::Fault { time_ns, kind: kind.to_owned(), stage: Box::new(stage) });
         time_ns
@@ -167,7 +167,8 @@ struct QueueReservation<'a> {
 }
 
 impl QueueReservation<'_> {
-    /// Enqueues a line into the reserved capacity, which the writer releases on dequeuing it.
+    /// Enqueues `entry`, using one line of the reservation. The writer thread frees that capacity
+    /// when it dequeues the entry.
     fn push(&mut self, entry: RecorderEntry) {
         self.lines -= 1;
         self.handle.push(entry);
@@ -225,11 +226,12 @@ impl InvokedOperation<'_> {
     /// Enqueues the completion without blocking. The caller takes `returned_ns` right after reading
     /// the response.
     pub fn complete(self, returned_ns: u64, outcome: ClientOutcome) {
-        self.complete_seen(returned_ns, outcome, Vec::new());
+        self.complete_with_reads(returned_ns, outcome, Vec::new());
     }
 
-    /// Like `complete`, but also records the values that a transaction's micro-operations observed.
-    pub fn complete_seen(
+    /// Enqueues the completion of a transaction, with the values that its micro-operations
+    /// observed.
+    pub fn complete_with_reads(
         self,
         returned_ns: u64,
         outcome: ClientOutcome,

@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::Value;
 use squall_checker::history::event::{EventProcess, EventType, HistoryEvent};
 use squall_checker::history::write::{
-    LineError, LineValue, OperationLine, write_event, write_feed, write_operation,
+    LineError, OperationLine, OperationLineValue, write_event, write_feed, write_operation,
 };
 use squall_workloads::{
     ClientOperation, ClientOutcome, ObservedValue, OperationArgument, StoreRequest,
@@ -24,7 +24,10 @@ pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry)
             }
             StoreRequest::Transaction(transaction) => {
                 let at = (index, *time_ns);
-                write_event(out, &transaction::to_event(at, *process, transaction, node, None));
+                write_event(
+                    out,
+                    &transaction::transaction_to_event(at, *process, transaction, node, None),
+                );
             }
         },
         RecorderEntry::Complete { time_ns, process, request, node, outcome, observed } => {
@@ -39,7 +42,13 @@ pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry)
                     let (at, completion) = ((index, *time_ns), Some((outcome, &observed[..])));
                     write_event(
                         out,
-                        &transaction::to_event(at, *process, transaction, node, completion),
+                        &transaction::transaction_to_event(
+                            at,
+                            *process,
+                            transaction,
+                            node,
+                            completion,
+                        ),
                     );
                 }
             }
@@ -85,16 +94,18 @@ pub(crate) fn operation_line<'a>(
     let value = match (observed, operation.argument) {
         // A completion without a result repeats the invocation's value, as external checkers
         // require.
-        (ObservedValue::Nothing, OperationArgument::Value(value)) => LineValue::Number(value),
-        (ObservedValue::Nothing, OperationArgument::Pair(expected, new)) => {
-            LineValue::Pair(expected, new)
+        (ObservedValue::Nothing, OperationArgument::Value(value)) => {
+            OperationLineValue::Number(value)
         }
-        _ => line_value(observed),
+        (ObservedValue::Nothing, OperationArgument::Pair(expected, new)) => {
+            OperationLineValue::Pair(expected, new)
+        }
+        _ => to_line_value(observed),
     };
     let error = note.map(|note| LineError {
         kind: &note.kind,
         message: &note.message,
-        seen: note.seen.as_ref().map(line_value),
+        seen: note.seen.as_ref().map(to_line_value),
     });
     OperationLine {
         index,
@@ -109,12 +120,12 @@ pub(crate) fn operation_line<'a>(
     }
 }
 
-fn line_value(observed: &ObservedValue) -> LineValue<'_> {
+fn to_line_value(observed: &ObservedValue) -> OperationLineValue<'_> {
     match observed {
-        ObservedValue::Nothing => LineValue::Null,
-        ObservedValue::Number(number) => LineValue::Number(*number),
-        ObservedValue::List(items) => LineValue::List(items),
-        ObservedValue::Foreign(text) => LineValue::Text(text),
+        ObservedValue::Nothing => OperationLineValue::Null,
+        ObservedValue::Number(number) => OperationLineValue::Number(*number),
+        ObservedValue::List(items) => OperationLineValue::List(items),
+        ObservedValue::Foreign(text) => OperationLineValue::Text(text),
     }
 }
 

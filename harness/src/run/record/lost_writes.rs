@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use serde_json::json;
 use squall_checker::check::evidence::{OBJECTS_FIELD, ObjectKind};
-use squall_checker::check::{AvailableTraces, check_history};
+use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
-use squall_checker::history::mark::{EndReason, HarnessFinding};
+use squall_checker::history::mark::{EndReason, HarnessObservation};
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
     ClientFunction, ClientMicroOp, ClientOutcome, OVERDRAWN, ObservedValue, OperationArgument,
@@ -21,28 +21,29 @@ use squall_workloads::{
 
 use super::handle::RecorderEntry;
 use super::line;
-use crate::plan::{FINAL_PHASE, OpenWorkload, WorkloadPlan};
+use crate::plan::{FINAL_PHASE, WorkloadInstance, WorkloadPlan};
 
 const CLIENTS: u32 = 4;
 const OPERATIONS: u64 = 300;
 
-/// A correct in-memory store. Each object is a list of numbers; a register or balance is the last.
+/// A correct in-memory store for tests. It keeps the list of numbers written to each key; reading a
+/// register or a balance returns the last one.
 #[derive(Clone, Default)]
 struct InMemoryStore(BTreeMap<Arc<str>, Vec<i64>>);
 
 impl InMemoryStore {
-    fn object(&mut self, key: &Arc<str>) -> &mut Vec<i64> {
+    fn values_mut(&mut self, key: &Arc<str>) -> &mut Vec<i64> {
         self.0.entry(Arc::clone(key)).or_default()
     }
 
-    fn perform(&mut self, request: &StoreRequest) -> RequestResult {
+    fn execute_request(&mut self, request: &StoreRequest) -> RequestResult {
         let last = |object: &[i64]| {
             object.last().map_or(ObservedValue::Nothing, |it| ObservedValue::Number(*it))
         };
         let transaction = match request {
             StoreRequest::Transaction(transaction) => transaction,
             StoreRequest::Operation(operation) => {
-                let object = self.object(&operation.key);
+                let object = self.values_mut(&operation.key);
                 let observed = match (operation.f, operation.argument) {
                     (_, OperationArgument::Value(value)) => {
                         object.push(value);
@@ -56,16 +57,17 @@ impl InMemoryStore {
             }
         };
         if let TransactionPurpose::Transfer { from, to, amount } = transaction.purpose() {
-            let [has, gets] = [from, to].map(|it| self.object(it).last().copied().unwrap_or(100));
+            let [has, gets] =
+                [from, to].map(|it| self.values_mut(it).last().copied().unwrap_or(100));
             if has < *amount {
                 return (ClientOutcome::Failed(OperationError::new(OVERDRAWN, "")), Vec::new());
             }
-            self.object(from).push(has - amount);
-            self.object(to).push(gets + amount);
+            self.values_mut(from).push(has - amount);
+            self.values_mut(to).push(gets + amount);
             return (ClientOutcome::Ok(ObservedValue::Nothing), Vec::new());
         }
         let step = |micro: &ClientMicroOp| {
-            let object = self.object(micro.key());
+            let object = self.values_mut(micro.key());
             match micro {
                 ClientMicroOp::Write { value, .. }
                 | ClientMicroOp::Append { value, .. }
@@ -90,12 +92,12 @@ impl InMemoryStore {
 
 /// Builds a history from sequential operations.
 #[derive(Clone, Default)]
-struct SequentialHistory {
+struct SequentialHistoryBuilder {
     text: Vec<u8>,
     n_lines: u64,
 }
 
-impl SequentialHistory {
+impl SequentialHistoryBuilder {
     fn push(&mut self, entry: impl FnOnce(u64) -> RecorderEntry) {
         line::append_entry(&mut self.text, self.n_lines, &entry(self.n_lines + 1));
         self.n_lines += 1;
@@ -124,19 +126,24 @@ impl SequentialHistory {
         });
     }
 
-    fn record_finding(&mut self, finding: HarnessFinding) {
+    fn record_finding(&mut self, finding: HarnessObservation) {
         self.push(|time_ns| RecorderEntry::Finding { time_ns, finding: Box::new(finding) });
     }
 }
 
-/// Simulates a run and returns its verdict. `loses_write` drops the last write, and `fails_reads`
-/// fails the final reads of that write's keys.
-fn simulate_verdict(workload: &WorkloadPlan, loses_write: bool, fails_reads: bool) -> Verdict {
-    let total = workload.transactions().and_then(|kind| kind.total());
-    let is_transactional = workload.transactions().is_some_and(|kind| !kind.is_single_op());
+/// Simulates a run and returns its verdict. `loses_last_write` drops the last write, and
+/// `fails_final_reads` fails the final reads of that write's keys.
+fn simulate_and_check(
+    workload: &WorkloadPlan,
+    loses_last_write: bool,
+    fails_final_reads: bool,
+) -> Verdict {
+    let total = workload.transaction_workload_kind().and_then(|kind| kind.total_balance());
+    let is_transactional =
+        workload.transaction_workload_kind().is_some_and(|kind| !kind.is_single_op());
     let mut header = json!({
         "squall_history": 1, "nodes": ["n1"], "workload": workload.name(), "clients": 1,
-        OBJECTS_FIELD: workload.object_kind(),
+        OBJECTS_FIELD: workload.object_kind_for_final_reads(),
     });
     for (field, value) in [
         ("promises", is_transactional.then(|| json!("strong-ser"))),
@@ -144,35 +151,37 @@ fn simulate_verdict(workload: &WorkloadPlan, loses_write: bool, fails_reads: boo
     ] {
         value.into_iter().for_each(|value| header[field] = value);
     }
-    if workload.object_kind() == Some(ObjectKind::Queues) {
+    if workload.object_kind_for_final_reads() == Some(ObjectKind::Queues) {
         header["model"] = "unordered-queue".into();
     }
-    let mut recording = SequentialHistory { text: format!("{header}\n").into_bytes(), n_lines: 0 };
-    let (open, mut store) = (workload.open(1).expect("a workload"), InMemoryStore::default());
+    let mut recording =
+        SequentialHistoryBuilder { text: format!("{header}\n").into_bytes(), n_lines: 0 };
+    let (open, mut store) =
+        (workload.instantiate(1).expect("a workload"), InMemoryStore::default());
     let mut written = BTreeSet::new();
     let mut last_keys = Vec::new();
     for number in 0.. {
         let (client, count) = ((number % u64::from(CLIENTS)) as u32, number / u64::from(CLIENTS));
         let request: StoreRequest = match &open {
-            OpenWorkload::Objects(workload) => workload.operation(client, count).into(),
-            OpenWorkload::Transactions(workload) => workload.transaction(client, count).into(),
-            OpenWorkload::Mixed(_) => unreachable!("each workload is tested alone"),
+            WorkloadInstance::Objects(workload) => workload.operation(client, count).into(),
+            WorkloadInstance::Transactions(workload) => workload.transaction(client, count).into(),
+            WorkloadInstance::Mixed(_) => unreachable!("each workload is tested alone"),
         };
         let before = store.clone();
-        let ended = store.perform(&request);
+        let ended = store.execute_request(&request);
         let n_values = |store: &InMemoryStore| store.0.values().map(Vec::len).sum::<usize>();
         let is_last = number >= OPERATIONS && n_values(&store) > n_values(&before);
         written.extend(request.written_keys().cloned());
         recording.record_operation(client.into(), &request, ended);
         if is_last {
             last_keys.extend(request.written_keys().cloned());
-            store = if loses_write { before } else { store };
+            store = if loses_last_write { before } else { store };
             break;
         }
     }
-    recording.record_finding(HarnessFinding::Phase { name: FINAL_PHASE.into() });
+    recording.record_finding(HarnessObservation::Phase { name: FINAL_PHASE.into() });
     for read in
-        open.final_reads(&written, &["n1".to_owned()]).iter().flat_map(|share| &share.required)
+        open.plan_final_reads(&written, &["n1".to_owned()]).iter().flat_map(|share| &share.required)
     {
         let keys: Vec<&Arc<str>> = match read {
             StoreRequest::Operation(operation) => vec![&operation.key],
@@ -180,16 +189,16 @@ fn simulate_verdict(workload: &WorkloadPlan, loses_write: bool, fails_reads: boo
                 transaction.micro_ops().iter().map(ClientMicroOp::key).collect()
             }
         };
-        let ended = match fails_reads && keys.iter().any(|key| last_keys.contains(key)) {
+        let ended = match fails_final_reads && keys.iter().any(|key| last_keys.contains(key)) {
             true => (ClientOutcome::Failed(OperationError::new("refused", "")), Vec::new()),
-            false => store.perform(read),
+            false => store.execute_request(read),
         };
         recording.record_operation(CLIENTS.into(), read, ended);
     }
-    recording.record_finding(HarnessFinding::End { reason: EndReason::Complete, detail: None });
+    recording.record_finding(HarnessObservation::End { reason: EndReason::Complete, detail: None });
     let result = check_history(
         &History::read(&recording.text[..]).expect("a history"),
-        AvailableTraces::Missing,
+        NodeTraceAvailability::Missing,
     );
     if result.verdict == Verdict::Vacuous {
         let first = &result.findings[0].message;
@@ -206,14 +215,14 @@ fn no_workload_is_valid_with_a_lost_write_whether_or_not_its_reads_succeed() {
     for name in WORKLOADS.iter().chain(TRANSACTION_WORKLOADS).map(|info| info.name) {
         for seed in 1..=3 {
             let options = Options { seed, clients: CLIENTS, ..Options::default() };
-            let workload = WorkloadPlan::named(name, options).expect("a workload");
-            if workload.object_kind() == Some(ObjectKind::Unreadable) {
+            let workload = WorkloadPlan::from_name(name, options).expect("a workload");
+            if workload.object_kind_for_final_reads() == Some(ObjectKind::Unreadable) {
                 assert_eq!(name, "lock", "only locks are exempt from final reads");
                 continue;
             }
             let verdicts =
                 [(false, false), (true, false), (true, true)].map(|(loses_write, fails_reads)| {
-                    simulate_verdict(&workload, loses_write, fails_reads)
+                    simulate_and_check(&workload, loses_write, fails_reads)
                 });
             let expected = [Verdict::Valid, Verdict::Invalid, Verdict::Vacuous];
             assert_eq!(verdicts, expected, "{name}, seed {seed}");

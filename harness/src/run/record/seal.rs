@@ -11,10 +11,11 @@ use std::path::Path;
 use serde_json::{Value, json};
 use squall_checker::history::mark::EndReason;
 
-/// How much of the file's end is read; more than the longest line (a finding with a log tail).
+/// Number of bytes read from the end of the history file to find its last line. It exceeds the
+/// longest possible line, which is a finding that quotes a node's log.
 const TAIL_BYTES: u64 = 1 << 20;
-/// How much is truncated on a full disk to make space for the end event; at least a few blocks on
-/// any file system.
+/// Number of bytes cut from the end of the history if the disk is too full for the end event. That
+/// frees at least a few blocks on any file system.
 const TRUNCATE_BYTES: usize = 64 << 10;
 
 /// Appends an end event unless the history has one, and returns whether it did. A truncated last
@@ -60,7 +61,8 @@ fn truncate_and_append_end(
     // If only the header is left, the end event gets index 0.
     let index = last["index"].as_u64().map_or(0, |index| index + 1);
     let mark = json!({
-        "index": index, "time": last["time"].as_u64().unwrap_or(0), "type": "info", "process": "harness",
+        "index": index, "time": last["time"].as_u64().unwrap_or(0), "type": "info",
+        "process": "harness",
         "f": "end", "value": {"reason": reason, "detail": detail},
     });
     let end = start + kept.len() as u64;

@@ -14,7 +14,8 @@ use squall_workloads::{
 
 use super::handle::RecorderEntry;
 
-/// Capacity of the tap, equal to that of the recorder's queue so that a full queue fits.
+/// Capacity of the channel to the online checker, in lines. It equals that of the recorder's queue,
+/// so that a full queue can be forwarded at once.
 const TAP_LINES: usize = super::handle::QUEUE_LINES;
 
 /// An invocation or completion in the form that the online checker needs.
@@ -22,13 +23,13 @@ const TAP_LINES: usize = super::handle::QUEUE_LINES;
 pub enum TappedLine {
     /// The invocation of a single-key operation.
     Invoke {
-        /// The `index` of the history line.
+        /// The `index` field of the operation's line in the history file.
         index: u64,
         /// The invoking process.
         process: u64,
         /// The key that the operation accesses.
         key: Arc<str>,
-        /// The requested function and its arguments.
+        /// The function that the client invoked, with its arguments.
         asked: OnlineRequest,
         /// Timestamp on the run's clock.
         time_ns: u64,
@@ -37,7 +38,7 @@ pub enum TappedLine {
     Complete {
         /// The process that invoked the operation.
         process: u64,
-        /// The operation's outcome.
+        /// The operation's outcome and result.
         ended: OnlineCompletion,
         /// Timestamp on the run's clock.
         time_ns: u64,
@@ -46,26 +47,28 @@ pub enum TappedLine {
     Transaction {
         /// The serialised history line.
         line: Box<[u8]>,
-        /// Timestamp on the run's clock.
+        /// Time of the invocation or completion, in nanoseconds since the start of the run.
         time_ns: u64,
     },
 }
 
-/// The sending end of a tap, owned by the recorder's writer thread.
+/// The sending end of the channel that copies recorded operations to the online checker. The
+/// recorder's writer thread owns it.
 #[derive(Debug)]
 pub struct TapSender {
     lines: Option<SyncSender<TappedLine>>,
     fell_behind: Arc<AtomicBool>,
 }
 
-/// The receiving end of a tap, read by the online checker.
+/// The receiving end of the channel that copies recorded operations to the online checker.
 #[derive(Debug)]
 pub struct TapReceiver {
     lines: Receiver<TappedLine>,
     fell_behind: Arc<AtomicBool>,
 }
 
-/// Creates the two ends of a tap.
+/// Creates a bounded channel that copies recorded operations from the writer thread to the online
+/// checker.
 pub fn tap() -> (TapSender, TapReceiver) {
     tap_with_capacity(TAP_LINES)
 }
@@ -78,9 +81,9 @@ fn tap_with_capacity(lines_max: usize) -> (TapSender, TapReceiver) {
 }
 
 impl TapSender {
-    /// Forwards an operation's entry to the online checker, closing the tap if it is full. Never
-    /// blocks.
-    pub(super) fn offer(&mut self, index: u64, entry: &RecorderEntry, line: &[u8]) {
+    /// Forwards `entry` to the online checker if it belongs to an operation. Never blocks: if the
+    /// channel is full, it is closed for good.
+    pub(super) fn try_forward(&mut self, index: u64, entry: &RecorderEntry, line: &[u8]) {
         let (Some(lines), Some(line)) = (&self.lines, to_tapped_line(index, entry, line)) else {
             return;
         };
@@ -190,14 +193,14 @@ mod tests {
     use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue};
 
     use super::{TappedLine, tap_with_capacity};
-    use crate::run::record::test_support::{bare_header, read_events};
+    use crate::run::record::test_support::{default_header, read_events};
     use crate::run::record::{Recorder, RunClock};
 
     fn record_reads(lines_max: usize, operations: usize) -> (super::TapReceiver, Vec<u64>) {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (tap, tapped) = tap_with_capacity(lines_max);
         let path = folder.path().join("history.jsonl");
-        let recorder = Recorder::create_tapped(&path, &bare_header(), RunClock::start(), tap)
+        let recorder = Recorder::create_tapped(&path, &default_header(), RunClock::start(), tap)
             .expect("the folder is empty");
         let handle = recorder.handle();
         let runtime =

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::{Recorder, RunClock};
 
 /// Returns a header with default values only.
-pub(crate) fn bare_header() -> HistoryHeader {
+pub(crate) fn default_header() -> HistoryHeader {
     serde_json::from_str(r#"{"squall_history":1}"#).expect("every other field has a default")
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn bare_header() -> HistoryHeader {
 pub(crate) fn temp_recorder() -> (TempDir, Recorder) {
     let dir = TempDir::new().expect("tests may write to the temporary folder");
     let recorder =
-        Recorder::create(&dir.path().join("history.jsonl"), &bare_header(), RunClock::start())
+        Recorder::create(&dir.path().join("history.jsonl"), &default_header(), RunClock::start())
             .expect("the folder is empty");
     (dir, recorder)
 }

@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall_checker::history::event::{EventType, HistoryEvent};
-use squall_checker::history::mark::{EndReason, FaultStage, HarnessFinding, InjectionStage};
+use squall_checker::history::mark::{
+    EndReason, FaultStageEvent, HarnessObservation, InjectionStage,
+};
 use squall_workloads::{
     ClientOperation, ClientOutcome, ObservedValue, OperationArgument, OperationError,
 };
 
-use super::test_support::{bare_header, read_events, temp_recorder};
+use super::test_support::{default_header, read_events, temp_recorder};
 use super::writer::HistorySink;
 use super::{Recorder, RecorderGone, RecorderHandle, RunClock};
 
@@ -85,7 +87,7 @@ fn writes_human_readable_lines() {
         .await
     });
     assert_eq!(written, Ok(()));
-    let skipped = FaultStage {
+    let skipped = FaultStageEvent {
         id: 4,
         stage: InjectionStage::Skipped,
         asked: None,
@@ -93,9 +95,9 @@ fn writes_human_readable_lines() {
         probe: None,
         reason: Some("n2 is down".into()),
     };
-    handle.fault("kill", skipped);
-    handle.finding(HarnessFinding::Stall { worst_ms: 3 });
-    handle.finding(HarnessFinding::End { reason: EndReason::Complete, detail: None });
+    handle.record_fault("kill", skipped);
+    handle.record_finding(HarnessObservation::Stall { worst_ms: 3 });
+    handle.record_finding(HarnessObservation::End { reason: EndReason::Complete, detail: None });
     let recorded = recorder.close().expect("the file can be written");
 
     let text = std::fs::read_to_string(dir.path().join("history.jsonl")).expect("it was closed");
@@ -133,7 +135,7 @@ fn the_header_records_the_origin_of_the_clock() {
     let path = dir.path().join("history.jsonl");
     let clock = RunClock::start();
     let origin_ns = clock.origin_ns();
-    Recorder::create(&path, &bare_header(), clock)
+    Recorder::create(&path, &default_header(), clock)
         .expect("the folder is empty")
         .close()
         .expect("the file can be written");
@@ -150,7 +152,7 @@ fn the_header_records_the_origin_of_the_clock() {
 fn never_writes_over_an_older_history() {
     let (dir, recorder) = temp_recorder();
     let again =
-        Recorder::create(&dir.path().join("history.jsonl"), &bare_header(), RunClock::start());
+        Recorder::create(&dir.path().join("history.jsonl"), &default_header(), RunClock::start());
     assert_eq!(again.err().map(|error| error.kind()), Some(io::ErrorKind::AlreadyExists));
     recorder.close().expect("the file can be written");
 }
@@ -284,9 +286,9 @@ impl HistorySink for SmallDisk {
 fn a_full_disk_ends_the_recording_with_a_usable_prefix() {
     let file = Arc::new(Mutex::new(Vec::new()));
     let disk = SmallDisk { free_bytes: 10_000, file: Arc::clone(&file) };
-    let recorder = Recorder::from_sink(Box::new(disk), &bare_header(), RunClock::start(), None)
+    let recorder = Recorder::from_sink(Box::new(disk), &default_header(), RunClock::start(), None)
         .expect("the header fits");
-    let (handle, mut failed) = (recorder.handle(), recorder.failed());
+    let (handle, mut failed) = (recorder.handle(), recorder.subscribe_to_failure());
     let ended = runtime().block_on(async {
         let load = async {
             while record_operation(
@@ -328,9 +330,9 @@ fn a_full_disk_ends_the_recording_with_a_usable_prefix() {
 fn handles_that_outlive_the_recorder_write_nothing() {
     let (dir, recorder) = temp_recorder();
     let handle = recorder.handle();
-    handle.finding(HarnessFinding::Phase { name: "storm".into() });
+    handle.record_finding(HarnessObservation::Phase { name: "storm".into() });
     recorder.close().expect("the file can be written");
-    handle.finding(HarnessFinding::Phase { name: "late".into() });
+    handle.record_finding(HarnessObservation::Phase { name: "late".into() });
     let late = runtime().block_on(record_operation(
         &handle,
         0,
@@ -344,7 +346,7 @@ fn handles_that_outlive_the_recorder_write_nothing() {
 #[test]
 fn a_recorder_that_is_dropped_still_writes_what_it_has() {
     let (dir, recorder) = temp_recorder();
-    recorder.handle().finding(HarnessFinding::Phase { name: "storm".into() });
+    recorder.handle().record_finding(HarnessObservation::Phase { name: "storm".into() });
     drop(recorder);
     assert_eq!(read_events(&dir).len(), 1);
 }

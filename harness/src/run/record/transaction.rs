@@ -8,7 +8,7 @@ use squall_workloads::{
 
 /// Builds the invocation event of `transaction`, or its completion event if `completion` gives the
 /// outcome and the values that the micro-operations observed.
-pub(crate) fn to_event(
+pub(crate) fn transaction_to_event(
     (index, time): (u64, u64),
     process: u64,
     transaction: &ClientTransaction,
@@ -54,7 +54,8 @@ fn function_name(transaction: &ClientTransaction) -> &'static str {
     }
 }
 
-/// Returns the only micro-operation of a queue or lock operation; `None` for real transactions.
+/// Queue and lock operations are represented as transactions with one micro-operation. Returns that
+/// micro-operation, or `None` for any other transaction.
 pub(crate) fn standalone_micro_op(transaction: &ClientTransaction) -> Option<&ClientMicroOp> {
     transaction.micro_ops().first().filter(|_| *transaction.purpose() == TransactionPurpose::Alone)
 }
@@ -114,7 +115,7 @@ mod tests {
         transaction: &ClientTransaction,
         completion: Option<(&ClientOutcome, &[ObservedValue])>,
     ) -> String {
-        let event = to_event((7, 9), 3, transaction, "n1", completion);
+        let event = transaction_to_event((7, 9), 3, transaction, "n1", completion);
         serde_json::to_string(&event).expect("an event has string keys")
     }
 
@@ -168,7 +169,7 @@ mod tests {
         let transfer = ClientTransaction::transfer("a1".into(), "a2".into(), 5, 100);
         let invoked = event_json(&transfer, None);
         assert!(invoked.contains(r#""f":"transfer","value":{"amount":5,"from":"a1","to":"a2"}"#));
-        let read = ClientTransaction::balances(["a1".into(), "a2".into()], 100);
+        let read = ClientTransaction::read_balances(["a1".into(), "a2".into()], 100);
         assert!(event_json(&read, None).contains(r#""f":"read","value":null"#));
         let observed = [ObservedValue::Number(95), ObservedValue::Nothing];
         let done = event_json(&read, Some((&ClientOutcome::Ok(ObservedValue::Nothing), &observed)));

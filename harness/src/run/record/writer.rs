@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// faster.
 const FLUSH_BYTES: usize = 256 * 1024;
 
-/// While draining the queue, capacity is released after every this many lines.
+/// Number of lines that the writer takes from the queue before it gives their capacity back to the
+/// clients.
 const RELEASE_BATCH_LINES: usize = 1024;
 
 /// The destination of a history; a file except in tests.
@@ -50,7 +51,7 @@ pub(super) struct RecorderThread {
 /// The state of the queue after it has been drained.
 #[derive(PartialEq, Eq)]
 enum DrainResult {
-    /// More entries may follow.
+    /// The queue is empty for now, but more entries may arrive.
     Empty,
     /// The recorder has been closed.
     Closed,
@@ -77,7 +78,8 @@ impl RecorderThread {
         }
     }
 
-    /// Writes until the recorder is closed or a write fails. No operation can start afterwards.
+    /// Writes queued lines until the recorder is closed or a write fails. Then closes the queue, so
+    /// that clients can start no further operations.
     pub(super) fn run(mut self) -> io::Result<RecordingStats> {
         let result = self.write_until_closed();
         // Publish the error before closing the semaphore: clients look it up as soon as they see
@@ -115,10 +117,10 @@ impl RecorderThread {
                     let begin = self.buffer.len();
                     line::append_entry(&mut self.buffer, self.stats.events, &entry);
                     if let Some(tap) = &mut self.tap {
-                        tap.offer(self.stats.events, &entry, &self.buffer[begin..]);
+                        tap.try_forward(self.stats.events, &entry, &self.buffer[begin..]);
                     }
                     self.stats.events += 1;
-                    lines += usize::from(entry.uses_capacity());
+                    lines += usize::from(entry.has_reserved_capacity());
                 }
             }
             if lines == RELEASE_BATCH_LINES {

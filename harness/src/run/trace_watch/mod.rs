@@ -19,51 +19,51 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use squall_checker::escape::printable;
-use squall_checker::history::mark::HarnessFinding;
-use squall_checker::trace::TraceConditions;
-use squall_checker::trace::raft::{RaftAlarm, RaftRules};
+use squall_checker::history::mark::HarnessObservation;
+use squall_checker::trace::TraceCheckRunInfo;
+use squall_checker::trace::raft::{LiveRaftViolation, RaftRules};
 
 use self::tail::TraceTail;
 use super::lifeline::{RunStopReason, StopSignal};
 use crate::run::record::{RecorderHandle, RunClock};
 
-/// Interval between rounds, and so the delay in reporting a violation. A round costs a few system
-/// calls per node.
+/// Interval at which new trace lines are read and checked, and so the delay in reporting a
+/// violation. Each check costs a few system calls per node.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Limit on events that are read but not yet checked (about 100 MiB). They pile up if the rules
-/// fall behind or a node's clock is in the future.
+/// Maximum number of trace events that have been read but not yet checked (about 100 MiB). Events
+/// pile up if checking is too slow, or if a node's clock is in the future.
 const BACKLOG_MAX: usize = 1 << 20;
 
 /// Messages are truncated to this many characters when reported.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// Handle to the thread that checks node traces online.
-pub(super) struct TraceWatch {
+/// Handle to the thread that checks the nodes' Raft traces while the test is running.
+pub(super) struct RaftTraceMonitor {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl TraceWatch {
-    /// Starts the thread. `traces` maps each node to its trace file.
+impl RaftTraceMonitor {
+    /// Starts the thread. `trace_files` maps each node to its trace file.
     ///
     /// # Errors
     /// If the thread cannot be spawned.
     pub(super) fn start(
-        traces: BTreeMap<String, PathBuf>,
-        history: RecorderHandle,
+        trace_files: BTreeMap<String, PathBuf>,
+        recorder: RecorderHandle,
         stop_signal: StopSignal,
-    ) -> std::io::Result<TraceWatch> {
+    ) -> std::io::Result<RaftTraceMonitor> {
         let stop = Arc::<AtomicBool>::default();
         let worker = TraceWatchWorker {
-            checker: IncrementalTraceChecker::new(traces, BACKLOG_MAX),
-            history,
+            checker: IncrementalTraceChecker::new(trace_files, BACKLOG_MAX),
+            history: recorder,
             stop_signal,
             stop: Arc::clone(&stop),
         };
         let thread =
             std::thread::Builder::new().name("trace watch".into()).spawn(move || worker.run())?;
-        Ok(TraceWatch { stop, thread: Some(thread) })
+        Ok(RaftTraceMonitor { stop, thread: Some(thread) })
     }
 
     /// Stops and joins the thread, so that no finding can follow the history's end event.
@@ -81,7 +81,7 @@ impl TraceWatch {
     }
 }
 
-impl Drop for TraceWatch {
+impl Drop for RaftTraceMonitor {
     fn drop(&mut self) {
         self.join_thread();
     }
@@ -98,15 +98,15 @@ impl TraceWatchWorker {
     fn run(mut self) {
         let clock = self.history.clock().clone();
         while !self.stop.load(Ordering::Relaxed) {
-            let outcome = self.checker.run_round(|| clock.origin_ns() + clock.now_ns());
+            let outcome = self.checker.check_new_lines(|| clock.origin_ns() + clock.now_ns());
             for unreadable in outcome.unreadable {
                 self.record_not_checked(unreadable);
             }
             match outcome.status {
-                TraceRoundStatus::Clean => {}
+                TraceCheckStatus::Clean => {}
                 // The first violation stops the run.
-                TraceRoundStatus::Violation(alarm) => return self.report_violation(&alarm, &clock),
-                TraceRoundStatus::GivenUp(why) => return self.give_up(why),
+                TraceCheckStatus::Violation(alarm) => return self.report_violation(&alarm, &clock),
+                TraceCheckStatus::GivenUp(why) => return self.give_up(why),
             }
             std::thread::park_timeout(ROUND_INTERVAL);
         }
@@ -116,9 +116,9 @@ impl TraceWatchWorker {
         );
     }
 
-    fn report_violation(&self, alarm: &RaftAlarm, clock: &RunClock) {
+    fn report_violation(&self, alarm: &LiveRaftViolation, clock: &RunClock) {
         let completed_ns = alarm.mono_ns.saturating_sub(clock.origin_ns());
-        let reported_ns = self.history.finding(HarnessFinding::Violation {
+        let reported_ns = self.history.record_finding(HarnessObservation::Violation {
             key: None,
             operations: Vec::new(),
             completed_ns,
@@ -143,27 +143,29 @@ impl TraceWatchWorker {
     }
 
     fn record_not_checked(&self, reason: String) {
-        self.history.finding(HarnessFinding::NotCheckedOnline { key: None, reason });
+        self.history.record_finding(HarnessObservation::NotCheckedOnline { key: None, reason });
     }
 }
 
-/// The result of one round of online trace checking.
+/// The result of checking the lines that were added to the traces since the last poll.
 #[derive(Debug)]
-struct TraceRoundResult {
-    status: TraceRoundStatus,
+struct TracePollResult {
+    status: TraceCheckStatus,
     /// An error message for each trace that became unreadable in this round.
     unreadable: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum TraceRoundStatus {
+enum TraceCheckStatus {
     Clean,
-    Violation(RaftAlarm),
-    /// Checking cannot continue. The reason is in lower case, without a full stop.
+    Violation(LiveRaftViolation),
+    /// Online checking has stopped for the given reason, which is in lower case and without a full
+    /// stop.
     GivenUp(String),
 }
 
-/// Checks growing trace files round by round. The caller supplies the thread and the clock.
+/// Checks the nodes' trace files while they grow. Each poll reads and checks the new lines. It has
+/// no thread or clock of its own.
 #[derive(Debug)]
 struct IncrementalTraceChecker {
     rules: RaftRules,
@@ -183,18 +185,18 @@ impl IncrementalTraceChecker {
         }
     }
 
-    /// Reads the new lines of every trace and checks the settled events. `mono_ns` reads the
-    /// monotonic clock.
-    fn run_round(&mut self, mono_ns: impl Fn() -> u64) -> TraceRoundResult {
+    /// Reads the new lines of every trace, and checks the events up to the time at which this call
+    /// began. `mono_ns` reads the monotonic clock.
+    fn check_new_lines(&mut self, mono_ns: impl Fn() -> u64) -> TracePollResult {
         // Soundness requires this timestamp to precede all reads; see the module documentation.
         let drained_from_ns = mono_ns();
         let IncrementalTraceChecker { rules, tails, buffer, backlog_max } = self;
         for (node, tail) in tails.iter_mut() {
-            let mut n_waiting = rules.n_waiting();
+            let mut n_waiting = rules.n_buffered_events();
             let read = tail.read_new_lines(buffer, |lines| {
                 if n_waiting <= *backlog_max {
                     rules.feed(node, lines);
-                    n_waiting = rules.n_waiting();
+                    n_waiting = rules.n_buffered_events();
                 }
             });
             if n_waiting > *backlog_max {
@@ -205,26 +207,23 @@ impl IncrementalTraceChecker {
             }
         }
         self.rules.check_until(drained_from_ns);
-        TraceRoundResult {
-            status: self.current_status(),
-            unreadable: self.drop_unreadable_traces(),
-        }
+        TracePollResult { status: self.check_status(), unreadable: self.drop_unreadable_traces() }
     }
 
-    fn backlog_overflow_result(&self) -> TraceRoundResult {
+    fn backlog_overflow_result(&self) -> TracePollResult {
         let why = format!("more than {} trace events are waiting to be checked", self.backlog_max);
-        TraceRoundResult { status: TraceRoundStatus::GivenUp(why), unreadable: Vec::new() }
+        TracePollResult { status: TraceCheckStatus::GivenUp(why), unreadable: Vec::new() }
     }
 
-    fn current_status(&self) -> TraceRoundStatus {
+    fn check_status(&self) -> TraceCheckStatus {
         if let Some(alarm) = self.rules.alarm() {
-            return TraceRoundStatus::Violation(alarm);
+            return TraceCheckStatus::Violation(alarm);
         }
         // While nodes run, the only possible doubts concern clocks, and without reliable clocks a
         // round cannot tell which events are settled.
-        let doubt = self.rules.caveats(&TraceConditions::default()).into_iter().next();
-        doubt.map_or(TraceRoundStatus::Clean, |doubt| {
-            TraceRoundStatus::GivenUp(format!("in the trace of {}, {}", doubt.node, doubt.reason))
+        let doubt = self.rules.caveats(&TraceCheckRunInfo::default()).into_iter().next();
+        doubt.map_or(TraceCheckStatus::Clean, |doubt| {
+            TraceCheckStatus::GivenUp(format!("in the trace of {}, {}", doubt.node, doubt.reason))
         })
     }
 

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use squall_checker::history::read::LINE_BYTES_MAX;
 
-/// Read buffer size; about what a busy node writes in a few rounds.
+/// Size of the read buffer: about the trace output of a busy node over a few polls.
 const CHUNK_BYTES: usize = 1 << 18;
 
 /// Reads the lines that are appended to one trace file.
@@ -29,8 +29,9 @@ impl TraceTail {
         TraceTail { path, file: None, offset: 0 }
     }
 
-    /// Passes at least all complete lines appended since the last call to `consume`, in chunks.
-    /// `buffer` is scratch space that can be shared between readers.
+    /// Reads the complete lines appended since the last call, and passes them to `consume` in
+    /// chunks. Lines appended during this call may be included. `buffer` is scratch space that can
+    /// be shared between readers.
     ///
     /// # Errors
     /// If the file cannot be opened or read, or has shrunk below the consumed offset. A missing

@@ -8,8 +8,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{
-    BACKLOG_MAX, IncrementalTraceChecker, ROUND_INTERVAL, TraceRoundResult, TraceRoundStatus,
-    TraceWatch,
+    BACKLOG_MAX, IncrementalTraceChecker, ROUND_INTERVAL, RaftTraceMonitor, TraceCheckStatus,
+    TracePollResult,
 };
 use crate::run::lifeline::{RunStopReason, StopSignal};
 use crate::run::record::test_support::{read_events, temp_recorder};
@@ -43,21 +43,21 @@ impl TraceWatchFixture {
         file.write_all(text.as_bytes()).expect("there is room");
     }
 
-    fn poll(&mut self) -> TraceRoundResult {
-        self.rounds.run_round(|| self.now_ns)
+    fn poll(&mut self) -> TracePollResult {
+        self.rounds.check_new_lines(|| self.now_ns)
     }
 
     #[track_caller]
     fn assert_no_alarm(&mut self) {
-        let TraceRoundResult { status, unreadable } = self.poll();
-        assert_eq!((status, unreadable), (TraceRoundStatus::Clean, Vec::new()));
+        let TracePollResult { status, unreadable } = self.poll();
+        assert_eq!((status, unreadable), (TraceCheckStatus::Clean, Vec::new()));
     }
 
     /// Polls once, expects an alarm and returns the name of the violated rule.
     #[track_caller]
     fn expect_alarm(&mut self) -> &'static str {
         match self.poll().status {
-            TraceRoundStatus::Violation(alarm) => alarm.rule,
+            TraceCheckStatus::Violation(alarm) => alarm.rule,
             status => panic!("{status:?}"),
         }
     }
@@ -111,7 +111,7 @@ fn an_event_stamped_after_the_start_of_a_round_waits_for_the_next() {
     ];
     cluster.append_trace("n2", &lines.concat());
     cluster.assert_no_alarm();
-    assert_eq!(cluster.rounds.rules.n_waiting(), 1);
+    assert_eq!(cluster.rounds.rules.n_buffered_events(), 1);
     cluster.now_ns = 101;
     assert_eq!(cluster.expect_alarm(), "trace T2");
 }
@@ -141,7 +141,7 @@ fn a_malformed_trace_is_reported_once_and_the_others_are_still_checked() {
     cluster.append_trace("n1", "rubbish\n");
     cluster.append_trace("n2", &start_line("n2", 1, 10));
     let outcome = cluster.poll();
-    assert_eq!(outcome.status, TraceRoundStatus::Clean);
+    assert_eq!(outcome.status, TraceCheckStatus::Clean);
     let expected = "cannot read the trace of n1: line 2: the line is not a valid trace event: \
          expected a JSON object";
     assert_eq!(outcome.unreadable, [expected]);
@@ -162,7 +162,7 @@ fn a_truncated_trace_is_reported_and_does_not_stop_the_run() {
     cluster.append_trace("n1", "");
     fs::write(cluster.dir.path().join("n1"), b"\n").expect("the folder is ours");
     let outcome = cluster.poll();
-    assert_eq!(outcome.status, TraceRoundStatus::Clean);
+    assert_eq!(outcome.status, TraceCheckStatus::Clean);
     assert!(outcome.unreadable[0].contains("the file shrank to 1 bytes after"), "{outcome:?}");
 }
 
@@ -175,7 +175,7 @@ fn a_clock_that_goes_back_ends_the_watch() {
         vote_line("n2", (1, 2), 15, "n3"),
     ];
     cluster.append_trace("n2", &lines.concat());
-    let TraceRoundStatus::GivenUp(why) = cluster.poll().status else { panic!("it goes on") };
+    let TraceCheckStatus::GivenUp(why) = cluster.poll().status else { panic!("it goes on") };
     let expected = "in the trace of n2, the node's clock went back by 5 ns at line 3";
     assert!(why.starts_with(expected), "{why}");
 }
@@ -191,7 +191,7 @@ fn events_stamped_in_the_far_future_do_not_exhaust_memory() {
     cluster.assert_no_alarm();
     let more: String = (2..9).map(|seq| vote_line("n2", (1, seq), late, "n1")).collect();
     cluster.append_trace("n2", &more);
-    let TraceRoundStatus::GivenUp(why) = cluster.poll().status else { panic!("it goes on") };
+    let TraceCheckStatus::GivenUp(why) = cluster.poll().status else { panic!("it goes on") };
     assert_eq!(why, "more than 2 trace events are waiting to be checked");
 }
 
@@ -208,9 +208,12 @@ fn the_thread_records_a_violation_once_and_stops_the_run() {
     ];
     fs::write(&trace, lines.concat()).expect("the folder is ours");
     let switch = StopSignal::new();
-    let watch =
-        TraceWatch::start([("n1".to_owned(), trace)].into(), recorder.handle(), switch.clone())
-            .expect("a thread can be started");
+    let watch = RaftTraceMonitor::start(
+        [("n1".to_owned(), trace)].into(),
+        recorder.handle(),
+        switch.clone(),
+    )
+    .expect("a thread can be started");
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     let thrown = runtime.block_on(async {

@@ -22,6 +22,8 @@ pub(in crate::sim) struct SimQuorumStore {
 }
 
 impl SimQuorumStore {
+    /// Creates the node configurations of a simulated quorum cluster.
+    ///
     /// # Errors
     /// If a setting is invalid; the message names it.
     pub(in crate::sim) fn new(settings: &QuorumSettings) -> Result<SimQuorumStore, String> {
@@ -77,7 +79,7 @@ impl SimStore for SimQuorumStore {
         &self.configs[0].members
     }
 
-    fn core_factory(&self, _seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> QuorumCore> {
+    fn node_factory(&self, _seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> QuorumCore> {
         let (configs, ring) = (self.configs.clone(), self.ring.clone());
         Box::new(move |at, incarnation| {
             QuorumCore::with_ring(configs[usize::from(at.0)].clone(), ring.clone(), incarnation)
@@ -146,8 +148,8 @@ mod tests {
     use squall_node::quorum::MaintenanceConfig;
 
     use super::*;
-    use crate::systems::quorum_extras::QuorumExtras;
-    use crate::systems::{Member, NodeFiles, Peers, SystemPlan};
+    use crate::systems::quorum_extras::QuorumAdvancedOptions;
+    use crate::systems::{Member, NodeFiles, NodePeers, SystemPlan};
 
     #[derive(Parser)]
     struct QuorumNodeCli {
@@ -168,10 +170,10 @@ mod tests {
             domains: (1..=5)
                 .map(|number| (format!("n{number}"), format!("rack{}", number % 3)))
                 .collect(),
-            extras: QuorumExtras {
+            extras: QuorumAdvancedOptions {
                 digest_reads: true,
                 anti_entropy_ms: Some(70),
-                ..QuorumExtras::DEFAULT
+                ..QuorumAdvancedOptions::DEFAULT
             },
             bug: None,
         };
@@ -182,7 +184,7 @@ mod tests {
         let members: Vec<Member> = (1..=5).map(member).collect();
         let files = NodeFiles { data: "data".into(), trace: "trace".into(), gate: None };
         let system = SystemPlan::Quorum(settings.clone()).open().unwrap();
-        let command = system.command(&members[1], Peers::from(&members[..]), &files);
+        let command = system.command(&members[1], NodePeers::from(&members[..]), &files);
         // The first argument, `node`, takes the place of the program name.
         let StoreSubcommand::Quorum(args) =
             QuorumNodeCli::try_parse_from(&command.args).unwrap().node.store

@@ -4,14 +4,14 @@
 use serde_json::Value;
 use squall_node::bugs::PlantedBug;
 use squall_node::members::{MemberTable, NodeIndex, SharedStr};
-use squall_node::message::{ReplyBody, RequestBody, TransactionPart};
+use squall_node::message::{ReplyBody, RequestBody, TransactionMicroOp};
 use squall_node::raft::{RaftConfig, RaftCore, RaftReadMode};
 use squall_workloads::{ClientOutcome, RequestResult, StoreRequest};
 
 use super::SimStore;
 use crate::plan::node_names;
 use crate::systems::raft::{
-    RaftSettings, ReadModeOption, to_completion, to_error_note, with_wire_request,
+    RaftSettings, ReadModeOption, send_as_wire_request, to_completion, to_operation_error,
 };
 use crate::systems::wire::{WireErrorDetails, WireMicroOp, WireReply, WireRequest};
 
@@ -36,7 +36,8 @@ impl SimRaftStore {
         Ok(raft)
     }
 
-    /// Returns a node's configuration. Its `birth` ID only needs to be unique within the run.
+    /// Returns the configuration of node `me`. `birth`, the ID of its data directory, is derived
+    /// from `seed`, because it only needs to be unique within the run.
     fn config(&self, me: NodeIndex, seed: u64) -> RaftConfig {
         RaftConfig {
             nodes: self.members.clone(),
@@ -68,7 +69,7 @@ impl SimStore for SimRaftStore {
         &self.members
     }
 
-    fn core_factory(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> RaftCore> {
+    fn node_factory(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> RaftCore> {
         let configs: Vec<RaftConfig> =
             self.members.indices().map(|me| self.config(me, seed)).collect();
         Box::new(move |at, incarnation| {
@@ -86,30 +87,32 @@ impl SimStore for SimRaftStore {
 
     fn encode_request(&self, request: &StoreRequest) -> RequestBody {
         let mut body = None;
-        with_wire_request(request, |request| body = Some(to_request_body(request)));
-        body.expect("each request takes one message")
+        send_as_wire_request(request, |request| body = Some(to_request_body(request)));
+        body.expect("each request is encoded as one message")
     }
 
     fn decode_response(&self, request: &StoreRequest, response: ReplyBody) -> RequestResult {
         match to_wire_reply(response) {
-            WireReply::Unknown(note) => (ClientOutcome::Unknown(to_error_note(note)), Vec::new()),
+            WireReply::Unknown(note) => {
+                (ClientOutcome::Unknown(to_operation_error(note)), Vec::new())
+            }
             reply => to_completion(request, reply),
         }
     }
 }
 
 /// Converts a transaction's micro-operation from the client's wire type to the node's.
-fn to_node_part(part: &WireMicroOp<'_>) -> TransactionPart {
-    match part {
-        WireMicroOp::Get { key } => TransactionPart::Get { key: (*key).into() },
+fn convert_micro_op(micro_op: &WireMicroOp<'_>) -> TransactionMicroOp {
+    match micro_op {
+        WireMicroOp::Get { key } => TransactionMicroOp::Get { key: (*key).into() },
         WireMicroOp::Put { key, value } => {
-            TransactionPart::Put { key: (*key).into(), value: value.as_str().into() }
+            TransactionMicroOp::Put { key: (*key).into(), value: value.as_str().into() }
         }
         WireMicroOp::Append { key, value } => {
-            TransactionPart::Append { key: (*key).into(), value: value.as_str().into() }
+            TransactionMicroOp::Append { key: (*key).into(), value: value.as_str().into() }
         }
         WireMicroOp::Add { key, amount, opening } => {
-            TransactionPart::Add { key: (*key).into(), amount: *amount, opening: *opening }
+            TransactionMicroOp::Add { key: (*key).into(), amount: *amount, opening: *opening }
         }
     }
 }
@@ -131,7 +134,7 @@ fn to_request_body(request: &WireRequest<'_>) -> RequestBody {
             RequestBody::Append { key: key.into(), value: value.into() }
         }
         WireRequest::Transaction { parts } => {
-            RequestBody::Transaction { parts: parts.iter().map(to_node_part).collect() }
+            RequestBody::Transaction { parts: parts.iter().map(convert_micro_op).collect() }
         }
         WireRequest::Session {} => RequestBody::Session {},
         WireRequest::Change { add, remove } => RequestBody::Change {
@@ -180,7 +183,7 @@ mod tests {
     use squall_node::cli::{RunNodeCommand, StoreSubcommand};
 
     use super::*;
-    use crate::systems::{Member, NodeFiles, Peers, SystemPlan};
+    use crate::systems::{Member, NodeFiles, NodePeers, SystemPlan};
 
     #[derive(Parser)]
     struct RaftNodeCli {
@@ -199,7 +202,7 @@ mod tests {
         let members: Vec<Member> = (1..=3).map(member).collect();
         let files = NodeFiles { data: "data".into(), trace: "trace".into(), gate: None };
         let system = SystemPlan::Raft(settings.clone()).open().unwrap();
-        let command = system.command(&members[1], Peers::from(&members[..]), &files);
+        let command = system.command(&members[1], NodePeers::from(&members[..]), &files);
         let StoreSubcommand::Raft(args) =
             RaftNodeCli::try_parse_from(&command.args).unwrap().node.store
         else {

@@ -7,7 +7,7 @@ use super::*;
 use crate::plan::MixedWorkload;
 use crate::systems::raft;
 
-fn run_mixed(system: SystemPlan, bind: Bind, seed: u64) -> SimReport {
+fn run_mixed(system: SystemPlan, bind: NodeBinding, seed: u64) -> SimReport {
     let mut plan =
         generate_plan(system, bind, WorkloadKind::Register, RetryPolicy::None, &FAULT_KINDS, seed);
     plan.workload = MixedWorkload::generate(&plan.system, plan.workload.options(), seed).into();
@@ -18,7 +18,7 @@ fn run_mixed(system: SystemPlan, bind: Bind, seed: u64) -> SimReport {
 
 fn run_mixed_raft(bug: Option<Bug>, seed: u64) -> SimReport {
     let settings = raft::RaftSettings { bug, ..raft::RaftSettings::default() };
-    run_mixed(SystemPlan::Raft(settings), Bind::Follow, seed)
+    run_mixed(SystemPlan::Raft(settings), NodeBinding::Follow, seed)
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn sound_stores_keep_all_their_guarantees_at_once() {
     for seed in 0..seed_count(20) {
         let raft = run_mixed_raft(None, seed);
         assert_eq!(verdict(&raft), Verdict::Valid, "seed {seed}:\n{}", findings_text(&raft));
-        let quorum = run_mixed(SystemPlan::Quorum(SOUND), Bind::Node, seed);
+        let quorum = run_mixed(SystemPlan::Quorum(SOUND), NodeBinding::Node, seed);
         assert_eq!(verdict(&quorum), Verdict::Valid, "seed {seed}:\n{}", findings_text(&quorum));
     }
     let findings = findings_text(&run_mixed_raft(None, 1));

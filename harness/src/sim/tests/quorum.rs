@@ -7,9 +7,9 @@ use squall_nemeses::{Fault, TargetChoice};
 use squall_node::trace::NodeTraceEvent;
 
 use super::*;
-use crate::plan::{Injection, WorkloadPlan};
+use crate::plan::{FaultInjection, WorkloadPlan};
 use crate::systems::quorum::{QuorumSettings, VersionSchemeOption};
-use crate::systems::quorum_extras::{QuorumExtras, ReapingOption};
+use crate::systems::quorum_extras::{QuorumAdvancedOptions, TombstoneRemovalOption};
 
 pub(super) const SOUND: QuorumSettings = QuorumSettings {
     nodes: 3,
@@ -20,14 +20,14 @@ pub(super) const SOUND: QuorumSettings = QuorumSettings {
     versions: VersionSchemeOption::Quorum,
     clock_offset_ms: BTreeMap::new(),
     domains: BTreeMap::new(),
-    extras: QuorumExtras::DEFAULT,
+    extras: QuorumAdvancedOptions::DEFAULT,
     bug: None,
 };
 
 fn quorum_plan(settings: &QuorumSettings, faults: &[&str], seed: u64) -> Plan {
     generate_plan(
         SystemPlan::Quorum(settings.clone()),
-        Bind::Node,
+        NodeBinding::Node,
         WorkloadKind::Register,
         RetryPolicy::None,
         faults,
@@ -105,15 +105,21 @@ fn wall_clocks_that_agree_are_valid_under_faults() {
 
 #[test]
 fn hints_repair_and_digest_reads_keep_a_sound_store_valid() {
-    let extras =
-        QuorumExtras { digest_reads: true, anti_entropy_ms: Some(50), ..QuorumExtras::DEFAULT };
+    let extras = QuorumAdvancedOptions {
+        digest_reads: true,
+        anti_entropy_ms: Some(50),
+        ..QuorumAdvancedOptions::DEFAULT
+    };
     let counts =
         assert_seeds_valid(&QuorumSettings { nodes: 5, extras, ..SOUND }, 0..seed_count(15));
     for what in ["hint stored", "hint sent", "repair"] {
         assert!(counts.get(what).is_some_and(|times| *times > 20), "{what}: {counts:?}");
     }
-    let nothing =
-        QuorumExtras { anti_entropy_ms: Some(0), no_hints: true, ..QuorumExtras::DEFAULT };
+    let nothing = QuorumAdvancedOptions {
+        anti_entropy_ms: Some(0),
+        no_hints: true,
+        ..QuorumAdvancedOptions::DEFAULT
+    };
     let counts =
         assert_seeds_valid(&QuorumSettings { extras: nothing, ..SOUND }, 0..seed_count(10));
     assert!(counts.is_empty(), "{counts:?}");
@@ -121,10 +127,10 @@ fn hints_repair_and_digest_reads_keep_a_sound_store_valid() {
 
 #[test]
 fn deletes_are_valid_under_faults_while_tombstones_are_reaped() {
-    let extras = QuorumExtras {
+    let extras = QuorumAdvancedOptions {
         reap_after_ms: Some(50),
         anti_entropy_ms: Some(50),
-        ..QuorumExtras::DEFAULT
+        ..QuorumAdvancedOptions::DEFAULT
     };
     let sound = QuorumSettings { extras, ..SOUND };
     let mut counts = BTreeMap::new();
@@ -150,10 +156,10 @@ fn deletes_are_valid_under_faults_while_tombstones_are_reaped() {
 
 #[test]
 fn reaping_tombstones_by_age_resurrects_deleted_values() {
-    let extras = QuorumExtras {
-        reaping: Some(ReapingOption::Grace),
+    let extras = QuorumAdvancedOptions {
+        reaping: Some(TombstoneRemovalOption::Grace),
         reap_after_ms: Some(50),
-        ..QuorumExtras::DEFAULT
+        ..QuorumAdvancedOptions::DEFAULT
     };
     let settings = QuorumSettings { extras, ..SOUND };
     assert_found(3, 20, |seed| {
@@ -181,7 +187,7 @@ fn skewed_hybrid_clocks_are_invalid_unless_versions_are_read_first() {
     };
     let hlc = QuorumSettings { nodes: 5, versions: VersionSchemeOption::Hlc, ..SOUND };
     assert_found(5, 20, |seed| is_run_invalid(&hlc, &world, seed));
-    let extras = QuorumExtras { version_read: true, ..QuorumExtras::DEFAULT };
+    let extras = QuorumAdvancedOptions { version_read: true, ..QuorumAdvancedOptions::DEFAULT };
     let with_version_read = QuorumSettings { extras, ..hlc };
     assert_eq!((0..20).find(|seed| is_run_invalid(&with_version_read, &world, *seed)), None);
 }
@@ -245,7 +251,7 @@ fn is_invalid_under_clock_faults(settings: &QuorumSettings, seed: u64) -> bool {
 fn clock_faults_break_versions_that_are_made_of_clocks_and_no_others() {
     let with = |versions, version_read| QuorumSettings {
         versions,
-        extras: QuorumExtras { version_read, ..QuorumExtras::DEFAULT },
+        extras: QuorumAdvancedOptions { version_read, ..QuorumAdvancedOptions::DEFAULT },
         ..SOUND
     };
     let wall_clock = with(VersionSchemeOption::WallClock, false);
@@ -301,7 +307,7 @@ fn the_outcomes_cover_what_clients_of_real_nodes_see() {
 fn plan_with_faults(faults: Vec<Fault>) -> Plan {
     let mut plan = quorum_plan(&SOUND, &[], 1);
     plan.requested = faults.iter().map(|fault| fault.kind().to_owned()).collect();
-    let injection = |(id, fault)| Injection {
+    let injection = |(id, fault)| FaultInjection {
         id,
         at_ms: 2_000,
         for_ms: 1_000,

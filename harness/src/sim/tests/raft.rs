@@ -13,7 +13,7 @@ const SOUND: RaftSettings =
 fn raft_plan(settings: &RaftSettings, seed: u64) -> Plan {
     generate_plan(
         SystemPlan::Raft(settings.clone()),
-        Bind::Follow,
+        NodeBinding::Follow,
         WorkloadKind::Register,
         RetryPolicy::None,
         &FAULT_KINDS,
@@ -88,7 +88,7 @@ fn is_valid_under_transfers_and_changes_of_members() {
             RaftSettings { snapshot_every: if seed % 2 == 0 { 40 } else { 10_000 }, ..SOUND };
         let report = run_plan(&generate_plan(
             SystemPlan::Raft(settings),
-            Bind::Follow,
+            NodeBinding::Follow,
             WorkloadKind::Register,
             RetryPolicy::None,
             &FAULTS_WITH_ADMIN,
@@ -111,7 +111,7 @@ fn in_memory_and_serialised_traces_give_the_same_checker_state() {
         let settings = RaftSettings { snapshot_every: 40, ..SOUND };
         let report = run_plan(&generate_plan(
             SystemPlan::Raft(settings),
-            Bind::Follow,
+            NodeBinding::Follow,
             WorkloadKind::Register,
             RetryPolicy::Idempotent,
             &FAULTS_WITH_ADMIN,
@@ -136,7 +136,7 @@ fn in_memory_and_serialised_traces_give_the_same_checker_state() {
 fn run_counter_workload(retry: RetryPolicy, seed: u64) -> SimReport {
     let plan = generate_plan(
         SystemPlan::Raft(SOUND),
-        Bind::Follow,
+        NodeBinding::Follow,
         WorkloadKind::Counter,
         retry,
         &FAULT_KINDS,
@@ -201,7 +201,7 @@ fn retries_cause_no_false_positives() {
         for seed in 0..seed_count(60) {
             let system = SystemPlan::Raft(SOUND);
             let report = run_plan_in(
-                &generate_plan(system, Bind::Follow, kind, retry, &FAULT_KINDS, seed),
+                &generate_plan(system, NodeBinding::Follow, kind, retry, &FAULT_KINDS, seed),
                 slow_network(),
             );
             let verdict = verdict(&report);
@@ -226,7 +226,7 @@ fn a_fault_on_the_leader_waits_until_there_is_one() {
     let (system, seed) = (SystemPlan::Raft(settings), 24);
     let report = run_plan(&generate_plan(
         system,
-        Bind::Follow,
+        NodeBinding::Follow,
         WorkloadKind::Register,
         RetryPolicy::None,
         &faults,

@@ -12,7 +12,7 @@ fn run_bank(bug: Option<Bug>, seed: u64) -> SimReport {
     let system = SystemPlan::Raft(settings);
     let mut plan = generate_plan(
         system,
-        Bind::Follow,
+        NodeBinding::Follow,
         WorkloadKind::Register,
         RetryPolicy::None,
         &FAULT_KINDS,

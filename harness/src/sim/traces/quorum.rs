@@ -1,7 +1,7 @@
 //! Converts the trace events of simulated quorum nodes to the checker's types.
 
 use squall_checker::trace::event::{
-    QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome, QuorumTraceInput,
+    InMemoryQuorumEvent, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOperationOutcome,
     QuorumTraceSettings, ReplicaReadReply, TraceVersion, TraceVersionVector,
 };
 use squall_checker::trace::raft::event::RaftEventHeader;
@@ -9,8 +9,11 @@ use squall_node::sim::SimTraceEntry;
 use squall_node::trace::{NodeTraceEvent, TracedReply};
 use squall_node::{vector, version};
 
-/// Converts a trace entry to its timestamps and event. The event is `None` if no rule uses it.
-pub(super) fn converted(entry: &SimTraceEntry) -> (RaftEventHeader, Option<QuorumTraceInput>) {
+/// Converts a trace entry to the checker's types: a header with its timestamps, and the event. The
+/// event is `None` if the checker does not need it.
+pub(super) fn convert_trace_entry(
+    entry: &SimTraceEntry,
+) -> (RaftEventHeader, Option<InMemoryQuorumEvent>) {
     let stamp = RaftEventHeader {
         incarnation: entry.incarnation,
         seq: entry.seq,
@@ -28,7 +31,7 @@ pub(super) fn converted(entry: &SimTraceEntry) -> (RaftEventHeader, Option<Quoru
             anti_entropy_ms,
             members,
             mono_offset_ns: _,
-        } => Some(QuorumTraceInput::Start(QuorumTraceSettings {
+        } => Some(InMemoryQuorumEvent::Start(QuorumTraceSettings {
             n: *n as u64,
             r: *r as u64,
             w: *w as u64,
@@ -38,7 +41,7 @@ pub(super) fn converted(entry: &SimTraceEntry) -> (RaftEventHeader, Option<Quoru
             counts_on: QuorumTraceSettings::has_monotonic_versions(versions, reaping),
             members: members.iter().cloned().collect(),
         })),
-        event => convert_event(event).map(QuorumTraceInput::Then),
+        event => convert_event(event).map(InMemoryQuorumEvent::Then),
     };
     (stamp, heard)
 }
@@ -49,7 +52,7 @@ fn convert_event(event: &NodeTraceEvent) -> Option<QuorumEventKind> {
             QuorumEventKind::Assign {
                 op: parse_op_number(op)?,
                 key: key.clone(),
-                version: convert_version(version),
+                version: to_trace_version(version),
                 value: value_id.clone(),
                 vector: convert_vector(vector),
                 begun_ns: *begun_ns,
@@ -58,7 +61,7 @@ fn convert_event(event: &NodeTraceEvent) -> Option<QuorumEventKind> {
         NodeTraceEvent::Put { key, version, value_id, durable: true, replayed, vector } => {
             QuorumEventKind::Put {
                 key: key.clone(),
-                version: convert_version(version),
+                version: to_trace_version(version),
                 value: value_id.clone(),
                 replayed: *replayed,
                 vector: convert_vector(vector),
@@ -66,7 +69,7 @@ fn convert_event(event: &NodeTraceEvent) -> Option<QuorumEventKind> {
         }
         NodeTraceEvent::Reap { key, version, replayed } => QuorumEventKind::Reap {
             key: key.clone(),
-            version: convert_version(version),
+            version: to_trace_version(version),
             replayed: *replayed,
         },
         NodeTraceEvent::Get { op, key, replies } => QuorumEventKind::Get {
@@ -82,8 +85,8 @@ fn convert_event(event: &NodeTraceEvent) -> Option<QuorumEventKind> {
                 op: parse_op_number(op)?,
                 f: QuorumFunction::from_name(f)?,
                 key: key.clone(),
-                outcome: QuorumOutcome::from_name(outcome)?,
-                version: version.as_ref().map(convert_version),
+                outcome: QuorumOperationOutcome::from_name(outcome)?,
+                version: version.as_ref().map(to_trace_version),
                 acks: acks.clone(),
             })
         }
@@ -94,11 +97,11 @@ fn convert_event(event: &NodeTraceEvent) -> Option<QuorumEventKind> {
 fn convert_reply(reply: &TracedReply) -> ReplicaReadReply {
     ReplicaReadReply {
         node: reply.node.clone(),
-        version: reply.version.as_ref().map(convert_version),
+        version: reply.version.as_ref().map(to_trace_version),
     }
 }
 
-fn convert_version(version: &version::ValueVersion) -> TraceVersion {
+fn to_trace_version(version: &version::ValueVersion) -> TraceVersion {
     TraceVersion {
         counter: version.counter,
         node: version.node.clone(),

@@ -10,7 +10,7 @@ use squall_node::sim::SimTraceLog;
 use squall_node::trace::{CommandOrigin, NodeTraceEvent, RaftNodeEvent};
 
 /// Feeds all nodes' trace events to a new instance of the Raft rules.
-pub(super) fn feed_rules(logs: &[SimTraceLog]) -> RaftRules {
+pub(super) fn raft_rules_from_logs(logs: &[SimTraceLog]) -> RaftRules {
     let mut rules = RaftRules::new(logs.iter().map(|log| log.node().as_ref()));
     for log in logs {
         for entry in log.entries() {
@@ -37,7 +37,7 @@ fn convert_event(
 ) -> Option<RaftEventKind> {
     Some(match event {
         RaftNodeEvent::RaftStart { .. } => {
-            RaftEventKind::Start(Box::new(convert_start(event, incarnation, rules)?))
+            RaftEventKind::Start(Box::new(convert_node_start_event(event, incarnation, rules)?))
         }
         RaftNodeEvent::Hard { term, vote } => RaftEventKind::Hard {
             term: *term,
@@ -73,7 +73,7 @@ fn convert_event(
                 term_at: *term_at,
                 digest: digest.0,
                 state_hash: state_hash.0,
-                command: command_from_origin(origin, rules),
+                command: command_id_from_origin(origin, rules),
                 effect: effect.unwrap_or(false),
             })
         }
@@ -97,7 +97,7 @@ fn convert_event(
                 index: *index,
                 term_at: *term_at,
                 digest: digest.0,
-                command: command_from_parts((client.as_ref(), *sequence, *session), rules),
+                command: build_command_id((client.as_ref(), *sequence, *session), rules),
                 outcome: AckOutcome::from_name(outcome)?,
                 always_takes_effect: matches!(*f, "put" | "append"),
             })
@@ -132,7 +132,7 @@ fn convert_event(
     })
 }
 
-fn convert_start(
+fn convert_node_start_event(
     event: &RaftNodeEvent,
     incarnation: u64,
     rules: &mut RaftRules,
@@ -187,11 +187,11 @@ fn convert_config(
     VoterConfig { voters: members(voters), voters_old: voters_old.map(members) }
 }
 
-fn command_from_origin(origin: &CommandOrigin, rules: &mut RaftRules) -> Option<TraceCommandId> {
-    command_from_parts((origin.client.as_ref(), origin.sequence, origin.session), rules)
+fn command_id_from_origin(origin: &CommandOrigin, rules: &mut RaftRules) -> Option<TraceCommandId> {
+    build_command_id((origin.client.as_ref(), origin.sequence, origin.session), rules)
 }
 
-fn command_from_parts(
+fn build_command_id(
     (client, sequence, session): (Option<&SharedStr>, Option<u64>, Option<u64>),
     rules: &mut RaftRules,
 ) -> Option<TraceCommandId> {

@@ -3,10 +3,10 @@
 
 /// A program and its arguments, before variable expansion.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ArgvTemplate(Vec<ArgSegments>);
+pub(super) struct ArgvTemplate(Vec<ArgumentTemplate>);
 
 /// The segments of one argument, each with a flag for whether variables in it are expanded.
-type ArgSegments = Vec<(String, bool)>;
+type ArgumentTemplate = Vec<(String, bool)>;
 
 impl ArgvTemplate {
     /// Builds a command line from literal arguments, in which no variables are expanded.
@@ -32,7 +32,8 @@ impl ArgvTemplate {
 /// # Errors
 /// The first construct that needs a real shell, such as `|` or `$(`.
 pub(super) fn split(line: &str) -> Result<ArgvTemplate, String> {
-    let (mut words, mut word): (Vec<ArgSegments>, Option<ArgSegments>) = (Vec::new(), None);
+    let (mut words, mut word): (Vec<ArgumentTemplate>, Option<ArgumentTemplate>) =
+        (Vec::new(), None);
     let mut chars = line.trim().chars().peekable();
     while let Some(c) = chars.next() {
         let mut put = |text: String, expands: bool| {

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, bail};
 use litemap::LiteMap;
 
-use super::ClusterFileSystem;
+use super::ClusterFileAdapter;
 use crate::systems::{Member, NodeFiles};
 
 /// The program that creates and inspects certificates.
@@ -47,7 +47,8 @@ pub enum CertificateStatus {
     Valid,
     /// The certificate has expired.
     Expired,
-    /// There is no certificate, or it is invalid for the given reason.
+    /// The handshake yielded no usable certificate: it was missing or invalid. The string gives the
+    /// reason.
     Nothing(String),
 }
 
@@ -88,20 +89,20 @@ impl CertificateAuthority {
         drop(node_dirs);
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         fs::copy(self.dir.join("ca.pem"), dir.join("ca.pem")).context("cannot copy ca.pem")?;
-        self.renew(node, false)
+        self.reissue(node, false)
     }
 
     /// Issues a new certificate for `node`, either valid or already expired.
     ///
     /// # Errors
     /// As for [`CertificateAuthority::create`], or if the node has never been started.
-    pub(super) fn renew(&self, node: &Member, has_expired: bool) -> Result<()> {
+    pub(super) fn reissue(&self, node: &Member, issue_expired: bool) -> Result<()> {
         let node_dirs = self.node_dirs.lock().expect("no holder of this lock panics").clone();
         let dir = node_dirs
             .get(&node.id)
             .with_context(|| format!("node {} was never started", node.id))?;
         let names = format!("DNS:{},IP:{}", node.id, node.address);
-        let days = if has_expired { EXPIRED_DAYS } else { VALID_DAYS };
+        let days = if issue_expired { EXPIRED_DAYS } else { VALID_DAYS };
         self.sign(dir, &node.id, &names, days)
     }
 
@@ -172,7 +173,7 @@ impl CertificateAuthority {
     }
 }
 
-impl ClusterFileSystem {
+impl ClusterFileAdapter {
     /// Returns the run's certificate authority, or why there is none.
     pub(super) fn certificate_authority(&self) -> Result<&CertificateAuthority> {
         match self.certificates.get() {
@@ -182,8 +183,8 @@ impl ClusterFileSystem {
         }
     }
 
-    /// Ensures that a starting node has a certificate, and returns its directory. `None` without
-    /// TLS.
+    /// Issues a TLS certificate for `member` unless it already has one, and returns the directory
+    /// that holds it. Returns `None` if the cluster does not use TLS.
     pub(super) fn ensure_certificate(&self, member: &Member, files: &NodeFiles) -> Option<PathBuf> {
         if !self.settings.cluster.tls {
             return None;

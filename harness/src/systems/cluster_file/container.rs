@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::argv::{self, ArgvTemplate};
 use super::format::CommandVariables;
-use super::{ClusterFile, ClusterFileSettings, ClusterFileSystem};
+use super::{ClusterFile, ClusterFileAdapter, ClusterFileSettings};
 use crate::exit::usage;
 use crate::image::{self, CachedImage, ImageInfo};
 use crate::sandbox::container::{ContainerSpec, SHARED_DIR, WRITABLE_LAYER_DIR};
@@ -30,13 +30,14 @@ const RESERVED_DIRS: [&str; 4] = ["/proc", "/sys", "/dev", "/run"];
 #[derive(Debug, Clone)]
 pub(super) struct NodeImage {
     unpacked: CachedImage,
-    /// The command's arguments, or `None` if the image's shell runs the cluster file's `run` line.
+    /// The program and arguments that start a node. `None` if the cluster file's `run` command is
+    /// passed to the image's shell instead.
     argv: Option<ArgvTemplate>,
 }
 
 impl ClusterFile {
     /// Validates the `image` and `data` fields.
-    pub(super) fn check_image(&self) -> Result<(), String> {
+    pub(super) fn validate_image_settings(&self) -> Result<(), String> {
         let Some(image) = &self.image else {
             return match self.data.is_empty() {
                 true => Ok(()),
@@ -76,11 +77,12 @@ impl ClusterFile {
 }
 
 impl ClusterFileSettings {
-    /// Opens the image that the nodes run from: `program` if the user gave one, or else the file's
-    /// `image`. Returns `None` if the file has no `image`.
+    /// Opens the container image from which the nodes run, or returns `None` if the cluster file
+    /// sets no `image`. If `program` is given, it names an image to use in place of the cluster
+    /// file's.
     ///
     /// # Errors
-    /// A usage error with the cause and a remedy.
+    /// Returns a usage error, with a hint, if the image cannot be opened or cannot start a node.
     pub(super) fn open_image(&self, program: Option<&TestedProgram>) -> Result<Option<NodeImage>> {
         let Some(named) = &self.cluster.image else { return Ok(None) };
         let unpacked = match program {
@@ -92,22 +94,20 @@ impl ClusterFileSettings {
             }
             None => image::open_image(named, &self.files)?,
         };
-        let argv = self.resolve_argv(&unpacked).map_err(|(what, hint)| {
+        let argv = self.node_argv(&unpacked).map_err(|(what, hint)| {
             usage(format!("image {}: {what}", unpacked.image.name), hint)
         })?;
         Ok(Some(NodeImage { unpacked, argv }))
     }
 
-    /// Determines a node's arguments; `None` means that the image's shell runs the `run` line. The
-    /// error is a cause and a remedy.
-    fn resolve_argv(
-        &self,
-        unpacked: &CachedImage,
-    ) -> Result<Option<ArgvTemplate>, (String, String)> {
-        let (run, config) = (&self.cluster.run, &unpacked.image.config);
+    /// Returns the program and arguments that start a node in `image`. Returns `None` if the
+    /// cluster file has a `run` command and the image has a shell to execute it. An error is a
+    /// `(message, hint)` pair.
+    fn node_argv(&self, image: &CachedImage) -> Result<Option<ArgvTemplate>, (String, String)> {
+        let (run, config) = (&self.cluster.run, &image.image.config);
         let argv = if run.trim().is_empty() {
             ArgvTemplate::from_literals(config.entry_point.iter().chain(&config.command).cloned())
-        } else if unpacked.contains(Path::new(SHELL)) {
+        } else if image.contains(Path::new(SHELL)) {
             return Ok(None);
         } else {
             argv::split(run).map_err(|character| {
@@ -126,11 +126,10 @@ impl ClusterFileSettings {
         };
         let search_dirs = match program.contains('/') {
             true => vec![config.folder.clone()],
-            false => std::env::split_paths(&image_search_path(unpacked)).collect(),
+            false => std::env::split_paths(&image_search_path(image)).collect(),
         };
         // A name with a variable differs per node and cannot be checked here.
-        if program.contains('$')
-            || search_dirs.iter().any(|it| unpacked.contains(&it.join(&program)))
+        if program.contains('$') || search_dirs.iter().any(|it| image.contains(&it.join(&program)))
         {
             return Ok(Some(argv));
         }
@@ -185,23 +184,23 @@ impl NodeImage {
     }
 }
 
-impl ClusterFileSystem {
-    /// Returns the command that runs a node from an image. `marker` is a file that exists once the
-    /// node has been initialised.
+impl ClusterFileAdapter {
+    /// Returns the command that runs a node in a container. `init_marker` is a file whose existence
+    /// shows that the node has already been initialised.
     pub(super) fn container_command(
         &self,
         image: &NodeImage,
         variables: &CommandVariables,
-        (files, marker, tls): (&NodeFiles, PathBuf, Option<PathBuf>),
+        (files, init_marker, tls_dir): (&NodeFiles, PathBuf, Option<PathBuf>),
     ) -> NodeCommandLine {
         let config = &image.unpacked.image.config;
         let mut shared = BTreeMap::from([("files".to_owned(), self.settings.files.clone())]);
-        if let Some(tls) = tls {
+        if let Some(tls_dir) = tls_dir {
             // Make the key world-readable, as the image's user does not own it. It is valid only
             // for this run.
             let open = std::fs::Permissions::from_mode(0o644);
-            let _ = std::fs::set_permissions(tls.join("key.pem"), open);
-            shared.insert("tls".into(), tls);
+            let _ = std::fs::set_permissions(tls_dir.join("key.pem"), open);
+            shared.insert("tls".into(), tls_dir);
         }
         let mut variables = variables.clone();
         for (name, variable) in [("files", "FILES"), ("tls", "TLS")] {
@@ -230,7 +229,7 @@ impl ClusterFileSystem {
             written: files.data.with_file_name(WRITABLE_LAYER_DIR),
             data: files.data.clone(),
             volumes,
-            begun: marker,
+            begun: init_marker,
             shared,
             environment,
             user: config.user.clone(),

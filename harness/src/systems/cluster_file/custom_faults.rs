@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::fault::command;
-use squall_nemeses::{FaultInfo, ProbeEvidence, SystemResponse};
+use squall_nemeses::{AdminRequestResult, FaultInfo, ProbeEvidence};
 
 use super::format::{ClusterFile, CommandVariables};
 use super::probe;
@@ -55,7 +55,7 @@ impl CustomFault {
     fn targets_nodes(&self) -> bool {
         let names_node = |line: &String| {
             NODE_VARIABLES.iter().any(|name| {
-                let filled = CommandVariables::single_empty(name).expand(line);
+                let filled = CommandVariables::with_one_empty_variable(name).expand(line);
                 filled != *line
             })
         };
@@ -65,7 +65,7 @@ impl CustomFault {
 
 impl ClusterFile {
     /// Validates the file's custom faults and registers them under their names.
-    pub(super) fn define_faults(&self) -> Result<(), String> {
+    pub(super) fn register_custom_faults(&self) -> Result<(), String> {
         for (name, fault) in &self.fault {
             let is_invalid = |c: char| !c.is_ascii_alphanumeric() && c != '-';
             if name.is_empty() || name.contains(is_invalid) {
@@ -84,14 +84,14 @@ impl ClusterFile {
             if fault.commands().any(|line| line.trim().is_empty()) {
                 return Err(format!("`fault.{name}` has an empty command"));
             }
-            command::define(name, fault.targets_nodes());
+            command::register_user_fault(name, fault.targets_nodes());
         }
         Ok(())
     }
 
     /// Returns the registered descriptions of the file's custom faults.
     pub(super) fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
-        self.fault.keys().filter_map(|name| command::defined(name)).collect()
+        self.fault.keys().filter_map(|name| command::find_user_fault(name)).collect()
     }
 }
 
@@ -102,22 +102,22 @@ pub(crate) struct CustomFaultRunner {
     pub(super) variables: BTreeMap<String, CommandVariables>,
     pub(super) path: String,
     pub(super) files: PathBuf,
-    /// Time added to the command and heal timeouts for a slow store.
-    pub(super) allowance: Duration,
+    /// Extra time that a slow store gets on top of the timeouts for commands and for healing.
+    pub(super) extra_timeout: Duration,
 }
 
 /// Whether a custom fault is being started or healed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CustomFaultStep {
-    /// Run the `start` command.
-    Begin,
+    /// Inject the fault by running its `start` command.
+    Start,
     /// Run the `end` command.
     End,
 }
 
 impl CustomFaultRunner {
-    /// Starts or heals fault `name` on `node` (empty for the whole cluster) and returns the
-    /// evidence.
+    /// Starts or heals the custom fault `name` on `node`, and returns a record of whether that
+    /// worked. An empty `node` means the whole cluster.
     pub(crate) async fn apply(
         &self,
         (name, node): (&str, &str),
@@ -128,7 +128,7 @@ impl CustomFaultRunner {
         let duration_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         let ok = said.is_ok();
         let said = said.unwrap_or_else(|why| why);
-        let proof = ProbeEvidence::from(SystemResponse { ok, said, duration_us });
+        let proof = ProbeEvidence::from(AdminRequestResult { ok, said, duration_us });
         if node.is_empty() { proof } else { proof.with_node(node) }
     }
 
@@ -140,23 +140,27 @@ impl CustomFaultRunner {
     ) -> Result<String, String> {
         let fault = self.faults.get(name).ok_or("the cluster file does not define this fault")?;
         let (field, line) = match step {
-            CustomFaultStep::Begin => ("start", Some(&fault.start)),
+            CustomFaultStep::Start => ("start", Some(&fault.start)),
             CustomFaultStep::End => ("end", fault.end.as_ref()),
         };
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
         let location = (&*self.path, &*self.files);
         if let Some(line) = line {
-            let ran =
-                probe::run_action(line, variables, location, COMMAND_TIMEOUT + self.allowance)
-                    .await;
+            let ran = probe::run_admin_command(
+                line,
+                variables,
+                location,
+                COMMAND_TIMEOUT + self.extra_timeout,
+            )
+            .await;
             ran.map_err(|why| format!("`{field}` of `fault.{name}`: {why}"))?;
         }
         let Some(check) = &fault.check else {
             return Ok(format!("the `{field}` command exited with status 0"));
         };
         let (expect_healthy, timeout) = match step {
-            CustomFaultStep::Begin => (false, EFFECT_TIMEOUT),
-            CustomFaultStep::End => (true, HEAL_TIMEOUT + self.allowance),
+            CustomFaultStep::Start => (false, EFFECT_TIMEOUT),
+            CustomFaultStep::End => (true, HEAL_TIMEOUT + self.extra_timeout),
         };
         let began = Instant::now();
         loop {
@@ -183,12 +187,13 @@ impl CustomFaultRunner {
         }
     }
 
-    /// Returns the variables for a cluster-wide fault: the first member's, minus the per-node ones.
-    pub(super) fn cluster_variables(
+    /// Returns the shell variables for a fault that affects the whole cluster. They are those of
+    /// the first member, without node-specific ones such as `$NODE`.
+    pub(super) fn cluster_wide_variables(
         members: &[Member],
-        variables: impl Fn(&Member) -> CommandVariables,
+        variables_for: impl Fn(&Member) -> CommandVariables,
     ) -> CommandVariables {
-        let mut of_first = members.first().map(variables).unwrap_or_default();
+        let mut of_first = members.first().map(variables_for).unwrap_or_default();
         NODE_VARIABLES.iter().for_each(|name| of_first.remove(name));
         of_first
     }

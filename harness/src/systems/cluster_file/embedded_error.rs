@@ -10,18 +10,21 @@ const ERROR_FIELDS: [&str; 2] = ["error", "errors"];
 const MESSAGE_FIELDS: [&str; 4] = ["message", "msg", "reason", "description"];
 
 /// Returns the first error in `response`, skipping the user data at JSON pointer `value_pointer`.
-pub(super) fn find_error<'a>(
+pub(super) fn find_embedded_error<'a>(
     response: &'a Value,
     value_pointer: Option<&str>,
 ) -> Option<&'a Value> {
     let unescaped = |step: &str| step.replace("~1", "/").replace("~0", "~");
     let steps =
         value_pointer.map(|pointer| pointer.split('/').skip(1).map(unescaped).collect::<Vec<_>>());
-    find_error_outside(response, steps.as_deref())
+    find_error_skipping_path(response, steps.as_deref())
 }
 
 /// Searches `json` recursively, skipping the value at `skip_path` if that lies inside `json`.
-fn find_error_outside<'a>(json: &'a Value, skip_path: Option<&[String]>) -> Option<&'a Value> {
+fn find_error_skipping_path<'a>(
+    json: &'a Value,
+    skip_path: Option<&[String]>,
+) -> Option<&'a Value> {
     if skip_path.is_some_and(<[String]>::is_empty) {
         return None;
     }
@@ -34,12 +37,12 @@ fn find_error_outside<'a>(json: &'a Value, skip_path: Option<&[String]>) -> Opti
             let skip_path = path_below(name);
             let is_error =
                 skip_path.is_none() && ERROR_FIELDS.contains(&name.as_str()) && is_error_set(field);
-            if is_error { Some(field) } else { find_error_outside(field, skip_path) }
+            if is_error { Some(field) } else { find_error_skipping_path(field, skip_path) }
         }),
         Value::Array(items) => {
             let mut items = items.iter().enumerate();
             items.find_map(|(number, item)| {
-                find_error_outside(item, path_below(&number.to_string()))
+                find_error_skipping_path(item, path_below(&number.to_string()))
             })
         }
         _ => None,
@@ -91,7 +94,7 @@ mod tests {
             (json!({"error": {"code": 17}}), "{\"code\":17}"),
         ] {
             assert_eq!(
-                find_error(&response, None).map(error_message).as_deref(),
+                find_embedded_error(&response, None).map(error_message).as_deref(),
                 Some(expected),
                 "{response}"
             );
@@ -111,22 +114,22 @@ mod tests {
             json!([null]),
         ] {
             let response = json!({"value": 7, "error": empty, "results": [{"errors": empty}]});
-            assert_eq!(find_error(&response, Some("/value")), None, "{response}");
+            assert_eq!(find_embedded_error(&response, Some("/value")), None, "{response}");
         }
-        assert_eq!(find_error(&json!({"errata": "x", "message": "error"}), None), None);
-        assert_eq!(find_error(&json!(7), None), None);
+        assert_eq!(find_embedded_error(&json!({"errata": "x", "message": "error"}), None), None);
+        assert_eq!(find_embedded_error(&json!(7), None), None);
     }
 
     #[test]
     fn what_was_read_is_data_even_if_it_is_called_an_error() {
         let response =
             json!({"rows": [{"v": {"error": "mine"}}, {"error": "theirs"}], "error": [7]});
-        assert_eq!(find_error(&response["rows"][0], Some("/v")), None);
+        assert_eq!(find_embedded_error(&response["rows"][0], Some("/v")), None);
         assert_eq!(
-            find_error(&response, Some("/rows/0/v")).map(error_message).as_deref(),
+            find_embedded_error(&response, Some("/rows/0/v")).map(error_message).as_deref(),
             Some("7")
         );
-        assert_eq!(find_error(&json!({"error": [7]}), Some("/error/0")), None);
-        assert_eq!(find_error(&json!({"a/b": {"error": 1}}), Some("/a~1b")), None);
+        assert_eq!(find_embedded_error(&json!({"error": [7]}), Some("/error/0")), None);
+        assert_eq!(find_embedded_error(&json!({"a/b": {"error": 1}}), Some("/a~1b")), None);
     }
 }

@@ -8,7 +8,7 @@ use crate::systems::Member;
 /// The address of a node in a cluster that Squall did not start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ExistingNode {
-    /// The entry as written in the file, which is also passed to clients.
+    /// The node's address exactly as written in the cluster file. Clients receive it in this form.
     pub(super) entry: String,
     /// The host name or IP address.
     pub(super) host: String,
@@ -18,7 +18,7 @@ pub(super) struct ExistingNode {
 
 impl ClusterFile {
     /// Returns whether the file describes an existing cluster that Squall does not start.
-    pub(crate) fn is_existing_cluster(&self) -> bool {
+    pub(crate) fn describes_existing_cluster(&self) -> bool {
         !self.nodes.is_empty()
     }
 

@@ -12,14 +12,14 @@ use super::super::known::KnownBug;
 use super::custom_faults::CustomFault;
 use super::defaults::RunDefaults;
 use super::guarantee::{LockLease, StoreGuarantee};
-use super::log_table::LogTable;
+use super::log_table::LogSection;
 use super::span::ClusterFileDuration;
 use crate::codec::{SCHEMA, SourceDocument};
 use crate::parse::fault::fault_info;
 use crate::parse::typo::with_suggestion;
 
-/// Version of the client program protocol. It is passed in the environment, because every input
-/// line is an operation.
+/// Version of the protocol between Squall and a client program. It is passed as `SQUALL_PROTOCOL`,
+/// because stdin carries only operations.
 const PROTOCOL_VERSION: &str = "1";
 
 /// The current cluster file format version, which a file may declare as `squall_cluster`.
@@ -123,7 +123,7 @@ pub struct ClusterFile {
     pub usual: RunDefaults,
     /// Patterns to search for in the nodes' logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<LogTable>,
+    pub log: Option<LogSection>,
     /// Custom faults, by name. Each is injected by running commands.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fault: BTreeMap<String, CustomFault>,
@@ -209,12 +209,12 @@ impl ClusterFile {
             }
             _ => {}
         }
-        self.define_faults()?;
+        self.register_custom_faults()?;
         self.usual.validate()?;
-        self.log.as_ref().map_or(Ok(()), LogTable::validate)?;
+        self.log.as_ref().map_or(Ok(()), LogSection::validate)?;
         // Validate these after the custom faults, to which they may refer.
         self.known.iter().try_for_each(KnownBug::validate)?;
-        if self.is_existing_cluster() {
+        if self.describes_existing_cluster() {
             self.check_existing_cluster()?;
         } else {
             if self.rate.is_some() {
@@ -238,8 +238,8 @@ impl ClusterFile {
                 );
             }
         }
-        self.check_image()?;
-        self.check_program()?;
+        self.validate_image_settings()?;
+        self.check_run_uses_program()?;
         if let Some(http) = &self.http {
             for (name, text) in [("read", &http.read), ("write", &http.write)] {
                 if !text.contains("$KEY") {
@@ -303,36 +303,45 @@ pub(super) struct CommandVariables {
 }
 
 impl CommandVariables {
-    /// Creates the variables of `member`. `files` is the cluster file's directory, and `peers` the
-    /// template for each entry of `$PEERS`.
+    /// Creates the variables for the commands of `member`. `$PEERS` is `peer_template` expanded for
+    /// each of `members`, joined by commas.
     pub(super) fn new(
         member: &Member,
         members: &[Member],
-        files: &Path,
-        peers: &str,
+        cluster_file_dir: &Path,
+        peer_template: &str,
     ) -> CommandVariables {
-        let variables = CommandVariables::without_peers(member, members.len(), files);
+        let variables =
+            CommandVariables::for_single_member(member, members.len(), cluster_file_dir);
         let names = members
             .iter()
-            .map(|peer| CommandVariables::without_peers(peer, members.len(), files).expand(peers))
+            .map(|peer| {
+                CommandVariables::for_single_member(peer, members.len(), cluster_file_dir)
+                    .expand(peer_template)
+            })
             .collect::<Vec<_>>();
         variables.with("PEERS", names.join(","))
     }
 
-    fn without_peers(member: &Member, nodes: usize, files: &Path) -> CommandVariables {
+    fn for_single_member(
+        member: &Member,
+        n_nodes: usize,
+        cluster_file_dir: &Path,
+    ) -> CommandVariables {
         let number = member.id.trim_start_matches(|character: char| !character.is_ascii_digit());
         let own = sorting::collect_map([
             ("NODE".into(), member.id.clone()),
             ("ID".into(), number.into()),
             ("IP".into(), member.address.to_string()),
-            ("N".into(), nodes.to_string()),
-            ("FILES".into(), files.display().to_string()),
+            ("N".into(), n_nodes.to_string()),
+            ("FILES".into(), cluster_file_dir.display().to_string()),
         ]);
         CommandVariables { own, inherited: BTreeMap::new() }
     }
 
-    /// Creates a set with a single, empty variable.
-    pub(super) fn single_empty(name: &str) -> CommandVariables {
+    /// Creates variables in which only `name` is defined, as the empty string. Expanding a command
+    /// with them shows whether the command uses `name`.
+    pub(super) fn with_one_empty_variable(name: &str) -> CommandVariables {
         CommandVariables::default().with(name, String::new())
     }
 
@@ -399,9 +408,9 @@ impl CommandVariables {
 /// A readiness or leader probe from a cluster file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NodeProbe {
-    /// Succeeds on HTTP status 200.
+    /// A URL to request. The probe succeeds if the HTTP status is 200.
     Url(String),
-    /// Succeeds on exit status 0.
+    /// A command to run. The probe succeeds if it exits with status 0.
     Command(String),
 }
 
@@ -416,23 +425,23 @@ impl NodeProbe {
     }
 }
 
-/// Returns the files that `command` refers to: arguments that exist in the cluster file's
-/// directory, and its program as located by `find`.
+/// Returns the files that `command` uses. These are its words that name a file in
+/// `cluster_file_dir`, and its program, which `find_program` locates.
 pub(super) fn referenced_files(
     command: &str,
-    files: &Path,
-    find: impl Fn(&str) -> Option<PathBuf>,
+    cluster_file_dir: &Path,
+    find_program: impl Fn(&str) -> Option<PathBuf>,
 ) -> Vec<PathBuf> {
     let is_end = |character: char| character.is_whitespace() || "'\"();&|<>".contains(character);
     let words = command.split(is_end).filter(|word| !word.is_empty());
     let mut found = Vec::new();
     for (index, word) in words.enumerate() {
         let word = word.replace("${FILES}", "$FILES").replace("$FILES/", "");
-        let beside = files.join(&word);
+        let beside = cluster_file_dir.join(&word);
         let named = if beside.is_file() {
             Some(beside)
         } else {
-            (index == 0).then(|| find(&word)).flatten()
+            (index == 0).then(|| find_program(&word)).flatten()
         };
         found.extend(named);
     }

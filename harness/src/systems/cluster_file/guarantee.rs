@@ -16,14 +16,15 @@ use crate::parse::duration::parse_time_ms;
 const ISOLATION_LEVELS: [&str; 9] =
     ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", "ra", "pl-1"];
 
-/// Ways in which a feed may be weaker than exactly-once delivery.
+/// The weaker delivery guarantees that a change feed may claim instead of `exactly-once`.
 const FEED_RELAXATIONS: [&str; 3] = ["at-least-once", "coalesced", "per-key"];
 
 /// The key for feeds in the `promises` table.
 const FEED: &str = "feed";
 const EXACTLY_ONCE: &str = "exactly-once";
 
-/// Causal consistency without session order; the only level that takes no prefix.
+/// Name of the isolation level that is causal consistency without session order. Unlike the others,
+/// it cannot be prefixed with `session-` or `strong-`.
 const TRANSITIVE: &str = "transitive";
 
 /// Queue and set guarantees, as (guarantee, workload, model that checks it).
@@ -34,7 +35,8 @@ const OBJECT_GUARANTEES: [(&str, &str, ModelChoice); 4] = [
     ("durable", "set", ModelChoice::TolerantSet),
 ];
 
-/// Prefixes that add session order or real-time order to an isolation level.
+/// Prefixes that strengthen an isolation level, as in `strong-si`. `session-` also requires each
+/// client's order to be respected, and `strong-` requires real-time order.
 const LEVEL_PREFIXES: [&str; 2] = ["session-", "strong-"];
 
 /// The consistency guarantee that a cluster file claims for its store.
@@ -45,9 +47,11 @@ pub enum StoreGuarantee {
     /// No client sees an old value after a newer one, and no acknowledged write is lost.
     #[default]
     Linearizable,
-    /// Single objects are linearizable, and transactions are isolated at this level.
+    /// The isolation level that the store claims for transactions. Operations on single objects are
+    /// claimed to be linearizable.
     Isolated(String),
-    /// A delivery guarantee for queues or feeds, or a durability guarantee for sets.
+    /// The name of a guarantee for queues, change feeds or sets, such as `at-least-once`. For
+    /// queues and feeds it concerns delivery, and for sets durability.
     Objects(String),
     /// A separate guarantee for each workload, keyed by workload name.
     Each(BTreeMap<String, String>),
@@ -149,39 +153,42 @@ impl StoreGuarantee {
         }
     }
 
-    /// Returns the guarantee for `workload`; `None` if the table has no entry for it.
-    fn for_workload(&self, workload: &str) -> Option<&str> {
+    /// Returns the name of the guarantee that the store claims for `workload`. Returns `None` if
+    /// `promises` is a table that does not list the workload.
+    fn guarantee_for(&self, workload: &str) -> Option<&str> {
         match self {
             StoreGuarantee::Each(each) => each.get(workload).map(String::as_str),
             one => Some(one.name()),
         }
     }
 
-    /// Returns whether the store claims any guarantee for `workload`.
-    pub(super) fn covers(&self, workload: &str) -> bool {
-        self.for_workload(workload).is_some_and(|word| word != NO_GUARANTEE)
+    /// Returns whether the cluster file claims a guarantee for `workload`, other than `nothing`.
+    pub(super) fn has_guarantee_for(&self, workload: &str) -> bool {
+        self.guarantee_for(workload).is_some_and(|word| word != NO_GUARANTEE)
     }
 
-    /// Returns the workloads that the table lists; `None` if the guarantee is a single string.
-    pub(super) fn workloads(&self) -> Option<Vec<&str>> {
+    /// Returns the workloads that have an entry in the cluster file's `promises` table. Returns
+    /// `None` if `promises` is a single string for all workloads.
+    pub(super) fn workloads_in_table(&self) -> Option<Vec<&str>> {
         let StoreGuarantee::Each(each) = self else { return None };
         Some(workload_names().filter(|name| each.contains_key(*name)).collect())
     }
 
     /// Returns the isolation level claimed for `workload`, if the file names one.
-    pub(super) fn isolation_of(&self, workload: &str) -> Option<&str> {
+    pub(super) fn isolation_level_for(&self, workload: &str) -> Option<&str> {
         match self {
             StoreGuarantee::Each(_) => {
-                self.for_workload(workload).filter(|word| *word != NO_GUARANTEE)
+                self.guarantee_for(workload).filter(|word| *word != NO_GUARANTEE)
             }
             one => one.isolation(),
         }
     }
 
-    /// Returns the model that checks the workload's objects; `None` if the workload implies it.
-    /// Queues default to exactly-once delivery in any order.
+    /// Returns the model that the claimed guarantee selects for a queue or set workload, or `None`
+    /// if the workload's default model applies. Queues default to exactly-once delivery in any
+    /// order.
     pub(super) fn model_of(&self, workload: &str) -> Option<ModelChoice> {
-        let claimed = self.for_workload(workload);
+        let claimed = self.guarantee_for(workload);
         let named = OBJECT_GUARANTEES
             .iter()
             .find(|(word, of, _)| Some(*word) == claimed && *of == workload);
@@ -192,13 +199,15 @@ impl StoreGuarantee {
     /// Returns the ways in which feeds may deviate from exactly-once delivery, if any.
     pub(crate) fn feed_relaxations(&self) -> Option<&str> {
         match self {
-            StoreGuarantee::Each(_) => self.for_workload(FEED).filter(|word| *word != EXACTLY_ONCE),
+            StoreGuarantee::Each(_) => {
+                self.guarantee_for(FEED).filter(|word| *word != EXACTLY_ONCE)
+            }
             one => FEED_RELAXATIONS.into_iter().find(|word| *word == one.name()),
         }
     }
 
     /// Returns whether the `promises` table has a `feed` entry.
-    pub(crate) fn has_feeds(&self) -> bool {
+    pub(crate) fn has_change_feed_entry(&self) -> bool {
         matches!(self, StoreGuarantee::Each(each) if each.contains_key(FEED))
     }
 
@@ -222,7 +231,8 @@ impl StoreGuarantee {
 
 const LINEARIZABLE: &str = "linearizable";
 
-/// The guarantee of a workload that runs but whose anomalies are not violations.
+/// The value in a cluster file's `promises` table that claims no guarantee for a workload. The
+/// workload still runs, but its anomalies do not count as violations.
 const NO_GUARANTEE: &str = "nothing";
 
 impl TryFrom<String> for StoreGuarantee {
@@ -276,7 +286,10 @@ impl JsonSchema for StoreGuarantee {
             .collect();
         json_schema!({ "anyOf": [
             { "type": "string", "enum": names },
-            { "type": "object", "properties": each, "additionalProperties": false, "minProperties": 1 },
+            {
+                "type": "object", "properties": each, "additionalProperties": false,
+                "minProperties": 1
+            },
         ] })
     }
 }
@@ -354,11 +367,15 @@ mod tests {
             StoreGuarantee::try_from(said)
         };
         let promise = read("queue = 'at-least-once'\nregister = 'linearizable'\nset = 'nothing'\nlist-append = 'si'").unwrap();
-        assert_eq!(promise.workloads(), Some(vec!["register", "set", "list-append", "queue"]));
+        assert_eq!(
+            promise.workloads_in_table(),
+            Some(vec!["register", "set", "list-append", "queue"])
+        );
         assert_eq!(promise.model_of("queue"), Some(ModelChoice::TotalQueue));
-        assert_eq!(promise.isolation_of("list-append"), Some("si"));
+        assert_eq!(promise.isolation_level_for("list-append"), Some("si"));
         assert_eq!(promise.name(), "si", "clients learn the level of transactions");
-        let made = ["register", "set", "list-append", "lock"].map(|name| promise.covers(name));
+        let made =
+            ["register", "set", "list-append", "lock"].map(|name| promise.has_guarantee_for(name));
         assert_eq!(made, [true, false, true, false]);
         for (wrong, said) in [
             ("que = 'in-order'", "unknown workload; choose one of register, counter"),
@@ -369,7 +386,7 @@ mod tests {
             let error = read(wrong).unwrap_err();
             assert!(error.contains(said), "{error}");
         }
-        assert!(StoreGuarantee::Linearizable.covers("lock"), "one word is for all");
+        assert!(StoreGuarantee::Linearizable.has_guarantee_for("lock"), "one word is for all");
     }
 
     #[test]

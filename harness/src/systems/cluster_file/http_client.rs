@@ -25,7 +25,7 @@ use squall_workloads::{
 use super::embedded_error;
 use super::format::{CommandVariables, HttpFailure, HttpTable};
 use super::leaders::LeaderTracker;
-use super::readiness::ClientPorts;
+use super::readiness::ClientPortTracker;
 use crate::systems::http::{HttpConnection, HttpError, HttpResponse};
 
 /// 4xx statuses after which a request may still take effect: Request Timeout, Too Early and Too
@@ -120,10 +120,10 @@ impl HttpProtocol {
     }
 
     /// Returns whether the response matches an entry of `http.failed`.
-    fn is_listed_failure(&self, status: u16, text: &str) -> bool {
+    fn matches_failure_pattern(&self, status: u16, body: &str) -> bool {
         self.failed.iter().any(|refusal| match refusal {
             HttpFailure::Status(listed) => *listed == status,
-            HttpFailure::Text(needle) => text.contains(needle.as_str()),
+            HttpFailure::Text(needle) => body.contains(needle.as_str()),
         })
     }
 
@@ -139,12 +139,13 @@ impl HttpProtocol {
             let message = format!("status {status}: {}", text.trim());
             OperationError::new(format!("http-{status}"), message)
         };
-        if self.is_listed_failure(status, &text) {
+        if self.matches_failure_pattern(status, &text) {
             return ClientOutcome::Failed(note());
         }
         let json: Option<Value> = serde_json::from_slice(&response.body).ok();
         let value = self.value.as_deref().filter(|_| reads);
-        let body_error = json.as_ref().and_then(|json| embedded_error::find_error(json, value));
+        let body_error =
+            json.as_ref().and_then(|json| embedded_error::find_embedded_error(json, value));
         match (status, body_error) {
             (200..300, Some(error)) => ClientOutcome::Unknown(OperationError::new(
                 ERROR_IN_RESPONSE,
@@ -209,24 +210,28 @@ pub(super) struct HttpClient {
     pub(super) leaders: LeaderTracker,
     /// Whether the cluster file has a `leader` probe.
     pub(super) has_leader: bool,
-    pub(super) client_ports: ClientPorts,
+    pub(super) client_ports: ClientPortTracker,
     pub(super) connection: Option<HttpConnection>,
 }
 
 impl HttpClient {
-    /// Describes a failed connection. It counts as a refusal if the node is known not to serve
-    /// clients.
+    /// Converts a connection failure to an operation error. If the node is up but does not accept
+    /// clients, the error is `REFUSED` and the node is recorded as a follower. Otherwise it is
+    /// `unreachable`.
     fn connection_error(&self, error: &std::io::Error) -> OperationError {
-        let is_closed = self.client_ports.is_unused(&self.node);
+        let is_closed = self.client_ports.is_ready_without_port(&self.node);
         if is_closed {
             self.leaders.record_follower(&self.node);
         }
         OperationError::new(if is_closed { REFUSED } else { "unreachable" }, error.to_string())
     }
 
-    /// Marks a failure as a non-leader's refusal if the node redirected or the store has leaders.
-    /// For any other failure, the node is expected to serve again eventually.
-    fn mark_replica_refusal(
+    /// Changes a failure's error kind to `REFUSED` if the node probably rejected the request
+    /// because it is not the leader. That is assumed if the response redirects to another node, or
+    /// if the store has a `leader` probe.
+    ///
+    /// Any other failure keeps its kind, and the node is expected to serve again eventually.
+    fn classify_follower_refusal(
         &self,
         outcome: ClientOutcome,
         response: &HttpResponse,
@@ -289,7 +294,7 @@ impl StoreClient for HttpClient {
                     "timeout",
                     "timed out waiting for a response",
                 )),
-                Ok(Ok(response)) => self.mark_replica_refusal(
+                Ok(Ok(response)) => self.classify_follower_refusal(
                     self.protocol.classify_response(operation, &response),
                     &response,
                 ),
@@ -302,7 +307,7 @@ impl StoreClient for HttpClient {
                     error.to_string(),
                 )),
             };
-            (refine_outcome(request, outcome, &self.leaders), Vec::new())
+            (add_leader_hint_or_fail_read(request, outcome, &self.leaders), Vec::new())
         })
     }
 
@@ -315,9 +320,9 @@ impl StoreClient for HttpClient {
     }
 }
 
-/// Adds the current leader to a refusal as a redirect hint, and turns an unknown read into a
-/// failure, which is safe because reads change nothing.
-pub(super) fn refine_outcome(
+/// Adjusts an outcome in two ways. A refused request gets the current leader as a redirect hint. A
+/// read with an unknown outcome becomes a failure, which is safe because reads change nothing.
+pub(super) fn add_leader_hint_or_fail_read(
     request: &StoreRequest,
     outcome: ClientOutcome,
     leaders: &LeaderTracker,

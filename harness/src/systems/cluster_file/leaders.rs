@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use litemap::LiteMap;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
-use super::ClusterFileSystem;
+use super::ClusterFileAdapter;
 use super::format::NodeProbe;
 use super::probe::{LEADER_TIMEOUT, NodeProbeResult, ProbeError};
 use crate::systems::Member;
@@ -21,10 +21,12 @@ const POLL_DELAY_MIN: Duration = Duration::from_millis(200);
 /// Maximum delay between probes, so that a fault that targets the leader soon learns of a new one.
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The delay is this multiple of a probe's duration, which limits the probes' CPU use.
+/// The delay between two leader probes, as a multiple of the time that the last probe took. This
+/// limits the probes' CPU use.
 const POLL_DELAY_FACTOR: u32 = 5;
 
-/// Maximum age of a usable result; covers one delay and a slow probe.
+/// Time for which a leader probe's result stays valid. It is long enough for the delay until the
+/// next probe, plus a slow probe.
 const RESULT_TTL: Duration = Duration::from_secs(4);
 
 /// Timeout for the first probe result from any node.
@@ -64,8 +66,8 @@ impl LeaderTracker {
         self.record(node, false);
     }
 
-    /// Returns the other node that a `Location` header points to, and if there is one records
-    /// `node` as a follower.
+    /// Returns the node to which `node` redirected a request, given the response's `Location`
+    /// header. A redirect to another node also shows that `node` is a follower, which is recorded.
     pub(super) fn resolve_redirect(&self, node: &str, location: Option<&str>) -> Option<String> {
         let (_, rest) = location?.split_once("://")?;
         let host = rest.split(['/', ':', '?']).next()?;
@@ -96,7 +98,7 @@ impl LeaderTracker {
     }
 }
 
-impl ClusterFileSystem {
+impl ClusterFileAdapter {
     /// Spawns a task per member that polls the `leader` probe, if the file has one.
     pub(super) fn watch_leaders(&self, members: &[Member]) {
         // A second call has the same members, so ignore the error.

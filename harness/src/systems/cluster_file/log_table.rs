@@ -8,7 +8,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// Names of the capture groups that a leader pattern may use.
+/// Name of the regex capture group that holds the term in a leader pattern.
 const TERM: &str = "term";
 const GROUP: &str = "group";
 
@@ -18,7 +18,8 @@ const PRE_VOTE_PATTERN: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)"
 /// Patterns to search for in the nodes' logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LogTable {
+#[schemars(rename = "LogTable")]
+pub struct LogSection {
     /// Regular expressions for lines that must never appear in a node's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub never: Vec<LogPattern>,
@@ -33,7 +34,7 @@ pub struct LogTable {
     pub leader_decides: bool,
 }
 
-impl LogTable {
+impl LogSection {
     /// Checks that `leader_decides` is set only together with `leader`.
     pub(super) fn validate(&self) -> Result<(), String> {
         if self.leader_decides && self.leader.is_none() {
@@ -139,8 +140,10 @@ impl JsonSchema for LeaderLogPattern {
     }
 }
 
-/// Compiles a byte regex, as logs need not be UTF-8. Errors put the pattern in double quotes rather
-/// than backticks, so that it gets no spelling suggestion.
+/// Compiles a regex that matches bytes, since logs need not be UTF-8.
+///
+/// The error message puts the pattern in double quotes. In backticks, Squall would take it for a
+/// misspelt name and suggest a correction.
 fn compile_regex(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).unicode(false).build().map_err(|error| {
         // The last line states the error; the lines before it only point at the position.

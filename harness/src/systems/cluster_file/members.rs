@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 
-use super::ClusterFileSystem;
+use super::ClusterFileAdapter;
 use super::probe::{self, ProbeError};
 use crate::systems::{AdminRequestOutcome, Member, MembershipView};
 
@@ -36,8 +36,9 @@ impl JoiningNodes {
     }
 }
 
-impl ClusterFileSystem {
-    /// Returns whether `member` leads and, if so, its member list; `None` without `members`.
+impl ClusterFileAdapter {
+    /// Returns whether `member` is the leader and, if so, the cluster's members. Returns `None` if
+    /// the cluster file has no `members` command.
     pub(super) async fn query_membership(&self, member: &Member) -> Result<Option<MembershipView>> {
         let Some(command) = &self.settings.cluster.members else { return Ok(None) };
         let leads = self.is_leader(member).await;
@@ -92,7 +93,7 @@ impl ClusterFileSystem {
     }
 
     /// Counts a joining node as a full member once it serves requests.
-    pub(super) async fn promote_if_ready(&self, node: &Member) -> AdminRequestOutcome {
+    pub(super) async fn finish_join_if_ready(&self, node: &Member) -> AdminRequestOutcome {
         let status = crate::systems::System::status(self, node).await;
         match status {
             Ok(status) if status.ready => {
@@ -131,7 +132,7 @@ impl ClusterFileSystem {
     async fn is_leader(&self, member: &Member) -> bool {
         match (&self.settings.cluster.leader, self.leaders.is_leader(&member.id)) {
             (_, Some(leads)) => leads,
-            (Some(leader), None) => self.run_probe(member, leader).await.is_ok(),
+            (Some(leader), None) => self.probe_member(member, leader).await.is_ok(),
             (None, None) => false,
         }
     }

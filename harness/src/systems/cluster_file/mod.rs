@@ -44,7 +44,7 @@ pub use self::certificates::CertificateStatus;
 pub use self::custom_faults::CustomFault;
 pub(crate) use self::custom_faults::{CustomFaultRunner, CustomFaultStep};
 use self::existing::ExistingNode;
-pub(crate) use self::feeds::{FeedLauncher, FeedProgram};
+pub(crate) use self::feeds::{ChangeFeedCommand, ChangeFeedProcess};
 use self::format::CommandVariables;
 pub use self::format::{ClusterFile, HttpFailure, HttpTable};
 pub use self::guarantee::{LockLease, StoreGuarantee};
@@ -52,18 +52,18 @@ pub(crate) use self::http_client::ERROR_IN_RESPONSE;
 use self::http_client::{HttpClient, HttpProtocol};
 use self::leaders::LeaderTracker;
 pub(crate) use self::log_table::LogRules;
-pub use self::log_table::{LeaderLogPattern, LogPattern, LogTable};
+pub use self::log_table::{LeaderLogPattern, LogPattern, LogSection};
 use self::members::JoiningNodes;
-use self::prefixed::PrefixedClient;
+use self::prefixed::KeyPrefixingClient;
 use self::probe::NodeProber;
 pub(crate) use self::program_client::OPERATION_TIMED_OUT;
 use self::program_client::{ClientProcessPool, ProgramClient};
-use self::readiness::ClientPorts;
+use self::readiness::ClientPortTracker;
 pub use self::settings::ClusterFileSettings;
 pub use self::span::ClusterFileDuration;
 use super::{
-    AdminRequestOutcome, ClientWork, JoinMode, JoinRecord, Member, MembershipView, NodeFiles,
-    NodeStatus, Peers, System, SystemFuture,
+    AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodeJoinInfo, NodePeers,
+    NodeStatus, System, SystemFuture, WorkloadRequirements,
 };
 use crate::sandbox::launch::NodeCommandLine;
 use crate::sandbox::user::{UserTask, is_scratch};
@@ -72,44 +72,46 @@ use crate::systems::maelstrom;
 /// Timeout for nodes to become ready; some databases copy their data first.
 pub(crate) const START_TIMEOUT_MS: u64 = 60_000;
 
-/// Timeout for adding or removing a member. Some stores refuse changes for seconds after a
-/// partition, and send a new member all their data.
+/// Timeout for adding or removing a member. It is long because some stores refuse such changes for
+/// seconds after a partition, and must copy all their data to a new member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Timeout for the concurrent smoke tests of all workloads but the first.
+/// Timeout for smoke-testing one workload in a run that has several. It does not apply to the first
+/// workload, which is tested before the others are tested concurrently.
 const SMOKE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout for `setup`, and again for the first client port to open; longer for a slow store.
+/// Timeout for the cluster file's `setup` command. The wait for a node to open its client port has
+/// the same timeout. A store that is known to be slow gets extra time.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The [`System`] implementation for a cluster file.
-pub(super) struct ClusterFileSystem {
+pub(super) struct ClusterFileAdapter {
     settings: ClusterFileSettings,
     /// Node addresses of an existing cluster; empty if Squall starts the nodes.
     existing_nodes: Vec<ExistingNode>,
-    /// The value of `$PROGRAM`.
+    /// Path of the program under test, which commands receive as `$PROGRAM`.
     program: Option<PathBuf>,
-    /// The container image that the nodes run from, if any.
-    source: Option<container::NodeImage>,
+    /// The container image from which the nodes run; `None` if they do not use one.
+    image: Option<container::NodeImage>,
     /// The `PATH` for all commands.
     path: String,
     version: Option<String>,
     requests: Option<Arc<HttpProtocol>>,
     prober: Arc<NodeProber>,
     leaders: LeaderTracker,
-    client_ports: ClientPorts,
+    client_ports: ClientPortTracker,
     newcomers: JoiningNodes,
     /// TLS certificates, created when the first node starts if TLS is enabled.
     certificates: OnceLock<Result<CertificateAuthority, String>>,
-    /// The client programs, set once the members are known.
-    programs: OnceLock<Arc<ClientProcessPool>>,
+    /// The pool of client processes, created once the cluster's members are known.
+    client_pool: OnceLock<Arc<ClientProcessPool>>,
     /// Log file for the client programs' error output.
     client_log: OnceLock<PathBuf>,
-    /// The kind of transactions that clients run, if any.
-    transactions: OnceLock<Option<TransactionWorkloadKind>>,
+    /// The transactional workload that the clients run; `None` if they run no transactions.
+    transaction_workload: OnceLock<Option<TransactionWorkloadKind>>,
 }
 
-impl ClusterFileSystem {
+impl ClusterFileAdapter {
     fn variables(&self, member: &Member, members: &[Member]) -> CommandVariables {
         let ClusterFileSettings { files, cluster, .. } = &self.settings;
         let variables = CommandVariables::new(
@@ -125,7 +127,7 @@ impl ClusterFileSystem {
             }
             None => variables,
         };
-        let Some(existing) = self.existing_node(&member.id) else { return variables };
+        let Some(existing) = self.find_existing_node(&member.id) else { return variables };
         let all = self.existing_nodes.iter().map(|existing| &*existing.entry).collect::<Vec<_>>();
         variables
             .with("NODE", existing.host.clone())
@@ -136,20 +138,22 @@ impl ClusterFileSystem {
             .inherit_environment()
     }
 
-    /// Returns the address of a node in an existing cluster; `n2` is the file's second entry.
-    fn existing_node(&self, node: &str) -> Option<&ExistingNode> {
-        let number: usize = node.strip_prefix('n')?.parse().ok()?;
+    /// Looks up a node of a cluster that Squall did not start. The name `n2` refers to the second
+    /// address in the cluster file's `nodes` list.
+    fn find_existing_node(&self, node_name: &str) -> Option<&ExistingNode> {
+        let number: usize = node_name.strip_prefix('n')?.parse().ok()?;
         self.existing_nodes.get(number.checked_sub(1)?)
     }
 
     /// Returns the address at which clients reach `member`.
     fn client_address(&self, member: &Member) -> SocketAddr {
         let default = || SocketAddr::from((member.address, self.settings.cluster.port));
-        self.existing_node(&member.id).map_or_else(default, |existing| existing.address)
+        self.find_existing_node(&member.id).map_or_else(default, |existing| existing.address)
     }
 
-    /// Returns the run's key prefix if the cluster is an existing one. It contains the timestamp
-    /// from the name of the run directory, which is found through the client log's path.
+    /// Returns a prefix that keeps this run's keys apart from other data in an existing cluster.
+    /// Returns `None` if Squall starts the cluster itself. The prefix contains the timestamp from
+    /// the run directory's name.
     fn key_prefix(&self) -> Option<String> {
         if self.existing_nodes.is_empty() {
             return None;
@@ -159,7 +163,8 @@ impl ClusterFileSystem {
         Some(format!("squall-{time}-"))
     }
 
-    /// Returns the variables for a command that concerns only `member`, without its peers.
+    /// Returns the shell variables, such as `$NODE`, for a command that runs against `member`
+    /// alone. Variables that list the cluster's members contain only `member`.
     fn node_variables(&self, member: &Member) -> CommandVariables {
         let nodes = self.settings.nodes.to_string();
         let variables = self.variables(member, std::slice::from_ref(member)).with("N", nodes);
@@ -169,17 +174,19 @@ impl ClusterFileSystem {
         }
     }
 
-    fn client_programs(&self, member: &Member) -> Arc<ClientProcessPool> {
-        let kind = || self.transactions.get().copied().flatten();
+    fn client_process_pool(&self, member: &Member) -> Arc<ClientProcessPool> {
+        let kind = || self.transaction_workload.get().copied().flatten();
         let new = || {
-            self.new_client_programs(member, kind()).expect("a file without `[http]` has clients")
+            self.new_client_process_pool(member, kind())
+                .expect("a file without `[http]` has clients")
         };
-        Arc::clone(self.programs.get_or_init(new))
+        Arc::clone(self.client_pool.get_or_init(new))
     }
 
-    /// Creates client programs that are smoke-tested with a transaction of `kind`, or else with an
-    /// operation. Returns `None` if the clients use `[http]`.
-    fn new_client_programs(
+    /// Creates the pool of client processes, or returns `None` if the cluster file uses the
+    /// built-in `[http]` client. Each new process is first tested with one request: a transaction
+    /// of `kind`, or a single operation if `kind` is `None`.
+    fn new_client_process_pool(
         &self,
         member: &Member,
         kind: Option<TransactionWorkloadKind>,
@@ -195,11 +202,11 @@ impl ClusterFileSystem {
             leaders,
         );
         let addresses = self.existing_nodes.iter().map(|existing| existing.entry.clone()).collect();
-        Some(Arc::new(programs.with_first_transaction(kind).with_node_aliases(addresses)))
+        Some(Arc::new(programs.with_startup_transaction(kind).with_node_aliases(addresses)))
     }
 }
 
-impl System for ClusterFileSystem {
+impl System for ClusterFileAdapter {
     fn describe(&self) -> String {
         match &self.version {
             Some(version) => format!("{} ({version})", self.settings.name),
@@ -207,21 +214,22 @@ impl System for ClusterFileSystem {
         }
     }
 
-    /// Returns the cluster file's directory, the program, the `PATH` directories and the image,
-    /// which a scratch tmpfs could otherwise hide.
+    /// Returns the paths that the sandbox must not hide under its tmpfs mounts. They are the
+    /// cluster file's directory, the program under test, the `PATH` directories and the container
+    /// image.
     fn binaries(&self) -> Vec<PathBuf> {
         let path_dirs =
             std::env::split_paths(&self.path).filter(|dir| dir.is_dir() && !is_scratch(dir));
         let own = std::iter::once(self.settings.files.clone()).chain(self.program.clone());
-        let image = self.source.iter().map(container::NodeImage::cache_dir);
+        let image = self.image.iter().map(container::NodeImage::cache_dir);
         own.chain(path_dirs).chain(image).collect()
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
+    fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let init = self.settings.cluster.init.clone();
         // A node that joins a running cluster starts with an empty data directory each time.
         let (members, state, first) = match peers.entry {
-            Some(JoinRecord { life, members }) => {
+            Some(NodeJoinInfo { life, members }) => {
                 let marker = files.data.with_extension(format!("begun-{life}"));
                 (&members[..], "existing", Some((init.unwrap_or_else(|| ":".into()), marker)))
             }
@@ -231,7 +239,7 @@ impl System for ClusterFileSystem {
             }
         };
         let variables = self.variables(member, members).with("STATE", state.into());
-        if let Some(source) = &self.source {
+        if let Some(source) = &self.image {
             let begun = first.map_or_else(
                 || files.data.with_extension("begun"),
                 |(_, existing_marker)| existing_marker,
@@ -241,11 +249,10 @@ impl System for ClusterFileSystem {
         }
         let run = self.settings.cluster.run.clone();
         let task = UserTask { run, folder: Some(files.data.clone()), first };
-        let (program, args) = task.command();
+        let (program, args) = task.program_and_args();
         let mut env = variables.environment(&self.path);
         env.insert("HOME".into(), files.data.display().to_string());
-        let set =
-            self.settings.cluster.client.as_deref().and_then(maelstrom::set_workload_for_client);
+        let set = self.settings.cluster.client.as_deref().and_then(maelstrom::detect_set_workload);
         env.extend(set.map(|set| (maelstrom::SET_VARIABLE.to_owned(), set.to_owned())));
         let tls = self.ensure_certificate(member, files);
         env.extend(tls.map(|dir| ("TLS".to_owned(), dir.display().to_string())));
@@ -261,19 +268,19 @@ impl System for ClusterFileSystem {
             let Some(leader) = &self.settings.cluster.leader else {
                 // A node is known not to be the leader if it redirects or its client port never
                 // opened.
-                let serves_nobody = self.client_ports.is_unused(&member.id);
+                let serves_nobody = self.client_ports.is_ready_without_port(&member.id);
                 let leads = self.leaders.is_leader(&member.id).filter(|leads| !leads);
                 return Ok(if serves_nobody { Some(false) } else { leads });
             };
             Ok(Some(match self.leaders.is_leader(&member.id) {
                 Some(leads) => leads,
-                None => self.run_probe(member, leader).await.is_ok(),
+                None => self.probe_member(member, leader).await.is_ok(),
             }))
         })
     }
 
     fn certify(&self, member: &Member, has_expired: bool) -> Result<()> {
-        self.certificate_authority()?.renew(member, has_expired)
+        self.certificate_authority()?.reissue(member, has_expired)
     }
 
     fn shown_certificate(&self, member: &Member) -> CertificateStatus {
@@ -291,7 +298,7 @@ impl System for ClusterFileSystem {
     }
 
     fn join_bound(&self) -> Duration {
-        self.settings.step_timeout(JOIN_TIMEOUT)
+        self.settings.timeout_with_recovery_time(JOIN_TIMEOUT)
     }
 
     fn standing<'a>(
@@ -315,23 +322,23 @@ impl System for ClusterFileSystem {
         _leader: &'a Member,
         member: &'a Member,
     ) -> SystemFuture<'a, AdminRequestOutcome> {
-        Box::pin(self.promote_if_ready(member))
+        Box::pin(self.finish_join_if_ready(member))
     }
 
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
-        let client = self.unprefixed_client(member, name);
+        let client = self.client_without_key_prefix(member, name);
         match self.key_prefix() {
-            Some(prefix) => Box::new(PrefixedClient::new(client, &prefix)),
+            Some(prefix) => Box::new(KeyPrefixingClient::new(client, &prefix)),
             None => client,
         }
     }
 
     fn serves_clients(&self, member: &Member) -> bool {
-        !self.client_ports.is_unused(&member.id)
+        !self.client_ports.is_ready_without_port(&member.id)
     }
 
     fn first_files(&self) -> Option<PathBuf> {
-        self.source.as_ref().map(container::NodeImage::root_dir)
+        self.image.as_ref().map(container::NodeImage::root_dir)
     }
 
     fn port(&self) -> Option<u16> {
@@ -341,7 +348,7 @@ impl System for ClusterFileSystem {
     fn try_more<'a>(
         &'a self,
         members: &'a [Member],
-        work: &'a ClientWork,
+        work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async move {
             let tried = tokio::time::timeout(
@@ -354,8 +361,10 @@ impl System for ClusterFileSystem {
                 return Ok(());
             };
             // Start one extra client program, as the smoke test may have killed one.
-            let stocked =
-                self.client_programs(first).start_spares(members, work.clients as usize + 1).await;
+            let stocked = self
+                .client_process_pool(first)
+                .start_spares(members, work.clients as usize + 1)
+                .await;
             stocked.map_err(|error| anyhow!("the client program failed: {error}"))
         })
     }
@@ -364,11 +373,11 @@ impl System for ClusterFileSystem {
     fn begin<'a>(
         &'a self,
         members: &'a [Member],
-        work: &'a ClientWork,
+        work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async move {
             let Some(first) = members.first() else { return Ok(()) };
-            let timeout = self.settings.step_timeout(SETUP_TIMEOUT);
+            let timeout = self.settings.timeout_with_recovery_time(SETUP_TIMEOUT);
             if let Some(setup) = &self.settings.cluster.setup {
                 let variables = self.variables(first, members);
                 let paths = (&*self.path, &*self.settings.files);
@@ -379,7 +388,7 @@ impl System for ClusterFileSystem {
             self.wait_for_client_port(members, timeout).await?;
             // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
-            let _ = self.transactions.set(work.transactions);
+            let _ = self.transaction_workload.set(work.transactions);
             let trial = smoke_test::run_smoke_test(self, members, work);
             if self.requests.is_some() {
                 trial.await?;
@@ -387,7 +396,7 @@ impl System for ClusterFileSystem {
             }
             // Start the client programs during the smoke test: interpreters are slow to start, and
             // the test has to wait for the nodes anyway.
-            let programs = self.client_programs(first);
+            let programs = self.client_process_pool(first);
             let stock = programs.start_spares(members, work.clients as usize);
             let (tried, stocked) = tokio::join!(trial, stock);
             tried?;
@@ -397,9 +406,9 @@ impl System for ClusterFileSystem {
     }
 }
 
-impl ClusterFileSystem {
+impl ClusterFileAdapter {
     /// Creates a client that does not prefix its keys.
-    fn unprefixed_client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
+    fn client_without_key_prefix(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         if let Some(requests) = &self.requests {
             return Box::new(HttpClient {
                 node: member.id.clone(),
@@ -412,7 +421,7 @@ impl ClusterFileSystem {
                 connection: None,
             });
         }
-        Box::new(ProgramClient::new(self.client_programs(member), name, &member.id))
+        Box::new(ProgramClient::new(self.client_process_pool(member), name, &member.id))
     }
 }
 
@@ -421,5 +430,6 @@ impl ClusterFileSystem {
 pub use self::{
     CertificateStatus as Shown, ClusterFileDuration as Span, ClusterFileSettings as Settings,
     CustomFault as OwnFault, HttpFailure as Refusal, LeaderLogPattern as LeaderExpression,
-    LockLease as Lease, LogPattern as Expression, StoreGuarantee as Promise,
+    LockLease as Lease, LogPattern as Expression, LogSection as LogTable,
+    StoreGuarantee as Promise,
 };

@@ -8,20 +8,20 @@ use squall_workloads::{
 };
 
 /// A client wrapper that prefixes every key before sending a request.
-pub(super) struct PrefixedClient {
+pub(super) struct KeyPrefixingClient {
     client: Box<dyn StoreClient>,
     prefix: String,
-    /// The most recently prepared request, with its keys prefixed.
+    /// A copy of the current request with prefixed keys, for the wrapped client to send.
     request: Option<StoreRequest>,
 }
 
-impl PrefixedClient {
-    pub(super) fn new(client: Box<dyn StoreClient>, prefix: &str) -> PrefixedClient {
-        PrefixedClient { client, prefix: prefix.to_owned(), request: None }
+impl KeyPrefixingClient {
+    pub(super) fn new(client: Box<dyn StoreClient>, prefix: &str) -> KeyPrefixingClient {
+        KeyPrefixingClient { client, prefix: prefix.to_owned(), request: None }
     }
 }
 
-impl StoreClient for PrefixedClient {
+impl StoreClient for KeyPrefixingClient {
     fn prepare<'a>(
         &'a mut self,
         request: &'a StoreRequest,

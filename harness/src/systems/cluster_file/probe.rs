@@ -19,7 +19,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::format::{CommandVariables, NodeProbe};
-use crate::deadline::with_deadline;
+use crate::deadline::await_with_deadline;
 use crate::sandbox::user;
 use crate::systems::http::{self, HttpError};
 
@@ -42,9 +42,9 @@ pub(super) type NodeProbeResult = Result<(), ProbeError>;
 /// Why a probe or command did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ProbeError {
-    /// It timed out, so its effect is unknown.
+    /// The command timed out, so its effect is unknown.
     TimedOut(String),
-    /// It failed with this message.
+    /// The probe or command failed with this message.
     Failed(String),
 }
 
@@ -66,13 +66,14 @@ pub(super) struct NodeProber {
 }
 
 impl NodeProber {
-    /// Probes `node`, or returns a recent result of the same probe.
+    /// Runs a readiness or leader probe against `node`. If the same probe ran very recently,
+    /// returns the cached result instead.
     pub(super) async fn probe(
         &self,
         node: &str,
         probe: &NodeProbe,
         variables: &CommandVariables,
-        (path, files): (&str, &Path),
+        (search_path, work_dir): (&str, &Path),
         timeout: Duration,
     ) -> NodeProbeResult {
         let text = match probe {
@@ -96,7 +97,7 @@ impl NodeProber {
         let result = match probe {
             NodeProbe::Url(url) => probe_url(&variables.expand(url), timeout).await,
             NodeProbe::Command(command) => {
-                run_command(command, variables, (path, files), timeout).await.map(|_| ())
+                run_command(command, variables, (search_path, work_dir), timeout).await.map(|_| ())
             }
         };
         *last = Some((started, result.clone()));
@@ -138,22 +139,22 @@ pub(super) fn split_url(url: &str) -> Result<(SocketAddr, &str), String> {
 pub(super) async fn run_command(
     command: &str,
     variables: &CommandVariables,
-    (path, files): (&str, &Path),
+    (search_path, work_dir): (&str, &Path),
     timeout: Duration,
 ) -> Result<String, ProbeError> {
-    let mut shell = shell_command(command, variables, (path, files));
+    let mut shell = shell_command(command, variables, (search_path, work_dir));
     shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = shell.spawn().map_err(spawn_error)?;
     let group = child.id();
     let limit = AdaptiveDeadline::for_processes(timeout, group);
-    let ended = with_deadline(&limit, child.wait_with_output()).await;
+    let ended = await_with_deadline(&limit, child.wait_with_output()).await;
     // Kill leftover background processes, which would keep the pipes open.
     user::kill_group(group);
-    interpret_output(command, timeout, ended)
+    stdout_or_error(command, timeout, ended)
 }
 
-/// Shell prefix that kills the command's process group if stdin reaches EOF without a line, which
-/// happens when Squall dies.
+/// Shell code that is prepended to a command so that the command dies with Squall. A background
+/// subshell reads from a pipe that Squall holds open, and kills the process group on EOF.
 const WATCHDOG_PREFIX: &str =
     "exec 3<&0 </dev/null; ( (read -r _ <&3 || kill -KILL 0) >/dev/null 2>&1 & ); exec 3<&-; ";
 
@@ -162,21 +163,23 @@ const WATCHDOG_PREFIX: &str =
 ///
 /// # Errors
 /// The same as for [`run_command`].
-pub(super) async fn run_action(
+pub(super) async fn run_admin_command(
     command: &str,
     variables: &CommandVariables,
-    paths: (&str, &Path),
+    search_path_and_work_dir: (&str, &Path),
     timeout: Duration,
 ) -> Result<String, ProbeError> {
     // Capture output in a memfd, because a background server would keep a pipe open.
     let log = memfd_create("said", MemfdFlags::CLOEXEC).map_err(|error| spawn_error(error.into()));
     let mut log = File::from(log?);
     let share = || log.try_clone().map_err(spawn_error);
-    let mut shell = shell_command(&format!("{WATCHDOG_PREFIX}{command}"), variables, paths);
+    let mut shell =
+        shell_command(&format!("{WATCHDOG_PREFIX}{command}"), variables, search_path_and_work_dir);
     shell.stdin(Stdio::piped()).stdout(share()?).stderr(share()?);
     let mut child = shell.spawn().map_err(spawn_error)?;
     let (group, watchdog) = (child.id(), child.stdin.take());
-    let ended = with_deadline(&AdaptiveDeadline::for_processes(timeout, group), child.wait()).await;
+    let ended =
+        await_with_deadline(&AdaptiveDeadline::for_processes(timeout, group), child.wait()).await;
     match watchdog.filter(|_| ended.is_some()) {
         // Release the watchdog. A write error means that it has already exited.
         Some(mut watchdog) => drop(watchdog.write_all(b"\n").await),
@@ -186,16 +189,16 @@ pub(super) async fn run_action(
     // If the output cannot be read, the exit status is enough.
     let _ = log.rewind().and_then(|()| log.read_to_end(&mut stderr));
     let output = |status| Output { status, stdout: Vec::new(), stderr };
-    interpret_output(command, timeout, ended.map(|status| status.map(output)))
+    stdout_or_error(command, timeout, ended.map(|status| status.map(output)))
 }
 
 fn shell_command(
-    line: &str,
+    command_line: &str,
     variables: &CommandVariables,
-    (path, files): (&str, &Path),
+    (search_path, work_dir): (&str, &Path),
 ) -> Command {
-    let mut shell = Command::from(user::shell(line));
-    shell.env_clear().envs(variables.environment(path)).current_dir(files);
+    let mut shell = Command::from(user::shell(command_line));
+    shell.env_clear().envs(variables.environment(search_path)).current_dir(work_dir);
     shell.process_group(0).kill_on_drop(true);
     shell
 }
@@ -211,11 +214,11 @@ fn find_error_line(output: &str) -> Option<&str> {
     output.lines().rfind(names_error).or_else(|| output.lines().last())
 }
 
-/// Returns a command's stdout or the reason it failed. `ended` is `None` after a timeout.
-fn interpret_output(
+/// Returns a command's stdout or the reason it failed. `exit_result` is `None` after a timeout.
+fn stdout_or_error(
     command: &str,
     timeout: Duration,
-    ended: Option<io::Result<Output>>,
+    exit_result: Option<io::Result<Output>>,
 ) -> Result<String, ProbeError> {
     let late = || {
         format!(
@@ -224,7 +227,7 @@ fn interpret_output(
             timeout.as_secs()
         )
     };
-    let output = ended.ok_or_else(|| ProbeError::TimedOut(late()))?;
+    let output = exit_result.ok_or_else(|| ProbeError::TimedOut(late()))?;
     let output = output
         .map_err(|error| ProbeError::TimedOut(format!("cannot wait for a shell: {error}")))?;
     if output.status.success() {

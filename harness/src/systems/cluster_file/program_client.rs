@@ -25,11 +25,11 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 use super::format::CommandVariables;
-use super::http_client::{parse_json_value, refine_outcome};
+use super::http_client::{add_leader_hint_or_fail_read, parse_json_value};
 use super::leaders::LeaderTracker;
 use super::response::ProgramResponse;
 use super::transactions;
-use crate::deadline::with_deadline;
+use crate::deadline::await_with_deadline;
 use crate::sandbox::user;
 use crate::systems::Member;
 use crate::tasks;
@@ -49,7 +49,8 @@ const GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// Time for a new process to answer its first request; enough to start an interpreter under load.
 const START_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The `timeout` value sent to a new process in its first request.
+/// Timeout for the test request that a client process receives at start-up. It is sent in the
+/// request's `timeout` field.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for a process to flush buffered output after its standard input is closed.
@@ -69,7 +70,8 @@ pub(super) struct ClientProcessPool {
     leaders: LeaderTracker,
     /// Node names to send in requests instead of `n1`, `n2`, …; empty to keep those.
     node_aliases: Vec<String>,
-    /// First request for a new process in transactional workloads; `None` for a plain read.
+    /// The transaction that is sent to each new process to check that it works. If `None`, a single
+    /// read is sent instead.
     first_transaction: Option<ClientTransaction>,
     /// Processes started before the workload, not yet assigned to a client.
     spare: Mutex<Vec<ClientProcess>>,
@@ -81,16 +83,16 @@ impl ClientProcessPool {
     pub(super) fn new(
         command: String,
         variables: CommandVariables,
-        (path, files): (String, PathBuf),
-        log: Option<PathBuf>,
+        (search_path, work_dir): (String, PathBuf),
+        stderr_log: Option<PathBuf>,
         leaders: LeaderTracker,
     ) -> ClientProcessPool {
         ClientProcessPool {
             command,
             variables,
-            path,
-            files,
-            log,
+            path: search_path,
+            files: work_dir,
+            log: stderr_log,
             leaders,
             node_aliases: Vec::new(),
             first_transaction: None,
@@ -99,18 +101,21 @@ impl ClientProcessPool {
         }
     }
 
-    /// Makes the first request a transaction of this kind, as the program may support nothing else.
-    pub(super) fn with_first_transaction(
+    /// Makes the pool test each new process with a transaction that suits `workload`, instead of a
+    /// single read. A transactional client program may support nothing else.
+    pub(super) fn with_startup_transaction(
         self,
-        kind: Option<TransactionWorkloadKind>,
+        workload: Option<TransactionWorkloadKind>,
     ) -> ClientProcessPool {
         let key = || UNWRITTEN_KEY.into();
-        let first = match kind {
+        let first = match workload {
             None | Some(TransactionWorkloadKind::Queue | TransactionWorkloadKind::Lock) => None,
             Some(TransactionWorkloadKind::ListAppend) => {
                 Some(ClientTransaction::new([ClientMicroOp::ReadList { key: key() }]))
             }
-            Some(TransactionWorkloadKind::Bank) => Some(ClientTransaction::balances([key()], 0)),
+            Some(TransactionWorkloadKind::Bank) => {
+                Some(ClientTransaction::read_balances([key()], 0))
+            }
             Some(_) => Some(ClientTransaction::new([ClientMicroOp::Read { key: key() }])),
         };
         ClientProcessPool { first_transaction: first, ..self }
@@ -139,27 +144,28 @@ impl ClientProcessPool {
             let (programs, node) = (Arc::clone(self), node.id.clone());
             starts.spawn(async move { programs.start(&node).await });
             if starts.len() >= MAX_CONCURRENT_STARTS {
-                self.add_spare(starts.join_next().await)?;
+                self.add_spare_process(starts.join_next().await)?;
             }
         }
         while !starts.is_empty() {
-            self.add_spare(starts.join_next().await)?;
+            self.add_spare_process(starts.join_next().await)?;
         }
         Ok(())
     }
 
-    fn add_spare(
+    fn add_spare_process(
         &self,
-        started: Option<Result<ProcessStartResult, JoinError>>,
+        join_result: Option<Result<ProcessStartResult, JoinError>>,
     ) -> Result<(), String> {
-        if let Some(started) = started {
-            let process = started.unwrap_or_else(|panic| Err(panic.to_string()))?;
+        if let Some(join_result) = join_result {
+            let process = join_result.unwrap_or_else(|panic| Err(panic.to_string()))?;
             lock(&self.spare).push(*process);
         }
         Ok(())
     }
 
-    /// Starts a process and waits for its response to a read of a key that is never written.
+    /// Starts a client process and waits until it answers a test request, which reads an unused
+    /// key.
     async fn start(&self, node: &str) -> ProcessStartResult {
         let mut process = self.spawn()?;
         let node = self.node_alias(node);
@@ -172,7 +178,7 @@ impl ClientProcessPool {
             }
         };
         let limit = AdaptiveDeadline::for_processes(START_TIMEOUT, process.child.id());
-        match with_deadline(&limit, process.send_request(&first)).await {
+        match await_with_deadline(&limit, process.send_request(&first)).await {
             None => Err(process.diagnose_timeout().await),
             Some(Err(error)) => Err(match self.last_stderr_line() {
                 Some(complaint) if error.starts_with("it ended") => format!("{error}: {complaint}"),
@@ -211,8 +217,8 @@ impl ClientProcessPool {
             .process_group(0);
         let mut child =
             command.spawn().map_err(|error| format!("cannot start the program: {error}"))?;
-        let input = child.stdin.take().expect("its input was asked to be a pipe");
-        let output = child.stdout.take().expect("its output was asked to be a pipe");
+        let input = child.stdin.take().expect("stdin is piped");
+        let output = child.stdout.take().expect("stdout is piped");
         let output = BufReader::new(output).lines();
         Ok(Box::new(ClientProcess {
             child,
@@ -244,7 +250,8 @@ struct ClientProcess {
     output: Lines<BufReader<ChildStdout>>,
     /// Number of responses read so far.
     n_responses: u64,
-    /// Whether the last response set `keep`, so that the process survives an unknown outcome.
+    /// Whether the process asked not to be restarted after an unknown outcome, by setting `keep` in
+    /// its last response.
     keep_alive: bool,
 }
 
@@ -279,8 +286,9 @@ impl ClientProcess {
         Ok(answer)
     }
 
-    /// Explains why the process has not responded. If it responds once its input is closed, it
-    /// buffers its output; if it has not even read the request, it is just slow.
+    /// Returns a message that explains why the process has not responded. If it has not read the
+    /// request yet, it is just slow. If it responds once its stdin is closed, it failed to flush
+    /// its stdout.
     async fn diagnose_timeout(mut self) -> String {
         let unread = self.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
         if unread.is_some_and(|bytes| bytes > 0) {
@@ -288,7 +296,7 @@ impl ClientProcess {
         }
         self.input = None;
         let limit = AdaptiveDeadline::for_processes(FLUSH_TIMEOUT, self.child.id());
-        match with_deadline(&limit, self.output.next_line()).await {
+        match await_with_deadline(&limit, self.output.next_line()).await {
             Some(Ok(Some(_))) => {
                 "the program responded only after its standard input was closed; flush standard \
                  output after each line"
@@ -304,7 +312,7 @@ impl ClientProcess {
 }
 
 /// The state of the process behind a client.
-enum ClientProcessState {
+enum ClientProgramState {
     /// The process has started and can take a request.
     Ready(Box<ClientProcess>),
     /// The process is starting in a background task, which survives client timeouts.
@@ -317,23 +325,27 @@ pub(super) struct ProgramClient {
     programs: Arc<ClientProcessPool>,
     name: String,
     node: String,
-    worker: ClientProcessState,
+    worker: ClientProgramState,
 }
 
 impl ProgramClient {
-    pub(super) fn new(programs: Arc<ClientProcessPool>, name: &str, node: &str) -> ProgramClient {
+    pub(super) fn new(
+        pool: Arc<ClientProcessPool>,
+        client_name: &str,
+        node: &str,
+    ) -> ProgramClient {
         // A client that moves to another node keeps its process, with its connections.
-        let known = lock(&programs.idle).remove(name);
-        let process = known.or_else(|| lock(&programs.spare).pop().map(Box::new));
-        let worker = process.map_or(ClientProcessState::Missing, ClientProcessState::Ready);
-        ProgramClient { programs, name: name.into(), node: node.into(), worker }
+        let known = lock(&pool.idle).remove(client_name);
+        let process = known.or_else(|| lock(&pool.spare).pop().map(Box::new));
+        let worker = process.map_or(ClientProgramState::Missing, ClientProgramState::Ready);
+        ProgramClient { programs: pool, name: client_name.into(), node: node.into(), worker }
     }
 
     /// Drops the current process and starts a new one in the background.
     pub(super) fn restart_process(&mut self) {
         let (programs, node) = (Arc::clone(&self.programs), self.node.clone());
         self.worker =
-            ClientProcessState::Starting(tasks::spawn(async move { programs.start(&node).await }));
+            ClientProgramState::Starting(tasks::spawn(async move { programs.start(&node).await }));
     }
 
     /// Sends one request line to the client process and returns its response.
@@ -345,7 +357,7 @@ impl ProgramClient {
         request: &str,
         deadline: Duration,
     ) -> Result<ProgramResponse, OperationError> {
-        let ClientProcessState::Ready(process) = &mut self.worker else {
+        let ClientProgramState::Ready(process) = &mut self.worker else {
             return Ok(ProgramResponse::Failed("the client program is not running".into()));
         };
         match tokio::time::timeout(deadline + GRACE_PERIOD, process.send_request(request)).await {
@@ -355,28 +367,29 @@ impl ProgramClient {
         }
     }
 
-    /// Replaces the process, which may still send a late response, unless it asked to be kept.
+    /// Replaces the client process after an unknown outcome, so that a late response is not taken
+    /// as the answer to the next request. A process that asked to be kept running is left alone.
     pub(super) fn abandon_process(&mut self) {
         // A process that is still starting has no operation in flight.
-        if matches!(&self.worker, ClientProcessState::Ready(process) if !process.keep_alive) {
+        if matches!(&self.worker, ClientProgramState::Ready(process) if !process.keep_alive) {
             self.restart_process();
         }
     }
 
     /// Waits until a process is running, starting one if necessary.
     pub(super) async fn ensure_running(&mut self) -> Result<(), String> {
-        if let ClientProcessState::Ready(process) = &mut self.worker
+        if let ClientProgramState::Ready(process) = &mut self.worker
             && process.is_running()
         {
             return Ok(());
         }
-        if !matches!(self.worker, ClientProcessState::Starting(_)) {
+        if !matches!(self.worker, ClientProgramState::Starting(_)) {
             self.restart_process();
         }
-        if let ClientProcessState::Starting(start) = &mut self.worker {
+        if let ClientProgramState::Starting(start) = &mut self.worker {
             let started = start.await.unwrap_or_else(|panic| Err(panic.to_string()));
-            self.worker = ClientProcessState::Missing;
-            self.worker = ClientProcessState::Ready(started?);
+            self.worker = ClientProgramState::Missing;
+            self.worker = ClientProgramState::Ready(started?);
         }
         Ok(())
     }
@@ -384,8 +397,8 @@ impl ProgramClient {
 
 impl Drop for ProgramClient {
     fn drop(&mut self) {
-        if let ClientProcessState::Ready(process) =
-            std::mem::replace(&mut self.worker, ClientProcessState::Missing)
+        if let ClientProgramState::Ready(process) =
+            std::mem::replace(&mut self.worker, ClientProgramState::Missing)
         {
             lock(&self.programs.idle).insert(std::mem::take(&mut self.name), process);
         }
@@ -454,7 +467,7 @@ impl StoreClient for ProgramClient {
             if matches!(outcome, ClientOutcome::Unknown(_)) {
                 self.abandon_process();
             }
-            (refine_outcome(request, outcome, &self.programs.leaders), seen)
+            (add_leader_hint_or_fail_read(request, outcome, &self.programs.leaders), seen)
         })
     }
 
@@ -474,7 +487,7 @@ fn to_outcome(operation: &ClientOperation, answer: ProgramResponse) -> ClientOut
         }
         ProgramResponse::Ok(_) => ClientOutcome::Ok(ObservedValue::Nothing),
         ProgramResponse::Differs(value) if operation.f == ClientFunction::Cas => {
-            ClientOutcome::Failed(OperationError::mismatch(parse_json_value(&value)))
+            ClientOutcome::Failed(OperationError::cas_mismatch(parse_json_value(&value)))
         }
         ProgramResponse::Differs(_) => ClientOutcome::Unknown(OperationError::new(
             "client",

@@ -67,7 +67,7 @@ impl ClusterFileSettings {
     ///
     /// # Errors
     /// A message that says how to change the cluster file.
-    pub(crate) fn check_runs_program(&self, program: &Path) -> Result<(), String> {
+    pub(crate) fn check_nodes_would_run(&self, program: &Path) -> Result<(), String> {
         let is_image = CachedImage::from_dir(program).is_some();
         match &self.cluster.image {
             Some(_) if is_image => return Ok(()),
@@ -115,7 +115,8 @@ impl ClusterFileSettings {
         ))
     }
 
-    /// Returns file names that the node program may have in a release, most likely first.
+    /// Returns the file names under which to look for the server binary in a downloaded release,
+    /// most likely first.
     pub(super) fn node_program_names(&self) -> Vec<String> {
         let ClusterFile { program, run, version, .. } = &self.cluster;
         let own = program.as_deref().and_then(|path| Path::new(path).file_name()?.to_str());
@@ -173,8 +174,9 @@ impl ClusterFile {
         self
     }
 
-    /// Checks that the `run` command starts the file's `program`.
-    pub(super) fn check_program(&self) -> Result<(), String> {
+    /// Checks that the cluster file's `run` command starts the binary named by its `program`
+    /// setting.
+    pub(super) fn check_run_uses_program(&self) -> Result<(), String> {
         match &self.program {
             Some(program)
                 if !uses_program_variable(&substitute_program(&self.run, Path::new(program))) =>
@@ -217,7 +219,7 @@ mod tests {
             let text = format!("port = 1\nrun = '{run}'\nclient = 'c'\n");
             let settings =
                 ClusterFileSettings::read(Path::new("/db/store.toml"), &text, 3).unwrap();
-            settings.check_runs_program(Path::new(program)).expect_err("it does not run it")
+            settings.check_nodes_would_run(Path::new(program)).expect_err("it does not run it")
         };
         let other = refusal("mystore --ip $IP", "/v3/mystore-3.0");
         assert!(other.ends_with("change the command to `run = \"$PROGRAM --ip $IP\"`"), "{other}");

@@ -11,53 +11,57 @@ use anyhow::{Result, bail};
 use litemap::LiteMap;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
-use super::ClusterFileSystem;
+use super::ClusterFileAdapter;
 use super::format::NodeProbe;
 use super::probe::READY_TIMEOUT;
 use crate::systems::{Member, NodeStatus, QUERY_TIMEOUT};
 
-/// How long a ready node may keep its port closed before it counts as not serving clients.
+/// How long to wait for the client port to open on a node that passes its `ready` probe. After
+/// that, the node is assumed to have no client port.
 const PORT_GRACE: Duration = Duration::from_secs(4);
 
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Interval between `ready` probes while the port is closed. A probe costs a process, and most
-/// nodes are about to open their port.
+/// Interval between runs of the `ready` probe while a node's client port is closed. It is long
+/// because a probe starts a process, and most nodes open their port soon anyway.
 const CLOSED_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The known state of a node's client port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClientPortState {
-    /// The port has been open, so the node is ready only while it is.
+    /// The port has accepted a connection at least once. From then on, the node counts as ready
+    /// only while the port is open.
     Opened,
-    /// The port has never been open. The `ready` probe has been succeeding since `ready_since`.
+    /// The port has never been open. `probed_at` is when the `ready` probe last ran, and
+    /// `ready_since` is when it began to succeed, if it has.
     Closed { probed_at: Instant, ready_since: Option<Instant> },
-    /// The node is ready without a client port.
+    /// The node passes its `ready` probe but never opened the port, so it is assumed not to serve
+    /// clients.
     Unused,
 }
 
 /// The known client port states of all nodes.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ClientPorts(Arc<Mutex<LiteMap<String, ClientPortState>>>);
+pub(super) struct ClientPortTracker(Arc<Mutex<LiteMap<String, ClientPortState>>>);
 
-impl ClientPorts {
+impl ClientPortTracker {
     fn lock(&self) -> MutexGuard<'_, LiteMap<String, ClientPortState>> {
         self.0.lock().expect("no holder of this lock panics")
     }
 
     /// Returns whether the node has become ready without ever opening its client port.
-    pub(super) fn is_unused(&self, node: &str) -> bool {
+    pub(super) fn is_ready_without_port(&self, node: &str) -> bool {
         self.lock().get(node) == Some(&ClientPortState::Unused)
     }
 
     /// Records a successful connection to the node's port.
-    fn record_open(&self, node: &str) {
+    fn record_port_open(&self, node: &str) {
         self.lock().insert(node.to_owned(), ClientPortState::Opened);
     }
 
-    /// Returns whether a `ready` probe is due for a node with a closed port, and if so restarts the
-    /// interval.
-    fn should_probe(&self, node: &str, now: Instant) -> bool {
+    /// Returns whether to run the `ready` probe now on a node whose client port is closed. If so,
+    /// records the time, so that probes are rate-limited.
+    fn claim_ready_probe_if_due(&self, node: &str, now: Instant) -> bool {
         let first = ClientPortState::Closed { probed_at: now, ready_since: None };
         match self.lock().entry(node.to_owned()).or_insert(first) {
             ClientPortState::Opened => false,
@@ -72,16 +76,24 @@ impl ClientPorts {
         }
     }
 
-    /// Records a `ready` probe of a node with a closed port, and returns whether it counts as
-    /// ready.
-    fn record_probe(&self, node: &str, is_ready: bool, now: Instant) -> bool {
+    /// Records the result of a `ready` probe on a node whose client port is closed, and returns
+    /// whether the node counts as ready.
+    ///
+    /// A node that never opened its port is ready once its probes have succeeded for
+    /// [`PORT_GRACE`]. A node whose port was open earlier is not ready.
+    fn record_probe_and_check_ready(
+        &self,
+        node: &str,
+        probe_succeeded: bool,
+        now: Instant,
+    ) -> bool {
         match self.lock().get_mut(node) {
             None | Some(ClientPortState::Opened) => false,
-            Some(ClientPortState::Unused) => is_ready,
+            Some(ClientPortState::Unused) => probe_succeeded,
             Some(state @ ClientPortState::Closed { .. }) => {
                 let ClientPortState::Closed { ready_since, .. } = state else { return false };
                 let since = *ready_since.get_or_insert(now);
-                if !is_ready {
+                if !probe_succeeded {
                     *ready_since = None;
                 } else if now.duration_since(since) >= PORT_GRACE {
                     *state = ClientPortState::Unused;
@@ -93,16 +105,18 @@ impl ClientPorts {
     }
 }
 
-impl ClusterFileSystem {
+impl ClusterFileAdapter {
     /// Checks a node's client port and `ready` probe.
     pub(super) async fn check_readiness(&self, member: &Member) -> NodeStatus {
         let (node, ready) = (&*member.id, self.settings.cluster.ready.as_ref());
         let result = match (self.try_connect(member).await, ready) {
             (Ok(()), None) => Ok(()),
-            (Ok(()), Some(ready)) => self.run_probe(member, ready).await,
-            (Err(closed), Some(ready)) if self.client_ports.should_probe(node, Instant::now()) => {
-                let is_ready = self.run_probe(member, ready).await.is_ok();
-                if self.client_ports.record_probe(node, is_ready, Instant::now()) {
+            (Ok(()), Some(ready)) => self.probe_member(member, ready).await,
+            (Err(closed), Some(ready))
+                if self.client_ports.claim_ready_probe_if_due(node, Instant::now()) =>
+            {
+                let is_ready = self.probe_member(member, ready).await.is_ok();
+                if self.client_ports.record_probe_and_check_ready(node, is_ready, Instant::now()) {
                     Ok(())
                 } else {
                     Err(closed)
@@ -124,7 +138,7 @@ impl ClusterFileSystem {
         let connected = tokio::net::TcpStream::connect(address);
         match tokio::time::timeout(QUERY_TIMEOUT, connected).await {
             Ok(Ok(_)) => {
-                self.client_ports.record_open(&member.id);
+                self.client_ports.record_port_open(&member.id);
                 Ok(())
             }
             Ok(Err(error)) => Err(format!("port {port}: {error}")),
@@ -132,8 +146,9 @@ impl ClusterFileSystem {
         }
     }
 
-    /// Waits until some node accepts clients. After a `setup`, the other nodes get a grace period
-    /// to open their ports, because clients are sent only to open ones.
+    /// Waits until at least one node accepts client connections. If the cluster file has a `setup`
+    /// command, waits a little longer for the other nodes, because clients use only nodes whose
+    /// port is open.
     ///
     /// # Errors
     /// If no port opens in time.
@@ -166,9 +181,14 @@ impl ClusterFileSystem {
         }
     }
 
-    /// Runs the probe in `text`, a URL or a command, against `member`.
-    pub(super) async fn run_probe(&self, member: &Member, text: &str) -> Result<(), String> {
-        let (probe, paths) = (NodeProbe::parse(text), (&*self.path, &*self.settings.files));
+    /// Runs a readiness or leader probe against `member`.
+    pub(super) async fn probe_member(
+        &self,
+        member: &Member,
+        url_or_command: &str,
+    ) -> Result<(), String> {
+        let (probe, paths) =
+            (NodeProbe::parse(url_or_command), (&*self.path, &*self.settings.files));
         let result = self
             .prober
             .probe(&member.id, &probe, &self.node_variables(member), paths, READY_TIMEOUT)
@@ -183,28 +203,46 @@ mod tests {
 
     #[test]
     fn a_closed_port_counts_as_unused_only_after_sustained_readiness() {
-        let (ports, began) = (ClientPorts::default(), Instant::now());
+        let (ports, began) = (ClientPortTracker::default(), Instant::now());
         let at = |seconds| began + Duration::from_secs(seconds);
-        assert!(!ports.should_probe("n1", at(0)), "it may open its port at any moment");
-        assert!(ports.should_probe("n1", at(2)));
-        assert!(!ports.should_probe("n1", at(3)), "a question costs a process");
-        assert!(!ports.record_probe("n1", true, at(3)));
-        assert!(!ports.record_probe("n1", false, at(6)), "it was not ready after all");
-        assert!(!ports.record_probe("n1", true, at(7)) && !ports.record_probe("n1", true, at(10)));
-        assert!(!ports.is_unused("n1"));
-        assert!(ports.record_probe("n1", true, at(12)) && ports.is_unused("n1"));
+        assert!(!ports.claim_ready_probe_if_due("n1", at(0)), "it may open its port at any moment");
+        assert!(ports.claim_ready_probe_if_due("n1", at(2)));
+        assert!(!ports.claim_ready_probe_if_due("n1", at(3)), "a question costs a process");
+        assert!(!ports.record_probe_and_check_ready("n1", true, at(3)));
+        assert!(
+            !ports.record_probe_and_check_ready("n1", false, at(6)),
+            "it was not ready after all"
+        );
+        assert!(
+            !ports.record_probe_and_check_ready("n1", true, at(7))
+                && !ports.record_probe_and_check_ready("n1", true, at(10))
+        );
+        assert!(!ports.is_ready_without_port("n1"));
+        assert!(
+            ports.record_probe_and_check_ready("n1", true, at(12))
+                && ports.is_ready_without_port("n1")
+        );
         // The node is killed and restarts.
-        assert!(!ports.record_probe("n1", false, at(13)) && ports.record_probe("n1", true, at(14)));
+        assert!(
+            !ports.record_probe_and_check_ready("n1", false, at(13))
+                && ports.record_probe_and_check_ready("n1", true, at(14))
+        );
     }
 
     #[test]
     fn a_node_that_has_once_opened_its_port_needs_it() {
-        let (ports, began) = (ClientPorts::default(), Instant::now());
+        let (ports, began) = (ClientPortTracker::default(), Instant::now());
         let at = |seconds| began + Duration::from_secs(seconds);
-        ports.should_probe("n1", at(0));
-        assert!(!ports.record_probe("n1", true, at(1)) && ports.record_probe("n1", true, at(6)));
-        ports.record_open("n1");
-        assert!(!ports.is_unused("n1"), "a router has opened its port after `setup`");
-        assert!(!ports.should_probe("n1", at(60)) && !ports.record_probe("n1", true, at(60)));
+        ports.claim_ready_probe_if_due("n1", at(0));
+        assert!(
+            !ports.record_probe_and_check_ready("n1", true, at(1))
+                && ports.record_probe_and_check_ready("n1", true, at(6))
+        );
+        ports.record_port_open("n1");
+        assert!(!ports.is_ready_without_port("n1"), "a router has opened its port after `setup`");
+        assert!(
+            !ports.claim_ready_probe_if_due("n1", at(60))
+                && !ports.record_probe_and_check_ready("n1", true, at(60))
+        );
     }
 }

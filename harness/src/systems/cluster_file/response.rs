@@ -16,8 +16,8 @@ pub(super) enum ProgramResponse {
 }
 
 impl ProgramResponse {
-    /// Parses a response line. The flag is set if the program asks to be kept running despite an
-    /// unknown outcome.
+    /// Parses a response line. The `bool` is true if the program set `keep`, which asks Squall not
+    /// to restart it after an unknown outcome.
     pub(super) fn parse(line: &str) -> Result<(ProgramResponse, bool), String> {
         let short: String = line.chars().take(80).collect();
         let mut object: Map<String, Value> = serde_json::from_str(line).map_err(|_| {

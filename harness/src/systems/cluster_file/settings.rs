@@ -14,18 +14,18 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
-use super::ClusterFileSystem;
+use super::ClusterFileAdapter;
 use super::certificates::OPENSSL;
 use super::container::NodeImage;
 use super::custom_faults::CustomFaultRunner;
-use super::feeds::FeedLauncher;
+use super::feeds::ChangeFeedCommand;
 use super::format::{ClusterFile, referenced_files};
 use super::http_client::HttpProtocol;
 use super::leaders::LeaderTracker;
 use super::members::JoiningNodes;
-use super::readiness::ClientPorts;
+use super::readiness::ClientPortTracker;
 use super::span::ClusterFileDuration;
-use crate::client::Bind;
+use crate::client::NodeBinding;
 use crate::image;
 use crate::sandbox::user::is_scratch;
 use crate::systems::program::{TestedProgram, sha256};
@@ -35,11 +35,11 @@ use crate::systems::{Member, System, SystemSettings, find_program};
 /// File stem of the default cluster file, `squall.toml`.
 const DEFAULT_STEM: &str = "squall";
 
-/// Minimum time between faults if the file gives no recovery times. Some stores take seconds to
-/// elect a leader.
+/// Default minimum time between faults, used if the cluster file does not say how long the store
+/// takes to recover. Some stores take seconds to elect a leader.
 const DEFAULT_SETTLE_MS: u64 = 3_000;
 
-/// Default limit, in operations per second, for an existing cluster that Squall does not own.
+/// Default rate limit, in operations per second, when testing a cluster that Squall did not start.
 const DEFAULT_EXTERNAL_RATE: u32 = 100;
 
 /// The settings of a database that is described by a cluster file.
@@ -74,7 +74,7 @@ impl ClusterFileSettings {
         let files = path.parent().unwrap_or(Path::new("/")).to_owned();
         let name = system_name(&path);
         let find = |word: &str| find_program(word);
-        let nodes = if cluster.is_existing_cluster() {
+        let nodes = if cluster.describes_existing_cluster() {
             u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX)
         } else {
             nodes
@@ -92,12 +92,14 @@ impl ClusterFileSettings {
         Ok(settings)
     }
 
-    /// Returns the system name for the cluster file at `path`, without reading the file.
-    pub(crate) fn name_for_path(path: &Path) -> String {
+    /// Returns the name of the system under test, derived from the path of its cluster file. The
+    /// file is not read.
+    pub(crate) fn system_name_for_path(path: &Path) -> String {
         std::path::absolute(path).map_or_else(|_| String::new(), |path| system_name(&path))
     }
 
-    /// Returns the path of the plan's cluster file, if the file still exists.
+    /// Returns the path of the cluster file that these settings came from, or `None` if it no
+    /// longer exists.
     pub(crate) fn cluster_file_path(&self) -> Option<PathBuf> {
         let names = [self.name.as_str(), DEFAULT_STEM].map(|stem| format!("{stem}.toml"));
         let mut files = names.into_iter().map(|name| self.files.join(name));
@@ -133,7 +135,7 @@ impl SystemSettings for ClusterFileSettings {
         intern(&self.name)
     }
 
-    fn nodes(&self) -> u32 {
+    fn n_nodes(&self) -> u32 {
         self.nodes
     }
 
@@ -141,7 +143,7 @@ impl SystemSettings for ClusterFileSettings {
         self.cluster.port
     }
 
-    fn functions(&self) -> &'static [ClientFunction] {
+    fn supported_operations(&self) -> &'static [ClientFunction] {
         match self.cluster.http {
             Some(_) => &[ClientFunction::Read, ClientFunction::Write],
             None => &ClientFunction::ALL,
@@ -183,24 +185,26 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn isolation_level_for(&self, workload: &str) -> Option<String> {
-        self.cluster.promises.isolation_of(workload).map(str::to_owned)
+        self.cluster.promises.isolation_level_for(workload).map(str::to_owned)
     }
 
-    fn has_guarantee_for(&self, workload: &str) -> bool {
-        self.cluster.promises.covers(workload)
+    fn claims_guarantee_for_workload(&self, workload: &str) -> bool {
+        self.cluster.promises.has_guarantee_for(workload)
     }
 
     fn declared_workloads(&self) -> Option<Vec<&str>> {
         Some(
             self.cluster
                 .promises
-                .workloads()
+                .workloads_in_table()
                 .unwrap_or_else(|| vec![WorkloadKind::Register.name()]),
         )
     }
 
     fn settle_time_ms(&self, latency_ms: u64) -> u64 {
-        let own_ms = self.recovery_times().map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::cycle_ms);
+        let own_ms = self
+            .recovery_times()
+            .map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::time_between_fault_starts_ms);
         own_ms + 25 * latency_ms
     }
 
@@ -225,7 +229,7 @@ impl SystemSettings for ClusterFileSettings {
 
     fn capabilities(&self) -> Vec<Capability> {
         let leader = self.cluster.leader.as_ref().map(|_| Capability::Leader);
-        if self.cluster.is_existing_cluster() {
+        if self.cluster.describes_existing_cluster() {
             return leader.into_iter().collect();
         }
         let members = self.cluster.members.as_ref();
@@ -238,7 +242,8 @@ impl SystemSettings for ClusterFileSettings {
             .collect()
     }
 
-    /// Databases expect a journalling file system.
+    /// Returns the crash behaviour that the simulated disks follow. It is that of ext4, because
+    /// databases expect a journalling file system.
     fn disk_rules(&self) -> DurabilityRules {
         DurabilityRules::Ext4Ordered
     }
@@ -248,32 +253,34 @@ impl SystemSettings for ClusterFileSettings {
         is_listed.then(|| "the cluster file lists this fault as not tolerated (`disclaims`)".into())
     }
 
-    fn default_bind(&self) -> Bind {
-        if self.cluster.leader.is_some() { Bind::Follow } else { Bind::Node }
+    fn default_client_node_binding(&self) -> NodeBinding {
+        if self.cluster.leader.is_some() { NodeBinding::Follow } else { NodeBinding::Node }
     }
 
-    /// Over HTTP, a node may redirect clients to another node whether or not there is a leader. A
-    /// node that passes its `ready` command may still serve no clients.
-    fn replicas_may_refuse(&self) -> bool {
+    /// Returns whether a healthy node may refuse client requests. That is possible in three cases:
+    /// - The store has a leader.
+    /// - It uses HTTP, where a node may answer with a redirect.
+    /// - It has a `ready` command, which a node may pass without serving clients.
+    fn followers_may_refuse_requests(&self) -> bool {
         let ClusterFile { leader, http, ready, .. } = &self.cluster;
         leader.is_some() || http.is_some() || ready.is_some()
     }
 
-    fn is_cluster_file(&self) -> bool {
+    fn is_from_cluster_file(&self) -> bool {
         true
     }
 
-    fn is_external(&self) -> bool {
-        self.cluster.is_existing_cluster()
+    fn is_existing_cluster(&self) -> bool {
+        self.cluster.describes_existing_cluster()
     }
 
-    fn rate_max(&self) -> Option<u32> {
+    fn ops_per_second_max(&self) -> Option<u32> {
         self.cluster
-            .is_existing_cluster()
+            .describes_existing_cluster()
             .then(|| self.cluster.rate.unwrap_or(DEFAULT_EXTERNAL_RATE))
     }
 
-    fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
+    fn user_defined_fault_kinds(&self) -> Vec<&'static FaultInfo> {
         self.cluster.custom_fault_kinds()
     }
 
@@ -289,7 +296,7 @@ impl SystemSettings for ClusterFileSettings {
         if let Some(own) = self.configured_program().map_err(|why| anyhow!(why))? {
             return Ok((own, String::new()));
         }
-        let line = if self.is_external() { self.cluster.client.as_ref() } else { None };
+        let line = if self.is_existing_cluster() { self.cluster.client.as_ref() } else { None };
         let line = line.unwrap_or(&self.cluster.run);
         let first = referenced_files(line, &self.files, find_program).into_iter().next();
         let path = first
@@ -302,51 +309,61 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn open(&self, _latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
-        Ok(Box::new(self.build_system(program)?))
+        Ok(Box::new(self.build_system_under_test(program)?))
     }
 }
 
 impl ClusterFileSettings {
-    /// Returns `base` plus the extra time allowed if the file declares the store to be slow.
-    pub(crate) fn step_timeout(&self, base: Duration) -> Duration {
-        base + Duration::from_millis(
-            self.recovery_times().map_or(0, StoreRecoveryTimes::step_allowance_ms),
-        )
+    /// Returns the timeout for a step such as node start-up. It is `base_timeout`, plus extra time
+    /// if the cluster file declares slow restarts or failovers.
+    pub(crate) fn timeout_with_recovery_time(&self, base_timeout: Duration) -> Duration {
+        base_timeout
+            + Duration::from_millis(
+                self.recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms),
+            )
     }
 
-    /// Builds the runner for the file's custom faults on these members.
+    /// Returns an object that runs the user-defined fault commands of the cluster file against
+    /// `members`.
     ///
     /// # Errors
-    /// As [`SystemSettings::open`].
-    pub(crate) fn custom_fault_runner(
+    /// The same as for [`SystemSettings::open`].
+    pub(crate) fn build_custom_fault_runner(
         &self,
         members: &[Member],
         program: Option<&TestedProgram>,
     ) -> Result<CustomFaultRunner> {
-        let described = self.build_system(program)?;
+        let described = self.build_system_under_test(program)?;
         let variables_of = |member: &Member| described.variables(member, members);
-        let cluster_wide = CustomFaultRunner::cluster_variables(members, variables_of);
+        let cluster_wide = CustomFaultRunner::cluster_wide_variables(members, variables_of);
         let variables = members.iter().map(|member| (member.id.clone(), variables_of(member)));
         let variables = variables.chain([(String::new(), cluster_wide)]).collect();
         let (faults, files) = (self.cluster.fault.clone(), self.files.clone());
-        let allowance = self.step_timeout(Duration::ZERO);
-        Ok(CustomFaultRunner { faults, variables, path: described.path, files, allowance })
+        let allowance = self.timeout_with_recovery_time(Duration::ZERO);
+        Ok(CustomFaultRunner {
+            faults,
+            variables,
+            path: described.path,
+            files,
+            extra_timeout: allowance,
+        })
     }
 
-    /// Builds the change feeds, which run the client program.
+    /// Returns the command and environment with which to read a node's change feed. The command is
+    /// the cluster file's client program.
     ///
     /// # Errors
-    /// As [`SystemSettings::open`].
-    pub(crate) fn feed_programs(
+    /// The same as for [`SystemSettings::open`].
+    pub(crate) fn build_change_feed_command(
         &self,
         members: &[Member],
         (program, log): (Option<&TestedProgram>, PathBuf),
-    ) -> Result<FeedLauncher> {
-        let described = self.build_system(program)?;
+    ) -> Result<ChangeFeedCommand> {
+        let described = self.build_system_under_test(program)?;
         let entry = |member: &Member| (member.id.clone(), described.variables(member, members));
         let variables = members.iter().map(entry).collect();
         let command = self.cluster.client.clone().unwrap_or_default();
-        Ok(FeedLauncher {
+        Ok(ChangeFeedCommand {
             command,
             variables,
             path: described.path,
@@ -355,16 +372,19 @@ impl ClusterFileSettings {
         })
     }
 
-    /// Returns the members of an external cluster, which is already running.
+    /// Resolves the node addresses of an existing cluster, one that Squall did not start.
     ///
     /// # Errors
     /// If a host name cannot be resolved.
-    pub(crate) fn external_members(&self) -> Result<Vec<Member>> {
+    pub(crate) fn resolve_existing_cluster_nodes(&self) -> Result<Vec<Member>> {
         let endpoints = self.cluster.resolve_nodes().map_err(|why| anyhow!(why))?;
         Ok((1..).zip(&endpoints).map(|(number, endpoint)| endpoint.to_member(number)).collect())
     }
 
-    fn build_system(&self, program: Option<&TestedProgram>) -> Result<ClusterFileSystem> {
+    fn build_system_under_test(
+        &self,
+        program: Option<&TestedProgram>,
+    ) -> Result<ClusterFileAdapter> {
         if !self.files.is_dir() {
             return Err(anyhow!(
                 "the cluster file's directory {} does not exist; run the cluster file directly \
@@ -372,7 +392,7 @@ impl ClusterFileSettings {
                 self.files.display()
             ));
         }
-        let is_elsewhere = self.cluster.is_existing_cluster();
+        let is_elsewhere = self.cluster.describes_existing_cluster();
         if is_scratch(&self.files) && !is_elsewhere {
             return Err(anyhow!(
                 "the cluster file is directly in {}, where the nodes cannot see it, because each \
@@ -391,7 +411,7 @@ impl ClusterFileSettings {
         let source = self.open_image(program)?;
         let program = match program.filter(|_| source.is_none()) {
             Some(program) => {
-                self.check_runs_program(&program.path).map_err(|why| anyhow!(why))?;
+                self.check_nodes_would_run(&program.path).map_err(|why| anyhow!(why))?;
                 Some(program.path.clone())
             }
             None => self.configured_program().map_err(|why| anyhow!(why))?,
@@ -411,22 +431,22 @@ impl ClusterFileSettings {
         let version = settings.query_version(&path, program.as_deref());
         let version = version.or_else(|| source.as_ref().map(NodeImage::display_name));
         let places = self.cluster.resolve_nodes().map_err(|why| anyhow!(why))?;
-        Ok(ClusterFileSystem {
+        Ok(ClusterFileAdapter {
             settings,
             existing_nodes: places,
             program,
-            source,
+            image: source,
             path,
             version,
             requests,
             prober: Arc::default(),
             leaders: LeaderTracker::default(),
-            client_ports: ClientPorts::default(),
+            client_ports: ClientPortTracker::default(),
             newcomers: JoiningNodes::default(),
             certificates: OnceLock::new(),
-            programs: OnceLock::new(),
+            client_pool: OnceLock::new(),
             client_log: OnceLock::new(),
-            transactions: OnceLock::new(),
+            transaction_workload: OnceLock::new(),
         })
     }
 }

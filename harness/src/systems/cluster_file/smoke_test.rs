@@ -14,12 +14,12 @@ use squall_workloads::{
     TransactionWorkloadKind,
 };
 
-use super::super::{ClientWork, Member, System};
-use super::ClusterFileSystem;
+use super::super::{Member, System, WorkloadRequirements};
+use super::ClusterFileAdapter;
 use super::program_client::{ProgramClient, START_TIMED_OUT};
 
-/// Time for the healthy cluster to serve one operation. Some elect a leader only after they report
-/// ready.
+/// Time allowed for a healthy cluster to serve one operation. It is generous because some stores
+/// elect a leader only after they report being ready.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,16 +32,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Name, or name prefix, of the keys that smoke tests use.
 const KEY_PREFIX: &str = "squall-trial";
 
-/// Runs the smoke test for `work`, retrying on every node until the timeout.
+/// Checks that the cluster can serve each kind of operation that the workload needs. Failed
+/// requests are retried on each node in turn until a timeout.
 pub(super) async fn run_smoke_test(
-    system: &ClusterFileSystem,
+    system: &ClusterFileAdapter,
     members: &[Member],
-    work: &ClientWork,
+    requirements: &WorkloadRequirements,
 ) -> Result<()> {
-    if let Some(kind) = work.transactions {
-        return test_transactions(system, members, (kind, KEY_PREFIX), usize::MAX).await;
+    if let Some(kind) = requirements.transactions {
+        return test_write_then_read_transaction(system, members, (kind, KEY_PREFIX), usize::MAX)
+            .await;
     }
-    let Err(error) = test_operations(system, members, (work, KEY_PREFIX), usize::MAX).await else {
+    let Err(error) =
+        test_each_operation_type(system, members, (requirements, KEY_PREFIX), usize::MAX).await
+    else {
         return Ok(());
     };
     match find_supported_transaction_kind(system, members).await {
@@ -56,25 +60,25 @@ pub(super) async fn run_smoke_test(
     }
 }
 
-/// Runs the smoke test on a cluster that is known to serve requests. If every node refuses twice,
-/// the request counts as unsupported.
+/// Runs the smoke test with few retries, for a cluster that is known to be up. A request counts as
+/// unsupported once every node has refused it twice.
 pub(super) async fn run_quick_smoke_test(
-    system: &ClusterFileSystem,
+    system: &ClusterFileAdapter,
     members: &[Member],
-    work: &ClientWork,
+    requirements: &WorkloadRequirements,
 ) -> Result<()> {
     // These tests run concurrently, and all objects may share one namespace, so use a new key.
     static NEXT_TEST_ID: AtomicU32 = AtomicU32::new(1);
     let key = &*format!("{KEY_PREFIX}{}", NEXT_TEST_ID.fetch_add(1, Ordering::Relaxed));
-    match work.transactions {
-        Some(kind) => test_transactions(system, members, (kind, key), ROUNDS).await,
-        None => test_operations(system, members, (work, key), ROUNDS).await,
+    match requirements.transactions {
+        Some(kind) => test_write_then_read_transaction(system, members, (kind, key), ROUNDS).await,
+        None => test_each_operation_type(system, members, (requirements, key), ROUNDS).await,
     }
 }
 
 /// Returns a kind of transaction that the client program supports, to suggest as the workload.
 async fn find_supported_transaction_kind(
-    system: &ClusterFileSystem,
+    system: &ClusterFileAdapter,
     members: &[Member],
 ) -> Option<TransactionWorkloadKind> {
     for kind in [
@@ -84,10 +88,14 @@ async fn find_supported_transaction_kind(
     ] {
         // Start new processes per kind: a program may exit on a first request that it does not
         // know.
-        let programs = system.new_client_programs(members.first()?, Some(kind))?;
+        let programs = system.new_client_process_pool(members.first()?, Some(kind))?;
         for member in members {
             let mut client = ProgramClient::new(Arc::clone(&programs), "trial", &member.id);
-            let outcome = send_once(&mut client, &write_and_read(kind, KEY_PREFIX).0.into()).await;
+            let outcome = send_once(
+                &mut client,
+                &build_write_read_and_expected_value(kind, KEY_PREFIX).0.into(),
+            )
+            .await;
             if matches!(outcome, ClientOutcome::Ok(_)) {
                 return Some(kind);
             }
@@ -96,25 +104,32 @@ async fn find_supported_transaction_kind(
     None
 }
 
-/// Runs each function in `work` once and checks the result.
-async fn test_operations(
-    system: &ClusterFileSystem,
+/// Sends each type of operation that the workload uses, such as read or write, and checks the
+/// result.
+async fn test_each_operation_type(
+    system: &ClusterFileAdapter,
     members: &[Member],
-    (work, key): (&ClientWork, &str),
-    rounds: usize,
+    (requirements, key): (&WorkloadRequirements, &str),
+    attempts_per_node: usize,
 ) -> Result<()> {
-    let has = |function| work.functions.contains(&function);
+    let has = |function| requirements.functions.contains(&function);
     if has(ClientFunction::Read) {
-        expect_value(
-            (system, rounds),
+        retry_until_result_is(
+            (system, attempts_per_node),
             members,
             ClientOperation::read(key),
             Some(ObservedValue::Nothing),
         )
         .await?;
-        expect_value((system, rounds), members, ClientOperation::write(key, 7), None).await?;
-        expect_value(
-            (system, rounds),
+        retry_until_result_is(
+            (system, attempts_per_node),
+            members,
+            ClientOperation::write(key, 7),
+            None,
+        )
+        .await?;
+        retry_until_result_is(
+            (system, attempts_per_node),
             members,
             ClientOperation::read(key),
             Some(ObservedValue::Number(7)),
@@ -123,9 +138,9 @@ async fn test_operations(
         if has(ClientFunction::Cas) {
             let cas =
                 ClientOperation::new(ClientFunction::Cas, key, OperationArgument::Pair(Some(7), 8));
-            expect_value((system, rounds), members, cas, None).await?;
-            expect_value(
-                (system, rounds),
+            retry_until_result_is((system, attempts_per_node), members, cas, None).await?;
+            retry_until_result_is(
+                (system, attempts_per_node),
                 members,
                 ClientOperation::read(key),
                 Some(ObservedValue::Number(8)),
@@ -137,60 +152,78 @@ async fn test_operations(
         let key = &*format!("{key}-set");
         let add =
             ClientOperation::new(ClientFunction::AddElement, key, OperationArgument::Value(7));
-        let times = apply_writes((system, rounds), members, &[add.into()]).await?;
+        let times =
+            send_writes_with_retries((system, attempts_per_node), members, &[add.into()]).await?;
         let read = ClientOperation::new(ClientFunction::ReadSet, key, OperationArgument::None);
-        expect_any((system, rounds), members, read, &possible_values(times, list_of_sevens))
-            .await?;
+        retry_until_result_in(
+            (system, attempts_per_node),
+            members,
+            read,
+            &possible_values_after_retried_write(times, list_after_n_appends),
+        )
+        .await?;
     }
     if has(ClientFunction::ReadCounter) {
         let key = &*format!("{key}-counter");
         let add = ClientOperation::new(ClientFunction::Increment, key, OperationArgument::Value(1));
-        let times = apply_writes((system, rounds), members, &[add.into()]).await?;
+        let times =
+            send_writes_with_retries((system, attempts_per_node), members, &[add.into()]).await?;
         let read = ClientOperation::new(ClientFunction::ReadCounter, key, OperationArgument::None);
-        let counts = possible_values(times, |n| ObservedValue::Number(n as i64));
-        expect_any((system, rounds), members, read, &counts).await?;
+        let counts =
+            possible_values_after_retried_write(times, |n| ObservedValue::Number(n as i64));
+        retry_until_result_in((system, attempts_per_node), members, read, &counts).await?;
     }
     Ok(())
 }
 
 /// Runs one writing transaction of the given kind, then checks that a second one reads the write.
-async fn test_transactions(
-    system: &ClusterFileSystem,
+async fn test_write_then_read_transaction(
+    system: &ClusterFileAdapter,
     members: &[Member],
     (kind, key): (TransactionWorkloadKind, &str),
-    rounds: usize,
+    attempts_per_node: usize,
 ) -> Result<()> {
-    let (first, read, seen) = write_and_read(kind, key);
+    let (first, read, seen) = build_write_read_and_expected_value(kind, key);
     if kind == TransactionWorkloadKind::Lock {
         // Only the holder can release a lock, so one client does both.
-        return apply_writes((system, rounds), members, &[first.into(), read.into()])
-            .await
-            .map(drop);
+        return send_writes_with_retries(
+            (system, attempts_per_node),
+            members,
+            &[first.into(), read.into()],
+        )
+        .await
+        .map(drop);
     }
-    let times = apply_writes((system, rounds), members, &[first.into()]).await?;
+    let times =
+        send_writes_with_retries((system, attempts_per_node), members, &[first.into()]).await?;
     let is_list = kind == TransactionWorkloadKind::ListAppend;
-    let seen = if is_list { possible_values(times, list_of_sevens) } else { vec![seen] };
-    expect_any((system, rounds), members, read, &seen).await
+    let seen = if is_list {
+        possible_values_after_retried_write(times, list_after_n_appends)
+    } else {
+        vec![seen]
+    };
+    retry_until_result_in((system, attempts_per_node), members, read, &seen).await
 }
 
-/// Lists the values that a read may return after a write was applied 1 to `times` times.
-fn possible_values(
-    times: usize,
+/// Lists the values that a read may return after a write was applied between 1 and
+/// `max_applications` times.
+fn possible_values_after_retried_write(
+    max_applications: usize,
     value_after: impl Fn(usize) -> ObservedValue,
 ) -> Vec<ObservedValue> {
-    (1..=times).map(value_after).collect()
+    (1..=max_applications).map(value_after).collect()
 }
 
-fn list_of_sevens(n: usize) -> ObservedValue {
+fn list_after_n_appends(n: usize) -> ObservedValue {
     ObservedValue::List(vec![7; n])
 }
 
 /// Returns a writing transaction, one that reads its effect, and the value expected from the read.
-fn write_and_read(
+fn build_write_read_and_expected_value(
     kind: TransactionWorkloadKind,
-    name: &str,
+    key_name: &str,
 ) -> (ClientTransaction, ClientTransaction, ObservedValue) {
-    let key = || name.into();
+    let key = || key_name.into();
     match kind {
         TransactionWorkloadKind::ListAppend => (
             ClientTransaction::new([ClientMicroOp::Append { key: key(), value: 7 }]),
@@ -208,8 +241,8 @@ fn write_and_read(
             ObservedValue::Nothing,
         ),
         TransactionWorkloadKind::Bank => (
-            ClientTransaction::transfer(key(), format!("{name}-2").into(), 93, 100),
-            ClientTransaction::balances([key()], 100),
+            ClientTransaction::transfer(key(), format!("{key_name}-2").into(), 93, 100),
+            ClientTransaction::read_balances([key()], 100),
             ObservedValue::Number(7),
         ),
         _ => (
@@ -222,48 +255,55 @@ fn write_and_read(
 
 /// Tries the nodes in turn until `request` succeeds and returns `expected`, if that is given. Wrong
 /// values are retried, because replicas may lag briefly.
-async fn expect_value(
-    target: (&ClusterFileSystem, usize),
+async fn retry_until_result_is(
+    system_and_attempts: (&ClusterFileAdapter, usize),
     members: &[Member],
     request: impl Into<StoreRequest>,
     expected: Option<ObservedValue>,
 ) -> Result<()> {
-    expect_any(target, members, request, expected.as_slice()).await
+    retry_until_result_in(system_and_attempts, members, request, expected.as_slice()).await
 }
 
 /// Tries the nodes in turn until `request` returns any of the `expected` values.
-async fn expect_any(
-    target: (&ClusterFileSystem, usize),
+async fn retry_until_result_in(
+    system_and_attempts: (&ClusterFileAdapter, usize),
     members: &[Member],
     request: impl Into<StoreRequest>,
     expected: &[ObservedValue],
 ) -> Result<()> {
-    retry_requests(target, members, &[request.into()], expected).await.map(drop)
+    retry_requests_until_result_in(system_and_attempts, members, &[request.into()], expected)
+        .await
+        .map(drop)
 }
 
-/// Sends `requests` in order from one client, and returns how many times they may have been
-/// applied: an attempt with an unknown outcome is retried.
-async fn apply_writes(
-    target: (&ClusterFileSystem, usize),
+/// Sends `requests` in order from one client, retrying until all succeed. Returns the most times
+/// that they can have taken effect, since an attempt that timed out may have been applied too.
+async fn send_writes_with_retries(
+    system_and_attempts: (&ClusterFileAdapter, usize),
     members: &[Member],
     requests: &[StoreRequest],
 ) -> Result<usize> {
-    retry_requests(target, members, requests, &[]).await
+    retry_requests_until_result_in(system_and_attempts, members, requests, &[]).await
 }
 
-/// Retries `requests` until the last one succeeds and returns one of `expected` (any value, if that
-/// is empty). Returns how many times they may have been applied.
-async fn retry_requests(
-    (system, rounds): (&ClusterFileSystem, usize),
+/// Sends `requests` in order, and repeats them on one node after another until the last request
+/// returns a value in `expected`. An empty `expected` accepts any value.
+///
+/// Returns the most times that the requests can have taken effect: one, plus one per attempt with
+/// an unknown outcome.
+async fn retry_requests_until_result_in(
+    (system, attempts_per_node): (&ClusterFileAdapter, usize),
     members: &[Member],
     requests: &[StoreRequest],
     expected: &[ObservedValue],
 ) -> Result<usize> {
     let mut times = 1;
-    let limit = AdaptiveDeadline::for_process_tree(system.settings.step_timeout(TOTAL_TIMEOUT));
+    let limit = AdaptiveDeadline::for_process_tree(
+        system.settings.timeout_with_recovery_time(TOTAL_TIMEOUT),
+    );
     let mut last_error = String::new();
     // Retry on each node in turn, always writing the same value.
-    for member in members.iter().cycle().take(members.len().saturating_mul(rounds)) {
+    for member in members.iter().cycle().take(members.len().saturating_mul(attempts_per_node)) {
         let mut client = system.client(member, "trial");
         let (mut request, mut outcome) = (&requests[0], ClientOutcome::Ok(ObservedValue::Nothing));
         for next in requests {
@@ -323,7 +363,8 @@ async fn send_once(client: &mut dyn StoreClient, request: &StoreRequest) -> Clie
     }
 }
 
-/// Compares read values; an empty set also matches an expected absent value.
+/// Returns whether a read returned the expected value. If no value is expected, an empty list is
+/// accepted too.
 fn matches_expected(expected: &ObservedValue, found: &ObservedValue) -> bool {
     expected == found
         || (*expected == ObservedValue::Nothing && *found == ObservedValue::List(Vec::new()))

@@ -17,8 +17,8 @@ use crate::seed::generator;
 /// Pause between the micro-operations of a long transaction, so that short ones commit meanwhile.
 const MICRO_OP_PAUSE: Duration = Duration::from_millis(10);
 
-/// One in this many transactions is a long one, which pauses between micro-operations.
-const LONG_ONE_IN: u32 = 4;
+/// On average, one transaction in this many is slowed down by pauses between its micro-operations.
+const SLOW_TRANSACTION_ONE_IN: u32 = 4;
 
 /// Encodes a transaction, or a queue or lock operation, as a request line for a client program.
 pub(super) fn encode_request(
@@ -46,20 +46,21 @@ fn encode_transaction(transaction: &ClientTransaction, node: &str, deadline: Dur
     };
     let mut line = json!({
         "f": "txn",
-        "type": object_type(transaction),
+        "type": accessed_data_type(transaction),
         "value": transaction.micro_ops().iter().map(step).collect::<Vec<_>>(),
         "node": node,
         "timeout": deadline.as_secs_f64(),
     });
-    if is_long(transaction) {
+    if pauses_between_ops(transaction) {
         line["wait"] = MICRO_OP_PAUSE.min(deadline / 20).as_secs_f64().into();
     }
     line.to_string()
 }
 
-/// Returns whether the transaction pauses between micro-operations. The choice depends only on its
-/// contents, so it is the same in every run of a seed.
-fn is_long(transaction: &ClientTransaction) -> bool {
+/// Returns whether the client should pause between this transaction's micro-operations. The choice
+/// is pseudo-random but depends only on the transaction's contents, so it repeats in every run with
+/// the same seed.
+fn pauses_between_ops(transaction: &ClientTransaction) -> bool {
     let steps = transaction.micro_ops().iter().map(|micro| match micro {
         ClientMicroOp::Write { value, .. } | ClientMicroOp::Append { value, .. } => *value as u64,
         ClientMicroOp::Add { amount, .. } => amount.unsigned_abs(),
@@ -67,7 +68,7 @@ fn is_long(transaction: &ClientTransaction) -> bool {
     });
     let seed = steps.fold(0, |sum: u64, step| sum.wrapping_mul(31).wrapping_add(step));
     transaction.micro_ops().len() > 1
-        && generator(seed, "transaction.wait").random_ratio(1, LONG_ONE_IN)
+        && generator(seed, "transaction.wait").random_ratio(1, SLOW_TRANSACTION_ONE_IN)
 }
 
 /// Encodes a queue or lock operation as a request line.
@@ -80,7 +81,8 @@ fn encode_queue_or_lock_op(micro: &ClientMicroOp, node: &str, deadline: Duration
         _ => ("release", "lock", None),
     };
     let mut line = json!({
-        "f": f, "type": kind, "key": &**micro.key(), "node": node, "timeout": deadline.as_secs_f64(),
+        "f": f, "type": kind, "key": &**micro.key(), "node": node,
+        "timeout": deadline.as_secs_f64(),
     });
     if let Some(value) = value {
         line["value"] = value.into();
@@ -89,7 +91,7 @@ fn encode_queue_or_lock_op(micro: &ClientMicroOp, node: &str, deadline: Duration
 }
 
 /// Returns the request's `type` field: the kind of object that the transaction accesses.
-fn object_type(transaction: &ClientTransaction) -> &'static str {
+fn accessed_data_type(transaction: &ClientTransaction) -> &'static str {
     let is_of_lists = |micro: &ClientMicroOp| {
         matches!(micro, ClientMicroOp::ReadList { .. } | ClientMicroOp::Append { .. })
     };

@@ -14,7 +14,7 @@ use squall_workloads::{
 };
 
 use super::super::http::{HttpConnection, HttpError, HttpResponse};
-use super::refusal::describe_error;
+use super::refusal::parse_rejection;
 
 /// A client bound to one etcd member. It never retries and never contacts another member.
 pub(super) struct EtcdClient {
@@ -137,7 +137,7 @@ pub(super) fn to_outcome(
         Ok(response) if response.status == 200 => match parse_result(operation, &response.body) {
             Some(KvResult::Done(seen)) => return ClientOutcome::Ok(seen),
             Some(KvResult::Mismatch(seen)) => {
-                return ClientOutcome::Failed(OperationError::mismatch(seen));
+                return ClientOutcome::Failed(OperationError::cas_mismatch(seen));
             }
             None => (
                 false,
@@ -156,7 +156,7 @@ pub(super) fn to_outcome(
 /// Returns whether a failed request definitely had no effect, and a description of the error.
 pub(super) fn classify_failure(reply: Result<HttpResponse, HttpError>) -> (bool, OperationError) {
     match reply {
-        Ok(response) => describe_error(&response),
+        Ok(response) => parse_rejection(&response),
         Err(HttpError::Io(error)) if error.kind() == std::io::ErrorKind::TimedOut => {
             (false, OperationError::new("timeout", "timed out waiting for a response"))
         }

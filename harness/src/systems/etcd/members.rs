@@ -15,12 +15,14 @@ use serde_json::{Value, json};
 
 use super::super::http::{self, HttpError, HttpResponse};
 use super::super::{AdminRequestOutcome, Member, MembershipView, QUERY_TIMEOUT};
-use super::refusal::{EtcdErrorClass, classify_error, describe_error};
+use super::refusal::{EtcdErrorClass, classify_error_response, parse_rejection};
 use super::{PEER_PORT, endpoint};
 
-/// Time allowed for a membership change. etcd rejects changes until members have been connected for
-/// 5 s (`HealthInterval`, `server/etcdserver/server.go`); the rest covers a start, an election and
-/// the new member's catch-up.
+/// Time allowed for a membership change.
+///
+/// etcd rejects changes until members have been connected for 5 s (`HealthInterval`,
+/// `server/etcdserver/server.go`). The other 3 s let the new member start and catch up, and allow
+/// for an election.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// An entry of etcd's member list.
@@ -136,8 +138,8 @@ fn to_change_result(response: Result<HttpResponse, HttpError>) -> AdminRequestOu
     match response {
         Ok(response) if response.status == 200 => AdminRequestOutcome::Done,
         Ok(response) => {
-            let message = describe_error(&response).1.to_string();
-            match classify_error(&response) {
+            let message = parse_rejection(&response).1.to_string();
+            match classify_error_response(&response) {
                 EtcdErrorClass::Temporary => AdminRequestOutcome::NotYet(message),
                 EtcdErrorClass::Permanent => AdminRequestOutcome::Refused(message),
                 // After a timeout, for example, the change may have been proposed.
@@ -156,7 +158,7 @@ async fn list_members(member: &Member) -> Result<Vec<MemberEntry>> {
         bail!(
             "{} responded to a member list request with {}",
             member.id,
-            describe_error(&response).1
+            parse_rejection(&response).1
         );
     }
     let fields: Value = serde_json::from_slice(&response.body)

@@ -38,21 +38,23 @@ pub(super) fn parse_version(output: &str) -> Result<String> {
     Ok(version.chars().filter(|c| c.is_ascii_graphic()).take(40).collect())
 }
 
-/// Checks that etcd supports this rolling upgrade, and returns whether it can be rolled back.
-/// Adjacent minor versions can run side by side, but leaving a minor version needs a separate
-/// procedure (<https://etcd.io/docs/v3.6/downgrades/>).
-pub(super) fn check_upgrade(from: &str, to: &str) -> Result<bool, String> {
+/// Returns whether a rolling upgrade between these etcd versions can be rolled back, or an error if
+/// etcd does not support the upgrade.
+///
+/// A patch upgrade can be rolled back. An upgrade to the next minor version is supported, but
+/// undoing it needs a separate procedure (<https://etcd.io/docs/v3.6/downgrades/>).
+pub(super) fn is_upgrade_reversible(from_version: &str, to_version: &str) -> Result<bool, String> {
     let numbers = |version: &str| {
         let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
         Some((numbers.next()?, numbers.next()?))
     };
-    match (numbers(from), numbers(to)) {
+    match (numbers(from_version), numbers(to_version)) {
         (Some(old), Some(new)) if old == new => Ok(true),
         (Some((old_major, old)), Some((major, new))) if major == old_major && new == old + 1 => {
             Ok(false)
         }
         _ => Err(format!(
-            "etcd does not support a rolling upgrade from {from} to {to}, only from one minor \
+            "etcd does not support a rolling upgrade from {from_version} to {to_version}, only from one minor \
              version to the next"
         )),
     }

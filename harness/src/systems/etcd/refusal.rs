@@ -16,8 +16,9 @@ struct GatewayError {
     message: String,
 }
 
-/// Returns whether the rejected request definitely had no effect, and a description of the error.
-pub(super) fn describe_error(response: &HttpResponse) -> (bool, OperationError) {
+/// Converts an error response to `(is_definite, error)`. `is_definite` is true if the request
+/// certainly had no effect.
+pub(super) fn parse_rejection(response: &HttpResponse) -> (bool, OperationError) {
     match parse_error(response) {
         Some(refusal) => (
             refusal.classify() != EtcdErrorClass::Indeterminate,
@@ -33,7 +34,8 @@ pub(super) fn describe_error(response: &HttpResponse) -> (bool, OperationError) 
     }
 }
 
-/// The meaning of an etcd error for the request that caused it.
+/// Classifies an etcd error by whether the request may have taken effect and whether a retry can
+/// help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EtcdErrorClass {
     /// The request had no effect, and a retry may succeed.
@@ -45,7 +47,7 @@ pub(super) enum EtcdErrorClass {
 }
 
 /// Classifies an error response; a body that cannot be parsed is indeterminate.
-pub(super) fn classify_error(response: &HttpResponse) -> EtcdErrorClass {
+pub(super) fn classify_error_response(response: &HttpResponse) -> EtcdErrorClass {
     parse_error(response).map_or(EtcdErrorClass::Indeterminate, |refusal| refusal.classify())
 }
 
@@ -56,9 +58,11 @@ fn parse_error(response: &HttpResponse) -> Option<GatewayError> {
 /// Prefix of etcd's own error messages; all others come from gRPC or the gateway.
 const ETCD_ERROR_PREFIX: &str = "etcdserver: ";
 
-/// Errors that may clear on a retry. etcd raises them before proposing the request, or ignores the
-/// request when applying it (`api/v3rpc/interceptor.go`; `etcdserver/server.go`, `mayAddMember`,
-/// `mayRemoveMember`, `mayPromote`; `ValidateConfigurationChange`).
+/// Error messages which mean that the request had no effect and that a retry may succeed.
+///
+/// etcd returns them before proposing the request to Raft, or skips the request when applying it
+/// (`api/v3rpc/interceptor.go`; `etcdserver/server.go`, `mayAddMember`, `mayRemoveMember`,
+/// `mayPromote`; `ValidateConfigurationChange`).
 const TEMPORARY_ERRORS: [&str; 13] = [
     "bad leader transferee",
     "can only promote a learner member",
@@ -89,12 +93,15 @@ const PERMANENT_ERRORS: [&str; 9] = [
 ];
 
 impl GatewayError {
-    /// Classifies by etcd's message in preference to the code: 3.6 changed some codes, and every
+    /// Decides whether the request may have taken effect, and whether a retry may succeed.
+    ///
+    /// It goes by etcd's message rather than the gRPC code: 3.6 changed some codes, and every
     /// release sends some errors as `UNKNOWN` (`api/v3rpc/util.go`, `togRPCError`).
     ///
-    /// Unlisted messages may follow the proposal: all timeouts, `leader changed`, `server stopped`.
-    /// `mvcc: database space exceeded` is raised before the proposal, but also by
-    /// `quotaApplierV3.Put`, which writes first and fails afterwards.
+    /// A message in neither [`TEMPORARY_ERRORS`] nor [`PERMANENT_ERRORS`] is indeterminate, because
+    /// etcd may send it after proposing the request to Raft. Examples are timeouts,
+    /// `leader changed` and `server stopped`. Even `mvcc: database space exceeded` is
+    /// indeterminate: `quotaApplierV3.Put` writes first and returns it afterwards.
     fn classify(&self) -> EtcdErrorClass {
         match self.message.strip_prefix(ETCD_ERROR_PREFIX) {
             Some(message) if TEMPORARY_ERRORS.contains(&message) => EtcdErrorClass::Temporary,
@@ -218,9 +225,9 @@ mod tests {
     fn errors_are_classified_by_message_whatever_their_code() {
         for (expected, status, body) in REPLIES {
             let response = HttpResponse::new(*status, *body);
-            assert_eq!(classify_error(&response), *expected, "{body}");
+            assert_eq!(classify_error_response(&response), *expected, "{body}");
             assert_eq!(
-                describe_error(&response).0,
+                parse_rejection(&response).0,
                 *expected != EtcdErrorClass::Indeterminate,
                 "{body}"
             );

@@ -9,7 +9,7 @@ use squall_workloads::OperationError;
 use super::super::http::{self, HttpError, HttpResponse};
 use super::super::{Member, NodeStatus, QUERY_TIMEOUT};
 use super::endpoint;
-use super::refusal::describe_error;
+use super::refusal::parse_rejection;
 
 /// The status that an etcd member reports locally, without a quorum.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) async fn query_status(member: &Member) -> Result<EtcdMemberStatus> {
     let response =
         http::post(endpoint(member.address), "/v3/maintenance/status", "{}", QUERY_TIMEOUT).await?;
     if response.status != 200 {
-        bail!("{} responded to a status request with {}", member.id, describe_error(&response).1);
+        bail!("{} responded to a status request with {}", member.id, parse_rejection(&response).1);
     }
     let fields = serde_json::from_slice(&response.body)
         .with_context(|| format!("cannot parse the status of {}", member.id))?;

@@ -14,7 +14,7 @@ use squall_workloads::{
     OperationArgument, OperationError,
 };
 
-use super::super::JoinRecord;
+use super::super::NodeJoinInfo;
 use super::client::{encode_operation, to_outcome};
 use super::http::{HttpError, HttpResponse};
 use super::program::parse_version;
@@ -51,7 +51,7 @@ fn heartbeat_and_election_timeout_grow_with_the_latency() {
         NodeFiles { data: "/run/n1/data".into(), trace: "/run/n1/trace".into(), gate: None };
     let timing = |latency_ms: u64| {
         let etcd = etcd_system(linearizable_settings()).with_latency(latency_ms);
-        let args = etcd.command(&members[0], Peers::from(&members[..]), &files).args;
+        let args = etcd.command(&members[0], NodePeers::from(&members[..]), &files).args;
         let flag_value =
             |flag: &str| args.iter().find_map(|arg| arg.strip_prefix(flag)?.parse().ok());
         (flag_value("--heartbeat-interval="), flag_value("--election-timeout="))
@@ -67,14 +67,14 @@ fn starts_a_member_with_flags_that_every_release_knows() {
         NodeFiles { data: "/run/n1/data".into(), trace: "/run/n1/trace".into(), gate: None };
     let command = etcd_system(linearizable_settings()).command(
         &members[0],
-        Peers::from(&members[..]),
+        NodePeers::from(&members[..]),
         &files,
     );
     let expected = "/usr/bin/etcd --name=n1 --data-dir=/run/n1/data --listen-peer-urls=http://10.0.0.1:2380 \
          --initial-advertise-peer-urls=http://10.0.0.1:2380 --listen-client-urls=http://10.0.0.1:2379 \
          --advertise-client-urls=http://10.0.0.1:2379 --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380 \
          --initial-cluster-state=new --heartbeat-interval=100 --election-timeout=1000 --logger=zap --log-outputs=stderr";
-    assert_eq!(command.line(), expected);
+    assert_eq!(command.display_line(), expected);
     assert_eq!(
         command.env.contains_key("ETCD_UNSUPPORTED_ARCH"),
         std::env::consts::ARCH != "x86_64"
@@ -86,9 +86,10 @@ fn a_joining_node_gets_an_empty_directory_and_the_current_members() {
     let members = [member("n1", [10, 0, 0, 1]), member("n4", [10, 0, 0, 4])];
     let files =
         NodeFiles { data: "/run/n4/data".into(), trace: "/run/n4/trace".into(), gate: None };
-    let entry = JoinRecord { life: 2, members: members.to_vec() };
-    let peers = Peers { founders: &members[..1], spares: &members[1..], entry: Some(&entry) };
-    let line = etcd_system(linearizable_settings()).command(&members[1], peers, &files).line();
+    let entry = NodeJoinInfo { life: 2, members: members.to_vec() };
+    let peers = NodePeers { founders: &members[..1], spares: &members[1..], entry: Some(&entry) };
+    let line =
+        etcd_system(linearizable_settings()).command(&members[1], peers, &files).display_line();
     for flag in [
         "--data-dir=/run/n4/data/life-2",
         "--initial-cluster=n1=http://10.0.0.1:2380,n4=http://10.0.0.4:2380",
@@ -338,7 +339,7 @@ impl EtcdProcess {
             trace: dir.path().join("trace"),
             gate: None,
         };
-        let command = etcd.command(member, Peers::from(std::slice::from_ref(member)), &files);
+        let command = etcd.command(member, NodePeers::from(std::slice::from_ref(member)), &files);
         let mut process = Command::new(&command.program);
         process
             .args(&command.args)

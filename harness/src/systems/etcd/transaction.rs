@@ -35,7 +35,8 @@ struct RevisionedValue {
 type KeySnapshot = BTreeMap<String, RevisionedValue>;
 
 impl EtcdClient {
-    /// Encodes the first request of a transaction.
+    /// Connects and builds the request that reads the transaction's keys, without sending it.
+    /// `transact` sends it.
     pub(super) async fn prepare_transaction(
         &mut self,
         transaction: &ClientTransaction,
@@ -43,12 +44,13 @@ impl EtcdClient {
     ) -> Result<(), OperationError> {
         // Writes must not be based on stale reads, so only read-only transactions read locally.
         let is_local = self.serializable && transaction.is_read_only();
-        let read = read_request(transaction, is_local);
+        let read = build_read_request(transaction, is_local);
         self.connect(deadline).await?.encode_post(TXN_PATH, &read);
         Ok(())
     }
 
-    /// Executes the transaction whose first request was prepared.
+    /// Executes a transaction and returns its outcome. `prepare_transaction` must have been called
+    /// first.
     pub(super) async fn transact(&mut self, transaction: &ClientTransaction) -> RequestResult {
         match self.try_transaction(transaction).await {
             Ok(seen) => (ClientOutcome::Ok(ObservedValue::Nothing), seen),
@@ -77,7 +79,7 @@ impl EtcdClient {
             return Ok(seen);
         }
         let written = written.iter().map(|(key, text)| (&**key, text.as_str()));
-        connection.encode_post(TXN_PATH, &write_request(&snapshot, written));
+        connection.encode_post(TXN_PATH, &build_conditional_write_request(&snapshot, written));
         match did_commit(connection.exchange().await) {
             Ok(true) => Ok(seen),
             Ok(false) => {
@@ -95,7 +97,7 @@ fn to_base64(text: &str) -> String {
 }
 
 /// Builds the request that reads each of the transaction's keys once, all at one revision.
-fn read_request(transaction: &ClientTransaction, serializable: bool) -> String {
+fn build_read_request(transaction: &ClientTransaction, serializable: bool) -> String {
     let keys: BTreeSet<&str> =
         sorting::collect_set(transaction.micro_ops().iter().map(|micro| &**micro.key()));
     let range = |key: &str| {
@@ -108,23 +110,28 @@ fn read_request(transaction: &ClientTransaction, serializable: bool) -> String {
     json!({ "success": keys.into_iter().map(range).collect::<Vec<_>>() }).to_string()
 }
 
-/// Builds the request that stores `written` if no key has changed since it was read.
-fn write_request<'a>(
-    snapshot: &KeySnapshot,
-    written: impl Iterator<Item = (&'a str, &'a str)>,
+/// Builds the request that applies `writes` only if none of `keys_read` has changed since it was
+/// read.
+fn build_conditional_write_request<'a>(
+    keys_read: &KeySnapshot,
+    writes: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> String {
-    let is_same = |(key, snapshot): (&String, &RevisionedValue)| {
+    let is_same = |(key, keys_read): (&String, &RevisionedValue)| {
         json!({
             "key": to_base64(key),
             "result": "EQUAL",
             "target": "MOD",
-            "mod_revision": snapshot.revision,
+            "mod_revision": keys_read.revision,
         })
     };
-    let put = |(key, text): (&str, &str)| json!({ "request_put": { "key": to_base64(key), "value": to_base64(text) } });
+    let put = |(key, text): (&str, &str)| {
+        json!({
+            "request_put": { "key": to_base64(key), "value": to_base64(text) }
+        })
+    };
     json!({
-        "compare": snapshot.iter().map(is_same).collect::<Vec<_>>(),
-        "success": written.map(put).collect::<Vec<_>>(),
+        "compare": keys_read.iter().map(is_same).collect::<Vec<_>>(),
+        "success": writes.map(put).collect::<Vec<_>>(),
     })
     .to_string()
 }
@@ -152,12 +159,13 @@ struct RevisionedKeyValue {
     mod_revision: String,
 }
 
-/// Whether a failed request definitely had no effect, and a description of the error.
-type TxnFailure = (bool, OperationError);
+/// A failed etcd request, as `(is_definite, error)`. `is_definite` is true if the request certainly
+/// had no effect.
+type EtcdTxnFailure = (bool, OperationError);
 
 fn parse_response(
     reply: Result<HttpResponse, HttpError>,
-) -> Result<(TxnResponse, String), TxnFailure> {
+) -> Result<(TxnResponse, String), EtcdTxnFailure> {
     let response = match reply {
         Ok(response) if response.status == 200 => response,
         other => return Err(classify_failure(other)),
@@ -167,7 +175,7 @@ fn parse_response(
     Ok((reply, body))
 }
 
-fn malformed_response(body: &str) -> TxnFailure {
+fn malformed_response(body: &str) -> EtcdTxnFailure {
     (false, OperationError::new("malformed-reply", body))
 }
 
@@ -175,7 +183,7 @@ fn malformed_response(body: &str) -> TxnFailure {
 fn parse_snapshot(
     transaction: &ClientTransaction,
     reply: Result<HttpResponse, HttpError>,
-) -> Result<KeySnapshot, TxnFailure> {
+) -> Result<KeySnapshot, EtcdTxnFailure> {
     let (reply, body) = parse_response(reply)?;
     let absent = |key: &str| (key.to_owned(), RevisionedValue { text: None, revision: "0".into() });
     let mut snapshot: KeySnapshot =
@@ -204,7 +212,7 @@ fn parse_snapshot(
 }
 
 /// Returns whether the comparisons succeeded, and thus whether the writes were applied.
-fn did_commit(reply: Result<HttpResponse, HttpError>) -> Result<bool, TxnFailure> {
+fn did_commit(reply: Result<HttpResponse, HttpError>) -> Result<bool, EtcdTxnFailure> {
     parse_response(reply).map(|(reply, _)| reply.succeeded)
 }
 
@@ -229,10 +237,10 @@ mod tests {
     fn reads_all_keys_and_writes_if_none_has_changed() {
         let transaction = transaction();
         assert_eq!(
-            read_request(&transaction, false),
+            build_read_request(&transaction, false),
             r#"{"success":[{"request_range":{"key":"bA=="}},{"request_range":{"key":"eA=="}}]}"#
         );
-        assert!(read_request(&transaction, true).contains(r#""serializable":true"#));
+        assert!(build_read_request(&transaction, true).contains(r#""serializable":true"#));
         let snapshot =
             parse_snapshot(&transaction, Ok(HttpResponse::new(200, READ))).expect("a good reply");
         assert_eq!(
@@ -240,7 +248,7 @@ mod tests {
             RevisionedValue { text: Some("17,".into()), revision: "5".into() }
         );
         assert_eq!(snapshot["x"], RevisionedValue { text: None, revision: "0".into() });
-        let request = write_request(&snapshot, [("l", "17,3,")].into_iter());
+        let request = build_conditional_write_request(&snapshot, [("l", "17,3,")].into_iter());
         let request: Value = serde_json::from_str(&request).expect("we write JSON");
         assert_eq!(request["compare"][0]["mod_revision"], "5");
         assert_eq!(request["compare"][1]["mod_revision"], "0");

@@ -1,10 +1,12 @@
 //! The `shows` phrases of released cluster files must keep matching the checker's messages.
 
-use squall_checker::check::{AvailableTraces, CheckOptions, ViolationClass, check_interpretations};
+use squall_checker::check::{
+    CheckOptions, NodeTraceAvailability, ViolationClass, check_interpretations,
+};
 use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::verdict::Verdict;
 
-use super::{KnownBug, RunFacts, matching_bugs};
+use super::{FailedRunSummary, KnownBug, find_matching_known_bugs};
 use crate::systems::cluster_file::ClusterFile;
 
 const DUPLICATE: &str = "etcd-io/etcd#15271";
@@ -49,13 +51,13 @@ fn template_bugs() -> Vec<KnownBug> {
 
 /// Returns the references of the known bugs that match a violation message.
 fn matching_references(known: &[KnownBug], system: &str, message: &str) -> Vec<String> {
-    let ran = RunFacts {
+    let ran = FailedRunSummary {
         system: system.into(),
         nodes: 1,
         verdict: message.into(),
-        ..RunFacts::default()
+        ..FailedRunSummary::default()
     };
-    matching_bugs(known, &ran).into_iter().map(|found| found.reference).collect()
+    find_matching_known_bugs(known, &ran).into_iter().map(|found| found.reference).collect()
 }
 
 /// Checks an invalid history, and joins its violation messages as a report does.
@@ -64,7 +66,7 @@ fn violation_messages(history: &str) -> String {
         read_interpretations(history.as_bytes(), &ReadOptions::default(), None).expect("a history");
     let result = check_interpretations(
         &read.interpretations,
-        AvailableTraces::Missing,
+        NodeTraceAvailability::Missing,
         &CheckOptions::default(),
     );
     assert_eq!(result.verdict, Verdict::Invalid, "{:?}\n{history}", result.findings);

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 
 use super::MaelstromMessage;
-use super::client::SetKind;
+use super::client::MaelstromSetProtocol;
 use super::services::{MaelstromServices, is_service};
 
 /// Timeout for connecting to another node, and for each write to it.
@@ -28,7 +28,11 @@ const SEND_QUEUE_CAPACITY: usize = 10_000;
 ///
 /// # Errors
 /// If the program cannot start or does not acknowledge the initialisation messages.
-pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
+pub(crate) fn run(
+    program: &[String],
+    port: u16,
+    set_workload: MaelstromSetProtocol,
+) -> Result<i32> {
     let env_var = |name: &str| {
         std::env::var(name).with_context(|| {
             format!(
@@ -56,7 +60,7 @@ pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
     )
     .lines();
     let mut early = Vec::new();
-    for body in init_messages(&me, &nodes, set) {
+    for body in init_messages(&me, &nodes, set_workload) {
         early.extend(send_init_message(&mut input, &mut lines, &me, body)?);
     }
     let is_first = nodes.first() == Some(&me);
@@ -84,14 +88,19 @@ pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
 /// `broadcast` workload `topology` (`setup!` and `topology!` in `workload/broadcast.clj`).
 ///
 /// The topology is a full mesh, so that no node depends on intermediate nodes that may be down.
-fn init_messages(me: &str, nodes: &[String], set: SetKind) -> Vec<Value> {
-    let init = json!({ "type": "init", "msg_id": 1, "node_id": me, "node_ids": nodes });
-    let others = |node: &String| nodes.iter().filter(|other| *other != node).collect::<Vec<_>>();
-    let topology: HashMap<_, _> = nodes.iter().map(|node| (node, others(node))).collect();
+fn init_messages(
+    node_id: &str,
+    all_nodes: &[String],
+    set_workload: MaelstromSetProtocol,
+) -> Vec<Value> {
+    let init = json!({ "type": "init", "msg_id": 1, "node_id": node_id, "node_ids": all_nodes });
+    let others =
+        |node: &String| all_nodes.iter().filter(|other| *other != node).collect::<Vec<_>>();
+    let topology: HashMap<_, _> = all_nodes.iter().map(|node| (node, others(node))).collect();
     let topology = json!({ "type": "topology", "msg_id": 2, "topology": topology });
-    match set {
-        SetKind::GSet => vec![init],
-        SetKind::Broadcast => vec![init, topology],
+    match set_workload {
+        MaelstromSetProtocol::GSet => vec![init],
+        MaelstromSetProtocol::Broadcast => vec![init, topology],
     }
 }
 
@@ -243,9 +252,9 @@ mod tests {
             let messages = init_messages("n2", &nodes, set);
             messages.iter().map(|body| body["type"].clone()).collect::<Vec<_>>()
         };
-        assert_eq!(types(SetKind::GSet), ["init"]);
-        assert_eq!(types(SetKind::Broadcast), ["init", "topology"]);
-        let topology = init_messages("n2", &nodes, SetKind::Broadcast).remove(1);
+        assert_eq!(types(MaelstromSetProtocol::GSet), ["init"]);
+        assert_eq!(types(MaelstromSetProtocol::Broadcast), ["init", "topology"]);
+        let topology = init_messages("n2", &nodes, MaelstromSetProtocol::Broadcast).remove(1);
         assert_eq!(topology["topology"]["n1"], json!(["n2", "n3"]));
         assert_eq!(topology["topology"]["n2"], json!(["n1", "n3"]));
     }

@@ -14,17 +14,18 @@ use serde_json::{Value, json};
 use super::MaelstromMessage;
 use super::bridge::connect;
 
-/// Number of distinct keys that can be encoded in a set element.
+/// Number of key IDs. Maelstrom has only one set per cluster, so all of Squall's sets share it. An
+/// element is stored as `value * KEY_SPACE + key ID`, which records the set that it belongs to.
 const KEY_SPACE: u64 = 1 << 16;
 
-/// Error codes that mean the request had no effect, from Maelstrom's `doc/protocol.md`. Maelstrom's
-/// client treats all others as indefinite, including user-defined codes from 1000 up
-/// (`throw-errors!` in `client.clj`).
+/// Maelstrom error codes that mean the request certainly had no effect (from its
+/// `doc/protocol.md`). Any other code leaves the outcome unknown, including user-defined codes from
+/// 1000 up. Maelstrom's own client does the same (`throw-errors!` in `client.clj`).
 const DEFINITE_CODES: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
 /// The Maelstrom workload whose messages are used for set operations
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub(crate) enum SetKind {
+pub(crate) enum MaelstromSetProtocol {
     /// Maelstrom's g-set workload: `add` inserts an element, and `read` returns `value`
     #[default]
     GSet,
@@ -33,27 +34,33 @@ pub(crate) enum SetKind {
     Broadcast,
 }
 
-/// Executes operations from standard input until EOF, passing each response line to `print`.
-pub(crate) fn run(port: u16, set: SetKind, print: impl Fn(&str)) -> Result<()> {
-    let mut client = MaelstromClient { port, set, connections: HashMap::new(), last_msg_id: 0 };
+/// Executes operations from standard input until EOF, passing each response line to
+/// `print_response`.
+pub(crate) fn run_client(
+    port: u16,
+    set_workload: MaelstromSetProtocol,
+    print_response: impl Fn(&str),
+) -> Result<()> {
+    let mut client =
+        MaelstromClient { port, set: set_workload, connections: HashMap::new(), last_msg_id: 0 };
     for line in std::io::stdin().lock().lines() {
         let operation: Value =
             serde_json::from_str(&line?).context("cannot parse the operation")?;
         let answer = client.execute(&operation);
-        print(&format!("{answer}\n"));
+        print_response(&format!("{answer}\n"));
     }
     Ok(())
 }
 
 struct MaelstromClient {
     port: u16,
-    set: SetKind,
+    set: MaelstromSetProtocol,
     connections: HashMap<String, BufReader<TcpStream>>,
     last_msg_id: u64,
 }
 
 /// The reason why a request got no reply.
-enum NoReply {
+enum NoReplyError {
     /// The connection failed, so the request was never sent.
     NotSent(String),
     /// The request may have reached the node.
@@ -69,9 +76,9 @@ impl MaelstromClient {
         let node = operation["node"].as_str().unwrap_or_default();
         let timeout = Duration::from_secs_f64(operation["timeout"].as_f64().unwrap_or(1.0));
         match self.send_request(node, request, timeout) {
-            Ok(reply) => to_outcome(operation, &reply, self.set),
-            Err(NoReply::NotSent(why)) => json!({ "failed": why }),
-            Err(NoReply::Indeterminate(why)) => {
+            Ok(reply) => reply_to_outcome(operation, &reply, self.set),
+            Err(NoReplyError::NotSent(why)) => json!({ "failed": why }),
+            Err(NoReplyError::Indeterminate(why)) => {
                 self.connections.remove(node);
                 json!({ "unknown": why })
             }
@@ -83,15 +90,15 @@ impl MaelstromClient {
         node: &str,
         mut body: Value,
         timeout: Duration,
-    ) -> Result<Value, NoReply> {
+    ) -> Result<Value, NoReplyError> {
         let deadline = Instant::now() + timeout;
         if !self.connections.contains_key(node) {
             let stream = connect(node, self.port, timeout)
-                .map_err(|error| NoReply::NotSent(error.to_string()))?;
+                .map_err(|error| NoReplyError::NotSent(error.to_string()))?;
             self.connections.insert(node.to_owned(), BufReader::new(stream));
         }
-        let stream = self.connections.get_mut(node).expect("it was just made");
-        let lost = |error: std::io::Error| NoReply::Indeterminate(error.to_string());
+        let stream = self.connections.get_mut(node).expect("the connection was just opened");
+        let lost = |error: std::io::Error| NoReplyError::Indeterminate(error.to_string());
         self.last_msg_id += 1;
         body["msg_id"] = self.last_msg_id.into();
         let src = format!("c{}", std::process::id());
@@ -103,10 +110,14 @@ impl MaelstromClient {
             stream.get_ref().set_read_timeout(Some(left)).map_err(lost)?;
             let mut line = String::new();
             if stream.read_line(&mut line).map_err(lost)? == 0 {
-                return Err(NoReply::Indeterminate("the node closed the connection".to_owned()));
+                return Err(NoReplyError::Indeterminate(
+                    "the node closed the connection".to_owned(),
+                ));
             }
             let reply: MaelstromMessage = serde_json::from_str(&line).map_err(|error| {
-                NoReply::Indeterminate(format!("the response is not a Maelstrom message: {error}"))
+                NoReplyError::Indeterminate(format!(
+                    "the response is not a Maelstrom message: {error}"
+                ))
             })?;
             // Skip late replies to abandoned requests.
             if reply.body["in_reply_to"] == self.last_msg_id {
@@ -116,9 +127,10 @@ impl MaelstromClient {
     }
 }
 
-/// Maps a key to a number: `k3` is 6, `s3` is 7. Other names, which smoke tests use, are hashed to
-/// the top of the key space.
-fn key_number(key: &str) -> u64 {
+/// Converts a key name to a number for Maelstrom. The workloads use two families of names: `k3`
+/// becomes 2 × 3, and `s3` (a key that lives long) becomes 2 × 3 + 1. Other names, such as those of
+/// smoke tests, are hashed to a number just below `KEY_SPACE`.
+fn numeric_key_id(key: &str) -> u64 {
     let digits = |kind: &str| key.strip_prefix(kind)?.parse::<u64>().ok();
     match (digits("k"), digits("s")) {
         (Some(number), _) => 2 * number,
@@ -127,17 +139,18 @@ fn key_number(key: &str) -> u64 {
     }
 }
 
-/// Builds the Maelstrom request body; `None` if its workloads lack this operation.
-fn request_body(operation: &Value, set: SetKind) -> Option<Value> {
+/// Translates a Squall operation into the body of a Maelstrom request. Returns `None` if Maelstrom
+/// has no equivalent operation.
+fn request_body(operation: &Value, set_workload: MaelstromSetProtocol) -> Option<Value> {
     let (f, value) = (operation["f"].as_str()?, &operation["value"]);
     if f == "txn" {
         let steps = value.as_array()?.iter().map(|step| {
             let what = step[0].as_str().filter(|what| matches!(*what, "r" | "w" | "append"))?;
-            Some(json!([what, key_number(step[1].as_str()?), step[2]]))
+            Some(json!([what, numeric_key_id(step[1].as_str()?), step[2]]))
         });
         return Some(json!({ "type": "txn", "txn": steps.collect::<Option<Vec<Value>>>()? }));
     }
-    let key = key_number(operation["key"].as_str()?);
+    let key = numeric_key_id(operation["key"].as_str()?);
     let element = || Some(value.as_u64()? * KEY_SPACE + key % KEY_SPACE);
     Some(match (operation["type"].as_str()?, f) {
         ("register", "read") => json!({ "type": "read", "key": key }),
@@ -146,14 +159,16 @@ fn request_body(operation: &Value, set: SetKind) -> Option<Value> {
             json!({ "type": "cas", "key": key, "from": value[0], "to": value[1] })
         }
         ("set", "read") => json!({ "type": "read" }),
-        ("set", "add") if set == SetKind::GSet => json!({ "type": "add", "element": element()? }),
+        ("set", "add") if set_workload == MaelstromSetProtocol::GSet => {
+            json!({ "type": "add", "element": element()? })
+        }
         ("set", "add") => json!({ "type": "broadcast", "message": element()? }),
         _ => return None,
     })
 }
 
 /// Converts the node's reply into a response of the client program protocol.
-fn to_outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
+fn reply_to_outcome(operation: &Value, reply: &Value, set_workload: MaelstromSetProtocol) -> Value {
     let f = operation["f"].as_str().unwrap_or_default();
     if reply["type"] == "error" {
         let code = reply["code"].as_u64().unwrap_or(13);
@@ -165,10 +180,11 @@ fn to_outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
         };
     }
     match (operation["type"].as_str().unwrap_or_default(), f) {
-        (_, "txn") => json!({ "ok": restore_key_names(&operation["value"], &reply["txn"]) }),
+        (_, "txn") => json!({ "ok": restore_txn_key_names(&operation["value"], &reply["txn"]) }),
         ("set", "read") => {
-            let field = if set == SetKind::GSet { "value" } else { "messages" };
-            let key = key_number(operation["key"].as_str().unwrap_or_default());
+            let field =
+                if set_workload == MaelstromSetProtocol::GSet { "value" } else { "messages" };
+            let key = numeric_key_id(operation["key"].as_str().unwrap_or_default());
             let elements = reply[field].as_array().into_iter().flatten().filter_map(Value::as_u64);
             let own = elements.filter(|element| element % KEY_SPACE == key % KEY_SPACE);
             json!({ "ok": own.map(|element| element / KEY_SPACE).collect::<Vec<u64>>() })
@@ -178,11 +194,17 @@ fn to_outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
     }
 }
 
-/// Combines the functions and key names in `requested` with the values in `answered`.
-fn restore_key_names(requested: &Value, answered: &Value) -> Value {
-    let pairs =
-        requested.as_array().into_iter().flatten().zip(answered.as_array().into_iter().flatten());
-    pairs.map(|(requested, answered)| json!([requested[0], requested[1], answered[2]])).collect()
+/// Replaces the numeric keys in Maelstrom's reply to a transaction with Squall's key names. Each
+/// micro-operation gets its function and key from `request_ops`, and its value from `reply_ops`.
+fn restore_txn_key_names(request_ops: &Value, reply_ops: &Value) -> Value {
+    let pairs = request_ops
+        .as_array()
+        .into_iter()
+        .flatten()
+        .zip(reply_ops.as_array().into_iter().flatten());
+    pairs
+        .map(|(request_ops, reply_ops)| json!([request_ops[0], request_ops[1], reply_ops[2]]))
+        .collect()
 }
 
 #[cfg(test)]
@@ -198,16 +220,19 @@ mod tests {
     fn keys_and_elements_are_numbers() {
         let write = parse_operation(r#"{"f":"write","type":"register","key":"k3","value":17}"#);
         assert_eq!(
-            request_body(&write, SetKind::GSet),
+            request_body(&write, MaelstromSetProtocol::GSet),
             Some(json!({ "type": "write", "key": 6, "value": 17 }))
         );
         let add = parse_operation(r#"{"f":"add","type":"set","key":"s2","value":9}"#);
-        let body = request_body(&add, SetKind::Broadcast).unwrap();
+        let body = request_body(&add, MaelstromSetProtocol::Broadcast).unwrap();
         assert_eq!(body["type"], "broadcast");
         // Elements that belong to other keys must be filtered out.
         let reply = json!({ "type": "read_ok", "messages": [body["message"], 3 * KEY_SPACE + 4] });
         let read = parse_operation(r#"{"f":"read","type":"set","key":"s2"}"#);
-        assert_eq!(to_outcome(&read, &reply, SetKind::Broadcast), json!({ "ok": [9] }));
+        assert_eq!(
+            reply_to_outcome(&read, &reply, MaelstromSetProtocol::Broadcast),
+            json!({ "ok": [9] })
+        );
     }
 
     #[test]
@@ -215,17 +240,18 @@ mod tests {
         let txn = parse_operation(
             r#"{"f":"txn","type":"list","value":[["append","k1",5],["r","s0",null]]}"#,
         );
-        let body = request_body(&txn, SetKind::GSet).unwrap();
+        let body = request_body(&txn, MaelstromSetProtocol::GSet).unwrap();
         assert_eq!(body["txn"], json!([["append", 2, 5], ["r", 1, null]]));
         let reply = json!({ "type": "txn_ok", "txn": [["append", 2, 5], ["r", 1, [4]]] });
         let expected = json!({ "ok": [["append", "k1", 5], ["r", "s0", [4]]] });
-        assert_eq!(to_outcome(&txn, &reply, SetKind::GSet), expected);
+        assert_eq!(reply_to_outcome(&txn, &reply, MaelstromSetProtocol::GSet), expected);
     }
 
     #[test]
     fn only_definite_error_codes_count_as_failures() {
         let write = parse_operation(r#"{"f":"write","type":"register","key":"k3","value":17}"#);
-        let outcome_for = |code| to_outcome(&write, &error_body(code, "why"), SetKind::GSet);
+        let outcome_for =
+            |code| reply_to_outcome(&write, &error_body(code, "why"), MaelstromSetProtocol::GSet);
         for code in [1, 10, 11, 12, 14, 20, 21, 22, 30] {
             assert_eq!(outcome_for(code), json!({ "failed": "why" }), "{code}");
         }
@@ -234,7 +260,7 @@ mod tests {
         }
         let read = parse_operation(r#"{"f":"read","type":"register","key":"k3"}"#);
         assert_eq!(
-            to_outcome(&read, &error_body(20, "no key"), SetKind::GSet),
+            reply_to_outcome(&read, &error_body(20, "no key"), MaelstromSetProtocol::GSet),
             json!({ "ok": null })
         );
     }

@@ -25,13 +25,15 @@ use crate::codec;
 /// The port that the bridges listen on, unless the cluster file sets another.
 pub(crate) const DEFAULT_PORT: u16 = 4000;
 
-/// Environment variable that tells a bridge which set workload the clients use.
+/// Environment variable that tells each node's adapter which Maelstrom workload (`g-set` or
+/// `broadcast`) implements set operations.
 pub(crate) const SET_VARIABLE: &str = "SQUALL_MAELSTROM_SET";
 
-/// Derives the value of [`SET_VARIABLE`] from a cluster file's `client` command. Only that command
-/// names the workload, but the nodes need to know it too.
-pub(crate) fn set_workload_for_client(client: &str) -> Option<&'static str> {
-    let args: Vec<&str> = client.split_whitespace().collect();
+/// Returns `Some("broadcast")` if the cluster file's client command runs the Maelstrom client with
+/// `--set broadcast`. The nodes' bridges need this setting too, and receive it through
+/// [`SET_VARIABLE`].
+pub(crate) fn detect_set_workload(client_command: &str) -> Option<&'static str> {
+    let args: Vec<&str> = client_command.split_whitespace().collect();
     let is_ours = args.contains(&"maelstrom") && args.contains(&"--client");
     let is_broadcast = args.contains(&"--set=broadcast")
         || args.windows(2).any(|two| two == ["--set", "broadcast"]);
@@ -59,7 +61,7 @@ impl MaelstromMessage {
     }
 }
 
-/// Builds the body of a Maelstrom error. Some codes mean that the request had no effect.
+/// Builds the body of a Maelstrom error message from its numeric code and its description.
 fn error_body(code: u64, text: &str) -> Value {
     json!({ "type": "error", "code": code, "text": text })
 }
@@ -74,14 +76,14 @@ mod tests {
             "squall maelstrom --client --set broadcast",
             "squall maelstrom --set=broadcast --client",
         ] {
-            assert_eq!(set_workload_for_client(client), Some("broadcast"), "{client}");
+            assert_eq!(detect_set_workload(client), Some("broadcast"), "{client}");
         }
         for client in [
             "squall maelstrom --client",
             "squall maelstrom --client --set g-set",
             "python3 client.py --set broadcast",
         ] {
-            assert_eq!(set_workload_for_client(client), None, "{client}");
+            assert_eq!(detect_set_workload(client), None, "{client}");
         }
     }
 

@@ -29,7 +29,8 @@ pub(super) struct MaelstromServices {
 }
 
 impl MaelstromServices {
-    /// Opens the log and replays it to restore the state from before the last kill.
+    /// Starts the services, and restores their stored values by replaying the write-ahead log if
+    /// there is one.
     pub(super) fn open() -> Result<MaelstromServices> {
         let mut values = HashMap::new();
         if let Ok(file) = File::open(LOG_FILE) {

@@ -11,7 +11,7 @@ use squall_workloads::{
 };
 
 use super::super::wire::{WireConnection, WireError, WireErrorDetails, WireReply, WireRequest};
-use super::exchange::{SESSION_EXPIRED, to_completion, to_error_note, with_wire_request};
+use super::exchange::{SESSION_EXPIRED, send_as_wire_request, to_completion, to_operation_error};
 use crate::client::StoreSession;
 
 /// A client bound to one node of the built-in Raft store.
@@ -28,7 +28,7 @@ impl RaftClient {
     /// not affect the objects under test, so it happens before the operation is invoked.
     async fn ensure_session(
         &mut self,
-        stamp: IdempotencyKey,
+        idempotency_key: IdempotencyKey,
         deadline: Duration,
     ) -> Result<u64, OperationError> {
         let is_open = self.session.lock().expect("no holder of this lock panics").is_open();
@@ -37,16 +37,20 @@ impl RaftClient {
             self.session.lock().expect("no holder of this lock panics").open(id);
         }
         let mut session = self.session.lock().expect("no holder of this lock panics");
-        Ok(session.session_for_command(stamp)?.expect("a client is driven by one task at a time"))
+        Ok(session
+            .session_id_for(idempotency_key)?
+            .expect("a client is driven by one task at a time"))
     }
 
     async fn open_session(&mut self, deadline: Duration) -> Result<u64, OperationError> {
-        let connection = self.connection.as_mut().expect("connected by the caller");
-        connection.encode(&WireRequest::Session {}, IdempotencyKey(0), None, deadline);
+        let connection = self.connection.as_mut().expect("the caller has opened the connection");
+        connection.encode_request(&WireRequest::Session {}, IdempotencyKey(0), None, deadline);
         let reply = tokio::time::timeout(deadline, connection.exchange()).await;
         match reply {
             Ok(Ok(WireReply::Session { id })) => Ok(id),
-            Ok(Ok(WireReply::Failed(note) | WireReply::Unknown(note))) => Err(to_error_note(note)),
+            Ok(Ok(WireReply::Failed(note) | WireReply::Unknown(note))) => {
+                Err(to_operation_error(note))
+            }
             other => {
                 // A partial reply may be in flight, so the connection cannot be reused.
                 self.connection = None;
@@ -62,7 +66,7 @@ impl RaftClient {
     async fn prepare_request(
         &mut self,
         client_request: &StoreRequest,
-        stamp: IdempotencyKey,
+        idempotency_key: IdempotencyKey,
         deadline: Duration,
     ) -> Result<(), OperationError> {
         if self.connection.is_none() {
@@ -73,14 +77,14 @@ impl RaftClient {
         }
         let session = match client_request.is_read_only() {
             true => None,
-            false => Some(self.ensure_session(stamp, deadline).await?),
+            false => Some(self.ensure_session(idempotency_key, deadline).await?),
         };
         let connection =
-            self.connection.as_mut().expect("connected above, and a session keeps the connection");
+            self.connection.as_mut().expect("the connection was opened above and is still open");
         // Give the node 90 % of the deadline: a definite failure that arrives in time helps the
         // checker more than an indeterminate outcome.
-        with_wire_request(client_request, |request| {
-            connection.encode(request, stamp, session, deadline * 9 / 10);
+        send_as_wire_request(client_request, |request| {
+            connection.encode_request(request, idempotency_key, session, deadline * 9 / 10);
         });
         Ok(())
     }
@@ -89,7 +93,7 @@ impl RaftClient {
     ///
     /// # Errors
     /// If the outcome is indeterminate.
-    async fn exchange(&mut self) -> Result<WireReply, OperationError> {
+    async fn send_prepared_request(&mut self) -> Result<WireReply, OperationError> {
         let Some(connection) = &mut self.connection else {
             return Ok(WireReply::Failed(WireErrorDetails {
                 kind: "unreachable".into(),
@@ -102,7 +106,7 @@ impl RaftClient {
                 if note.kind == SESSION_EXPIRED {
                     self.session.lock().expect("no holder of this lock panics").expire();
                 }
-                Err(to_error_note(note))
+                Err(to_operation_error(note))
             }
             Ok(reply) => Ok(reply),
             Err(WireError::Io(error)) => {
@@ -131,7 +135,7 @@ impl StoreClient for RaftClient {
         _deadline: Duration,
     ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
-            match self.exchange().await {
+            match self.send_prepared_request().await {
                 Ok(reply) => to_completion(request, reply),
                 Err(note) => (ClientOutcome::Unknown(note), Vec::new()),
             }

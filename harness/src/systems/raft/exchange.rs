@@ -5,7 +5,7 @@ use squall_workloads::{
     ObservedValue, OperationArgument, OperationError, RequestResult, StoreRequest,
 };
 
-use super::super::transaction::{encode_element, observed_value, parse_list};
+use super::super::transaction::{decode_read_value, encode_element, parse_list};
 use super::super::wire::{WireErrorDetails, WireMicroOp, WireReply, WireRequest};
 
 /// The error kind for a command whose client session has expired.
@@ -14,24 +14,24 @@ pub(crate) const SESSION_EXPIRED: &str = "session-expired";
 /// The string that an increment appends; a counter's value is the length of its string.
 const INCREMENT: &str = "+";
 
-/// Builds the wire request for a workload request and passes it to `send`.
-pub(crate) fn with_wire_request(request: &StoreRequest, send: impl FnOnce(&WireRequest<'_>)) {
+/// Converts a client's request to the Raft store's wire format and passes the result to `send`.
+pub(crate) fn send_as_wire_request(request: &StoreRequest, send: impl FnOnce(&WireRequest<'_>)) {
     match request {
-        StoreRequest::Operation(operation) => with_operation_request(operation, send),
-        StoreRequest::Transaction(transaction) => with_transaction_request(transaction, send),
+        StoreRequest::Operation(operation) => send_operation_request(operation, send),
+        StoreRequest::Transaction(transaction) => send_transaction_request(transaction, send),
     }
 }
 
 /// Converts the store's reply into the request's outcome and read values.
 pub(crate) fn to_completion(request: &StoreRequest, reply: WireReply) -> RequestResult {
     match request {
-        StoreRequest::Operation(operation) => (operation_outcome(operation, reply), Vec::new()),
+        StoreRequest::Operation(operation) => (outcome_from_reply(operation, reply), Vec::new()),
         StoreRequest::Transaction(transaction) => transaction_completion(transaction, reply),
     }
 }
 
 /// Passes the wire request for `operation` to `send`. Counters and sets are append-only strings.
-fn with_operation_request(operation: &ClientOperation, send: impl FnOnce(&WireRequest<'_>)) {
+fn send_operation_request(operation: &ClientOperation, send: impl FnOnce(&WireRequest<'_>)) {
     let key = &*operation.key;
     match (operation.f, operation.argument) {
         (ClientFunction::Write, OperationArgument::Value(value)) => {
@@ -50,7 +50,7 @@ fn with_operation_request(operation: &ClientOperation, send: impl FnOnce(&WireRe
     }
 }
 
-fn operation_outcome(operation: &ClientOperation, reply: WireReply) -> ClientOutcome {
+fn outcome_from_reply(operation: &ClientOperation, reply: WireReply) -> ClientOutcome {
     match (reply, operation.f) {
         (WireReply::Value { value, .. }, ClientFunction::Read) => {
             ClientOutcome::Ok(ObservedValue::from_text(value.as_deref()))
@@ -69,22 +69,22 @@ fn operation_outcome(operation: &ClientOperation, reply: WireReply) -> ClientOut
             ClientOutcome::Ok(ObservedValue::Nothing)
         }
         (WireReply::Cas { swapped: false, seen, .. }, ClientFunction::Cas) => {
-            ClientOutcome::Failed(OperationError::mismatch(ObservedValue::from_text(
+            ClientOutcome::Failed(OperationError::cas_mismatch(ObservedValue::from_text(
                 seen.as_deref(),
             )))
         }
-        (WireReply::Failed(note), _) => ClientOutcome::Failed(to_error_note(note)),
+        (WireReply::Failed(note), _) => ClientOutcome::Failed(to_operation_error(note)),
         (other, _) => {
             ClientOutcome::Unknown(OperationError::new("wrong-reply", format!("{other:?}")))
         }
     }
 }
 
-pub(crate) fn to_error_note(note: WireErrorDetails) -> OperationError {
-    OperationError { leader: note.leader, ..OperationError::new(note.kind, note.message) }
+pub(crate) fn to_operation_error(details: WireErrorDetails) -> OperationError {
+    OperationError { leader: details.leader, ..OperationError::new(details.kind, details.message) }
 }
 
-/// Decodes a counter's string as the number of increments in it.
+/// Parses a stored counter. Each increment appends a `+`, so `+++` is 3.
 fn parse_counter(text: &str) -> ObservedValue {
     let others = text.replace(INCREMENT, "");
     match i64::try_from(text.len()) {
@@ -93,7 +93,7 @@ fn parse_counter(text: &str) -> ObservedValue {
     }
 }
 
-fn with_transaction_request(transaction: &ClientTransaction, send: impl FnOnce(&WireRequest<'_>)) {
+fn send_transaction_request(transaction: &ClientTransaction, send: impl FnOnce(&WireRequest<'_>)) {
     let part = |micro| match micro {
         &ClientMicroOp::Write { ref key, value } => {
             WireMicroOp::Put { key, value: value.to_string() }
@@ -116,13 +116,14 @@ fn transaction_completion(transaction: &ClientTransaction, reply: WireReply) -> 
             if texts.len() == transaction.micro_ops().len() =>
         {
             let pairs = transaction.micro_ops().iter().zip(&texts);
-            let seen = pairs.map(|(micro, text)| observed_value(micro, text.as_deref())).collect();
+            let seen =
+                pairs.map(|(micro, text)| decode_read_value(micro, text.as_deref())).collect();
             return (ClientOutcome::Ok(ObservedValue::Nothing), seen);
         }
         WireReply::Transaction { committed: false, .. } => ClientOutcome::Failed(
             OperationError::new(OVERDRAWN, "the transaction would make a value negative"),
         ),
-        WireReply::Failed(note) => ClientOutcome::Failed(to_error_note(note)),
+        WireReply::Failed(note) => ClientOutcome::Failed(to_operation_error(note)),
         other => ClientOutcome::Unknown(OperationError::new("wrong-reply", format!("{other:?}"))),
     };
     (outcome, Vec::new())
@@ -145,7 +146,7 @@ mod tests {
             ClientOperation::new(ClientFunction::Cas, "k", OperationArgument::Pair(Some(1), 2));
         let seen = |seen: Option<&str>| {
             let reply = WireReply::Cas { swapped: false, seen: seen.map(Into::into) };
-            match operation_outcome(&cas, reply) {
+            match outcome_from_reply(&cas, reply) {
                 ClientOutcome::Failed(note) => (note.kind.to_string(), note.seen),
                 other => panic!("{other:?}"),
             }
@@ -153,7 +154,7 @@ mod tests {
         assert_eq!(seen(Some("5")), ("mismatch".into(), Some(ObservedValue::Number(5))));
         assert_eq!(seen(None), ("mismatch".into(), Some(ObservedValue::Nothing)));
         let swapped = WireReply::Cas { swapped: true, seen: None };
-        assert_eq!(operation_outcome(&cas, swapped), ClientOutcome::Ok(ObservedValue::Nothing));
+        assert_eq!(outcome_from_reply(&cas, swapped), ClientOutcome::Ok(ObservedValue::Nothing));
     }
 
     #[test]
@@ -179,7 +180,7 @@ mod tests {
     fn a_reply_of_the_wrong_type_is_an_unknown_outcome() {
         let stored = WireReply::Stored { version: serde_json::Value::Null };
         assert!(matches!(
-            operation_outcome(&ClientOperation::read("k"), stored),
+            outcome_from_reply(&ClientOperation::read("k"), stored),
             ClientOutcome::Unknown(_)
         ));
     }

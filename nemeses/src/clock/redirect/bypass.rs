@@ -25,10 +25,11 @@ use crate::clock::ClockBypasses;
 use crate::process_table::namespace_pids;
 use crate::{Error, Result};
 
-/// Sleep when no thread has stopped; short compared with a node's round-trip time.
+/// Time to sleep between polls when no traced thread has stopped. It is short compared with a
+/// node's round-trip time.
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
-/// Time for threads to stop so that they can be detached. The kernel detaches any others when the
-/// tracing thread exits.
+/// Time to wait for traced threads to stop, so that they can be detached. Threads that have not
+/// stopped by then are detached by the kernel when the tracing thread exits.
 const DETACH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Traces the node whose init process is `init_pid` for `window` and counts wall-clock system
@@ -45,18 +46,29 @@ pub fn count_bypasses(init_pid: u32, page: &Path, window: Duration) -> Result<Cl
             Err(Error::Unusable("the thread that monitors clock system calls panicked".into()))
         })
     })?;
-    count_unredirected(init_pid, page, &mut bypasses)?;
+    count_unpatched_processes(init_pid, page, &mut bypasses)?;
     Ok(bypasses)
 }
 
-/// Counts the node's live processes that do not map the clock page.
-fn count_unredirected(init_pid: u32, page: &Path, bypasses: &mut ClockBypasses) -> Result<()> {
-    let page = fs::metadata(page)
-        .map_err(Error::system(format!("inspect the shared clock file {}", page.display())))?;
+/// Counts the node's running processes that clock faults cannot affect, because they have not
+/// mapped the shared clock file. The count is added to `bypasses`.
+fn count_unpatched_processes(
+    init_pid: u32,
+    clock_page: &Path,
+    bypasses: &mut ClockBypasses,
+) -> Result<()> {
+    let clock_page = fs::metadata(clock_page).map_err(Error::wrap_os_error(format!(
+        "inspect the shared clock file {}",
+        clock_page.display()
+    )))?;
     for pid in namespace_pids(init_pid)? {
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
         // A process that has just exited has no mappings.
-        if !maps.is_empty() && !maps.lines().any(|line| maps_file(line, page.dev(), page.ino())) {
+        if !maps.is_empty()
+            && !maps
+                .lines()
+                .any(|line| is_mapping_of_file(line, clock_page.dev(), clock_page.ino()))
+        {
             bypasses.n_unreached += 1;
             bypasses.program =
                 program_name(Pid::from_raw(pid.cast_signed())).or(bypasses.program.take());
@@ -67,8 +79,8 @@ fn count_unredirected(init_pid: u32, page: &Path, bypasses: &mut ClockBypasses) 
 
 /// Returns whether a line of `/proc/PID/maps` maps the given file. The format is `start-end rwxp
 /// offset major:minor inode path`, with hexadecimal device numbers.
-fn maps_file(line: &str, device: u64, inode: u64) -> bool {
-    let mut fields = line.split_whitespace().skip(3);
+fn is_mapping_of_file(maps_line: &str, device: u64, inode: u64) -> bool {
+    let mut fields = maps_line.split_whitespace().skip(3);
     let (Some(numbers), Some(found)) = (fields.next(), fields.next()) else {
         return false;
     };
@@ -124,7 +136,7 @@ impl ClockSyscallTracer {
                 self.threads.insert(thread);
                 Ok(())
             }
-            Err(error) => Err(Error::system(format!("trace thread {thread}"))(error)),
+            Err(error) => Err(Error::wrap_os_error(format!("trace thread {thread}"))(error)),
         }
     }
 
@@ -166,7 +178,7 @@ impl ClockSyscallTracer {
                 resume(self, pid, None)
             }
             Ok(WaitStatus::PtraceEvent(pid, signal, EVENT_STOP)) if is_stop_signal(signal) => {
-                raw::listen(pid)
+                raw::ptrace_listen(pid)
             }
             Ok(WaitStatus::PtraceEvent(pid, ..)) => resume(self, pid, None),
             Ok(WaitStatus::Stopped(pid, signal)) => resume(self, pid, Some(signal)),
@@ -177,7 +189,7 @@ impl ClockSyscallTracer {
             Ok(_) => Ok(()),
             Err(error) => Err(error),
         };
-        ignore_esrch(done).map_err(Error::system("trace the system calls of a node"))
+        ignore_esrch(done).map_err(Error::wrap_os_error("trace the system calls of a node"))
     }
 
     fn record_syscall(&mut self, pid: Pid) {
@@ -237,10 +249,11 @@ mod tests {
     fn knows_the_mapping_of_a_file_by_its_device_and_inode() {
         let line = "7f2000-7f3000 r--s 00000000 00:1d 4711    /clock/n1 (deleted)";
         let device = rustix::fs::makedev(0, 0x1d);
-        assert!(maps_file(line, device, 4711));
+        assert!(is_mapping_of_file(line, device, 4711));
         assert!(
-            !maps_file(line, device, 471) && !maps_file(line, rustix::fs::makedev(0, 0x1e), 4711)
+            !is_mapping_of_file(line, device, 471)
+                && !is_mapping_of_file(line, rustix::fs::makedev(0, 0x1e), 4711)
         );
-        assert!(!maps_file("7f2000-7f3000 r--s", device, 4711));
+        assert!(!is_mapping_of_file("7f2000-7f3000 r--s", device, 4711));
     }
 }

@@ -49,24 +49,25 @@ const LAUNCHERS: [&str; 21] = [
 /// `PTRACE_EVENT_STOP`, which nix does not name.
 pub(super) const EVENT_STOP: i32 = libc::PTRACE_EVENT_STOP;
 
-/// Installs the redirect in programs that launchers exec. It must be given every wait status, or
-/// tracees stay stopped.
+/// Follows wrapper programs (launchers) such as scripts and `env` with ptrace, so that clock faults
+/// also affect the programs that they exec. Pass it every wait status, or the traced processes stay
+/// stopped.
 #[derive(Debug)]
 pub struct LauncherTracer {
     page: PathBuf,
 }
 
 impl LauncherTracer {
-    pub(super) fn new(page: &Path) -> LauncherTracer {
-        LauncherTracer { page: page.to_owned() }
+    pub(super) fn new(clock_file: &Path) -> LauncherTracer {
+        LauncherTracer { page: clock_file.to_owned() }
     }
 
-    /// Detaches from a redirected process at its exec stop, or keeps tracing it if it is a
-    /// launcher.
-    pub(super) fn detach_or_follow(&self, pid: Pid) -> Result<()> {
-        if !is_launcher(pid) {
+    /// Stops tracing a process that has just called exec and had its vDSO patched. A wrapper such
+    /// as a script or `env` stays traced, because it will exec another program.
+    pub(super) fn detach_unless_wrapper(&self, pid: Pid) -> Result<()> {
+        if !is_script_or_wrapper(pid) {
             return ignore_esrch(ptrace::detach(pid, None))
-                .map_err(Error::system(format!("detach from process {pid}")));
+                .map_err(Error::wrap_os_error(format!("detach from process {pid}")));
         }
         // `PTRACE_LISTEN` needs a seized tracee, not one from `PTRACE_TRACEME` (ptrace(2),
         // group-stop). So detach with SIGSTOP, seize, and continue.
@@ -79,30 +80,31 @@ impl LauncherTracer {
             ptrace::seize(pid, options)?;
             kill(pid, Signal::SIGCONT)
         };
-        ignore_esrch(seize()).map_err(Error::system(format!("trace process {pid}")))
+        ignore_esrch(seize()).map_err(Error::wrap_os_error(format!("trace process {pid}")))
     }
 
     /// Handles a ptrace stop of a traced process and ignores any other status. Wait with `__WALL`,
     /// because threads are traced too.
     ///
     /// # Errors
-    /// If the redirect cannot be installed; the process then continues with the true time.
+    /// If the vDSO of a newly executed program cannot be patched. That program then runs with the
+    /// real time.
     pub fn handle_wait_status(&self, status: &WaitStatus) -> Result<()> {
         let result = match *status {
             WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC) => {
-                return self.after_exec(pid);
+                return self.patch_vdso_after_exec(pid);
             }
             WaitStatus::PtraceEvent(pid, signal, EVENT_STOP) if is_stop_signal(signal) => {
-                raw::listen(pid)
+                raw::ptrace_listen(pid)
             }
             WaitStatus::PtraceEvent(pid, ..) => ptrace::cont(pid, None),
             WaitStatus::Stopped(pid, signal) => ptrace::cont(pid, signal),
             _ => return Ok(()),
         };
-        ignore_esrch(result).map_err(Error::system("resume a traced process"))
+        ignore_esrch(result).map_err(Error::wrap_os_error("resume a traced process"))
     }
 
-    fn after_exec(&self, pid: Pid) -> Result<()> {
+    fn patch_vdso_after_exec(&self, pid: Pid) -> Result<()> {
         // Step out of `execve` first; its return value would overwrite that of an injected call.
         let step = || -> nix::Result<WaitStatus> {
             ptrace::step(pid, None)?;
@@ -112,18 +114,18 @@ impl LauncherTracer {
             Ok(WaitStatus::Stopped(..) | WaitStatus::PtraceEvent(..)) => {}
             Ok(_) | Err(Errno::ESRCH) => return Ok(()),
             Err(error) => {
-                return Err(Error::system(format!("single-step process {pid} past its exec"))(
-                    error,
-                ));
+                return Err(Error::wrap_os_error(format!(
+                    "single-step process {pid} past its exec"
+                ))(error));
             }
         }
         let installed = install(pid, &self.page);
-        let result = if installed.is_ok() && is_launcher(pid) {
+        let result = if installed.is_ok() && is_script_or_wrapper(pid) {
             ptrace::cont(pid, None)
         } else {
             ptrace::detach(pid, None)
         };
-        ignore_esrch(result).map_err(Error::system(format!("detach from process {pid}")))?;
+        ignore_esrch(result).map_err(Error::wrap_os_error(format!("detach from process {pid}")))?;
         installed
     }
 }
@@ -141,7 +143,7 @@ pub(super) fn is_stop_signal(signal: Signal) -> bool {
 }
 
 /// Returns whether a process runs a script or one of the [`LAUNCHERS`].
-fn is_launcher(pid: Pid) -> bool {
+fn is_script_or_wrapper(pid: Pid) -> bool {
     let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
     let known =
         program.file_name().and_then(OsStr::to_str).is_some_and(|name| LAUNCHERS.contains(&name));
@@ -190,7 +192,7 @@ mod tests {
 
     #[test]
     fn this_test_is_no_launcher() {
-        assert!(!is_launcher(nix::unistd::getpid()));
+        assert!(!is_script_or_wrapper(nix::unistd::getpid()));
     }
 
     #[test]

@@ -17,11 +17,15 @@ use crate::clock::page::PAGE_BYTES;
 /// Length of the absolute jump that is written into the vDSO.
 const JUMP_BYTES: usize = 16;
 
-/// Redirects the clock of a process at its exec stop. The process must be able to open `page`.
+/// Makes a traced process read the skewed clock, by patching its vDSO. The process must be stopped
+/// right after `exec`, and must be able to open `page`, the file that holds the clock parameters.
 ///
-/// The routine calls only the original `clock_gettime`, so `gettimeofday` and `time` can be
-/// overwritten with three jumps. The `clock_gettime` symbol is pointed at the second jump, because
-/// symbol values must lie inside the vDSO (rustix asserts this).
+/// `gettimeofday` and `time` are overwritten with jumps to the injected code. `clock_gettime` must
+/// stay intact, because the injected code calls it, so its symbol is changed instead.
+///
+/// That symbol cannot point at the injected code, because symbol values must lie inside the vDSO
+/// (rustix asserts this). It points at a third jump, which is stored in the rest of the body of
+/// `gettimeofday`.
 pub(super) fn install(pid: Pid, page: &Path) -> Result<()> {
     let vdso = Vdso::read(pid.as_raw())?;
     let original = vdso.base + vdso.find_function("clock_gettime", 1)?.value;
@@ -31,7 +35,7 @@ pub(super) fn install(pid: Pid, page: &Path) -> Result<()> {
     );
     let new_clock_gettime = gettimeofday + JUMP_BYTES as u64;
     let mut tracee = StoppedTracee::new(pid, vdso.syscall_address);
-    let code = map_pages(&mut tracee, page)? + PAGE_BYTES;
+    let code = map_clock_and_code_pages(&mut tracee, page)? + PAGE_BYTES;
     tracee.write(code, &ROUTINE)?;
     tracee.write(code + ORIGINAL_POINTER_OFFSET, &original.to_le_bytes())?;
     tracee.write(vdso.base + gettimeofday, &encode_jump(code + GETTIMEOFDAY_OFFSET))?;
@@ -51,8 +55,8 @@ fn encode_jump(address: u64) -> [u8; JUMP_BYTES] {
     bytes
 }
 
-/// Maps the clock page, followed by a page for the code, into the tracee; returns the base address.
-fn map_pages(tracee: &mut StoppedTracee, page: &Path) -> Result<u64> {
+/// Maps `clock_file`, followed by a page for the code, into the tracee. Returns the base address.
+fn map_clock_and_code_pages(tracee: &mut StoppedTracee, clock_file: &Path) -> Result<u64> {
     const NO_FILE: u64 = u64::MAX;
     let (read, exec) = (libc::PROT_READ as u64, libc::PROT_EXEC as u64);
     let (private, shared, fixed) =
@@ -61,13 +65,13 @@ fn map_pages(tracee: &mut StoppedTracee, page: &Path) -> Result<u64> {
     let both = [0, 2 * PAGE_BYTES, read | exec, private | anonymous, NO_FILE, 0];
     let base = tracee.inject_syscall("map memory", libc::SYS_mmap, both)?;
     // Use the lower page as a buffer for the path until the file is mapped over it.
-    let mut path = page.as_os_str().as_bytes().to_vec();
+    let mut path = clock_file.as_os_str().as_bytes().to_vec();
     path.push(0);
     tracee.write(base, &path)?;
     let flags = (libc::O_RDONLY | libc::O_CLOEXEC) as u64;
     let open = [i64::from(libc::AT_FDCWD).cast_unsigned(), base, flags, 0, 0, 0];
     let file =
-        tracee.inject_syscall(&format!("open {}", page.display()), libc::SYS_openat, open)?;
+        tracee.inject_syscall(&format!("open {}", clock_file.display()), libc::SYS_openat, open)?;
     tracee.inject_syscall(
         "map the shared clock file",
         libc::SYS_mmap,

@@ -28,22 +28,23 @@ pub use self::bypass::count_bypasses;
 pub use self::follow::LauncherTracer;
 use crate::{Error, Result};
 
-/// Checks whether clocks can be redirected on this architecture.
+/// Checks that this CPU architecture supports redirecting a process's clock.
 ///
 /// # Errors
-/// Never on x86-64.
+/// Only on architectures other than x86-64.
 pub fn supported() -> Result<()> {
     Ok(())
 }
 
-/// Starts `command` through `start`, with its wall clock and that of its forks controlled by `page`
-/// from the first instruction.
+/// Spawns `command` with a wall clock that can be skewed through the shared clock file `page`. This
+/// applies from its first instruction, and to its forks too. `start` does the actual spawning.
 ///
-/// The calling thread is the tracer for as long as the command is a launcher, and must pass every
-/// wait status to the returned tracer.
+/// If the command is a wrapper such as a script or `env`, the calling thread stays attached to it
+/// with ptrace. It must then pass every wait status to the returned tracer.
 ///
 /// # Errors
-/// If the command cannot be started or redirected; none of its code has run then.
+/// If the command cannot be started, or its vDSO cannot be patched. None of its code has run in
+/// that case.
 pub fn spawn(
     command: &mut Command,
     page: &Path,
@@ -52,9 +53,9 @@ pub fn spawn(
     let program = command.get_program().to_owned();
     raw::stop_at_exec(command);
     let mut child =
-        start(command).map_err(Error::system(format!("start {}", program.display())))?;
+        start(command).map_err(Error::wrap_os_error(format!("start {}", program.display())))?;
     let tracer = LauncherTracer::new(page);
-    match redirect_at_exec(&child, &tracer, page) {
+    match patch_vdso_at_exec(&child, &tracer, page) {
         Ok(()) => Ok((child, tracer)),
         Err(error) => {
             // Do not run a node whose clock would differ from what the history records.
@@ -65,10 +66,10 @@ pub fn spawn(
     }
 }
 
-fn redirect_at_exec(child: &Child, tracer: &LauncherTracer, page: &Path) -> Result<()> {
+fn patch_vdso_at_exec(child: &Child, tracer: &LauncherTracer, clock_file: &Path) -> Result<()> {
     let pid = Pid::from_raw(child.id().cast_signed());
     let fail = || format!("wait for process {pid} to call exec");
-    match waitpid(pid, Some(WaitPidFlag::__WALL)).map_err(Error::system(fail()))? {
+    match waitpid(pid, Some(WaitPidFlag::__WALL)).map_err(Error::wrap_os_error(fail()))? {
         WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
         other => {
             return Err(Error::Unusable(format!(
@@ -76,6 +77,6 @@ fn redirect_at_exec(child: &Child, tracer: &LauncherTracer, page: &Path) -> Resu
             )));
         }
     }
-    install::install(pid, page)?;
-    tracer.detach_or_follow(pid)
+    install::install(pid, clock_file)?;
+    tracer.detach_unless_wrapper(pid)
 }

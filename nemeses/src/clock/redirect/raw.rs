@@ -21,7 +21,7 @@ pub(super) fn stop_at_exec(command: &mut Command) {
 /// Keeps a tracee in its group-stop, from which `SIGCONT` can resume it (`PTRACE_LISTEN`,
 /// ptrace(2)).
 #[allow(unsafe_code, reason = "nix has no PTRACE_LISTEN")]
-pub(super) fn listen(pid: Pid) -> nix::Result<()> {
+pub(super) fn ptrace_listen(pid: Pid) -> nix::Result<()> {
     // SAFETY: this request reads and writes no memory of ours; address and data are not used.
     let result = unsafe { libc::ptrace(libc::PTRACE_LISTEN, pid.as_raw(), 0, 0) };
     Errno::result(result).map(drop)

@@ -38,7 +38,7 @@ impl StoppedTracee {
     ) -> Result<u64> {
         let pid = self.pid;
         let fail = || format!("{action} in process {pid}");
-        let saved = ptrace::getregs(self.pid).map_err(Error::system(fail()))?;
+        let saved = ptrace::getregs(self.pid).map_err(Error::wrap_os_error(fail()))?;
         let mut registers = saved;
         registers.rip = self.syscall_address;
         registers.rax = number.cast_unsigned();
@@ -46,20 +46,20 @@ impl StoppedTracee {
         registers.orig_rax = u64::MAX;
         [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9] =
             arguments;
-        ptrace::setregs(self.pid, registers).map_err(Error::system(fail()))?;
-        let stepped = self.step_over();
-        let result = ptrace::getregs(self.pid).map_err(Error::system(fail()))?.rax;
-        ptrace::setregs(self.pid, saved).map_err(Error::system(fail()))?;
-        stepped.map_err(Error::system(fail()))?;
+        ptrace::setregs(self.pid, registers).map_err(Error::wrap_os_error(fail()))?;
+        let stepped = self.single_step_syscall();
+        let result = ptrace::getregs(self.pid).map_err(Error::wrap_os_error(fail()))?.rax;
+        ptrace::setregs(self.pid, saved).map_err(Error::wrap_os_error(fail()))?;
+        stepped.map_err(Error::wrap_os_error(fail()))?;
         if result >= FIRST_ERROR_RESULT {
             let errno = Errno::from_raw(i32::try_from(result.wrapping_neg()).unwrap_or(0));
-            return Err(Error::system(fail())(errno));
+            return Err(Error::wrap_os_error(fail())(errno));
         }
         Ok(result)
     }
 
     /// Single-steps over the `syscall` instruction, deferring any signals that arrive.
-    fn step_over(&mut self) -> Result<(), Errno> {
+    fn single_step_syscall(&mut self) -> Result<(), Errno> {
         loop {
             ptrace::step(self.pid, None)?;
             match waitpid(self.pid, Some(WaitPidFlag::__WALL))? {
@@ -85,11 +85,13 @@ impl StoppedTracee {
             let at = address.wrapping_add((number * WORD_BYTES) as u64) as ptrace::AddressType;
             let mut word = match chunk.len() {
                 WORD_BYTES => [0; WORD_BYTES],
-                _ => ptrace::read(self.pid, at).map_err(Error::system(fail()))?.to_ne_bytes(),
+                _ => {
+                    ptrace::read(self.pid, at).map_err(Error::wrap_os_error(fail()))?.to_ne_bytes()
+                }
             };
             word[..chunk.len()].copy_from_slice(chunk);
             ptrace::write(self.pid, at, libc::c_long::from_ne_bytes(word))
-                .map_err(Error::system(fail()))?;
+                .map_err(Error::wrap_os_error(fail()))?;
         }
         Ok(())
     }
@@ -97,8 +99,10 @@ impl StoppedTracee {
     /// Sends the deferred signals again. Call this before resuming the process.
     pub(super) fn redeliver_signals(self) -> Result<()> {
         for signal in &self.pending_signals {
-            kill(self.pid, *signal)
-                .map_err(Error::system(format!("redeliver {signal} to process {}", self.pid)))?;
+            kill(self.pid, *signal).map_err(Error::wrap_os_error(format!(
+                "redeliver {signal} to process {}",
+                self.pid
+            )))?;
         }
         Ok(())
     }

@@ -14,7 +14,8 @@ pub(super) const TIME_OFFSET: u64 = 0x10a;
 /// Offset in [`ROUTINE`] of the 8-byte pointer to the process's original `clock_gettime`.
 pub(super) const ORIGINAL_POINTER_OFFSET: u64 = 0x138;
 
-/// The injected machine code. It must be mapped directly after the clock page.
+/// Machine code that replaces the vDSO's clock functions in a node. It reads the clock parameters
+/// from the preceding memory page, so it must be mapped directly after that page.
 #[rustfmt::skip]
 pub(super) const ROUTINE: [u8; 320] = [
     // 0x000: prologue; save the two arguments

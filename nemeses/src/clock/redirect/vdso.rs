@@ -34,17 +34,21 @@ impl Vdso {
     /// Reads the vDSO of a stopped process.
     pub(super) fn read(pid: i32) -> Result<Vdso> {
         let fail = || format!("read the vDSO of process {pid}");
-        let maps =
-            std::fs::read_to_string(format!("/proc/{pid}/maps")).map_err(Error::system(fail()))?;
+        let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))
+            .map_err(Error::wrap_os_error(fail()))?;
         let range = find_mapping(&maps, "[vdso]").ok_or_else(|| {
             Error::Unusable(format!(
                 "process {pid} has no vDSO: the kernel was started with `vdso=0`"
             ))
         })?;
-        let mut image =
-            vec![0; usize::try_from((range.1 - range.0).min(BYTES_MAX)).expect("it was bounded")];
-        let memory = File::open(format!("/proc/{pid}/mem")).map_err(Error::system(fail()))?;
-        memory.read_exact_at(&mut image, range.0).map_err(Error::system(fail()))?;
+        let mut image = vec![
+            0;
+            usize::try_from((range.1 - range.0).min(BYTES_MAX))
+                .expect("the length is at most BYTES_MAX")
+        ];
+        let memory =
+            File::open(format!("/proc/{pid}/mem")).map_err(Error::wrap_os_error(fail()))?;
+        memory.read_exact_at(&mut image, range.0).map_err(Error::wrap_os_error(fail()))?;
         Vdso::parse(&image, range.0).ok_or_else(|| {
             Error::Unusable(format!(
                 "the vDSO of process {pid} is not a 64-bit library with a symbol table"

@@ -7,20 +7,20 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use super::{CrashableFs, errno, mode_bits};
+use super::{CrashSimulatingFs, errno, mode_bits};
 use crate::disk::inode::{InodeKind, InodeOwner, now};
 use crate::disk::names::{FsJournalEntry, Ino};
 use crate::disk::rules::DurabilityRules;
 use crate::disk::unsynced::FileUndoLog;
 
-/// Size of one file's undo data above which the file is flushed, like the kernel's background
-/// writeback.
+/// Limit on the old contents saved for one file so that a power cut can undo its writes. Beyond
+/// that the file is flushed, as the kernel's background writeback would do.
 const UNDO_BYTES_MAX: usize = 64 << 20;
 
 const SETGID_BIT: u16 = 0o2000;
 
-impl CrashableFs {
-    /// Opens a file or a directory; to be closed by [`CrashableFs::close`].
+impl CrashSimulatingFs {
+    /// Opens a file or a directory; to be closed by [`CrashSimulatingFs::close`].
     pub(in crate::disk) fn open_inode(&mut self, ino: Ino) -> io::Result<()> {
         self.inode_mut(ino)?.n_handles += 1;
         let opened = self.backing_file(ino).map(drop);
@@ -73,7 +73,9 @@ impl CrashableFs {
         let file = self.backing_file(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
         let inode = self.inode_mut(ino)?;
         if let Some(unsynced) = &mut inode.unsynced {
-            for (at, bytes) in unsynced.evict_dropped(offset, buffer.len() as u64, inode.length) {
+            for (at, bytes) in
+                unsynced.evict_pages_lost_by_failed_fsync(offset, buffer.len() as u64, inode.length)
+            {
                 file.write_all_at(&bytes, at)?;
             }
         }
@@ -81,23 +83,28 @@ impl CrashableFs {
     }
 
     pub(in crate::disk) fn write(&mut self, ino: Ino, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let file = self.prepare_write(ino, offset, bytes.len() as u64)?;
+        let file = self.save_undo_data_before_write(ino, offset, bytes.len() as u64)?;
         file.write_all_at(bytes, offset)?;
         self.finish_write(ino, offset + bytes.len() as u64)
     }
 
-    fn prepare_write(&mut self, ino: Ino, offset: u64, count: u64) -> io::Result<Arc<File>> {
+    fn save_undo_data_before_write(
+        &mut self,
+        ino: Ino,
+        offset: u64,
+        len: u64,
+    ) -> io::Result<Arc<File>> {
         let file = self.backing_file(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
         inode.last_change = sequence;
         let unsynced = inode.unsynced.get_or_insert_with(|| FileUndoLog::new(inode.length));
-        if count > 0
-            && unsynced.before_write(&file, offset, count, sequence)? > 0
+        if len > 0
+            && unsynced.before_write(&file, offset, len, sequence)? > 0
             && unsynced.undo_bytes() > UNDO_BYTES_MAX
         {
             self.write_back(ino)?;
-            return self.prepare_write(ino, offset, count);
+            return self.save_undo_data_before_write(ino, offset, len);
         }
         Ok(file)
     }
@@ -144,10 +151,10 @@ impl CrashableFs {
         &mut self,
         ino: Ino,
         offset: u64,
-        count: u64,
+        len: u64,
         mode: i32,
     ) -> io::Result<()> {
-        let end = offset.checked_add(count).ok_or_else(|| errno(libc::EFBIG))?;
+        let end = offset.checked_add(len).ok_or_else(|| errno(libc::EFBIG))?;
         let length = self.inode(ino)?.length;
         let keeps_size = mode & libc::FALLOC_FL_KEEP_SIZE != 0;
         match mode & !libc::FALLOC_FL_KEEP_SIZE {
@@ -177,7 +184,7 @@ impl CrashableFs {
     pub(in crate::disk) fn set_mode(&mut self, ino: Ino, mode: u32) -> io::Result<()> {
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
-        inode.before_metadata_change(sequence);
+        inode.save_metadata_before_change(sequence);
         inode.mode = mode_bits(mode);
         if inode.kind == InodeKind::File {
             let mode = inode.mode;
@@ -192,10 +199,10 @@ impl CrashableFs {
     pub(in crate::disk) fn init_owner(
         &mut self,
         ino: Ino,
-        dir: Ino,
+        parent_dir: Ino,
         owner: InodeOwner,
     ) -> io::Result<()> {
-        let parent = self.inode(dir)?;
+        let parent = self.inode(parent_dir)?;
         let group = (parent.mode & SETGID_BIT != 0).then_some(parent.owner.gid);
         let inode = self.inode_mut(ino)?;
         inode.owner = InodeOwner { gid: group.unwrap_or(owner.gid), ..owner };

@@ -13,14 +13,15 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 
-use super::CrashableFs;
+use super::CrashSimulatingFs;
 use super::contents::read_full_at;
 use crate::disk::fault_state::BitRot;
 use crate::disk::inode::InodeKind;
 use crate::disk::names::{Ino, ROOT};
 use crate::disk::unsynced::{FileUndoLog, SECTOR_BYTES};
 
-/// Number of random sectors to try before settling for an all-zero sector, or giving up.
+/// Maximum number of random sectors to try when choosing one to corrupt. After that, an all-zero
+/// sector is accepted, or the attempt fails.
 const SAMPLES_MAX: u32 = 1_000;
 
 /// The location of a bit flipped by a bit-rot fault.
@@ -37,27 +38,28 @@ pub struct BitFlip {
 
 /// A byte range of a file that must be invalidated in the kernel's page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::disk) struct StaleRange {
+pub(in crate::disk) struct StalePageCacheRange {
     pub(in crate::disk) ino: Ino,
     pub(in crate::disk) offset: u64,
     pub(in crate::disk) count: u64,
 }
 
 /// A write request that is to be misdirected.
-pub(in crate::disk) struct MisdirectedWrite<'a> {
+pub(in crate::disk) struct WriteToMisdirect<'a> {
     pub(in crate::disk) ino: Ino,
     pub(in crate::disk) offset: u64,
     pub(in crate::disk) bytes: &'a [u8],
 }
 
-impl CrashableFs {
-    /// Flips `rot.flips` random bits of durable data, if there is any. The file `spared` is
-    /// corrupted only if `rot` names it.
+impl CrashSimulatingFs {
+    /// Flips `rot.flips` random bits in data that is already durable. Squall's own `probe_file` is
+    /// left alone unless `rot` names it. Returns the flipped bits and the ranges to drop from the
+    /// page cache.
     pub(in crate::disk) fn flip_bits(
         &mut self,
         rot: &BitRot,
-        spared: &Path,
-    ) -> io::Result<(Vec<BitFlip>, Vec<StaleRange>)> {
+        probe_file: &Path,
+    ) -> io::Result<(Vec<BitFlip>, Vec<StalePageCacheRange>)> {
         let mut rng = ChaCha8Rng::seed_from_u64(rot.seed);
         let files: Vec<(PathBuf, Ino)> = match &rot.file {
             Some(wanted) => self
@@ -65,11 +67,14 @@ impl CrashableFs {
                 .into_iter()
                 .filter(|(path, _)| path == Path::new(wanted))
                 .collect(),
-            None => self.nonempty_files().into_iter().filter(|(path, _)| path != spared).collect(),
+            None => {
+                self.nonempty_files().into_iter().filter(|(path, _)| path != probe_file).collect()
+            }
         };
         let (mut flips, mut stale) = (Vec::new(), Vec::new());
         for _ in 0..rot.flips {
-            let Some((file_index, sector)) = self.sample_durable_sector(&files, 1, &mut rng)?
+            let Some((file_index, sector)) =
+                self.pick_random_durable_sector(&files, 1, &mut rng)?
             else {
                 break;
             };
@@ -81,30 +86,34 @@ impl CrashableFs {
             file.read_exact_at(&mut byte, offset)?;
             file.write_all_at(&[byte[0] ^ (1 << bit)], offset)?;
             flips.push(BitFlip { file: path.clone(), offset, bit });
-            stale.push(StaleRange { ino: *ino, offset, count: 1 });
+            stale.push(StalePageCacheRange { ino: *ino, offset, count: 1 });
         }
         Ok((flips, stale))
     }
 
-    /// Applies `write` at a wrong location, possibly in another file, and extends the intended file
-    /// as if it had succeeded. Writes never cross between `spared` and other files. Returns `None`,
-    /// without writing, if no other location exists.
-    pub(in crate::disk) fn misdirect(
+    /// Performs `write` at a wrong location, possibly in another file. The intended file still
+    /// grows as if the write had succeeded. Returns `None`, without writing, if there is no other
+    /// location.
+    ///
+    /// Writes are never misdirected into or out of `probe_file`, which Squall uses to verify
+    /// faults.
+    pub(in crate::disk) fn misdirect_write(
         &mut self,
-        write: &MisdirectedWrite<'_>,
-        spared: &Path,
+        write: &WriteToMisdirect<'_>,
+        probe_file: &Path,
         seed: u64,
-    ) -> io::Result<Option<[StaleRange; 2]>> {
+    ) -> io::Result<Option<[StalePageCacheRange; 2]>> {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut files = self.nonempty_files();
-        let is_spared = files.iter().any(|(path, ino)| path == spared && *ino == write.ino);
-        files.retain(|(path, _)| (path == spared) == is_spared);
+        let is_spared = files.iter().any(|(path, ino)| path == probe_file && *ino == write.ino);
+        files.retain(|(path, _)| (path == probe_file) == is_spared);
         let count = write.bytes.len() as u64;
         let overlaps = |ino: Ino, at: u64| {
             ino == write.ino && at < write.offset + count && write.offset < at + count
         };
         for _ in 0..SAMPLES_MAX {
-            let Some((file_index, sector)) = self.sample_durable_sector(&files, count, &mut rng)?
+            let Some((file_index, sector)) =
+                self.pick_random_durable_sector(&files, count, &mut rng)?
             else {
                 return Ok(None);
             };
@@ -116,7 +125,7 @@ impl CrashableFs {
             if write.offset + count > self.inode(write.ino)?.length {
                 self.resize(write.ino, write.offset + count)?;
             }
-            let stale = |ino, offset| StaleRange { ino, offset, count };
+            let stale = |ino, offset| StalePageCacheRange { ino, offset, count };
             return Ok(Some([stale(ino, sector), stale(write.ino, write.offset)]));
         }
         Ok(None)
@@ -140,16 +149,16 @@ impl CrashableFs {
         files
     }
 
-    /// Picks a random sector from which `count` bytes are durable, preferring one that is not all
-    /// zeros. Returns the index into `files` and the byte offset.
-    fn sample_durable_sector(
+    /// Picks a random place to corrupt: `len` durable bytes that start at a sector boundary,
+    /// preferably not all zeros. Returns the index into `files` and the byte offset.
+    fn pick_random_durable_sector(
         &self,
         files: &[(PathBuf, Ino)],
-        count: u64,
+        len: u64,
         rng: &mut ChaCha8Rng,
     ) -> io::Result<Option<(usize, u64)>> {
         let lengths: Vec<u64> = files.iter().map(|(_, ino)| self.durable_length(*ino)).collect();
-        let sectors = |length: &u64| (length + SECTOR_BYTES).saturating_sub(count) / SECTOR_BYTES;
+        let sectors = |length: &u64| (length + SECTOR_BYTES).saturating_sub(len) / SECTOR_BYTES;
         let n_sectors: Vec<u64> = lengths.iter().map(sectors).collect();
         let total: u64 = n_sectors.iter().sum();
         let mut without_data = None;
@@ -158,13 +167,14 @@ impl CrashableFs {
             let file_index = n_sectors
                 .iter()
                 .position(|n| at.checked_sub(*n).map(|rest| at = rest).is_none())
-                .expect("it is one of them");
+                .expect("the sampled sector belongs to one of the files");
             let (ino, offset) = (files[file_index].1, at * SECTOR_BYTES);
-            let is_durable = |unsynced: &FileUndoLog| unsynced.is_clean(offset, count);
+            let is_durable = |unsynced: &FileUndoLog| unsynced.is_range_durable(offset, len);
             if !self.inode(ino)?.unsynced.as_ref().is_none_or(is_durable) {
                 continue;
             }
-            let mut bytes = vec![0; usize::try_from(SECTOR_BYTES).expect("512")];
+            let mut bytes =
+                vec![0; usize::try_from(SECTOR_BYTES).expect("the sector size fits in usize")];
             read_full_at(&self.store.open(ino)?, offset, &mut bytes)?;
             if bytes.iter().any(|byte| *byte != 0) {
                 return Ok(Some((file_index, offset)));

@@ -4,21 +4,21 @@
 use std::ffi::OsStr;
 use std::io;
 
-use super::{CrashableFs, data_dependencies};
+use super::{CrashSimulatingFs, files_to_flush_before};
 use crate::disk::inode::Inode;
 use crate::disk::names::{FsJournalEntry, Ino, ROOT};
 use crate::disk::rules::DurabilityRules;
 use crate::disk::unsynced::FileUndoLog;
 
-impl CrashableFs {
-    /// Performs `fsync` on a file or directory, or `fdatasync` if `only_data` is set.
-    pub(in crate::disk) fn sync(&mut self, ino: Ino, only_data: bool) -> io::Result<()> {
+impl CrashSimulatingFs {
+    /// Performs `fsync` or `fdatasync` on a file or directory.
+    pub(in crate::disk) fn sync(&mut self, ino: Ino, is_fdatasync: bool) -> io::Result<()> {
         if self.ignores_syncs {
             return Ok(());
         }
         let is_directory = self.inode(ino)?.is_directory();
         if self.rules == DurabilityRules::Ext4Ordered
-            && self.needs_journal_commit(ino, only_data)?
+            && self.sync_needs_journal_commit(ino, is_fdatasync)?
         {
             self.commit_journal()?;
         }
@@ -26,37 +26,40 @@ impl CrashableFs {
             if self.rules == DurabilityRules::PosixStrict {
                 let done = self.names.commit_directory(ino);
                 self.inode_mut(ino)?.durable_metadata = None;
-                self.release_committed_inodes(&done);
+                self.delete_inodes_unlinked_by(&done);
             }
             return Ok(());
         }
-        if !only_data {
+        if !is_fdatasync {
             self.inode_mut(ino)?.durable_metadata = None;
         }
         self.commit_data(ino)
     }
 
-    /// Performs `sync` or `syncfs`: makes every directory change and all file data durable, except
-    /// that of the file `excluded`, which is not the node's. POSIX lets `sync` return early, but
-    /// Linux waits.
-    pub(in crate::disk) fn sync_filesystem(&mut self, excluded: &OsStr) -> io::Result<()> {
+    /// Performs `sync` or `syncfs`, which makes all directory changes and file data durable. POSIX
+    /// lets `sync` return early, but Linux waits. Skips the data of `probe_file`, which belongs to
+    /// Squall and not to the node.
+    pub(in crate::disk) fn sync_filesystem(&mut self, probe_file: &OsStr) -> io::Result<()> {
         if self.ignores_syncs {
             return Ok(());
         }
-        self.commit_names()?;
-        for inode in self.inodes_except(excluded) {
+        self.make_directory_changes_durable()?;
+        for inode in self.inodes_except(probe_file) {
             inode.durable_metadata = None;
-            inode.unsynced =
-                inode.unsynced.take().and_then(|unsynced| unsynced.commit(inode.length));
+            inode.unsynced = inode
+                .unsynced
+                .take()
+                .and_then(|unsynced| unsynced.apply_successful_fsync(inode.length));
         }
         Ok(())
     }
 
-    /// Fails a `sync` for every file except `excluded`, as [`CrashableFs::fail_sync`] does for one.
+    /// Simulates a failed `sync`: drops the dirty pages of every file except `excluded`. Returns
+    /// whether there were any.
     pub(in crate::disk) fn fail_filesystem_sync(&mut self, excluded: &OsStr) -> bool {
         let mut any = false;
         for unsynced in self.inodes_except(excluded).filter_map(|inode| inode.unsynced.as_mut()) {
-            any |= unsynced.drop_pages();
+            any |= unsynced.apply_failed_fsync();
         }
         any
     }
@@ -67,13 +70,12 @@ impl CrashableFs {
         inodes.map(|(_, inode)| inode)
     }
 
-    /// Makes all directory changes durable.
-    pub(super) fn commit_names(&mut self) -> io::Result<()> {
+    pub(super) fn make_directory_changes_durable(&mut self) -> io::Result<()> {
         match self.rules {
             DurabilityRules::Ext4Ordered => self.commit_journal(),
             DurabilityRules::PosixStrict => {
                 let done = self.names.commit_all();
-                self.release_committed_inodes(&done);
+                self.delete_inodes_unlinked_by(&done);
                 Ok(())
             }
         }
@@ -81,18 +83,20 @@ impl CrashableFs {
 
     /// Simulates a failed fsync: the file's dirty pages are dropped, so later syncs skip them.
     /// Returns `false` if there were none, in which case the fsync should succeed.
-    pub(in crate::disk) fn fail_sync(&mut self, ino: Ino) -> bool {
+    pub(in crate::disk) fn simulate_failed_fsync(&mut self, ino: Ino) -> bool {
         let unsynced = self.inodes.get_mut(&ino).and_then(|inode| inode.unsynced.as_mut());
-        unsynced.is_some_and(FileUndoLog::drop_pages)
+        unsynced.is_some_and(FileUndoLog::apply_failed_fsync)
     }
 
     /// Returns whether syncing `ino` forces a journal commit. ext4 waits only for the transaction
     /// that last changed the inode (`ext4_fsync_journal`).
-    fn needs_journal_commit(&self, ino: Ino, only_data: bool) -> io::Result<bool> {
+    fn sync_needs_journal_commit(&self, ino: Ino, is_fdatasync: bool) -> io::Result<bool> {
         let inode = self.inode(ino)?;
         let unsynced = inode.unsynced.as_ref();
-        let is_changed = match only_data && !inode.is_directory() {
-            true => unsynced.is_some_and(|unsynced| unsynced.has_unsynced_length(inode.length)),
+        let is_changed = match is_fdatasync && !inode.is_directory() {
+            true => {
+                unsynced.is_some_and(|unsynced| unsynced.has_unsynced_size_change(inode.length))
+            }
             false => inode.last_change > self.committed || unsynced.is_some(),
         };
         Ok(is_changed || self.names.has_unsynced_changes(ino))
@@ -100,14 +104,17 @@ impl CrashableFs {
 
     pub(super) fn commit_data(&mut self, ino: Ino) -> io::Result<()> {
         let inode = self.inode_mut(ino)?;
-        inode.unsynced = inode.unsynced.take().and_then(|unsynced| unsynced.commit(inode.length));
+        inode.unsynced = inode
+            .unsynced
+            .take()
+            .and_then(|unsynced| unsynced.apply_successful_fsync(inode.length));
         Ok(())
     }
 
     pub(super) fn commit_journal(&mut self) -> io::Result<()> {
         self.committed = self.sequence;
         let done = self.names.commit_all();
-        let dependencies = data_dependencies(&done);
+        let dependencies = files_to_flush_before(&done);
         for (ino, inode) in &mut self.inodes {
             inode.durable_metadata = None;
             let before = dependencies.get(ino).copied().unwrap_or(0);
@@ -115,19 +122,20 @@ impl CrashableFs {
                 || inode
                     .unsynced
                     .as_ref()
-                    .is_some_and(|unsynced| unsynced.resize_sequences().is_some());
+                    .is_some_and(|unsynced| unsynced.unsynced_resize_range().is_some());
             if concerned {
                 inode.unsynced = inode
                     .unsynced
                     .take()
-                    .and_then(|unsynced| unsynced.commit_journal(inode.length, before));
+                    .and_then(|unsynced| unsynced.apply_journal_commit(inode.length, before));
             }
         }
-        self.release_committed_inodes(&done);
+        self.delete_inodes_unlinked_by(&done);
         Ok(())
     }
 
-    /// Records a resize or metadata change in the journal. Only an ordered journal tracks these.
+    /// Adds an empty journal entry that stands for a resize or metadata change, to order it among
+    /// the directory changes. Only ext4's ordered mode needs this; otherwise it does nothing.
     pub(super) fn journal_metadata_change(&mut self, sequence: u64) {
         if self.rules == DurabilityRules::Ext4Ordered {
             self.names.apply(FsJournalEntry::new(sequence, Vec::new()));

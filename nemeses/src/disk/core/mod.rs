@@ -18,7 +18,7 @@ mod power;
 mod xattrs;
 
 pub use self::damage::BitFlip;
-pub(in crate::disk) use self::damage::{MisdirectedWrite, StaleRange};
+pub(in crate::disk) use self::damage::{StalePageCacheRange, WriteToMisdirect};
 pub use self::power::LostFile;
 
 use std::collections::BTreeMap;
@@ -31,12 +31,12 @@ use crate::disk::inode::{Inode, InodeKind, now};
 use crate::disk::names::{DirEdit, DirSlot, DirectoryTree, FsJournalEntry, Ino, ROOT};
 use crate::disk::rules::DurabilityRules;
 use crate::disk::store::BackingStore;
-use crate::ordered::Gather;
+use crate::ordered::CollectByInsertion;
 
 /// Block size in bytes, the unit in which disk space is counted.
 pub(in crate::disk) const BLOCK_BYTES: u64 = 4_096;
-/// Journal length above which directory changes are committed, like the kernel's background
-/// writeback.
+/// Maximum number of uncommitted journal entries. Beyond that they are made durable without a sync,
+/// as the kernel's background writeback would do.
 const JOURNAL_STEPS_MAX: usize = 8_192;
 
 /// Counts of the unsynced changes that a power cut discarded or kept.
@@ -47,13 +47,14 @@ pub struct PowerCutLoss {
     pub sectors: u64,
     /// Number of directory changes (creations, removals, renames) that were lost.
     pub names: u64,
-    /// Number of unsynced sectors and directory changes that survived, as torn or reordered writes.
+    /// Number of sectors and directory changes that survived the power cut although they were not
+    /// synced. These simulate torn or reordered writes.
     pub survived: u64,
 }
 
 /// A file system that tracks unsynced changes, so that it can simulate a power cut.
 #[derive(Debug)]
-pub(in crate::disk) struct CrashableFs {
+pub(in crate::disk) struct CrashSimulatingFs {
     store: BackingStore,
     rules: DurabilityRules,
     names: DirectoryTree,
@@ -62,7 +63,7 @@ pub(in crate::disk) struct CrashableFs {
     parents: BTreeMap<Ino, DirSlot>,
     next_ino: Ino,
     sequence: u64,
-    /// The last sequence number that the ordered journal has made durable.
+    /// Sequence number of the last journal entry that is durable.
     committed: u64,
     /// Whether syncs report success without making anything durable.
     pub(in crate::disk) ignores_syncs: bool,
@@ -75,16 +76,16 @@ pub(in crate::disk) fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
 }
 
-impl CrashableFs {
-    /// Opens a file system on `store`, importing the files in its mirror as the initial durable
-    /// state.
+impl CrashSimulatingFs {
+    /// Opens a file system on `store`. The files already in the store's directory tree are imported
+    /// as durable.
     pub(in crate::disk) fn open(
         store: BackingStore,
         rules: DurabilityRules,
-    ) -> io::Result<CrashableFs> {
+    ) -> io::Result<CrashSimulatingFs> {
         let mut root = Inode::new(InodeKind::Directory, 0o755);
-        root.mode = mode_bits(store.mirror().metadata()?.permissions().mode());
-        let mut core = CrashableFs {
+        root.mode = mode_bits(store.mirror_dir().metadata()?.permissions().mode());
+        let mut core = CrashSimulatingFs {
             store,
             rules,
             names: DirectoryTree::new(),
@@ -96,18 +97,24 @@ impl CrashableFs {
             ignores_syncs: false,
             lost_files: Vec::new(),
         };
-        core.import(ROOT, Path::new(""), &mut BTreeMap::new())?;
+        core.import_host_directory(ROOT, Path::new(""), &mut BTreeMap::new())?;
         Ok(core)
     }
 
-    fn import(&mut self, dir: Ino, at: &Path, seen: &mut BTreeMap<u64, Ino>) -> io::Result<()> {
-        let mut entries =
-            std::fs::read_dir(self.store.mirror().join(at))?.collect::<io::Result<Vec<_>>>()?;
+    fn import_host_directory(
+        &mut self,
+        dir: Ino,
+        relative_path: &Path,
+        inodes_by_host_ino: &mut BTreeMap<u64, Ino>,
+    ) -> io::Result<()> {
+        let mut entries = std::fs::read_dir(self.store.mirror_dir().join(relative_path))?
+            .collect::<io::Result<Vec<_>>>()?;
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
-            let (path, slot) = (at.join(entry.file_name()), DirSlot::new(dir, &entry.file_name()));
-            if let Some(&known) = seen.get(&entry.ino()) {
-                self.names.import(&slot, known);
+            let (path, slot) =
+                (relative_path.join(entry.file_name()), DirSlot::new(dir, &entry.file_name()));
+            if let Some(&known) = inodes_by_host_ino.get(&entry.ino()) {
+                self.names.add_durable_entry(&slot, known);
                 self.inode_mut(known)?.links += 1;
                 continue;
             }
@@ -121,17 +128,17 @@ impl CrashableFs {
                 _ => continue,
             };
             let ino = self.insert_inode(Inode::new(kind.clone(), mode_bits(data.mode())));
-            seen.insert(entry.ino(), ino);
-            self.names.import(&slot, ino);
+            inodes_by_host_ino.insert(entry.ino(), ino);
+            self.names.add_durable_entry(&slot, ino);
             match kind {
                 InodeKind::Directory => {
                     self.names.add_directory(ino);
                     self.parents.insert(ino, slot);
-                    self.import(ino, &path, seen)?;
+                    self.import_host_directory(ino, &path, inodes_by_host_ino)?;
                 }
                 InodeKind::File => {
                     self.inode_mut(ino)?.length = data.len();
-                    self.store.adopt(ino, &path)?;
+                    self.store.register_existing_file(ino, &path)?;
                 }
                 _ => {}
             }
@@ -145,7 +152,7 @@ impl CrashableFs {
 
     /// Returns the `statvfs` figures of the backing file system.
     pub(in crate::disk) fn backing_statvfs(&self) -> io::Result<rustix::fs::StatVfs> {
-        Ok(rustix::fs::statvfs(self.store.mirror())?)
+        Ok(rustix::fs::statvfs(self.store.mirror_dir())?)
     }
 
     /// Returns the space that files and inodes occupy, rounded up to whole blocks.
@@ -226,18 +233,23 @@ impl CrashableFs {
         ino
     }
 
-    fn apply_journal_entry(
+    fn apply_and_journal_edits(
         &mut self,
         edits: Vec<DirEdit>,
         moves_directory: bool,
-        data_dependency: Option<Ino>,
+        file_to_flush_first: Option<Ino>,
     ) -> io::Result<()> {
         let sequence = self.next_sequence();
-        self.names.apply(FsJournalEntry { sequence, edits, moves_directory, data_dependency });
+        self.names.apply(FsJournalEntry {
+            sequence,
+            edits,
+            moves_directory,
+            data_dependency: file_to_flush_first,
+        });
         if self.names.journal().len() <= JOURNAL_STEPS_MAX {
             return Ok(());
         }
-        self.commit_names()
+        self.make_directory_changes_durable()
     }
 
     fn next_sequence(&mut self) -> u64 {
@@ -245,16 +257,16 @@ impl CrashableFs {
         self.sequence
     }
 
-    fn touch(&mut self, dir: Ino) {
+    fn set_mtime_and_ctime_to_now(&mut self, dir: Ino) {
         if let Some(inode) = self.inodes.get_mut(&dir) {
             inode.modified = now();
             inode.changed = inode.modified;
         }
     }
 
-    fn release_committed_inodes(&mut self, committed: &[FsJournalEntry]) {
+    fn delete_inodes_unlinked_by(&mut self, committed_entries: &[FsJournalEntry]) {
         let mentioned =
-            committed.iter().flat_map(|step| &step.edits).filter_map(|edit| edit.before);
+            committed_entries.iter().flat_map(|step| &step.edits).filter_map(|edit| edit.before);
         for ino in mentioned {
             self.delete_if_unused(ino);
         }
@@ -264,7 +276,7 @@ impl CrashableFs {
     fn delete_if_unused(&mut self, ino: Ino) {
         let unused =
             self.inodes.get(&ino).is_some_and(|inode| inode.links == 0 && inode.n_handles == 0);
-        if unused && !self.names.is_in_journal(ino) {
+        if unused && !self.names.has_unsynced_link_change(ino) {
             self.names.remove_directory(ino);
             self.delete(ino);
         }
@@ -280,14 +292,15 @@ impl CrashableFs {
 }
 
 fn mode_bits(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).expect("twelve bits")
+    u16::try_from(mode & 0o7777).expect("twelve mode bits fit in u16")
 }
 
-/// Maps each file that a journal entry depends on to the last such entry's sequence number. The
-/// file's earlier writes must reach the disk before that entry.
-fn data_dependencies<'a>(
-    steps: impl IntoIterator<Item = &'a FsJournalEntry>,
+/// Returns the files whose data must be on disk before `entries` can commit. Each file maps to the
+/// sequence number of the last entry that depends on it.
+fn files_to_flush_before<'a>(
+    entries: impl IntoIterator<Item = &'a FsJournalEntry>,
 ) -> BTreeMap<Ino, u64> {
-    let waiting = steps.into_iter().filter_map(|step| Some((step.data_dependency?, step.sequence)));
-    waiting.gather()
+    let waiting =
+        entries.into_iter().filter_map(|step| Some((step.data_dependency?, step.sequence)));
+    waiting.collect_btree()
 }

@@ -6,11 +6,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::{CrashableFs, errno, mode_bits};
+use super::{CrashSimulatingFs, errno, mode_bits};
 use crate::disk::inode::{Inode, InodeKind};
 use crate::disk::names::{DirEdit, DirSlot, Ino, ROOT};
 
-impl CrashableFs {
+impl CrashSimulatingFs {
     /// Creates an inode of the given kind and links it into `dir` as `name`.
     pub(in crate::disk) fn create(
         &mut self,
@@ -21,7 +21,7 @@ impl CrashableFs {
     ) -> io::Result<Ino> {
         let slot = self.vacant_entry(dir, name)?;
         let ino = self.insert_inode(Inode::new(kind.clone(), mode_bits(mode)));
-        let at = self.mirror_path(&slot)?;
+        let at = self.relative_path(&slot)?;
         let made = match &kind {
             InodeKind::File => self
                 .store
@@ -40,12 +40,12 @@ impl CrashableFs {
             self.names.add_directory(ino);
             self.parents.insert(ino, slot.clone());
         }
-        self.apply_journal_entry(
+        self.apply_and_journal_edits(
             vec![DirEdit { slot, before: None, after: Some(ino) }],
             false,
             None,
         )?;
-        self.touch(dir);
+        self.set_mtime_and_ctime_to_now(dir);
         Ok(ino)
     }
 
@@ -63,15 +63,15 @@ impl CrashableFs {
         if self.inode(ino)?.kind != InodeKind::File {
             return Err(errno(libc::EPERM));
         }
-        self.store.mirror_file(ino, &self.mirror_path(&slot)?)?;
-        self.apply_journal_entry(
+        self.store.mirror_file(ino, &self.relative_path(&slot)?)?;
+        self.apply_and_journal_edits(
             vec![DirEdit { slot, before: None, after: Some(ino) }],
             false,
             None,
         )?;
         let inode = self.inode_mut(ino)?;
         (inode.links, inode.linked_at) = (inode.links + 1, Instant::now());
-        self.touch(dir);
+        self.set_mtime_and_ctime_to_now(dir);
         Ok(())
     }
 
@@ -86,16 +86,16 @@ impl CrashableFs {
         let ino = self.lookup(dir, name)?;
         self.check_removable(ino, is_directory)?;
         let slot = DirSlot::new(dir, name);
-        if self.is_mirrored(ino)? {
-            self.store.remove_from_mirror(&self.mirror_path(&slot)?, is_directory)?;
+        if self.appears_in_host_directory(ino)? {
+            self.store.remove_from_mirror(&self.relative_path(&slot)?, is_directory)?;
         }
-        self.apply_journal_entry(
+        self.apply_and_journal_edits(
             vec![DirEdit { slot, before: Some(ino), after: None }],
             false,
             None,
         )?;
         self.inode_mut(ino)?.links -= 1;
-        self.touch(dir);
+        self.set_mtime_and_ctime_to_now(dir);
         self.delete_if_unused(ino);
         Ok(())
     }
@@ -123,12 +123,12 @@ impl CrashableFs {
         if is_directory && self.is_within(to.dir, ino) {
             return Err(errno(libc::EINVAL));
         }
-        match (self.is_mirrored(ino)?, replaced) {
-            (true, _) => {
-                self.store.rename_in_mirror(&self.mirror_path(&from)?, &self.mirror_path(&to)?)?
-            }
-            (false, Some(old)) if self.is_mirrored(old)? => {
-                self.store.remove_from_mirror(&self.mirror_path(&to)?, false)?
+        match (self.appears_in_host_directory(ino)?, replaced) {
+            (true, _) => self
+                .store
+                .rename_in_mirror(&self.relative_path(&from)?, &self.relative_path(&to)?)?,
+            (false, Some(old)) if self.appears_in_host_directory(old)? => {
+                self.store.remove_from_mirror(&self.relative_path(&to)?, false)?
             }
             (false, _) => {}
         }
@@ -139,14 +139,14 @@ impl CrashableFs {
             DirEdit { slot: from.clone(), before: Some(ino), after: None },
             DirEdit { slot: to.clone(), before: replaced, after: Some(ino) },
         ];
-        self.apply_journal_entry(edits, is_directory, replaced.map(|_| ino))?;
+        self.apply_and_journal_edits(edits, is_directory, replaced.map(|_| ino))?;
         self.inode_mut(ino)?.linked_at = Instant::now();
         if let Some(old) = replaced {
             self.inode_mut(old)?.links -= 1;
             self.delete_if_unused(old);
         }
-        self.touch(from.dir);
-        self.touch(to.dir);
+        self.set_mtime_and_ctime_to_now(from.dir);
+        self.set_mtime_and_ctime_to_now(to.dir);
         Ok(())
     }
 
@@ -162,14 +162,14 @@ impl CrashableFs {
             |ino: Ino, dir: Ino| self.parents.contains_key(&ino) && self.is_within(dir, ino);
         if into_itself(a, other.dir)
             || into_itself(b, one.dir)
-            || !self.is_mirrored(a)?
-            || !self.is_mirrored(b)?
+            || !self.appears_in_host_directory(a)?
+            || !self.appears_in_host_directory(b)?
         {
             return Err(errno(libc::EINVAL));
         }
         let (at, with) = (
-            self.store.mirror().join(self.mirror_path(&one)?),
-            self.store.mirror().join(self.mirror_path(&other)?),
+            self.store.mirror_dir().join(self.relative_path(&one)?),
+            self.store.mirror_dir().join(self.relative_path(&other)?),
         );
         rustix::fs::renameat_with(
             rustix::fs::CWD,
@@ -188,7 +188,7 @@ impl CrashableFs {
             DirEdit { slot: one, before: Some(a), after: Some(b) },
             DirEdit { slot: other, before: Some(b), after: Some(a) },
         ];
-        self.apply_journal_entry(edits, moves_directory, None)
+        self.apply_and_journal_edits(edits, moves_directory, None)
     }
 
     /// Returns whether `dir` is `ancestor` or one of its descendants.
@@ -197,8 +197,9 @@ impl CrashableFs {
         std::iter::successors(Some(dir), parent).any(|dir| dir == ancestor)
     }
 
-    /// Returns whether the inode appears in the mirror; FIFOs and sockets do not.
-    fn is_mirrored(&self, ino: Ino) -> io::Result<bool> {
+    /// Returns whether the inode appears in the host's copy of the directory tree; FIFOs and
+    /// sockets do not.
+    fn appears_in_host_directory(&self, ino: Ino) -> io::Result<bool> {
         Ok(!matches!(self.inode(ino)?.kind, InodeKind::Special(_)))
     }
 
@@ -222,10 +223,11 @@ impl CrashableFs {
         }
     }
 
-    /// Returns the path of a directory entry, relative to the mirror's root.
-    fn mirror_path(&self, slot: &DirSlot) -> io::Result<PathBuf> {
-        let mut names = vec![slot.name.as_os_str()];
-        let mut dir = slot.dir;
+    /// Returns the path of a directory entry relative to the root, which is also its path in the
+    /// host's copy of the tree.
+    fn relative_path(&self, entry: &DirSlot) -> io::Result<PathBuf> {
+        let mut names = vec![entry.name.as_os_str()];
+        let mut dir = entry.dir;
         while dir != ROOT {
             let parent = self.parents.get(&dir).ok_or_else(|| errno(libc::ENOENT))?;
             names.push(&parent.name);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use super::contents::read_full_at;
-use super::{CrashableFs, PowerCutLoss, data_dependencies, errno};
+use super::{CrashSimulatingFs, PowerCutLoss, errno, files_to_flush_before};
 use crate::disk::hidden::is_probe_file;
 use crate::disk::inode::InodeKind;
 use crate::disk::names::{DirSlot, FsJournalEntry, Ino, ROOT};
@@ -31,19 +31,29 @@ pub struct LostFile {
 }
 
 impl LostFile {
-    fn new(path: &Path, bytes: u64, since: Instant, lost_name: bool) -> LostFile {
-        let age_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        LostFile { path: path.to_string_lossy().into_owned(), bytes, age_ms, lost_name }
+    fn new(
+        path: &Path,
+        lost_bytes: u64,
+        unsynced_since: Instant,
+        lost_dir_entry: bool,
+    ) -> LostFile {
+        let age_ms = u64::try_from(unsynced_since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        LostFile {
+            path: path.to_string_lossy().into_owned(),
+            bytes: lost_bytes,
+            age_ms,
+            lost_name: lost_dir_entry,
+        }
     }
 }
 
-impl CrashableFs {
+impl CrashSimulatingFs {
     /// Cuts the power: discards unsynced changes as `cut` specifies, and drops all open handles.
     pub(in crate::disk) fn lose_power(&mut self, cut: PowerCut) -> io::Result<PowerCutLoss> {
         let mut rng = SurvivalRng::new(cut);
-        let mut kept = self.names.sample_survivors(self.rules, &mut rng);
-        self.extend_kept_prefix(&mut kept);
-        let journal_ends = first_lost_sequence(self.names.journal(), &kept);
+        let mut kept = self.names.choose_entries_surviving_power_cut(self.rules, &mut rng);
+        self.move_cut_to_restorable_state(&mut kept);
+        let journal_ends = first_lost_sequence_number(self.names.journal(), &kept);
         let surviving: Vec<FsJournalEntry> = self
             .names
             .journal()
@@ -53,7 +63,7 @@ impl CrashableFs {
             .map(|(step, _)| step.clone())
             .collect();
         let dependencies = if self.rules == DurabilityRules::Ext4Ordered {
-            data_dependencies(&surviving)
+            files_to_flush_before(&surviving)
         } else {
             BTreeMap::new()
         };
@@ -68,11 +78,11 @@ impl CrashableFs {
                 .count() as u64,
             survived: surviving.iter().filter(|step| !step.edits.is_empty()).count() as u64,
         };
-        let files = self.node_files();
+        let files = self.files_written_by_node();
         let reached = self.names.roll_back(&kept);
         // Report each file once: as a lost directory entry, or else as lost data.
         let (remaining, mut lost_files, mut paths) =
-            (self.node_files(), Vec::new(), BTreeMap::new());
+            (self.files_written_by_node(), Vec::new(), BTreeMap::new());
         for (path, ino) in files {
             let inode = self.inode(ino)?;
             if remaining.get(&path) == Some(&ino) {
@@ -102,13 +112,13 @@ impl CrashableFs {
             let Some(unsynced) = inode.unsynced.take() else { continue };
             let constraints = CrashConstraints {
                 keeps_resizes: (self.rules == DurabilityRules::Ext4Ordered).then(|| {
-                    unsynced.resize_sequences().is_some_and(|(_, last)| last < journal_ends)
+                    unsynced.unsynced_resize_range().is_some_and(|(_, last)| last < journal_ends)
                 }),
                 durable_before: dependencies.get(&ino).copied().unwrap_or(0),
                 journal_end: journal_ends,
                 rules: self.rules,
             };
-            let image = unsynced.compute_rollback(inode.length, &constraints, &mut rng);
+            let image = unsynced.compute_power_cut_rollback(inode.length, &constraints, &mut rng);
             // Count whole sectors, except where the file only lost its tail.
             let overwritten = image.writes.iter().map(|(offset, bytes)| {
                 image.length.min(inode.length).saturating_sub(*offset).min(bytes.len() as u64)
@@ -133,55 +143,59 @@ impl CrashableFs {
         }
         // Everything that remains is durable, so no journal commit is pending.
         self.committed = self.sequence;
-        self.rebuild_mirror()?;
+        self.rebuild_host_directory()?;
         lost_files.sort_by_key(|file| std::cmp::Reverse(file.age_ms));
         self.lost_files = lost_files;
         Ok(lost)
     }
 
-    /// Returns all non-empty files except the probe's, by path.
-    fn node_files(&self) -> BTreeMap<PathBuf, Ino> {
+    /// Returns all non-empty files by path, except those that Squall writes to verify disk faults.
+    fn files_written_by_node(&self) -> BTreeMap<PathBuf, Ino> {
         self.nonempty_files()
             .into_iter()
             .filter(|(path, _)| !is_probe_file(path.as_os_str()))
             .collect()
     }
 
-    /// Extends the surviving prefix of an ordered journal so that it does not end between two
-    /// versions of a length or page. Only the newest version is stored, and a longer prefix is
-    /// equally legal.
-    fn extend_kept_prefix(&self, kept: &mut [bool]) {
+    /// Marks more journal entries as surviving a power cut, until the resulting state can be
+    /// restored.
+    ///
+    /// If a page or a file's length changed twice since the last sync, the state between the two
+    /// changes is not stored. The cut is therefore moved past the second change, which a real disk
+    /// could also have written.
+    fn move_cut_to_restorable_state(&self, survives: &mut [bool]) {
         if self.rules != DurabilityRules::Ext4Ordered {
             return;
         }
         let journal = self.names.journal();
         let mut moved = true;
         while moved {
-            let end = first_lost_sequence(journal, kept);
-            let dependencies = data_dependencies(journal.iter().filter(|step| step.sequence < end));
+            let end = first_lost_sequence_number(journal, survives);
+            let dependencies =
+                files_to_flush_before(journal.iter().filter(|step| step.sequence < end));
             let unsynced =
                 self.inodes.iter().filter_map(|(ino, inode)| Some((ino, inode.unsynced.as_ref()?)));
             let versions = unsynced.flat_map(|(ino, unsynced)| {
                 let resize = unsynced
-                    .resize_sequences()
+                    .unsynced_resize_range()
                     .filter(|(first, _)| *first < end)
                     .map(|(_, last)| last);
                 let page = dependencies
                     .get(ino)
-                    .and_then(|before| unsynced.last_write_of_pages_before(*before));
+                    .and_then(|before| unsynced.last_write_flushed_with_older_writes(*before));
                 [resize, page].into_iter().flatten()
             });
             let last = versions.max().unwrap_or(0);
             moved = end <= last;
-            for (step, kept) in journal.iter().zip(kept.iter_mut()) {
-                *kept |= step.sequence <= last;
+            for (step, survives) in journal.iter().zip(survives.iter_mut()) {
+                *survives |= step.sequence <= last;
             }
         }
     }
 
-    /// Rebuilds the mirror from the current directory tree.
-    fn rebuild_mirror(&mut self) -> io::Result<()> {
-        self.store.clear_mirror()?;
+    /// Rebuilds the host's copy of the directory tree, through which users can inspect the files.
+    fn rebuild_host_directory(&mut self) -> io::Result<()> {
+        self.store.empty_mirror_dir()?;
         self.parents.clear();
         let mut queue = vec![(ROOT, PathBuf::new())];
         while let Some((dir, at)) = queue.pop() {
@@ -211,12 +225,12 @@ impl CrashableFs {
         Ok(())
     }
 
-    /// Returns the contents that the file at `path` would have after a clean power cut; `None` if
-    /// it would not exist.
+    /// Returns the contents that the file at `path` would have if all unsynced changes were lost;
+    /// `None` if it would not exist.
     pub(in crate::disk) fn durable_bytes(&mut self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let mut at = ROOT;
         for name in path.iter() {
-            let Some(next) = self.names.durable_target(&DirSlot::new(at, name)) else {
+            let Some(next) = self.names.durable_inode_at(&DirSlot::new(at, name)) else {
                 return Ok(None);
             };
             at = next;
@@ -234,7 +248,7 @@ impl CrashableFs {
 }
 
 /// Returns the sequence number of the first lost journal entry, or `u64::MAX` if none is lost.
-fn first_lost_sequence(journal: &[FsJournalEntry], kept: &[bool]) -> u64 {
-    let first_lost = journal.iter().zip(kept).find(|(_, kept)| !**kept);
+fn first_lost_sequence_number(journal: &[FsJournalEntry], survives: &[bool]) -> u64 {
+    let first_lost = journal.iter().zip(survives).find(|(_, survives)| !**survives);
     first_lost.map_or(u64::MAX, |(step, _)| step.sequence)
 }

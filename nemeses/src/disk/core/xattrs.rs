@@ -3,13 +3,13 @@
 use std::ffi::OsStr;
 use std::io;
 
-use super::{CrashableFs, errno};
+use super::{CrashSimulatingFs, errno};
 use crate::disk::names::Ino;
 
 /// The supported namespaces. POSIX ACLs are left out, because nothing would enforce them.
 const NAMESPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
-impl CrashableFs {
+impl CrashSimulatingFs {
     /// Returns the value of an extended attribute, or `ENODATA`.
     pub(in crate::disk) fn xattr(&self, ino: Ino, name: &OsStr) -> io::Result<Vec<u8>> {
         check_name(name)?;
@@ -38,7 +38,7 @@ impl CrashableFs {
         }
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
-        inode.before_metadata_change(sequence);
+        inode.save_metadata_before_change(sequence);
         match value {
             Some(value) => inode.xattrs.insert(name.to_owned(), value),
             None => inode.xattrs.remove(name),

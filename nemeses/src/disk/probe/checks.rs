@@ -36,7 +36,7 @@ impl DiskProbeOp {
 
 /// Returns the probe's operations in execution order, with their expected results under `faults`.
 pub(super) fn expected_results(faults: &DiskFaultState) -> Vec<DiskCheck> {
-    let broken = |operation: DiskOperation| faults.errno_for(operation, false);
+    let broken = |operation: DiskOperation| faults.injected_errno(operation, false);
     let packed = faults.packed.then_some(libc::ENOSPC);
     let write = broken(DiskOperation::Write).or(packed);
     // A failing fsync reports the error only once for the data written before it.
@@ -55,8 +55,9 @@ pub(super) fn expected_results(faults: &DiskFaultState) -> Vec<DiskCheck> {
     ]
 }
 
-/// Returns whether a write and a sync can succeed, so that the sync's durability can be tested.
-pub(super) fn can_test_sync_durability(faults: &DiskFaultState) -> bool {
+/// Returns whether a write and an fsync can both succeed despite `faults`. Only then can the probe
+/// test whether synced data is durable.
+pub(super) fn allows_write_and_sync(faults: &DiskFaultState) -> bool {
     let syncs =
         faults.sync != Some(SyncFault::Fails) && !faults.broken.contains(&DiskOperation::Sync);
     syncs && faults.allows_overwrites() && faults.misdirects.is_none()

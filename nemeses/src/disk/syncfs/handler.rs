@@ -16,15 +16,16 @@ use crate::disk::serve::{SharedDiskState, SimulatedDisk};
 use crate::error::{Error, Result};
 use crate::seccomp::{PendingSyscall, SeccompListener};
 
-/// Time to wait for a node's last process to exit after its init. Kernels before 5.9 do not signal
-/// that.
+/// How long to wait for a node's remaining processes to exit once its init process has. A timeout
+/// is needed because kernels before 5.9 do not report the last exit.
 const LAST_PROCESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The descriptors needed to handle a node's intercepted `sync` and `syncfs` calls.
-pub struct SyncChannels {
+pub struct SyncInterceptionFds {
     /// The seccomp listener returned by [`super::intercept_syncs`].
     pub calls: OwnedFd,
-    /// The peer of the socket passed to [`super::spawn_write_back_thread`].
+    /// Socket for asking the node's init process to write back dirty pages. Its other end is passed
+    /// to [`super::spawn_write_back_thread`].
     pub init: UnixStream,
 }
 
@@ -34,38 +35,40 @@ impl SimulatedDisk {
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn handle_syncs(&self, channels: SyncChannels) -> Result<()> {
-        self.handle_syscalls(channels, None)
+    pub fn spawn_sync_handler(&self, channels: SyncInterceptionFds) -> Result<()> {
+        self.spawn_syscall_handler(channels, None)
     }
 
-    /// Handles syncs from a listener made by [`syscalls::intercept`](crate::syscalls::intercept),
-    /// and sends all other calls to `forward`.
+    /// Starts a thread that receives the system calls intercepted by
+    /// [`syscalls::start_intercepting_syscalls`](crate::syscalls::start_intercepting_syscalls). It
+    /// handles `sync` and `syncfs` itself, and forwards the rest to `other_calls_socket`.
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn handle_syscalls(
+    pub fn spawn_syscall_handler(
         &self,
-        channels: SyncChannels,
-        forward: Option<UnixStream>,
+        channels: SyncInterceptionFds,
+        other_calls_socket: Option<UnixStream>,
     ) -> Result<()> {
-        let (shared, epoch) = (self.shared(), self.shared().epoch());
+        let (shared, epoch) = (self.shared_state(), self.shared_state().epoch());
         let thread = std::thread::Builder::new().name("disk-syncs".into()).spawn(move || {
             SyncCallHandler {
                 shared,
                 epoch,
                 calls: channels.calls.into(),
                 init: channels.init,
-                forward,
+                forward: other_calls_socket,
             }
             .run()
         });
-        thread.map(drop).map_err(Error::system("start the thread that handles `sync`"))
+        thread.map(drop).map_err(Error::wrap_os_error("start the thread that handles `sync`"))
     }
 }
 
 struct SyncCallHandler {
     shared: Arc<SharedDiskState>,
-    /// The disk's power cycle at mount time.
+    /// The disk's power-cut counter when this mount was created. Syncs fail once the counter has
+    /// changed.
     epoch: u64,
     calls: SeccompListener,
     init: UnixStream,
@@ -81,13 +84,14 @@ impl SyncCallHandler {
                 Ok(call) if [libc::SYS_sync, libc::SYS_syncfs].contains(&call.number) => {
                     self.handle_sync(call)
                 }
-                Ok(call) => self.forward(call),
+                Ok(call) => self.forward_to_init_process(call),
                 Err(_) => {}
             }
         }
         // A dying init closes its files before the kernel kills its descendants. Keep `calls` open
         // until then, or a blocked `sync` would return and its program could acknowledge a write.
-        let left = Timespec::try_from(LAST_PROCESS_TIMEOUT).expect("some seconds");
+        let left =
+            Timespec::try_from(LAST_PROCESS_TIMEOUT).expect("the timeout fits in a Timespec");
         let _ = poll(&mut [PollFd::new(&self.calls, PollFlags::empty())], Some(&left));
     }
 
@@ -111,7 +115,7 @@ impl SyncCallHandler {
 
     /// Forwards a call to the node's init, with the thread ID translated into the node's PID
     /// namespace.
-    fn forward(&mut self, call: PendingSyscall) {
+    fn forward_to_init_process(&mut self, call: PendingSyscall) {
         let status =
             fs::read_to_string(format!("/proc/{}/status", call.thread)).unwrap_or_default();
         let numbers =
@@ -130,7 +134,7 @@ impl SyncCallHandler {
             return calls.pass_to_kernel(&call);
         }
         // If the init has exited, the caller is about to be killed too.
-        let Some(written) = self.write_back() else { return };
+        let Some(written) = self.request_dirty_page_flush() else { return };
         let (shared, epoch) = (Arc::clone(&self.shared), self.epoch);
         let sync = move || {
             let synced = written.and_then(|()| shared.sync_filesystem(epoch));
@@ -145,9 +149,10 @@ impl SyncCallHandler {
         self.shared.schedule_sync(true, None, Box::new(sync));
     }
 
-    /// Asks the node's init to write back dirty pages; returns `None` if the init has exited.
-    fn write_back(&mut self) -> Option<io::Result<()>> {
-        let (files, mut done) = (self.shared.core().open_files(), [0]);
+    /// Asks the node's init process (its PID 1) to write back the dirty pages of all open files.
+    /// Returns `None` if that process has exited.
+    fn request_dirty_page_flush(&mut self) -> Option<io::Result<()>> {
+        let (files, mut done) = (self.shared.lock_fs().open_files(), [0]);
         paths::send_paths(&mut self.init, &files).ok()?;
         self.init.read_exact(&mut done).ok()?;
         Some(if done == [1] { Ok(()) } else { Err(errno(libc::EIO)) })

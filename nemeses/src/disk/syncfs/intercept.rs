@@ -23,7 +23,7 @@ pub(crate) fn sync_rules() -> [SeccompRule; 2] {
 /// If the kernel is older than 5.0, or a container runtime already has a seccomp listener.
 pub fn intercept_syncs() -> Result<OwnedFd> {
     let listener = SeccompListener::install(&sync_rules(), false).and_then(|it| it.try_clone_fd());
-    listener.map_err(Error::system("intercept `sync` and `syncfs`"))
+    listener.map_err(Error::wrap_os_error("intercept `sync` and `syncfs`"))
 }
 
 /// Starts a thread that writes back the dirty pages of each file whose path, relative to `mount`,
@@ -34,19 +34,19 @@ pub fn intercept_syncs() -> Result<OwnedFd> {
 pub fn spawn_write_back_thread(mut socket: UnixStream, mount: PathBuf) -> Result<()> {
     let serve = move || {
         while let Ok(files) = paths::receive_paths(&mut socket) {
-            let written = files.iter().all(|file| write_back(&mount.join(file)).is_ok());
+            let written = files.iter().all(|file| flush_dirty_pages(&mount.join(file)).is_ok());
             if socket.write_all(&[u8::from(written)]).is_err() {
                 return;
             }
         }
     };
     let thread = std::thread::Builder::new().name("write-back".into()).spawn(serve);
-    thread.map(drop).map_err(Error::system("start the disk's write-back thread"))
+    thread.map(drop).map_err(Error::wrap_os_error("start the disk's write-back thread"))
 }
 
-/// Flushes a file by opening and closing it: `close` waits until the changes reach the disk server
-/// (`fuse_flush` in `fs/fuse/file.c`), whereas `syncfs` does not wait for FUSE.
-fn write_back(file: &Path) -> io::Result<()> {
+/// Flushes a file's dirty pages by opening and closing it. On FUSE, `close` waits until the server
+/// has the data (`fuse_flush` in `fs/fuse/file.c`), whereas `syncfs` does not.
+fn flush_dirty_pages(file: &Path) -> io::Result<()> {
     match File::open(file) {
         Ok(opened) => Ok(nix::unistd::close(opened)?),
         // A file that was removed in the meantime needs no write-back.

@@ -14,13 +14,13 @@ mod handler;
 mod intercept;
 mod paths;
 
-pub use handler::SyncChannels;
+pub use handler::SyncInterceptionFds;
 pub(crate) use intercept::sync_rules;
 pub use intercept::{intercept_syncs, spawn_write_back_thread};
 
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{
-    SyncChannels as Caught, intercept_syncs as catch,
+    SyncInterceptionFds as Caught, intercept_syncs as catch,
     spawn_write_back_thread as write_back_when_asked,
 };

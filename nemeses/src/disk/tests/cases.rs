@@ -144,8 +144,8 @@ fn a_failed_fsync_drops_its_pages_even_from_a_later_one_that_succeeds() {
     let ino = pair.create((ROOT, "a"));
     pair.sync_directory(ROOT);
     pair.write(ino, 0, 4, 1);
-    assert!(pair.disk.fail_sync(ino), "there is something to fail for");
-    assert!(!pair.disk.fail_sync(ino), "its pages are clean now");
+    assert!(pair.disk.simulate_failed_fsync(ino), "there is something to fail for");
+    assert!(!pair.disk.simulate_failed_fsync(ino), "its pages are clean now");
     pair.write(ino, 32, 4, 2);
     pair.disk.sync(ino, false).unwrap();
     assert_eq!(
@@ -166,7 +166,7 @@ fn a_page_dropped_by_a_failed_fsync_reads_as_its_durable_contents() {
     pair.write(ino, 0, 36, 1);
     pair.sync_file(ino);
     pair.write(ino, 4, 60, 2);
-    assert!(pair.disk.fail_sync(ino));
+    assert!(pair.disk.simulate_failed_fsync(ino));
     // Any read that reaches the disk has missed the page cache.
     let expected: Vec<u8> = [vec![1; 36], vec![0; 28]].concat();
     assert_eq!(pair.read(ino), expected);
@@ -180,7 +180,7 @@ fn a_page_that_is_written_again_after_a_failed_fsync_can_become_durable() {
     let ino = pair.create((ROOT, "a"));
     pair.sync_directory(ROOT);
     pair.write(ino, 0, 4, 1);
-    assert!(pair.disk.fail_sync(ino));
+    assert!(pair.disk.simulate_failed_fsync(ino));
     pair.write(ino, 0, 4, 3);
     pair.disk.sync(ino, true).unwrap();
     pair.disk.lose_power(PowerCut::Clean).unwrap();

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use super::model::{DiskModel, ModelEntry, ModelTree, UNIT, UnitContents};
-use crate::disk::core::CrashableFs;
+use crate::disk::core::CrashSimulatingFs;
 use crate::disk::inode::InodeKind;
 use crate::disk::names::ROOT;
 use crate::disk::store::BackingStore;
@@ -14,7 +14,7 @@ use crate::disk::{DurabilityRules, PowerCut};
 
 /// A disk and its reference model, with a log of the operations for failure messages.
 pub(super) struct DiskAndModel {
-    pub(super) disk: CrashableFs,
+    pub(super) disk: CrashSimulatingFs,
     pub(super) model: DiskModel,
     pub(super) log: Vec<String>,
     mirror: PathBuf,
@@ -27,7 +27,7 @@ impl DiskAndModel {
         let mirror = dir.path().join("mirror");
         let store = BackingStore::new(&dir.path().join("objects"), &mirror).unwrap();
         DiskAndModel {
-            disk: CrashableFs::open(store, rules).unwrap(),
+            disk: CrashSimulatingFs::open(store, rules).unwrap(),
             model: DiskModel::new(rules),
             log: Vec::new(),
             mirror,

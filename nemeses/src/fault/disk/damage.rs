@@ -10,10 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{KILL_AND_RESTART, resolve_disk_fault};
-use crate::disk::{self, DiskFaultState, WriteMisdirection};
+use crate::disk::{self, DiskFaultState, MisdirectedWritesFault};
 use crate::fault::behaviour::{FaultBehaviour, FaultContext, hits_target};
 use crate::fault::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
-use crate::target::{SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, TargetChoice};
 
 pub(in crate::fault) const BIT_ROT: FaultInfo = FaultInfo {
     name: "bit-rot",
@@ -24,8 +24,8 @@ pub(in crate::fault) const BIT_ROT: FaultInfo = FaultInfo {
     mechanism: FaultMechanism::Disks,
     draw: |dice| {
         Fault::BitRot(BitRotFault {
-            target: dice.random_target(),
-            flips: dice.between(1, 16),
+            target: dice.random_target_node(),
+            flips: dice.sample_fault_parameter(1, 16),
             seed: u64::from(dice.random_below(u32::MAX)),
             file: None,
         })
@@ -41,8 +41,8 @@ pub(in crate::fault) const MISDIRECTED_WRITE: FaultInfo = FaultInfo {
     mechanism: FaultMechanism::Disks,
     draw: |dice| {
         Fault::MisdirectedWrite(MisdirectedWriteFault {
-            target: dice.random_target(),
-            every: dice.between(200, 5),
+            target: dice.random_target_node(),
+            every: dice.sample_fault_parameter(200, 5),
             seed: u64::from(dice.random_below(u32::MAX)),
         })
     },
@@ -105,7 +105,7 @@ impl FaultBehaviour for BitRotFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state = DiskFaultState {
             rot: Some(disk::BitRot { seed: self.seed, flips: self.flips, file: self.file.clone() }),
             ..DiskFaultState::default()
@@ -131,10 +131,10 @@ impl FaultBehaviour for MisdirectedWriteFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state = DiskFaultState {
             misdirects: NonZeroU32::new(self.every)
-                .map(|every| WriteMisdirection { seed: self.seed, every }),
+                .map(|every| MisdirectedWritesFault { seed: self.seed, every }),
             ..DiskFaultState::default()
         };
         resolve_disk_fault(&self.target, context, fault_state)

@@ -8,10 +8,12 @@ use super::KILL_AND_RESTART;
 use crate::disk::{DiskFaultState, PowerCut};
 use crate::fault::behaviour::{FaultBehaviour, FaultContext};
 use crate::fault::resolve::{check_target_choice, exclude_down};
-use crate::fault::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault, RoleQuery};
-use crate::ordered::Gather;
-use crate::shorthand::{ExternallyTagged, allow_bare_names, deserialize_name_or_table};
-use crate::target::{GroupChoice, SkipReason, TargetChoice};
+use crate::fault::{Fault, FaultInfo, FaultMechanism, FaultRng, NodeRoleQuery, ResolvedFault};
+use crate::ordered::CollectByInsertion;
+use crate::shorthand::{
+    ExternallyTagged, add_bare_variant_names_to_schema, deserialize_name_or_table,
+};
+use crate::target::{FaultSkipReason, TargetChoice, TargetNodeSelection};
 use crate::world::DesiredState;
 
 pub(in crate::fault) const POWER: FaultInfo = FaultInfo {
@@ -42,15 +44,15 @@ pub(in crate::fault) const TORN: FaultInfo = FaultInfo {
 /// The nodes that lose power. Every choice except `one` can be written as a plain string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, remote = "Self")]
-#[schemars(transform = allow_bare_names)]
+#[schemars(transform = add_bare_variant_names_to_schema)]
 #[schemars(rename = "Hits")]
 pub enum PowerLossScope {
     /// One node.
     One(TargetChoice),
     /// The largest minority of the members.
-    Minority(GroupChoice),
+    Minority(TargetNodeSelection),
     /// A majority of the members.
-    Majority(GroupChoice),
+    Majority(TargetNodeSelection),
     /// All nodes at once.
     All,
 }
@@ -99,11 +101,12 @@ impl PowerLossScope {
     /// Generates a random scope: one node half of the time, a majority or all nodes a quarter each.
     fn generate(rng: &mut FaultRng<'_>) -> PowerLossScope {
         match rng.random_below(4) {
-            0 => {
-                PowerLossScope::Majority(GroupChoice { order: rng.shuffled_nodes(), leader: None })
-            }
+            0 => PowerLossScope::Majority(TargetNodeSelection {
+                order: rng.shuffled_nodes(),
+                leader: None,
+            }),
             1 => PowerLossScope::All,
-            _ => PowerLossScope::One(rng.random_target()),
+            _ => PowerLossScope::One(rng.random_target_node()),
         }
     }
 
@@ -131,9 +134,9 @@ impl PowerLossScope {
         }
     }
 
-    fn order_mut(&mut self) -> Option<&mut Vec<String>> {
+    fn target_order_mut(&mut self) -> Option<&mut Vec<String>> {
         match self {
-            PowerLossScope::One(target) => target.order_mut(),
+            PowerLossScope::One(target) => target.preference_order_mut(),
             PowerLossScope::Minority(several) | PowerLossScope::Majority(several) => {
                 Some(&mut several.order)
             }
@@ -148,7 +151,7 @@ impl PowerLossScope {
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
         if let PowerLossScope::One(target) = self
-            && let Some(word) = target.group_name()
+            && let Some(word) = target.minority_or_majority_label()
         {
             return Err(format!(
                 "`one` takes a single node, but the target `{word}` selects several nodes; use \
@@ -158,16 +161,17 @@ impl PowerLossScope {
         self.to_target_choice().map_or(Ok(()), |choice| check_target_choice(&choice, nodes))
     }
 
-    fn role_query(&self) -> RoleQuery {
-        self.to_target_choice().map_or_else(RoleQuery::default, |choice| choice.required_roles())
+    fn role_query(&self) -> NodeRoleQuery {
+        self.to_target_choice()
+            .map_or_else(NodeRoleQuery::default, |choice| choice.required_roles())
     }
 
     /// Resolves the nodes that lose power. The fault is skipped unless at least one is running.
     fn resolve(
         &self,
         context: &FaultContext<'_>,
-        cut: impl Fn(&str) -> PowerCut,
-    ) -> Result<ResolvedFault, SkipReason> {
+        power_cut_for_node: impl Fn(&str) -> PowerCut,
+    ) -> Result<ResolvedFault, FaultSkipReason> {
         let choice = self.to_target_choice();
         let (nodes, down) = match &choice {
             Some(choice) => {
@@ -187,28 +191,30 @@ impl PowerLossScope {
             ),
         };
         if nodes.is_empty() {
-            return Err(SkipReason("all nodes are already down".into()));
+            return Err(FaultSkipReason("all nodes are already down".into()));
         }
         // A power cut is verified with probe data written just before it.
-        if let Some(node) =
-            context.find_node_by_disk_fault(&down, DiskFaultState::prevents_power_cut_probe)
+        if let Some(node) = context
+            .find_node_with_disk_fault(&down, DiskFaultState::prevents_power_cut_verification)
         {
-            return Err(SkipReason(format!(
+            return Err(FaultSkipReason(format!(
                 "another fault prevents the disk of {node} from storing data, so this fault \
                  cannot be verified"
             )));
         }
         let without_power = |node: &String| {
-            let fault_state =
-                DiskFaultState { power: Some(cut(node)), ..DiskFaultState::default() };
+            let fault_state = DiskFaultState {
+                power: Some(power_cut_for_node(node)),
+                ..DiskFaultState::default()
+            };
             (node.clone(), fault_state)
         };
         Ok(ResolvedFault {
             nodes,
-            key: choice.and_then(|choice| choice.key_roles(context.roles)),
+            key: choice.and_then(|choice| choice.targeted_key_placement(context.roles)),
             state: DesiredState {
-                disks: down.iter().map(without_power).gather(),
-                down: down.into_iter().gather(),
+                disks: down.iter().map(without_power).collect_btree(),
+                down: down.into_iter().collect_btree(),
                 ..DesiredState::default()
             },
         })
@@ -226,11 +232,11 @@ macro_rules! aimed_by_hits {
             self.hits.target_mut()
         }
 
-        fn order_mut(&mut self) -> Option<&mut Vec<String>> {
-            self.hits.order_mut()
+        fn target_order_mut(&mut self) -> Option<&mut Vec<String>> {
+            self.hits.target_order_mut()
         }
 
-        fn role_query(&self) -> RoleQuery {
+        fn role_query(&self) -> NodeRoleQuery {
             self.hits.role_query()
         }
 
@@ -247,7 +253,7 @@ impl FaultBehaviour for PowerLossFault {
 
     aimed_by_hits!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         self.hits.resolve(context, |_| PowerCut::Clean)
     }
 }
@@ -259,7 +265,7 @@ impl FaultBehaviour for TornWriteFault {
 
     aimed_by_hits!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let index_of =
             |node: &str| context.nodes.iter().position(|name| name == node).unwrap_or(0) as u64;
         self.hits.resolve(context, |node| PowerCut::Torn(self.seed.wrapping_add(index_of(node))))

@@ -13,7 +13,7 @@ use super::{KILL_AND_RESTART, resolve_disk_fault};
 use crate::disk::DiskFaultState;
 use crate::fault::behaviour::{FaultBehaviour, FaultContext, hits_target};
 use crate::fault::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
-use crate::target::{SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, TargetChoice};
 
 pub(in crate::fault) const DISK_FULL: FaultInfo = FaultInfo {
     name: "disk-full",
@@ -22,7 +22,7 @@ pub(in crate::fault) const DISK_FULL: FaultInfo = FaultInfo {
     needs: KILL_AND_RESTART,
     nodes_min: 1,
     mechanism: FaultMechanism::Disks,
-    draw: |dice| Fault::DiskFull(DiskFullFault { target: dice.random_target() }),
+    draw: |dice| Fault::DiskFull(DiskFullFault { target: dice.random_target_node() }),
 };
 
 pub(in crate::fault) const READ_ONLY: FaultInfo = FaultInfo {
@@ -32,7 +32,7 @@ pub(in crate::fault) const READ_ONLY: FaultInfo = FaultInfo {
     needs: KILL_AND_RESTART,
     nodes_min: 1,
     mechanism: FaultMechanism::Disks,
-    draw: |dice| Fault::ReadOnly(ReadOnlyFault { target: dice.random_target() }),
+    draw: |dice| Fault::ReadOnly(ReadOnlyFault { target: dice.random_target_node() }),
 };
 
 pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
@@ -44,8 +44,8 @@ pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
     // Ranges from a busy shared volume to one that cannot keep up with a write-ahead log.
     draw: |dice| {
         Fault::DiskRate(DiskRateFault {
-            target: dice.random_target(),
-            kib_per_s: dice.between(2_048, 32).into(),
+            target: dice.random_target_node(),
+            kib_per_s: dice.sample_fault_parameter(2_048, 32).into(),
         })
     },
 };
@@ -89,7 +89,7 @@ impl FaultBehaviour for DiskFullFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state = DiskFaultState { packed: true, ..DiskFaultState::default() };
         resolve_disk_fault(&self.target, context, fault_state)
     }
@@ -102,7 +102,7 @@ impl FaultBehaviour for ReadOnlyFault {
 
     hits_target!();
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state = DiskFaultState { read_only: true, ..DiskFaultState::default() };
         resolve_disk_fault(&self.target, context, fault_state)
     }
@@ -122,7 +122,7 @@ impl FaultBehaviour for DiskRateFault {
         }
     }
 
-    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         let fault_state = DiskFaultState {
             bytes_per_s: NonZeroU64::new(self.kib_per_s * 1_024),
             ..DiskFaultState::default()

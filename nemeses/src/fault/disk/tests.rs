@@ -5,21 +5,24 @@ use super::power::{PowerLossFault, PowerLossScope, TornWriteFault};
 use super::resources::{DiskFullFault, DiskRateFault, ReadOnlyFault};
 use super::*;
 use crate::disk::PowerCut;
-use crate::target::{GroupChoice, ObservedRoles};
+use crate::target::{ObservedRoles, TargetNodeSelection};
 
 fn nodes() -> Vec<String> {
     ["n1", "n2", "n3"].map(String::from).to_vec()
 }
 
-fn majority() -> GroupChoice {
-    GroupChoice { order: nodes(), leader: None }
+fn majority() -> TargetNodeSelection {
+    TargetNodeSelection { order: nodes(), leader: None }
 }
 
 fn any_node() -> TargetChoice {
     TargetChoice::Any { order: nodes() }
 }
 
-fn resolve(fault: &dyn FaultBehaviour, active: &DesiredState) -> Result<ResolvedFault, SkipReason> {
+fn resolve(
+    fault: &dyn FaultBehaviour,
+    active: &DesiredState,
+) -> Result<ResolvedFault, FaultSkipReason> {
     let (nodes, roles) = (nodes(), ObservedRoles::default());
     fault.resolve(&FaultContext {
         nodes: &nodes,
@@ -181,7 +184,9 @@ fn validation_names_the_invalid_field() {
     };
     let order = vec!["n1".to_owned()];
     check(
-        &PowerLossFault { hits: PowerLossScope::Majority(GroupChoice { order, leader: None }) },
+        &PowerLossFault {
+            hits: PowerLossScope::Majority(TargetNodeSelection { order, leader: None }),
+        },
         "`order` must list every node, but it lists 1 of 3 nodes",
     );
     check(&LyingFsyncFault { order: vec![] }, "`order` is empty");

@@ -9,7 +9,7 @@ use super::nodes;
 use crate::fault::domain::{RackDownFault, RegionSlowFault, SpineCutFault};
 use crate::fault::{ClusterLayout, DeploymentFeatures, FAULTS, Fault, FaultRng};
 use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
-use crate::target::{ObservedRoles, SkipReason};
+use crate::target::{FaultSkipReason, ObservedRoles};
 use crate::topology::{Topology, TopologyShape};
 use crate::world::DesiredState;
 use crate::{FaultInfo, ResolvedFault};
@@ -22,7 +22,7 @@ fn resolve(
     fault: &Fault,
     topology: &Topology,
     active: &DesiredState,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let nodes = nodes(topology.n_nodes());
     let layout = ClusterLayout { nodes: &nodes, spares: &[], topology: Some(topology) };
     fault.resolve(layout, active, &ObservedRoles::default())

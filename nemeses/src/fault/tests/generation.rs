@@ -8,8 +8,8 @@ use rand_chacha::ChaCha8Rng;
 use super::nodes;
 use crate::capability::Capability;
 use crate::fault::partition::PartitionFault;
-use crate::fault::{ClusterLayout, FAULTS, Fault, FaultRng, RoleQuery};
-use crate::target::{KeyRoles, ObservedRoles};
+use crate::fault::{ClusterLayout, FAULTS, Fault, FaultRng, NodeRoleQuery};
+use crate::target::{KeyPlacement, ObservedRoles};
 use crate::topology::{Topology, TopologyShape};
 use crate::world::DesiredState;
 
@@ -42,7 +42,7 @@ fn all_capabilities() -> Vec<Capability> {
 }
 
 fn known_roles() -> ObservedRoles {
-    let key = KeyRoles { key: "k3".into(), coordinator: None, replicas: nodes(3) };
+    let key = KeyPlacement { key: "k3".into(), coordinator: None, replicas: nodes(3) };
     ObservedRoles { leader: Some("n2".into()), key: Some(key), ..ObservedRoles::default() }
 }
 
@@ -101,7 +101,7 @@ fn every_generated_fault_is_valid_and_has_an_effect() {
                 let query = fault.role_query();
                 assert!(
                     !capabilities.is_empty()
-                        || query == RoleQuery::default()
+                        || query == NodeRoleQuery::default()
                         || info.needs.contains(&Capability::Leader),
                     "a role that the system cannot name: {fault:?}"
                 );
@@ -133,14 +133,20 @@ fn intensity_interpolates_between_the_mildest_and_harshest_value() {
     let mut rng = ChaCha8Rng::seed_from_u64(4);
     let nodes = nodes(3);
     let mut fault_rng = FaultRng::new(&nodes, &[], &mut rng);
-    let samples: Vec<u32> = (0..200).map(|_| fault_rng.between(20, 10)).collect();
+    let samples: Vec<u32> = (0..200).map(|_| fault_rng.sample_fault_parameter(20, 10)).collect();
     assert!(
         samples.iter().all(|sample| (10..=20).contains(sample))
             && samples.contains(&20)
             && samples.contains(&10)
     );
     fault_rng.intensity = 50..=50;
-    assert_eq!((fault_rng.between(20, 10), fault_rng.between(0, 400)), (15, 200));
+    assert_eq!(
+        (fault_rng.sample_fault_parameter(20, 10), fault_rng.sample_fault_parameter(0, 400)),
+        (15, 200)
+    );
     fault_rng.intensity = 100..=100;
-    assert_eq!((fault_rng.between(20, 1), fault_rng.between(1, 20)), (1, 20));
+    assert_eq!(
+        (fault_rng.sample_fault_parameter(20, 1), fault_rng.sample_fault_parameter(1, 20)),
+        (1, 20)
+    );
 }

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::nodes;
 use crate::capability::Capability;
-use crate::fault::{Fault, ResolvedFault, RoleQuery};
-use crate::target::{ObservedRoles, SkipReason};
+use crate::fault::{Fault, NodeRoleQuery, ResolvedFault};
+use crate::target::{FaultSkipReason, ObservedRoles};
 use crate::world::DesiredState;
 
 fn parse_fault(value: serde_json::Value) -> Fault {
@@ -15,7 +15,7 @@ fn parse_fault(value: serde_json::Value) -> Fault {
 }
 
 /// Resolves `fault` in a cluster of `n` nodes whose leader is n1 and in which `down` are down.
-fn resolve(fault: &Fault, n: usize, down: &[&str]) -> Result<ResolvedFault, SkipReason> {
+fn resolve(fault: &Fault, n: usize, down: &[&str]) -> Result<ResolvedFault, FaultSkipReason> {
     let current = DesiredState {
         down: down.iter().map(ToString::to_string).collect(),
         ..DesiredState::default()
@@ -42,7 +42,7 @@ fn a_minority_leaves_a_majority_and_a_majority_does_not() {
         for (target, expected) in [("minority", minority), ("majority", majority)] {
             let fault = kill_group(target, &order, None);
             assert_eq!(
-                (fault.validate(&names), fault.n_unavailable(n)),
+                (fault.validate(&names), fault.n_unavailable_members(n)),
                 (Ok(()), expected),
                 "{target} of {n}"
             );
@@ -56,13 +56,13 @@ fn a_minority_leaves_a_majority_and_a_majority_does_not() {
         json!({"disk-full": {"target": {"majority": {"order": ORDER_OF_FIVE}}}}),
         json!({"read-only": {"target": {"majority": {"order": ORDER_OF_FIVE}}}}),
     ] {
-        assert_eq!(self::parse_fault(fault.clone()).n_unavailable(5), 3, "{fault}");
+        assert_eq!(self::parse_fault(fault.clone()).n_unavailable_members(5), 3, "{fault}");
     }
     for harmless in [
         json!({"partition": {"shape": {"halves": {"order": ORDER_OF_FIVE}}}}),
         json!({"slow-disk": {"target": {"majority": {"order": ORDER_OF_FIVE}}, "delay_ms": 5}}),
     ] {
-        assert_eq!(self::parse_fault(harmless.clone()).n_unavailable(5), 0, "{harmless}");
+        assert_eq!(self::parse_fault(harmless.clone()).n_unavailable_members(5), 0, "{harmless}");
     }
     for n in [1, 2] {
         let names = nodes(n);
@@ -164,11 +164,11 @@ fn ineligible_nodes_are_passed_over_and_too_few_nodes_skip_the_fault() {
 
 #[test]
 fn the_plan_decides_whether_a_group_includes_the_leader() {
-    assert_eq!(kill_group("minority", &ORDER_OF_FIVE, None).role_query(), RoleQuery::default());
+    assert_eq!(kill_group("minority", &ORDER_OF_FIVE, None).role_query(), NodeRoleQuery::default());
     let with_leader = kill_group("minority", &ORDER_OF_FIVE, Some(true));
     assert_eq!(
         (with_leader.role_query(), with_leader.role_query().required_capabilities()),
-        (RoleQuery::LEADER, vec![Capability::Leader])
+        (NodeRoleQuery::LEADER, vec![Capability::Leader])
     );
     assert_eq!(resolve(&with_leader, 5, &[]).unwrap().nodes, ["n1", "n4"]);
     assert_eq!(
@@ -217,12 +217,15 @@ fn a_bare_target_name_is_shorthand_for_its_defaults() {
             shorthand.validate(&nodes(3)).unwrap_err(),
             "`order` is empty, so no node can be targeted"
         );
-        shorthand.unset_order_mut().expect("it is to be drawn").extend(nodes(3));
-        assert_eq!((shorthand.validate(&nodes(3)), shorthand.unset_order_mut()), (Ok(()), None));
+        shorthand.unset_target_order_mut().expect("it is to be drawn").extend(nodes(3));
+        assert_eq!(
+            (shorthand.validate(&nodes(3)), shorthand.unset_target_order_mut()),
+            (Ok(()), None)
+        );
     }
     let mut majority = parse(json!({"power": {"hits": "majority"}}));
-    assert!(majority.unset_order_mut().is_some());
-    assert_eq!(parse(json!({"power": {"hits": "all"}})).unset_order_mut(), None);
+    assert!(majority.unset_target_order_mut().is_some());
+    assert_eq!(parse(json!({"power": {"hits": "all"}})).unset_target_order_mut(), None);
     let error =
         |value: serde_json::Value| serde_json::from_value::<Fault>(value).unwrap_err().to_string();
     assert!(

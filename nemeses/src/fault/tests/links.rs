@@ -10,7 +10,7 @@ use crate::compose::Compose;
 use crate::fault::{Fault, FaultRng, ResolvedFault};
 use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::partition;
-use crate::target::{ObservedRoles, SkipReason};
+use crate::target::{FaultSkipReason, ObservedRoles};
 use crate::world::DesiredState;
 
 fn parse_round_trip(text: &str) -> Fault {
@@ -19,7 +19,7 @@ fn parse_round_trip(text: &str) -> Fault {
     fault
 }
 
-fn resolve(fault: &Fault, current: &DesiredState) -> Result<ResolvedFault, SkipReason> {
+fn resolve(fault: &Fault, current: &DesiredState) -> Result<ResolvedFault, FaultSkipReason> {
     let roles = ObservedRoles { leader: Some("n2".into()), ..ObservedRoles::default() };
     fault.resolve(&nodes(3), current, &roles)
 }

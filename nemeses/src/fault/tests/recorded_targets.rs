@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::nodes;
-use crate::fault::{ClusterLayout, Fault, RoleQuery};
-use crate::target::{KeyRoles, ObservedRoles, RecordedTargets};
+use crate::fault::{ClusterLayout, Fault, NodeRoleQuery};
+use crate::target::{KeyPlacement, ObservedRoles, RecordedTargets};
 use crate::world::DesiredState;
 
 fn resolve_recorded(
@@ -91,7 +91,7 @@ fn the_same_spare_nodes_join_and_the_same_key_loses_its_coordinator() {
     let gone =
         resolve_recorded(json!({"grow": {"by": 1}}), with_spare("n8"), &healthy).unwrap_err();
     assert_eq!(gone, "the spare node n8 is in use");
-    let key = KeyRoles {
+    let key = KeyPlacement {
         key: "k9".into(),
         coordinator: None,
         replicas: ["n4", "n5", "n1"].map(String::from).to_vec(),
@@ -110,10 +110,10 @@ fn the_same_spare_nodes_join_and_the_same_key_loses_its_coordinator() {
 #[test]
 fn a_replay_queries_no_roles_except_the_leader_for_a_transfer() {
     let query = |value: serde_json::Value| {
-        serde_json::from_value::<Fault>(value).unwrap().replay_role_query()
+        serde_json::from_value::<Fault>(value).unwrap().role_query_for_replay()
     };
-    assert_eq!(query(json!({"kill": {"target": "leader"}})), RoleQuery::default());
-    assert_eq!(query(json!({"transfer": {"target": "any"}})), RoleQuery::LEADER);
+    assert_eq!(query(json!({"kill": {"target": "leader"}})), NodeRoleQuery::default());
+    assert_eq!(query(json!({"transfer": {"target": "any"}})), NodeRoleQuery::LEADER);
     let skipped = resolve_recorded(
         json!({"transfer": {"target": "any"}}),
         recorded_nodes(&["n1"]),

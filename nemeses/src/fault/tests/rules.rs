@@ -7,14 +7,17 @@ use crate::capability::Capability;
 use crate::fault::member::ShrinkFault;
 use crate::fault::partition::{PartitionFault, PartitionShape};
 use crate::fault::process::{KillFault, PauseFault};
-use crate::fault::{DutyCycle, FAULTS, Fault, RoleQuery};
+use crate::fault::{DutyCycle, FAULTS, Fault, NodeRoleQuery};
 use crate::partition;
-use crate::target::{KeyRoles, ObservedRoles, TargetChoice};
+use crate::target::{KeyPlacement, ObservedRoles, TargetChoice};
 use crate::world::DesiredState;
 
 fn roles_with_key(coordinator: Option<&str>) -> ObservedRoles {
-    let key =
-        KeyRoles { key: "k3".into(), coordinator: coordinator.map(Into::into), replicas: nodes(3) };
+    let key = KeyPlacement {
+        key: "k3".into(),
+        coordinator: coordinator.map(Into::into),
+        replicas: nodes(3),
+    };
     ObservedRoles { leader: Some("n2".into()), key: Some(key), ..ObservedRoles::default() }
 }
 
@@ -105,7 +108,7 @@ fn the_order_decides_the_coordinator_and_which_replicas_are_cut() {
     let fault = Fault::Partition(PartitionFault {
         shape: PartitionShape::CutCoordinator { key_pick: 9, order },
     });
-    assert_eq!(fault.role_query(), RoleQuery::for_key(9));
+    assert_eq!(fault.role_query(), NodeRoleQuery::for_key(9));
     let free = fault.resolve(&nodes(5), &DesiredState::default(), &roles_with_key(None)).unwrap();
     assert_eq!(
         (&free.nodes[..], &free.state.cuts),
@@ -179,9 +182,9 @@ fn a_restart_storm_has_a_duty_cycle_and_a_kill_does_not() {
     let storm: Fault =
         serde_json::from_str(r#"{"restart-storm":{"target":"leader","up_ms":50,"down_ms":5}}"#)
             .unwrap();
-    assert_eq!(storm.pulse(), Some(DutyCycle { on_ms: 5, off_ms: 50 }));
+    assert_eq!(storm.duty_cycle(), Some(DutyCycle { on_ms: 5, off_ms: 50 }));
     let kill: Fault = serde_json::from_str(r#"{"kill":{"target":"leader"}}"#).unwrap();
-    assert_eq!(kill.pulse(), None);
+    assert_eq!(kill.duty_cycle(), None);
 }
 
 #[test]

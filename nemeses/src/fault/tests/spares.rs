@@ -7,7 +7,7 @@ use crate::fault::member::MembershipFault;
 use crate::fault::partition::{PartitionFault, PartitionShape};
 use crate::fault::spare::{GrowFault, ReplaceFault};
 use crate::fault::{ClusterLayout, DeploymentFeatures, FAULTS, Fault, ResolvedFault};
-use crate::target::{ObservedRoles, SkipReason, TargetChoice};
+use crate::target::{FaultSkipReason, ObservedRoles, TargetChoice};
 use crate::world::DesiredState;
 
 fn name_set(names: &[&str]) -> BTreeSet<String> {
@@ -18,7 +18,7 @@ fn resolve(
     fault: &Fault,
     spares: &[&str],
     current: &DesiredState,
-) -> Result<ResolvedFault, SkipReason> {
+) -> Result<ResolvedFault, FaultSkipReason> {
     let spares: Vec<String> = spares.iter().map(|name| (*name).to_owned()).collect();
     let (mut nodes, roles) =
         (nodes(3), ObservedRoles { leader: Some("n4".into()), ..ObservedRoles::default() });

@@ -2,9 +2,9 @@
 //! have no netem and deny TUN devices. Netfilter passes a link's packets to a thread (NFQUEUE),
 //! which delays its verdict or drops them.
 //!
-//! The switch's link model ([`crate::switch::link_model`]) makes the decisions, from the run's seed. The
-//! kernel holds the packets, and the thread only schedules their IDs. Duplicates are sent through a
-//! raw socket on the router.
+//! The switch's link model ([`crate::switch::link_model`]) makes the decisions, from the run's
+//! seed. The kernel holds the packets, and the thread only schedules their IDs. Duplicates are sent
+//! through a raw socket on the router.
 //!
 //! `queued` is the scheduling logic, without sockets or clock; `serve` is the thread.
 
@@ -24,7 +24,7 @@ use crate::link_quality::LinkQuality;
 use crate::netlink::queue::PacketQueue;
 use crate::{Error, Result};
 use queued::QueuedPackets;
-use serve::{QueueCommand, QueueServer};
+use serve::{NfqueueWorker, QueueCommand};
 
 /// The NFQUEUE number; nothing else uses queues in the router's namespace.
 pub(super) const QUEUE_NUMBER: u16 = 0;
@@ -44,10 +44,11 @@ impl NfqueueHandle {
     /// serves it.
     pub(super) fn open(seed: u64) -> Result<NfqueueHandle> {
         let wake_fd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-            .map_err(Error::system("create an eventfd"))?;
-        let server_wake_fd = wake_fd.try_clone().map_err(Error::system("duplicate an eventfd"))?;
+            .map_err(Error::wrap_os_error("create an eventfd"))?;
+        let server_wake_fd =
+            wake_fd.try_clone().map_err(Error::wrap_os_error("duplicate an eventfd"))?;
         let (commands, inbox) = sync_channel(4);
-        let server = QueueServer::new(
+        let server = NfqueueWorker::new(
             QueuedPackets::new(seed),
             PacketQueue::open(QUEUE_NUMBER)?,
             serve::open_raw_socket()?,
@@ -57,14 +58,14 @@ impl NfqueueHandle {
         let thread = thread::Builder::new()
             .name("queue".into())
             .spawn(move || server.run())
-            .map_err(Error::system("start the NFQUEUE thread"))?;
+            .map_err(Error::wrap_os_error("start the NFQUEUE thread"))?;
         Ok(NfqueueHandle { commands: Some(commands), wake_fd, thread: Some(thread) })
     }
 
     /// Replaces the qualities of the queued links; packets of other links are accepted immediately.
     pub(super) fn apply(&self, links: &BTreeMap<AddressPair, LinkQuality>) -> Result<()> {
         let (reply, response) = sync_channel(1);
-        let commands = self.commands.as_ref().expect("the channel is closed by drop alone");
+        let commands = self.commands.as_ref().expect("the channel stays open until drop");
         let dead = || Error::Unusable("the NFQUEUE thread has died".into());
         commands.send((links.clone(), reply)).map_err(|_| dead())?;
         self.wake_thread();

@@ -11,7 +11,7 @@ use crate::switch::packet::{VNET_BYTES, parse_layout, recompute_checksum};
 
 /// The destination of NFQUEUE verdicts and duplicate packets.
 pub(super) trait VerdictSink {
-    /// Accepts packet `id`, replacing its content with `changed` if given.
+    /// Accepts packet `id`, replacing its content with `new_content` if given.
     fn accept(&mut self, id: u32, changed: Option<&[u8]>) -> Result<()>;
     /// Drops packet `id`.
     fn drop(&mut self, id: u32) -> Result<()>;
@@ -40,12 +40,12 @@ struct DelayedVerdict {
     delivery: PacketDelivery,
 }
 
-/// The way in which a packet is delivered when it is due.
+/// What to do with a delayed packet when it is due: deliver it unchanged, corrupted or twice.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PacketDelivery {
     /// The packet's content, kept only if it is corrupted or duplicated.
     packet: Option<Vec<u8>>,
-    changed: bool,
+    new_content: bool,
     duplicate: bool,
 }
 
@@ -68,7 +68,11 @@ impl QueuedPackets {
 
     /// Replaces the link qualities. If a link's delay shrinks, its pending packets are rescheduled
     /// earlier, in order.
-    pub(super) fn set_qualities(&mut self, links: BTreeMap<AddressPair, LinkQuality>, now_ns: u64) {
+    pub(super) fn set_link_qualities(
+        &mut self,
+        links: BTreeMap<AddressPair, LinkQuality>,
+        now_ns: u64,
+    ) {
         let before = std::mem::replace(&mut self.links, links);
         let healthy = LinkQuality::default();
         let pairs: Vec<AddressPair> = before.keys().chain(self.links.keys()).copied().collect();
@@ -83,8 +87,9 @@ impl QueuedPackets {
         let (links, models) = (&self.links, &self.models);
         let rescheduled = held.into_iter().map(|Reverse(held)| {
             let quality = links.get(&held.pair).unwrap_or(&healthy);
-            let latest_ns =
-                models.get(&held.pair).map_or(now_ns, |line| line.latest_due_ns(quality, now_ns));
+            let latest_ns = models
+                .get(&held.pair)
+                .map_or(now_ns, |line| line.max_delivery_time_ns(quality, now_ns));
             Reverse(DelayedVerdict { due_ns: held.due_ns.min(latest_ns), ..held })
         });
         self.waiting = rescheduled.collect();
@@ -115,11 +120,11 @@ impl QueuedPackets {
         ) {
             PacketFate::Dropped(_) => out.drop(id),
             PacketFate::Delivered(passage) => {
-                let changed = self.corrupt_frame(passage);
+                let changed = self.corrupt_current_packet(passage);
                 let delivery = PacketDelivery {
                     packet: (changed || passage.duplicate)
                         .then(|| self.frame[VNET_BYTES..].to_vec()),
-                    changed,
+                    new_content: changed,
                     duplicate: passage.duplicate,
                 };
                 if passage.due_ns <= now_ns {
@@ -152,26 +157,25 @@ impl QueuedPackets {
         Ok(())
     }
 
-    /// Flips the bits of the frame that `passage` selects; returns whether the frame changed.
-    fn corrupt_frame(&mut self, passage: DeliveryPlan) -> bool {
+    /// Flips the bits that `plan` specifies in the packet being processed. Returns whether any bit
+    /// was flipped.
+    fn corrupt_current_packet(&mut self, plan: DeliveryPlan) -> bool {
         let payload = parse_layout(&self.frame).and_then(|found| Some((found, found.payload?)));
-        let forgery = passage
-            .payload_bit
-            .zip(payload)
-            .filter(|(_, (_, payload))| *payload < self.frame.len());
+        let forgery =
+            plan.payload_bit.zip(payload).filter(|(_, (_, payload))| *payload < self.frame.len());
         if let Some((bit, (found, payload))) = forgery {
             flip_bit(&mut self.frame[payload..], bit);
             recompute_checksum(&mut self.frame, &found);
         }
-        if let Some(bit) = passage.corrupt_bit {
+        if let Some(bit) = plan.corrupt_bit {
             flip_bit(&mut self.frame[VNET_BYTES..], bit);
         }
-        forgery.is_some() || passage.corrupt_bit.is_some()
+        forgery.is_some() || plan.corrupt_bit.is_some()
     }
 }
 
 fn deliver(id: u32, delivery: &PacketDelivery, out: &mut impl VerdictSink) -> Result<()> {
-    out.accept(id, delivery.packet.as_deref().filter(|_| delivery.changed))?;
+    out.accept(id, delivery.packet.as_deref().filter(|_| delivery.new_content))?;
     match &delivery.packet {
         Some(packet) if delivery.duplicate => out.send_duplicate(packet),
         _ => Ok(()),
@@ -234,7 +238,7 @@ mod tests {
 
     fn queue_with_quality(quality: LinkQuality) -> QueuedPackets {
         let mut queued = QueuedPackets::new(7);
-        queued.set_qualities(BTreeMap::from([(PAIR, quality)]), 0);
+        queued.set_link_qualities(BTreeMap::from([(PAIR, quality)]), 0);
         queued
     }
 
@@ -264,11 +268,11 @@ mod tests {
             healed.handle_packet(id, &packet(), MS, &mut out).unwrap();
             cut.handle_packet(id, &packet(), MS, &mut out).unwrap();
         }
-        healed.set_qualities(BTreeMap::new(), 2 * MS);
+        healed.set_link_qualities(BTreeMap::new(), 2 * MS);
         healed.deliver_due(2 * MS, &mut out).unwrap();
         assert_eq!(std::mem::take(&mut out.0), [(1, true), (2, true)]);
-        cut.set_qualities(
-            BTreeMap::from([(PAIR, delayed_quality().with(&LinkQuality::cut()))]),
+        cut.set_link_qualities(
+            BTreeMap::from([(PAIR, delayed_quality().combined_with(&LinkQuality::cut()))]),
             2 * MS,
         );
         cut.deliver_due(60 * MS, &mut out).unwrap();

@@ -23,7 +23,7 @@ pub(super) type QueueCommand = (BTreeMap<AddressPair, LinkQuality>, SyncSender<(
 const READS_PER_ITERATION: usize = 32;
 
 /// The state of the NFQUEUE thread.
-pub(super) struct QueueServer {
+pub(super) struct NfqueueWorker {
     queued: QueuedPackets,
     verdicts: VerdictSender,
     inbox: Receiver<QueueCommand>,
@@ -42,12 +42,12 @@ struct VerdictSender {
 pub(super) fn open_raw_socket() -> Result<OwnedFd> {
     let family = AddressFamily::Inet;
     socket::socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, socket::SockProtocol::Raw)
-        .map_err(Error::system("open a raw socket"))
+        .map_err(Error::wrap_os_error("open a raw socket"))
 }
 
 impl VerdictSink for VerdictSender {
     fn accept(&mut self, id: u32, changed: Option<&[u8]>) -> Result<()> {
-        self.queue.pass(id, changed)
+        self.queue.accept(id, changed)
     }
 
     fn drop(&mut self, id: u32) -> Result<()> {
@@ -63,15 +63,15 @@ impl VerdictSink for VerdictSender {
     }
 }
 
-impl QueueServer {
+impl NfqueueWorker {
     pub(super) fn new(
         queued: QueuedPackets,
         queue: PacketQueue,
         raw: OwnedFd,
         inbox: Receiver<QueueCommand>,
         wake_fd: OwnedFd,
-    ) -> QueueServer {
-        QueueServer {
+    ) -> NfqueueWorker {
+        NfqueueWorker {
             queued,
             verdicts: VerdictSender { queue, raw },
             inbox,
@@ -133,7 +133,7 @@ impl QueueServer {
         });
         match poll(&mut polled, left.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
-            Err(error) => return Err(Error::system("wait for queued packets")(error)),
+            Err(error) => return Err(Error::wrap_os_error("wait for queued packets")(error)),
         }
         if !polled[1].revents().is_empty() {
             // Reading resets the eventfd; its value is irrelevant.
@@ -148,7 +148,7 @@ impl QueueServer {
             match self.inbox.try_recv() {
                 Ok((links, reply)) => {
                     let now_ns = self.now_ns();
-                    self.queued.set_qualities(links, now_ns);
+                    self.queued.set_link_qualities(links, now_ns);
                     // Ignore errors: the caller may have timed out.
                     let _ = reply.send(());
                 }
@@ -159,6 +159,6 @@ impl QueueServer {
     }
 
     fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).expect("a run ends before 584 years")
+        u64::try_from(self.origin.elapsed().as_nanos()).expect("a run lasts less than 584 years")
     }
 }

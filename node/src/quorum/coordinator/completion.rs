@@ -3,25 +3,28 @@
 
 use super::{Coordinator, NS_PER_MS, PendingQuorumOp};
 use crate::bugs::Bug;
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::{NodeIndex, SharedStr};
 use crate::message::{ReplyBody, SiblingValue};
 use crate::quorum::cell::{SiblingSet, VersionedValue};
 use crate::quorum::config::{QuorumConfig, VersioningScheme};
 use crate::quorum::outgoing::StepOutput;
-use crate::quorum::work::{LingeringPut, QuorumOpState};
+use crate::quorum::work::{PartiallyAckedPut, QuorumOpState};
 use crate::trace::NodeTraceEvent;
 
-/// Limits on the number and total size of lingering puts. While a home replica is unreachable every
-/// put lingers; anti-entropy repairs those that exceed the limits.
+/// Maximum number of completed puts that still wait for acknowledgements from their remaining
+/// replicas.
+///
+/// While a replica is unreachable, every put waits like this. Puts beyond the limit are not
+/// tracked, and anti-entropy repairs their replicas instead.
 const LINGERING_PUTS_MAX: usize = 4096;
 const LINGERING_BYTES_MAX: usize = 32 << 20;
 
 impl Coordinator {
     pub(super) fn finish_get(
         &mut self,
-        now: StepTime,
-        number: u64,
+        now: NodeClockTimes,
+        op_number: u64,
         pending: Box<PendingQuorumOp>,
         out: &mut StepOutput<'_>,
     ) {
@@ -43,7 +46,7 @@ impl Coordinator {
                 version: newest.map(|newest| newest.version.clone()),
             }
         };
-        self.finish(now, number, pending, outcome, out);
+        self.finish_operation(now, op_number, pending, outcome, out);
     }
 
     /// Returns the result of a timed-out operation: indeterminate for a put whose value may have
@@ -86,16 +89,16 @@ impl Coordinator {
     }
 
     /// Completes an operation: writes the trace event, then replies to the client.
-    pub(super) fn finish(
+    pub(super) fn finish_operation(
         &mut self,
-        now: StepTime,
-        number: u64,
+        now: NodeClockTimes,
+        op_number: u64,
         pending: Box<PendingQuorumOp>,
         outcome: ReplyBody,
         out: &mut StepOutput<'_>,
     ) {
-        self.timers.remove(&(pending.wake_ns, number));
-        self.parked.remove(&number);
+        self.timers.remove(&(pending.wake_ns, op_number));
+        self.parked.remove(&op_number);
         self.pending_bytes -= pending.work.byte_count();
         let name = match &outcome {
             ReplyBody::Failed { .. } => "failed",
@@ -127,21 +130,22 @@ impl Coordinator {
             acks,
         });
         out.reply(pending.client, outcome);
-        self.follow_up_missing_acks(now, number, &pending.work, name == "ok");
+        self.follow_up_on_missing_acks(now, op_number, &pending.work, name == "ok");
     }
 
-    /// Handles the home replicas that have not acknowledged a completed put. After a success they
-    /// get one more call timeout; otherwise they get hints immediately.
-    fn follow_up_missing_acks(
+    /// Follows up on the replicas that have not acknowledged a completed put. After a successful
+    /// put, they get one more request timeout to do so. After a failed put, the value is queued for
+    /// hinted handoff at once.
+    fn follow_up_on_missing_acks(
         &mut self,
-        now: StepTime,
-        number: u64,
-        work: &QuorumOpState,
+        now: NodeClockTimes,
+        op_number: u64,
+        op_state: &QuorumOpState,
         succeeded: bool,
     ) {
-        let QuorumOpState::Put(put) = work else { return };
+        let QuorumOpState::Put(put) = op_state else { return };
         let Some((cell, missing)) = put
-            .unacknowledged()
+            .unacknowledged_write()
             .filter(|(_, missing)| self.config.upkeep.hints && !missing.is_empty())
         else {
             return;
@@ -149,7 +153,7 @@ impl Coordinator {
         if !succeeded {
             return self.queue_hints(&put.key, cell, &missing);
         }
-        let lingering = LingeringPut {
+        let lingering = PartiallyAckedPut {
             key: put.key.clone(),
             cell: cell.clone(),
             missing,
@@ -161,8 +165,8 @@ impl Coordinator {
             && self.lingering_bytes + lingering.byte_count() <= LINGERING_BYTES_MAX
         {
             self.lingering_bytes += lingering.byte_count();
-            self.timers.insert((lingering.expires_ns, number));
-            self.lingering.insert(number, lingering);
+            self.timers.insert((lingering.expires_ns, op_number));
+            self.lingering.insert(op_number, lingering);
         }
     }
 
@@ -180,20 +184,24 @@ impl Coordinator {
         }
     }
 
-    /// Records a late acknowledgement of a lingering put. Returns false if there is no such put.
-    pub(super) fn on_late_ack(&mut self, from: NodeIndex, number: u64) -> bool {
-        let Some(lingering) = self.lingering.get_mut(&number) else { return false };
+    /// Records an acknowledgement that arrives after its put has completed. Returns false if the
+    /// put is no longer waiting for any.
+    pub(super) fn on_ack_after_put_completed(&mut self, from: NodeIndex, op_number: u64) -> bool {
+        let Some(lingering) = self.lingering.get_mut(&op_number) else { return false };
         lingering.missing.retain(|home| *home != from);
         if lingering.missing.is_empty() {
-            self.remove_lingering(number);
+            self.stop_waiting_for_put_acks(op_number);
         }
         true
     }
 
-    pub(super) fn remove_lingering(&mut self, number: u64) -> Option<LingeringPut> {
-        let lingering = self.lingering.remove(&number)?;
+    pub(super) fn stop_waiting_for_put_acks(
+        &mut self,
+        op_number: u64,
+    ) -> Option<PartiallyAckedPut> {
+        let lingering = self.lingering.remove(&op_number)?;
         self.lingering_bytes -= lingering.byte_count();
-        self.timers.remove(&(lingering.expires_ns, number));
+        self.timers.remove(&(lingering.expires_ns, op_number));
         Some(lingering)
     }
 }

@@ -3,14 +3,14 @@
 
 use super::QuorumCore;
 use crate::bugs::Bug;
-use crate::core::StepTime;
+use crate::core::NodeClockTimes;
 use crate::members::{NodeIndex, SharedStr};
 use crate::quorum::anti_entropy;
 use crate::quorum::cell::SiblingSet;
 use crate::quorum::config::{QuorumConfig, TombstonePolicy};
 use crate::quorum::message::QuorumMessage;
 use crate::quorum::outgoing::StepOutput;
-use crate::quorum::pushes::{BackgroundWrite, PushCause};
+use crate::quorum::pushes::{BackgroundWrite, BackgroundWriteCause};
 use crate::ring::HashRing;
 use crate::trace::NodeTraceEvent;
 use crate::version::ValueVersion;
@@ -37,14 +37,14 @@ fn both_replicate_key(
 impl QuorumCore {
     /// Stores hints for the writes that home replicas have not acknowledged.
     pub(super) fn store_hints(&mut self, out: &mut StepOutput<'_>) {
-        for (to, key, stored) in self.coordinator.take_unacknowledged() {
+        for (to, key, stored) in self.coordinator.take_unacknowledged_writes() {
             let disk = (&self.config.members, &mut self.log);
-            self.hints.store(to, &key, &stored, disk, out);
+            self.hints.add_hint(to, &key, &stored, disk, out);
         }
     }
 
     /// Runs the maintenance tasks that are due.
-    pub(super) fn run_maintenance(&mut self, now: StepTime, out: &mut StepOutput<'_>) {
+    pub(super) fn run_maintenance(&mut self, now: NodeClockTimes, out: &mut StepOutput<'_>) {
         self.pushes.expire(now.mono_ns);
         if !self.hints.is_empty() && self.hints_due_ns <= now.mono_ns {
             self.hints_due_ns =
@@ -57,14 +57,14 @@ impl QuorumCore {
         let is_shared =
             |key: &SharedStr, peer: NodeIndex| both_replicate_key(ring, config, key, peer);
         if let Some((peer, message)) =
-            self.anti_entropy.next_comparison(now.mono_ns, &self.replica, is_shared)
+            self.anti_entropy.start_round_if_due(now.mono_ns, &self.replica, is_shared)
         {
             out.send(peer, message);
         }
         self.reap_due_tombstones(now, out);
     }
 
-    fn reap_due_tombstones(&mut self, now: StepTime, out: &mut StepOutput<'_>) {
+    fn reap_due_tombstones(&mut self, now: NodeClockTimes, out: &mut StepOutput<'_>) {
         let (replica, coordinator) = (&self.replica, &mut self.coordinator);
         let holds = |key: &SharedStr| replica.read(key).cloned();
         self.reaper.retry_timed_out(
@@ -76,7 +76,7 @@ impl QuorumCore {
         );
         while let Some(key) = self.reaper.pop_due(now.mono_ns) {
             let Some(cell) = self.replica.read(&key) else { continue };
-            match (self.config.upkeep.reaping, cell.tombstone()) {
+            match (self.config.upkeep.reaping, cell.tombstone_if_only_sibling()) {
                 (TombstonePolicy::Safe, Some(tombstone)) if self.config.planted.has(Bug::Q14) => {
                     let version = tombstone.version.clone();
                     for home in self.ring.home_replicas(&key, self.config.n) {
@@ -93,17 +93,23 @@ impl QuorumCore {
                 }
                 (TombstonePolicy::Grace, Some(tombstone)) => {
                     let version = tombstone.version.clone();
-                    self.replica.reap(&key, &version, Vec::new(), &mut self.log, out);
+                    self.replica.log_tombstone_purge(
+                        &key,
+                        &version,
+                        Vec::new(),
+                        &mut self.log,
+                        out,
+                    );
                 }
                 _ => {}
             }
         }
     }
 
-    /// Schedules `key` for purging if it holds only a tombstone and this node is responsible for
-    /// it.
-    pub(super) fn watch_tombstone(&mut self, now: StepTime, key: &SharedStr) {
-        if self.replica.read(key).is_none_or(|cell| cell.tombstone().is_none()) {
+    /// Schedules the tombstone of `key` for purging, if the key has no other value. Under the safe
+    /// policy, only the key's first home replica does so.
+    pub(super) fn schedule_tombstone_purge(&mut self, now: NodeClockTimes, key: &SharedStr) {
+        if self.replica.read(key).is_none_or(|cell| cell.tombstone_if_only_sibling().is_none()) {
             return;
         }
         let is_responsible = match self.config.upkeep.reaping {
@@ -116,21 +122,26 @@ impl QuorumCore {
         }
     }
 
-    pub(super) fn send_hints(&mut self, now: StepTime, to: NodeIndex, out: &mut StepOutput<'_>) {
-        let has_room = |key: &SharedStr| self.pushes.can_send(to, key, PushCause::Hint);
+    pub(super) fn send_hints(
+        &mut self,
+        now: NodeClockTimes,
+        to: NodeIndex,
+        out: &mut StepOutput<'_>,
+    ) {
+        let has_room = |key: &SharedStr| self.pushes.can_send(to, key, BackgroundWriteCause::Hint);
         let due: Vec<(SharedStr, SiblingSet)> =
             (self.hints.undelivered(to).filter(|(key, _)| has_room(key)))
                 .take(HINT_BATCH_MAX)
                 .map(|(key, cell)| (key.clone(), cell.clone()))
                 .collect();
         due.into_iter().for_each(|(key, cell)| {
-            self.send_background_write(now, to, key, cell, PushCause::Hint, out)
+            self.send_background_write(now, to, key, cell, BackgroundWriteCause::Hint, out)
         });
     }
 
-    pub(super) fn on_compare(
+    pub(super) fn on_anti_entropy_compare(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         from: NodeIndex,
         range: (Option<&SharedStr>, Option<&SharedStr>),
         peer_versions: &[(SharedStr, Vec<ValueVersion>)],
@@ -150,7 +161,7 @@ impl QuorumCore {
     /// Sends the local siblings of `key` to a peer, if both nodes replicate the key.
     pub(super) fn send_repair(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         to: NodeIndex,
         key: &SharedStr,
         out: &mut StepOutput<'_>,
@@ -159,34 +170,41 @@ impl QuorumCore {
             return;
         }
         if let Some(cell) = self.replica.read(key).cloned() {
-            self.send_background_write(now, to, key.clone(), cell, PushCause::Repair, out);
+            self.send_background_write(
+                now,
+                to,
+                key.clone(),
+                cell,
+                BackgroundWriteCause::Repair,
+                out,
+            );
         }
     }
 
     /// Sends a hint or repair write, unless the limits on in-flight background writes forbid it.
     fn send_background_write(
         &mut self,
-        now: StepTime,
+        now: NodeClockTimes,
         to: NodeIndex,
         key: SharedStr,
-        cell: SiblingSet,
-        cause: PushCause,
+        siblings: SiblingSet,
+        cause: BackgroundWriteCause,
         out: &mut StepOutput<'_>,
     ) {
-        let Some(version) = cell.newest().map(|newest| newest.version.clone()) else {
+        let Some(version) = siblings.newest().map(|newest| newest.version.clone()) else {
             return;
         };
         let op = self.coordinator.next_op_id();
-        let message = QuorumMessage::write(op, key.clone(), &cell)
+        let message = QuorumMessage::new_write(op, key.clone(), &siblings)
             .filter(|_| self.pushes.can_send(to, &key, cause));
         let Some(message) = message else { return };
-        if cause == PushCause::Hint {
+        if cause == BackgroundWriteCause::Hint {
             let (to, key) = (self.config.members.name(to).clone(), key.clone());
             out.trace(NodeTraceEvent::HintSend { to, key, version });
         }
         let ends_ns =
             now.mono_ns.saturating_add(self.config.call_timeout_ms.saturating_mul(NS_PER_MS));
-        let push = BackgroundWrite { to, key, cell, cause, expires_ns: ends_ns };
+        let push = BackgroundWrite { to, key, cell: siblings, cause, expires_ns: ends_ns };
         self.pushes.insert(op.number, push);
         out.send(to, message);
     }

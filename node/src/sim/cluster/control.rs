@@ -56,7 +56,7 @@ impl<C: StoreCore> SimCluster<C> {
         }
         let Some(process) = &mut self.node_mut(at).process else { return };
         process.wake = None;
-        for inbound in process.resume() {
+        for inbound in process.resume_and_take_inputs() {
             self.deliver(at, inbound);
         }
         self.schedule_wake(at);

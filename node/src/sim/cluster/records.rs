@@ -2,7 +2,7 @@
 
 use super::super::trace::SimTraceEntry;
 use super::SimCluster;
-use crate::core::{CoreEvent, FrameStamp, StoreCore};
+use crate::core::{CoreEvent, FrameTimestamp, StoreCore};
 use crate::members::NodeIndex;
 use crate::trace::NodeTraceEvent;
 
@@ -17,8 +17,8 @@ impl<C: StoreCore> SimCluster<C> {
         }
     }
 
-    /// Traces an outgoing message. The event uses the frame's Lamport timestamp, which the
-    /// receiver's timestamps must exceed.
+    /// Adds a sent message to the sender's trace. The event gets `lamport`, the timestamp that the
+    /// message carries, so that it sorts before the receiver's events.
     pub(super) fn record_sent(
         &mut self,
         from: NodeIndex,
@@ -28,26 +28,27 @@ impl<C: StoreCore> SimCluster<C> {
     ) {
         if self.environment.keeps_traces {
             let incarnation = self.node(from).incarnation;
-            let stamp = FrameStamp { incarnation, lamport };
-            if let Some(event) = self.process_mut(from).core().sent(to, message, stamp) {
+            let stamp = FrameTimestamp { incarnation, lamport };
+            if let Some(event) = self.process_mut(from).state_machine().sent(to, message, stamp) {
                 self.push_trace_entry(from, lamport, event);
             }
         }
     }
 
     /// Traces an incoming message.
-    pub(super) fn record_received(
+    pub(super) fn trace_received_message(
         &mut self,
-        at: NodeIndex,
-        stamp: FrameStamp,
+        receiver: NodeIndex,
+        stamp: FrameTimestamp,
         event: &CoreEvent<C::Message>,
     ) {
         if let CoreEvent::Message { from, message } = event
             && self.environment.keeps_traces
-            && let Some(event) = self.process_mut(at).core().received(*from, message, stamp)
+            && let Some(event) =
+                self.process_mut(receiver).state_machine().received(*from, message, stamp)
         {
-            let lamport = self.process_mut(at).lamport.tick();
-            self.push_trace_entry(at, lamport, event);
+            let lamport = self.process_mut(receiver).lamport.tick();
+            self.push_trace_entry(receiver, lamport, event);
         }
     }
 

@@ -1,8 +1,8 @@
 //! Implements the script command `ask`, which sends a client request.
 
-use squall_node::core::{ClientRef, CoreEvent};
+use squall_node::core::{ClientRequestId, CoreEvent};
 use squall_node::members::SharedStr;
-use squall_node::message::{RequestBody, RequestFrameHeader, TransactionPart};
+use squall_node::message::{RequestBody, RequestFrameHeader, TransactionMicroOp};
 
 use super::{RaftScriptRunner, ScriptCommand};
 
@@ -39,19 +39,19 @@ impl RaftScriptRunner {
             deadline_ms: command.number("deadline"),
             ..RequestFrameHeader::default()
         };
-        let client = ClientRef { connection: 1, request: self.requests };
+        let client = ClientRequestId { connection: 1, request: self.requests };
         self.step(at, CoreEvent::Request { client, header, body });
     }
 }
 
 /// Parses a micro-operation: `x` reads x, `x:1` writes 1 to x, and `x+1` appends 1 to x.
-fn parse_micro_op(word: &str) -> TransactionPart {
+fn parse_micro_op(word: &str) -> TransactionMicroOp {
     if let Some((key, value)) = word.split_once(':') {
-        return TransactionPart::Put { key: key.into(), value: value.into() };
+        return TransactionMicroOp::Put { key: key.into(), value: value.into() };
     }
     match word.split_once('+') {
-        Some((key, value)) => TransactionPart::Append { key: key.into(), value: value.into() },
-        None => TransactionPart::Get { key: word.into() },
+        Some((key, value)) => TransactionMicroOp::Append { key: key.into(), value: value.into() },
+        None => TransactionMicroOp::Get { key: word.into() },
     }
 }
 

@@ -8,10 +8,10 @@ use memchr::memmem::Finder;
 /// The kind of text found between JSON objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NonObjectText {
-    /// The `[` that opens an array of all objects.
-    Array,
-    /// An ANSI colour sequence or a byte order mark, with its length.
-    Colour(usize),
+    /// The opening `[` of a file that is one JSON array of objects.
+    ArrayStart,
+    /// An ANSI colour sequence or a byte order mark. The number is its length in bytes.
+    Invisible(usize),
     Comment,
     /// A prefix before an object, such as a timestamp or a container name, with its length.
     Prefixed(usize),
@@ -21,33 +21,38 @@ pub(super) enum NonObjectText {
     Broken,
 }
 
-/// Classifies the rest of a line, which must start with neither white space nor an object.
-pub(super) fn classify_text(line: &[u8], is_line_start: bool) -> NonObjectText {
-    if let Some(length) = ansi_escape_length(line) {
-        return NonObjectText::Colour(length);
+/// Classifies text found between JSON objects, such as a comment or a log prefix. `rest_of_line`
+/// must not start with white space or `{`.
+pub(super) fn classify_non_object_text(rest_of_line: &[u8], is_line_start: bool) -> NonObjectText {
+    if let Some(length) = ansi_escape_length(rest_of_line) {
+        return NonObjectText::Invisible(length);
     }
-    if line.starts_with("\u{feff}".as_bytes()) {
-        return NonObjectText::Colour(3);
+    if rest_of_line.starts_with("\u{feff}".as_bytes()) {
+        return NonObjectText::Invisible(3);
     }
     // Text copied from an issue may be enclosed in a Markdown fence.
-    if [&b"#"[..], b";", b"//", b"```"].iter().any(|begin| line.starts_with(begin)) {
+    if [&b"#"[..], b";", b"//", b"```"].iter().any(|begin| rest_of_line.starts_with(begin)) {
         return NonObjectText::Comment;
     }
-    if line[0] == b'['
+    if rest_of_line[0] == b'['
         && matches!(
-            line[1..].trim_ascii_start().first(),
+            rest_of_line[1..].trim_ascii_start().first(),
             None | Some(b'{' | b']' | b'#' | b'/' | b';')
         )
     {
-        return NonObjectText::Array;
+        return NonObjectText::ArrayStart;
     }
     if !is_line_start {
         return NonObjectText::Broken;
     }
-    if let Some(length) = log_prefix_length(line) {
+    if let Some(length) = log_prefix_length(rest_of_line) {
         return NonObjectText::Prefixed(length);
     }
-    if contains(line, b"\":") { NonObjectText::Broken } else { NonObjectText::LogLine }
+    if contains_bytes(rest_of_line, b"\":") {
+        NonObjectText::Broken
+    } else {
+        NonObjectText::LogLine
+    }
 }
 
 /// Returns the length of the log prefix before a line's first object; `None` if there is no prefix
@@ -77,16 +82,20 @@ pub(super) fn ansi_escape_length(bytes: &[u8]) -> Option<usize> {
     Some(end + 3)
 }
 
-/// Counts the lines if each starts with `{`, ends with `}` and contains no `.`. The inner loop has
-/// no branches, so that it vectorises.
-fn count_simple_lines(bytes: &[u8]) -> Option<u64> {
-    /// Small enough that a `u8` can count the newlines in a block.
-    const BLOCK: usize = 128;
+/// Returns the number of lines if every line has the form `{…}`, and `None` otherwise. A `.`
+/// anywhere also gives `None`, since it may belong to a float.
+///
+/// The inner loop has no branches, so that it vectorises.
+fn count_lines_if_all_objects(bytes: &[u8]) -> Option<u64> {
+    /// Number of bytes scanned at a time. It is small enough that their newline count fits in a
+    /// `u8`.
+    const BLOCK_BYTES: usize = 128;
     if !bytes.starts_with(b"{") || !bytes.ends_with(b"}\n") {
         return None;
     }
     let (before, rest) = (&bytes[..bytes.len() - 2], &bytes[1..]);
-    let blocks = before.chunks(BLOCK).zip(rest.chunks(BLOCK)).zip(rest[1..].chunks(BLOCK));
+    let blocks =
+        before.chunks(BLOCK_BYTES).zip(rest.chunks(BLOCK_BYTES)).zip(rest[1..].chunks(BLOCK_BYTES));
     let mut lines = 1;
     for ((before, here), after) in blocks {
         let (mut ends, mut is_other) = (0_u8, 0_u8);
@@ -104,12 +113,14 @@ fn count_simple_lines(bytes: &[u8]) -> Option<u64> {
     Some(lines)
 }
 
-/// Measures the leading lines that hold one object each. Returns their bytes, their count, and
-/// whether an integer written as a float (`12.0`) ended the run.
-pub(super) fn measure_plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
+/// Measures the start of `bytes` that already has one JSON object per line.
+///
+/// Returns `(n_bytes, n_lines, stopped_at_float)`. The last is true if the next line has an integer
+/// written as a float, such as `12.0`.
+pub(super) fn measure_json_lines_prefix(bytes: &[u8]) -> (usize, u64, bool) {
     static FRACTION: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(b".0"));
     let whole = memchr::memrchr(b'\n', bytes).map_or(0, |line_end| line_end + 1);
-    if let Some(lines) = count_simple_lines(&bytes[..whole]) {
+    if let Some(lines) = count_lines_if_all_objects(&bytes[..whole]) {
         return (whole, lines, false);
     }
     let (mut end, mut lines) = (0, 0);
@@ -135,8 +146,8 @@ pub(super) fn measure_plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
     (begin, memchr::memchr_iter(b'\n', &bytes[..begin]).count() as u64, true)
 }
 
-fn contains(text: &[u8], piece: &[u8]) -> bool {
-    memchr::memmem::find(text, piece).is_some()
+fn contains_bytes(haystack: &[u8], needle: &[u8]) -> bool {
+    memchr::memmem::find(haystack, needle).is_some()
 }
 
 #[cfg(test)]
@@ -148,18 +159,24 @@ mod tests {
         let line = "{\"time\":1,\"value\":[1,2]}\n";
         for n_lines in [1, 2, 9, 300] {
             let lines = line.repeat(n_lines);
-            assert_eq!(count_simple_lines(lines.as_bytes()), Some(n_lines as u64));
-            assert_eq!(measure_plain_lines(lines.as_bytes()), (lines.len(), n_lines as u64, false));
+            assert_eq!(count_lines_if_all_objects(lines.as_bytes()), Some(n_lines as u64));
+            assert_eq!(
+                measure_json_lines_prefix(lines.as_bytes()),
+                (lines.len(), n_lines as u64, false)
+            );
             let more = format!("{lines}{{\"time\"");
-            assert_eq!(measure_plain_lines(more.as_bytes()), (lines.len(), n_lines as u64, false));
+            assert_eq!(
+                measure_json_lines_prefix(more.as_bytes()),
+                (lines.len(), n_lines as u64, false)
+            );
             for (index, other) in
                 ["\n", " \n", "# a comment\n", "{\"a\":1.5}\n", "[\n"].iter().enumerate()
             {
                 let spoiled = format!("{}{other}{lines}", line.repeat(index * 7));
-                assert_eq!(count_simple_lines(spoiled.as_bytes()), None, "{other}");
+                assert_eq!(count_lines_if_all_objects(spoiled.as_bytes()), None, "{other}");
             }
         }
-        assert_eq!(count_simple_lines(b""), None);
-        assert_eq!(count_simple_lines(b"}\n"), None);
+        assert_eq!(count_lines_if_all_objects(b""), None);
+        assert_eq!(count_lines_if_all_objects(b"}\n"), None);
     }
 }

@@ -45,11 +45,9 @@ pub(in crate::formats) fn float_to_integer(number: &[u8]) -> Option<String> {
     Some(format!("{sign}{integer}"))
 }
 
-/// Encodes an integral value that was written as a float, in the tagged form that [`form_to_json`]
-/// uses.
-///
-/// [`form_to_json`]: crate::formats::edn::json::form_to_json
-pub(in crate::formats) fn tagged_float(integer: &str) -> String {
+/// Returns the JSON that marks `integer` as having been written as a float: `12` becomes
+/// `{"float":"12.0"}`. Values converted from EDN use the same marker.
+pub(in crate::formats) fn to_tagged_float_json(integer: &str) -> String {
     format!("{{\"float\":\"{integer}.0\"}}")
 }
 

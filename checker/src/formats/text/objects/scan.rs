@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::lines::ansi_escape_length;
-use super::numbers::{float_to_integer, tagged_float};
+use super::numbers::{float_to_integer, to_tagged_float_json};
 use crate::scanner::json_string_len;
 
 /// The state of the search for the end of one JSON object.
@@ -30,7 +30,7 @@ pub(super) enum ObjectScanStatus {
 
 impl ObjectScanner {
     /// Resumes the scan. `bytes` must start at the object and include everything scanned so far.
-    pub(super) fn resume(&mut self, bytes: &[u8]) -> ObjectScanStatus {
+    pub(super) fn continue_scan(&mut self, bytes: &[u8]) -> ObjectScanStatus {
         while self.length < bytes.len() {
             if self.in_string {
                 let rest = &bytes[self.length..];
@@ -78,8 +78,10 @@ impl ObjectScanner {
         ObjectScanStatus::Unfinished
     }
 
-    /// Returns the object on one line and without ANSI colours. Integral floats become integers,
-    /// except that an operation's value is tagged as having been a float.
+    /// Returns the JSON object on one line and without ANSI colours.
+    ///
+    /// A number such as `12.0` becomes `12`. In the `value`, `arg` and `res` fields it becomes
+    /// `{"float":"12.0"}` instead, which records that it was written as a float.
     pub(super) fn to_single_line<'a>(&self, object: &'a [u8]) -> Cow<'a, [u8]> {
         if self.lines == 0 && !self.has_floats && !self.has_colours {
             return Cow::Borrowed(object);
@@ -103,7 +105,7 @@ impl ObjectScanner {
                         rest.iter().position(|byte| !is_of_number(byte)).unwrap_or(rest.len());
                     if let Some(integer) = float_to_integer(&rest[..length]) {
                         let is_value = [&b"\"value\""[..], b"\"arg\"", b"\"res\""].contains(&name);
-                        let text = if is_value { tagged_float(&integer) } else { integer };
+                        let text = if is_value { to_tagged_float_json(&integer) } else { integer };
                         out.extend_from_slice(text.as_bytes());
                         offset += length;
                         continue;

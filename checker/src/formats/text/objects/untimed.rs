@@ -15,7 +15,7 @@ pub(super) struct TimestampInserter {
 }
 
 #[derive(Deserialize)]
-struct OrderingFields {
+struct EventLineFields {
     #[serde(rename = "type")]
     kind: Option<IgnoredAny>,
     process: Option<IgnoredAny>,
@@ -24,12 +24,13 @@ struct OrderingFields {
 }
 
 impl TimestampInserter {
-    /// Returns an inserter if the first object of a history is an event without a time.
+    /// Creates an inserter if the history needs one: its first object has `type` and `process` but
+    /// no `time`. Otherwise returns `None`.
     pub(super) fn from_first_object(
         object: &[u8],
         diagnostics: &ReadDiagnostics,
     ) -> Option<TimestampInserter> {
-        let fields: OrderingFields = serde_json::from_slice(object).ok()?;
+        let fields: EventLineFields = serde_json::from_slice(object).ok()?;
         if fields.kind.is_none() || fields.process.is_none() || fields.time.is_some() {
             return None;
         }
@@ -37,7 +38,7 @@ impl TimestampInserter {
         diagnostics.add_note(format!(
             "the operations have no `time`, so they are ordered by their {order}"
         ));
-        diagnostics.mark_untimed();
+        diagnostics.record_missing_timestamps();
         Some(TimestampInserter { next_ns: 0, last_index: None })
     }
 
@@ -47,7 +48,7 @@ impl TimestampInserter {
     /// Fails if the object already has a time, or its `index` is out of order.
     pub(super) fn insert_time(&mut self, object: &[u8]) -> Result<Vec<u8>, String> {
         // Leave malformed objects for the reader to reject.
-        let Ok(fields) = serde_json::from_slice::<OrderingFields>(object) else {
+        let Ok(fields) = serde_json::from_slice::<EventLineFields>(object) else {
             return Ok(object.to_vec());
         };
         if fields.time.is_some() {

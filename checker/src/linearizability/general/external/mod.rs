@@ -16,9 +16,9 @@ pub(crate) use self::counterexample::ExternalCounterexample;
 use self::partitions::ModelPartition;
 use self::search::{ExternalProgress, ExternalSearchResult, LinearizedStep, search};
 use self::transitions::{INITIAL_STATE, TransitionCache};
-use super::problem::{ProblemItem, SearchProblem};
+use super::problem::{SearchOperation, SearchProblem};
 use super::{
-    ModelResult, ModelVerdict, Options, Refutation, UndecidedObject, WindowConfirmation,
+    CounterexampleConfirmation, InconclusiveSearch, ModelResult, ModelVerdict, Options, Refutation,
     max_concurrency,
 };
 use crate::history::History;
@@ -30,21 +30,24 @@ use crate::model::ExternalModel;
 /// The [`ModelResult::algorithm`] reported for every partition checked by this module.
 pub(crate) const ALGORITHM: &str = "search with a model program";
 
-/// First-round budget in configurations per operation, enough for low concurrency.
-const FIRST_ROUND_PER_OPERATION: u64 = 256;
+/// Initial search budget: the number of configurations that may be visited per operation. This
+/// suffices if there is little concurrency; otherwise the search is retried with a larger budget.
+const INITIAL_BUDGET_PER_OPERATION: u64 = 256;
 
-/// Factor by which the budget grows from one round to the next.
-const ROUND_FACTOR: u64 = 8;
+/// Factor by which the search budget grows each time the undecided partitions are retried.
+const BUDGET_GROWTH_FACTOR: u64 = 8;
 
 /// Result of checking a history against an external model.
 #[derive(Default)]
 pub(crate) struct ExternalCheckResult {
     /// One result per partition, in the order of their first operations.
     pub(crate) results: Vec<ModelResult>,
-    /// The violation that became certain first, if any.
+    /// A counterexample, if any partition is not linearizable. If several are not, this is the
+    /// violation that occurred first.
     pub(crate) counterexample: Option<ExternalCounterexample>,
-    /// Index of a failed operation that changes the state in one of the linearizations found.
-    pub(crate) failure_with_effect: Option<usize>,
+    /// Index of an operation that is recorded as failed, although it changes the model's state in a
+    /// linearization found by the search.
+    pub(crate) failed_op_with_effect: Option<usize>,
 }
 
 /// Checks every partition of `history` against the external `model`.
@@ -64,7 +67,7 @@ pub(crate) fn check_external(
         places: partition.operations.clone(),
         algorithm: ALGORITHM,
         answer: unknown_verdict(
-            &build_problem(history, &[]),
+            &build_search_problem(history, &[]),
             SearchCutoff::Stopped,
             &ExternalProgress::default(),
         ),
@@ -72,7 +75,7 @@ pub(crate) fn check_external(
     check.results = partitions.iter().map(stopped).collect();
     let Some(initial) = initial else { return check };
     let mut undecided_partitions: Vec<usize> = (0..partitions.len()).collect();
-    let mut effort = FIRST_ROUND_PER_OPERATION;
+    let mut effort = INITIAL_BUDGET_PER_OPERATION;
     // One violation decides the verdict, so do not wait for the hard partitions.
     while !undecided_partitions.is_empty() && check.counterexample.is_none() {
         let is_alone = undecided_partitions.len() == 1;
@@ -80,13 +83,13 @@ pub(crate) fn check_external(
             let partition = &partitions[index];
             let share = effort.saturating_mul(partition.operations.len() as u64);
             let share = if is_alone { u64::MAX } else { share };
-            let meter = BudgetMeter::new(options.budget, options.stop).with_limit(share);
+            let meter = BudgetMeter::new(options.budget, options.stop).new_capped_meter(share);
             let mut transitions = TransitionCache::new(history, model, &initial);
             let answer = check.check_partition(history, partition, &mut transitions, &meter);
             let needs_more = share < options.budget.configurations
                 && matches!(
                     answer,
-                    ModelVerdict::Unknown(UndecidedObject {
+                    ModelVerdict::Unknown(InconclusiveSearch {
                         end: Some(SearchCutoff::Configurations(_)),
                         ..
                     })
@@ -94,7 +97,7 @@ pub(crate) fn check_external(
             check.results[index].answer = answer;
             needs_more
         });
-        effort = effort.saturating_mul(ROUND_FACTOR);
+        effort = effort.saturating_mul(BUDGET_GROWTH_FACTOR);
     }
     check
 }
@@ -107,13 +110,13 @@ impl ExternalCheckResult {
         transitions: &mut TransitionCache<'_>,
         meter: &BudgetMeter<'_>,
     ) -> ModelVerdict {
-        let problem = build_problem(history, &partition.operations);
+        let problem = build_search_problem(history, &partition.operations);
         match search(&problem, INITIAL_STATE, &|_| false, transitions, meter) {
             ExternalSearchResult::Linearizable(order) => {
                 let has_failed =
                     |&index: &usize| history.operations[index].outcome == Outcome::Fail;
-                let failure = search::state_changes(&order).find(has_failed);
-                self.failure_with_effect = self.failure_with_effect.or(failure);
+                let failure = search::state_changing_operations(&order).find(has_failed);
+                self.failed_op_with_effect = self.failed_op_with_effect.or(failure);
                 ModelVerdict::Valid(operation_indices(&order))
             }
             ExternalSearchResult::Unknown(cutoff, progress) => {
@@ -121,8 +124,8 @@ impl ExternalCheckResult {
             }
             ExternalSearchResult::NotLinearizable(progress) => {
                 let stuck =
-                    progress.next_due.expect("without a required operation there is an order");
-                let ProblemItem { index: operation, returned_ns, .. } =
+                    progress.next_due.expect("a failed search has a required operation left");
+                let SearchOperation { index: operation, returned_ns, .. } =
                     problem.items[stuck as usize];
                 let certain_ns = u64::try_from(returned_ns).unwrap_or_default();
                 if self.counterexample.as_ref().is_none_or(|first| certain_ns < first.certain_ns) {
@@ -137,28 +140,28 @@ impl ExternalCheckResult {
                     );
                     self.counterexample = Some(found);
                 }
-                let cut = problem.prefix_through(stuck);
+                let cut = problem.prefix_until_return_of(stuck);
                 ModelVerdict::Invalid(Box::new(Refutation {
                     prefix: operation_indices(&progress.order),
                     stuck: operation as usize,
                     certain_ns,
                     window: cut.items.iter().map(|item| item.index as usize).collect(),
                     values: None,
-                    confirmed: WindowConfirmation::Not,
+                    confirmed: CounterexampleConfirmation::Not,
                 }))
             }
         }
     }
 }
 
-/// Builds the search problem for `operations`. The model sees their times and processes, so no two
-/// are interchangeable: each is its own class, identified by its history index.
-fn build_problem(history: &History, operations: &[u32]) -> SearchProblem<u32> {
+/// Builds the linearizability search problem for `operation_indices`. No two operations are treated
+/// as interchangeable, because an external model can see their times and processes.
+fn build_search_problem(history: &History, operation_indices: &[u32]) -> SearchProblem<u32> {
     let item = |&index: &u32| {
         let (invoked_ns, returned_ns) = interval(history, &history.operations[index as usize]);
-        (ProblemItem { index, invoked_ns, returned_ns, class: 0 }, index)
+        (SearchOperation { index, invoked_ns, returned_ns, class: 0 }, index)
     };
-    SearchProblem::new(&operations.iter().map(item).collect::<Vec<_>>())
+    SearchProblem::new(&operation_indices.iter().map(item).collect::<Vec<_>>())
 }
 
 fn operation_indices(order: &[LinearizedStep]) -> Vec<usize> {
@@ -172,13 +175,13 @@ fn unknown_verdict(
 ) -> ModelVerdict {
     let due = progress.next_due.map(|item| problem.items[item as usize]);
     let unsigned = |time_ns| u64::try_from(time_ns).unwrap_or_default();
-    ModelVerdict::Unknown(UndecidedObject {
+    ModelVerdict::Unknown(InconclusiveSearch {
         reason: cutoff.to_string(),
         end: Some(cutoff),
         prefix: operation_indices(&progress.order),
         proved_ns: due.map_or(0, |item| unsigned(item.returned_ns)),
         window: due.map(|item| (item.index as usize, unsigned(item.invoked_ns))),
         concurrency: max_concurrency(problem),
-        unknown: problem.items.iter().filter(|item| !item.is_required()).count(),
+        unknown: problem.items.iter().filter(|item| !item.must_take_effect()).count(),
     })
 }

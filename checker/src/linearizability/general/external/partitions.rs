@@ -10,7 +10,8 @@ const BATCH_LEN: usize = 512;
 /// Maximum number of keys listed in a partition's name.
 const KEYS_NAMED_MAX: usize = 8;
 
-/// A group of operations that act on the same model state.
+/// A group of operations that is checked independently of the rest of the history, such as all
+/// operations on one key.
 pub(super) struct ModelPartition {
     /// The partition's keys, as in `a, b`, or empty for the whole history.
     pub(super) name: String,

@@ -198,10 +198,11 @@ fn compare_with_brute_force(n_rounds: usize) -> usize {
         let call_of = |&index: &usize| history.operations[index].process as usize;
         required.sort_by_key(|&call| (calls[call].end, calls[call].start));
         let shown = found.operations.iter().map(call_of).filter(|call| required.contains(call));
-        let needed: BTreeSet<usize> = shown.chain(required[..found.n_assumed].to_vec()).collect();
+        let needed: BTreeSet<usize> =
+            shown.chain(required[..found.n_unlisted_early_ops].to_vec()).collect();
         assert!(!has_linearization(&calls, &all, &needed, 0), "{calls:?}");
-        with_assumptions += usize::from(found.n_assumed > 0);
-        let is_removable = |call: &&usize| !required[..found.n_assumed].contains(call);
+        with_assumptions += usize::from(found.n_unlisted_early_ops > 0);
+        let is_removable = |call: &&usize| !required[..found.n_unlisted_early_ops].contains(call);
         for call in needed.iter().filter(|_| found.operations.len() > 2).filter(is_removable) {
             let fewer = needed.iter().copied().filter(|other| other != call).collect();
             assert!(has_linearization(&calls, &all, &fewer, 0), "{call} is not needed: {calls:?}");
@@ -222,13 +223,13 @@ fn a_stale_read_is_shown_with_the_write_that_it_missed() {
         (0..40).map(|index| write_call(2 * index, 1)).collect();
     calls.extend([write_call(100, 2), ok_call(102, 103, |state| vec![state]), read_call(104, 1)]);
     let found = check_calls(&calls).counterexample.unwrap();
-    assert_eq!((found.operations, found.n_assumed), (vec![42, 40], 0));
+    assert_eq!((found.operations, found.n_unlisted_early_ops), (vec![42, 40], 0));
     assert_eq!(found.states, ["2"]);
     calls.extend((100..700).map(|index| write_call(2 * index, 1)));
     calls[42] = read_call(104, 2);
     calls.extend([write_call(2_000, 2), read_call(2_002, 1)]);
     let found = check_calls(&calls).counterexample.unwrap();
-    assert_eq!((found.operations, found.n_assumed), (vec![644, 643], 629));
+    assert_eq!((found.operations, found.n_unlisted_early_ops), (vec![644, 643], 629));
 }
 
 #[test]

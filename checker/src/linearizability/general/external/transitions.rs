@@ -15,7 +15,8 @@ pub(super) const INITIAL_STATE: u32 = 0;
 /// Maximum number of operations per request to the model.
 const BATCH_MAX: usize = 64;
 
-/// Cost of one transition computed by the model, in configurations.
+/// Search budget charged for each transition that the external model computes. Visiting a
+/// configuration costs 1.
 const STEP_COST: u64 = 4;
 
 /// Bytes per hash table entry, including the table's room for growth.
@@ -75,7 +76,7 @@ impl<'a> TransitionCache<'a> {
                 }
                 self.cached.insert((state, operation), start..self.successors.len());
             }
-            meter.charge(STEP_COST * batch.len() as u64);
+            meter.charge_without_limit_check(STEP_COST * batch.len() as u64);
             meter.check_memory(self.bytes())?;
         }
         Ok(())

@@ -1,31 +1,34 @@
 //! Performs one step of the counter search: extends an add set of one sum to the sets of the next.
 
-use super::subset_sums::SubsetSums;
-use super::{AddSet, AddSetBeam, CounterAdd, CounterSearch};
+use super::subset_sums::SubsetSumTable;
+use super::{AppliedIncrements, CounterSearch, CounterSearchBeam, TimedIncrement};
 use crate::history::interval::NEVER;
 
-/// A sliding window over the adds that may still join a set.
+/// The counter increments (adds) that may account for the next value read. They form a window that
+/// slides forward in time as the search advances.
 pub(super) struct CandidateAdds {
-    required: Vec<u32>,
-    optional: Vec<u32>,
+    succeeded: Vec<u32>,
+    indeterminate: Vec<u32>,
     next: usize,
 }
 
 impl CandidateAdds {
-    /// Starts the window at `since_ns`, skipping the leading required adds that returned earlier.
-    pub(super) fn starting_at(sums: &CounterSearch<'_>, since_ns: i64) -> CandidateAdds {
-        let next = sums.adds.partition_point(|add| add.latest_ns < since_ns);
-        let optional = sums.optional.iter().copied().take_while(|&add| (add as usize) < next);
-        CandidateAdds { required: Vec::new(), optional: optional.collect(), next }
+    /// Creates a window of candidates that starts at `start_ns`. The initial run of successful adds
+    /// that returned before then is skipped.
+    pub(super) fn with_window_start(search: &CounterSearch<'_>, start_ns: i64) -> CandidateAdds {
+        let next = search.adds.partition_point(|add| add.max_returned_ns < start_ns);
+        let optional = search.optional.iter().copied().take_while(|&add| (add as usize) < next);
+        CandidateAdds { succeeded: Vec::new(), indeterminate: optional.collect(), next }
     }
 
-    /// Admits the adds invoked by `until_ns`, and drops those that returned before `since_ns`.
-    pub(super) fn advance(&mut self, adds: &[CounterAdd], since_ns: i64, until_ns: i64) {
-        self.required.retain(|&add| adds[add as usize].returned_ns >= since_ns);
+    /// Moves the window forward: includes the add operations invoked by `until_ns`, and drops those
+    /// that returned before `since_ns`.
+    pub(super) fn advance_window(&mut self, adds: &[TimedIncrement], since_ns: i64, until_ns: i64) {
+        self.succeeded.retain(|&add| adds[add as usize].returned_ns >= since_ns);
         while let Some(add) = adds.get(self.next).filter(|add| add.invoked_ns <= until_ns) {
             match add.returned_ns {
-                NEVER => self.optional.push(self.next as u32),
-                returned_ns if returned_ns >= since_ns => self.required.push(self.next as u32),
+                NEVER => self.indeterminate.push(self.next as u32),
+                returned_ns if returned_ns >= since_ns => self.succeeded.push(self.next as u32),
                 _ => {}
             }
             self.next += 1;
@@ -33,158 +36,192 @@ impl CandidateAdds {
     }
 }
 
-/// Maximum number of adds chosen for one set, which bounds the recursion depth.
+/// Maximum number of add operations that one search step may choose, which bounds the recursion
+/// depth.
 const CHOSEN_MAX: usize = 1_000;
 
-/// State for extending one add set to the next sum.
-pub(super) struct SetExtension<'a> {
+/// One step of the counter search. Given the increments (adds) that sum to one value read, it finds
+/// which further adds can bring the counter to the next value read.
+pub(super) struct CounterSearchStep<'a> {
     pub(super) sums: &'a CounterSearch<'a>,
-    /// Whether every possible extension is required.
-    pub(super) is_exact: bool,
+    /// Whether to try every combination of adds, not only the most promising ones. A proof of
+    /// non-linearizability needs them all.
+    pub(super) must_be_exhaustive: bool,
     pub(super) until_ns: i64,
     pub(super) parent: u32,
-    pub(super) found: &'a mut AddSetBeam,
-    /// Beam width: the number of sets kept.
+    pub(super) found: &'a mut CounterSearchBeam,
+    /// Width of the beam search: how many candidate sets of adds are kept.
     pub(super) width: usize,
-    /// Number of combinations that may still be tried.
+    /// Remaining budget: how many more combinations of adds may be tried.
     pub(super) combinations_left: usize,
-    /// Number of adds examined, for work accounting.
+    /// Number of adds examined so far, which is charged to the search budget.
     pub(super) n_examined: usize,
 }
 
-impl SetExtension<'_> {
-    fn add_at(&self, add: u32) -> &CounterAdd {
-        &self.sums.adds[add as usize]
+impl CounterSearchStep<'_> {
+    fn counter_add(&self, index: u32) -> &TimedIncrement {
+        &self.sums.adds[index as usize]
     }
 
-    /// Extends `set` to the sum at `index`. Indeterminate adds accumulate over time, so they are
-    /// used only as a last resort, unless the search must be exact.
-    pub(super) fn extend_set(&mut self, index: usize, set: &AddSet, candidates: &CandidateAdds) {
+    /// Finds the ways to grow `set` until its adds total the counter value at `sum_index`.
+    ///
+    /// Indeterminate adds pile up over a history, so they are tried only if the successful ones do
+    /// not suffice, or if the search must be exhaustive.
+    pub(super) fn extend_to_observed_value(
+        &mut self,
+        sum_index: usize,
+        set: &AppliedIncrements,
+        candidates: &CandidateAdds,
+    ) {
         let is_free = |add: &u32| {
-            self.add_at(*add).returned_ns >= set.now_ns && set.pending.binary_search(add).is_err()
+            self.counter_add(*add).returned_ns >= set.now_ns
+                && set.pending.binary_search(add).is_err()
         };
-        let mut free: Vec<u32> = candidates.required.iter().copied().filter(is_free).collect();
-        if !self.is_exact {
+        let mut free: Vec<u32> = candidates.succeeded.iter().copied().filter(is_free).collect();
+        if !self.must_be_exhaustive {
             let found = self.found.sets.len();
-            self.extend_with(index, set, &free);
+            self.extend_with_unused_adds(sum_index, set, &free);
             if self.found.sets.len() > found {
-                self.found.is_exhaustive &= candidates.optional.is_empty();
+                self.found.is_exhaustive &= candidates.indeterminate.is_empty();
                 return;
             }
         }
-        if self.is_exact || !candidates.optional.is_empty() {
+        if self.must_be_exhaustive || !candidates.indeterminate.is_empty() {
             let is_free = |add: &u32| set.pending.binary_search(add).is_err();
-            free.extend(candidates.optional.iter().copied().filter(is_free));
+            free.extend(candidates.indeterminate.iter().copied().filter(is_free));
             free.sort_unstable();
-            self.extend_with(index, set, &free);
+            self.extend_with_unused_adds(sum_index, set, &free);
         }
     }
 
-    /// Tries each time at which the adds in `free` could have completed the sum at `index`.
-    fn extend_with(&mut self, index: usize, set: &AddSet, free: &[u32]) {
-        let sum = &self.sums.sums[index];
+    /// Grows `set` with some of `unused_adds` until it totals the counter value at `sum_index`.
+    /// Repeats this for every instant at which the counter could have reached that value.
+    fn extend_with_unused_adds(
+        &mut self,
+        sum_index: usize,
+        set: &AppliedIncrements,
+        unused_adds: &[u32],
+    ) {
+        let sum = &self.sums.sums[sum_index];
         let missing = sum.value - set.amount;
-        self.n_examined += free.len();
+        self.n_examined += unused_adds.len();
         // Every read of this sum returns it, so it includes each add that returned before the last
         // read began.
-        let returned = |&&add: &&u32| self.add_at(add).returned_ns < sum.invoked_ns;
-        let invoked_ns = free.iter().filter(returned).map(|&add| self.add_at(add).invoked_ns);
+        let returned = |&&add: &&u32| self.counter_add(add).returned_ns < sum.invoked_ns;
+        let invoked_ns =
+            unused_adds.iter().filter(returned).map(|&add| self.counter_add(add).invoked_ns);
         let first_ns = invoked_ns.fold(set.now_ns, i64::max);
         let mut full_ns = first_ns;
         let (mut begun, mut possible) = (0, 0);
         while full_ns <= self.until_ns {
             while let Some(&add) =
-                free.get(begun).filter(|&&add| self.add_at(add).invoked_ns <= full_ns)
+                unused_adds.get(begun).filter(|&&add| self.counter_add(add).invoked_ns <= full_ns)
             {
-                possible += self.add_at(add).amount;
+                possible += self.counter_add(add).amount;
                 begun += 1;
             }
             if possible >= missing {
                 self.n_examined += begun;
                 let now_ns = full_ns.max(sum.invoked_ns);
-                let is_certain = |add: &&u32| self.add_at(**add).returned_ns < now_ns;
-                let certain: Vec<u32> = free[..begun].iter().filter(is_certain).copied().collect();
-                let amounts = certain.iter().map(|&add| self.add_at(add).amount);
+                let is_certain = |add: &&u32| self.counter_add(**add).returned_ns < now_ns;
+                let certain: Vec<u32> =
+                    unused_adds[..begun].iter().filter(is_certain).copied().collect();
+                let amounts = certain.iter().map(|&add| self.counter_add(add).amount);
                 let remaining = missing - amounts.sum::<i128>();
                 if remaining < 0 {
                     return;
                 }
                 let amount = sum.value;
-                let target =
-                    SumTarget { amount, full_ns, first_ns, now_ns, set, n_forced: certain.len() };
-                self.choose_adds(&target, &free[..begun], certain, remaining);
+                let target = CounterTarget {
+                    amount,
+                    reached_ns: full_ns,
+                    first_ns,
+                    now_ns,
+                    set,
+                    n_forced: certain.len(),
+                };
+                self.try_subsets_with_sum(&target, &unused_adds[..begun], certain, remaining);
             }
-            let Some(&next) = free.get(begun) else { return };
-            full_ns = self.add_at(next).invoked_ns;
+            let Some(&next) = unused_adds.get(begun) else { return };
+            full_ns = self.counter_add(next).invoked_ns;
         }
     }
 
-    /// Tries every subset of the pending adds that sums to `remaining`. Among equal amounts, the
-    /// first to return is always taken first.
-    fn choose_adds(
+    /// Tries the subsets of the pending adds whose amounts sum to `missing_amount`. Among adds of
+    /// equal amount, it prefers the one that returns first.
+    fn try_subsets_with_sum(
         &mut self,
-        target: &SumTarget<'_>,
-        free: &[u32],
-        certain: Vec<u32>,
-        remaining: i128,
+        target: &CounterTarget<'_>,
+        unused_adds: &[u32],
+        already_returned_adds: Vec<u32>,
+        missing_amount: i128,
     ) {
-        let mut pending: Vec<u32> = free
+        let mut pending: Vec<u32> = unused_adds
             .iter()
             .copied()
-            .filter(|&add| self.add_at(add).returned_ns >= target.now_ns)
-            .filter(|&add| self.add_at(add).amount <= remaining)
+            .filter(|&add| self.counter_add(add).returned_ns >= target.now_ns)
+            .filter(|&add| self.counter_add(add).amount <= missing_amount)
             .collect();
         pending.sort_by_key(|&add| {
-            let CounterAdd { amount, returned_ns, .. } = *self.add_at(add);
+            let TimedIncrement { amount, returned_ns, .. } = *self.counter_add(add);
             (std::cmp::Reverse(amount), returned_ns, add)
         });
-        if !self.is_exact && self.choose_adds_by_deadline(target, &pending, &certain, remaining) {
+        if !self.must_be_exhaustive
+            && self.try_earliest_returning_subsets(
+                target,
+                &pending,
+                &already_returned_adds,
+                missing_amount,
+            )
+        {
             return;
         }
         // Suffix sums of the amounts, for pruning.
         let mut suffix_sums = vec![0; pending.len() + 1];
         for index in (0..pending.len()).rev() {
-            suffix_sums[index] = suffix_sums[index + 1] + self.add_at(pending[index]).amount;
+            suffix_sums[index] = suffix_sums[index + 1] + self.counter_add(pending[index]).amount;
         }
-        let mut chosen = certain;
-        self.enumerate_subsets(target, (&pending, &suffix_sums), 0, remaining, &mut chosen);
+        let mut chosen = already_returned_adds;
+        self.enumerate_subsets(target, (&pending, &suffix_sums), 0, missing_amount, &mut chosen);
     }
 
-    /// Like `choose_adds`, but prefers the adds that return soonest, and takes indeterminate ones
-    /// last because they can wait. Returns false if the amounts are too large for a subset-sum
-    /// table.
-    fn choose_adds_by_deadline(
+    /// Tries subsets of the `pending` adds whose amounts sum to `missing_amount`,
+    /// earliest-returning adds first. Indeterminate adds come last, because they may take effect at
+    /// any later time.
+    ///
+    /// Returns `false` if the amounts are too large for a subset-sum table.
+    fn try_earliest_returning_subsets(
         &mut self,
-        target: &SumTarget<'_>,
+        target: &CounterTarget<'_>,
         pending: &[u32],
-        certain: &[u32],
-        remaining: i128,
+        already_returned_adds: &[u32],
+        missing_amount: i128,
     ) -> bool {
         let mut soonest: Vec<u32> = Vec::with_capacity(pending.len());
         // Keep no more equal indeterminate adds than fit into the amount.
         let (mut alike, mut alike_amount) = (0, 0);
         for &add in pending {
-            let CounterAdd { amount, returned_ns, .. } = *self.add_at(add);
+            let TimedIncrement { amount, returned_ns, .. } = *self.counter_add(add);
             if returned_ns == NEVER {
                 alike = if amount == alike_amount { alike + amount } else { amount };
                 alike_amount = amount;
-                if alike > remaining {
+                if alike > missing_amount {
                     continue;
                 }
             }
             soonest.push(add);
         }
-        soonest.sort_by_key(|&add| self.add_at(add).returned_ns);
-        let amounts: Vec<i128> = soonest.iter().map(|&add| self.add_at(add).amount).collect();
-        let Some(subset_sums) = SubsetSums::new(&amounts, remaining) else { return false };
+        soonest.sort_by_key(|&add| self.counter_add(add).returned_ns);
+        let amounts: Vec<i128> = soonest.iter().map(|&add| self.counter_add(add).amount).collect();
+        let Some(subset_sums) = SubsetSumTable::new(&amounts, missing_amount) else { return false };
         self.n_examined += subset_sums.size() / 16;
-        if subset_sums.is_reachable(0, remaining) {
-            let (mut solutions_left, mut chosen) = (self.width, certain.to_vec());
-            self.enumerate_by_deadline(
+        if subset_sums.is_reachable(0, missing_amount) {
+            let (mut solutions_left, mut chosen) = (self.width, already_returned_adds.to_vec());
+            self.enumerate_subsets_with_table(
                 target,
                 (&soonest, &subset_sums),
                 0,
-                remaining,
+                missing_amount,
                 &mut chosen,
                 &mut solutions_left,
             );
@@ -192,33 +229,33 @@ impl SetExtension<'_> {
         true
     }
 
-    fn enumerate_by_deadline(
+    fn enumerate_subsets_with_table(
         &mut self,
-        target: &SumTarget<'_>,
-        (pending, subset_sums): (&[u32], &SubsetSums),
-        from: usize,
-        remaining: i128,
+        target: &CounterTarget<'_>,
+        (pending, subset_sums): (&[u32], &SubsetSumTable),
+        start_index: usize,
+        missing_amount: i128,
         chosen: &mut Vec<u32>,
         solutions_left: &mut usize,
     ) {
-        if remaining == 0 {
+        if missing_amount == 0 {
             *solutions_left = solutions_left.saturating_sub(1);
-            return self.record_set(target, chosen);
+            return self.record_candidate_set(target, chosen);
         }
         if *solutions_left == 0 || chosen.len() >= target.n_forced + CHOSEN_MAX {
             self.found.is_exhaustive = false;
             return;
         }
         self.n_examined += 1;
-        for index in from..pending.len() {
+        for index in start_index..pending.len() {
             if *solutions_left == 0 {
                 self.found.is_exhaustive = false;
                 return;
             }
-            let rest = remaining - self.add_at(pending[index]).amount;
+            let rest = missing_amount - self.counter_add(pending[index]).amount;
             if subset_sums.is_reachable(index + 1, rest) {
                 chosen.push(pending[index]);
-                self.enumerate_by_deadline(
+                self.enumerate_subsets_with_table(
                     target,
                     (pending, subset_sums),
                     index + 1,
@@ -228,7 +265,7 @@ impl SetExtension<'_> {
                 );
                 chosen.pop();
             }
-            if !subset_sums.is_reachable(index + 1, remaining) {
+            if !subset_sums.is_reachable(index + 1, missing_amount) {
                 return;
             }
         }
@@ -236,30 +273,30 @@ impl SetExtension<'_> {
 
     fn enumerate_subsets(
         &mut self,
-        target: &SumTarget<'_>,
+        target: &CounterTarget<'_>,
         (pending, suffix_sums): (&[u32], &[i128]),
-        from: usize,
-        remaining: i128,
+        start_index: usize,
+        missing_amount: i128,
         chosen: &mut Vec<u32>,
     ) {
-        if remaining == 0 {
-            return self.record_set(target, chosen);
+        if missing_amount == 0 {
+            return self.record_candidate_set(target, chosen);
         }
         if self.combinations_left == 0 || chosen.len() >= target.n_forced + CHOSEN_MAX {
             self.found.is_exhaustive = false;
             return;
         }
         self.combinations_left -= 1;
-        let mut index = from;
-        while index < pending.len() && suffix_sums[index] >= remaining {
-            let amount = self.add_at(pending[index]).amount;
-            if amount <= remaining {
+        let mut index = start_index;
+        while index < pending.len() && suffix_sums[index] >= missing_amount {
+            let amount = self.counter_add(pending[index]).amount;
+            if amount <= missing_amount {
                 chosen.push(pending[index]);
                 self.enumerate_subsets(
                     target,
                     (pending, suffix_sums),
                     index + 1,
-                    remaining - amount,
+                    missing_amount - amount,
                     chosen,
                 );
                 chosen.pop();
@@ -267,43 +304,53 @@ impl SetExtension<'_> {
             // Skipping this add means skipping all others with the same amount.
             index += pending[index..]
                 .iter()
-                .take_while(|&&add| self.add_at(add).amount == amount)
+                .take_while(|&&add| self.counter_add(add).amount == amount)
                 .count();
         }
     }
 
-    fn record_set(&mut self, target: &SumTarget<'_>, chosen: &[u32]) {
-        let invoked_ns = chosen.iter().map(|&add| self.add_at(add).invoked_ns).max();
+    fn record_candidate_set(&mut self, target: &CounterTarget<'_>, chosen_adds: &[u32]) {
+        let invoked_ns = chosen_adds.iter().map(|&add| self.counter_add(add).invoked_ns).max();
         // This set was already found for an earlier completion time.
-        if invoked_ns.unwrap_or(i64::MIN).max(target.first_ns) < target.full_ns {
+        if invoked_ns.unwrap_or(i64::MIN).max(target.first_ns) < target.reached_ns {
             return;
         }
-        let mut added = chosen.to_vec();
+        let mut added = chosen_adds.to_vec();
         added.sort_unstable();
         let all = target.set.pending.iter().chain(&added).copied();
         let mut pending: Vec<u32> =
-            all.filter(|&add| self.add_at(add).returned_ns >= target.now_ns).collect();
+            all.filter(|&add| self.counter_add(add).returned_ns >= target.now_ns).collect();
         pending.sort_unstable();
         let waste = pending.iter().map(|&add| {
-            let CounterAdd { amount, returned_ns, .. } = *self.add_at(add);
+            let TimedIncrement { amount, returned_ns, .. } = *self.counter_add(add);
             amount * i128::from(returned_ns.min(self.sums.end_ns + 1) - target.now_ns)
         });
         let waste = waste.fold(0, i128::saturating_add);
         let (amount, now_ns, from) = (target.amount, target.now_ns, self.parent);
-        self.found.sets.push(AddSet { amount, now_ns, pending, parent: from, added, waste });
+        self.found.sets.push(AppliedIncrements {
+            amount,
+            now_ns,
+            pending,
+            parent: from,
+            added,
+            waste,
+        });
     }
 }
 
-/// A sum to reach, and the time at which its adds are assumed complete.
-struct SumTarget<'a> {
+/// The counter value that a search step tries to reach, and the time at which it is assumed to be
+/// reached.
+struct CounterTarget<'a> {
     amount: i128,
-    full_ns: i64,
-    /// The earliest possible value of `full_ns`.
+    reached_ns: i64,
+    /// The earliest time at which the counter can have reached `amount`.
     first_ns: i64,
-    /// The later of `full_ns` and the last invocation of the sum's reads.
+    /// The search's time after this step: the later of `reached_ns` and the invocation of the last
+    /// read that returned `amount`.
     now_ns: i64,
-    /// The set being extended.
-    set: &'a AddSet,
-    /// Number of new adds that are forced rather than chosen.
+    /// The set of add operations that is being extended.
+    set: &'a AppliedIncrements,
+    /// Number of adds that this step has no choice but to include, because they returned before
+    /// `now_ns`.
     n_forced: usize,
 }

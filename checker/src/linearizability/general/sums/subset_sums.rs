@@ -5,15 +5,15 @@
 const WORDS_MAX: usize = 1 << 16;
 
 /// For each suffix of a list of amounts, the bitset of its subset sums.
-pub(super) struct SubsetSums {
+pub(super) struct SubsetSumTable {
     /// Number of 64-bit words per suffix.
     width: usize,
     bits: Vec<u64>,
 }
 
-impl SubsetSums {
+impl SubsetSumTable {
     /// Computes the subset sums up to `max_sum`, or returns `None` if the table would be too large.
-    pub(super) fn new(amounts: &[i128], max_sum: i128) -> Option<SubsetSums> {
+    pub(super) fn new(amounts: &[i128], max_sum: i128) -> Option<SubsetSumTable> {
         let width = usize::try_from(max_sum).ok()? / 64 + 1;
         let length = width.checked_mul(amounts.len() + 1).filter(|&words| words <= WORDS_MAX)?;
         let mut bits = vec![0; length];
@@ -30,7 +30,7 @@ impl SubsetSums {
                 }
             }
         }
-        Some(SubsetSums { width, bits })
+        Some(SubsetSumTable { width, bits })
     }
 
     /// Returns whether some subset of the amounts from `index` on sums to `amount`.
@@ -48,13 +48,13 @@ impl SubsetSums {
 
 #[cfg(test)]
 mod tests {
-    use super::SubsetSums;
+    use super::SubsetSumTable;
 
     #[test]
     fn every_sum_of_some_amounts_is_allowed_and_no_other() {
         let amounts = [3, 70, 5, 5, 200, 64, 1];
         let max_sum = 260;
-        let reach = SubsetSums::new(&amounts, max_sum).expect("a small choice");
+        let reach = SubsetSumTable::new(&amounts, max_sum).expect("a small choice");
         for index in 0..=amounts.len() {
             let rest = &amounts[index..];
             let sum = |some: u32| -> i128 {

@@ -2,7 +2,7 @@
 
 use crate::history::History;
 use crate::linearizability::general::{
-    ModelChoice, ModelResult, ModelVerdict, WindowConfirmation, check_model,
+    CounterexampleConfirmation, ModelChoice, ModelResult, ModelVerdict, check_model,
 };
 use crate::linearizability::{Budget, ObjectResult, Options, SearchCutoff, check_objects};
 use crate::verdict::Verdict;
@@ -137,7 +137,7 @@ fn two_values_leave_a_queue_in_the_order_they_came() {
     // 2 was dequeued while 1 was certainly at the head, so the violation is certain when that
     // dequeue completes. 9 and the later dequeue of 1 are irrelevant.
     assert_eq!(refutation.window.len(), 3);
-    assert_eq!(refutation.confirmed, WindowConfirmation::ByForce);
+    assert_eq!(refutation.confirmed, CounterexampleConfirmation::ByForce);
     assert_eq!(refutation.certain_ns, 7);
     assert_eq!(refutation.prefix.len(), 3);
 }

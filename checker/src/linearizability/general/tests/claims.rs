@@ -3,7 +3,7 @@
 
 use insta::assert_snapshot;
 
-use super::super::claim::all_candidate_claims;
+use super::super::claim::all_unverified_claims;
 use crate::history::History;
 use crate::linearizability::general::{
     ModelChoice, ModelResult, ModelVerdict, ViolationClaim, verify,
@@ -24,7 +24,7 @@ pub(super) fn assert_claims_and_witnesses(
     for result in results {
         match &result.answer {
             ModelVerdict::Valid(_) => {
-                for claim in all_candidate_claims(history, choice, &result.places) {
+                for claim in all_unverified_claims(history, choice, &result.places) {
                     assert!(
                         verify::verify_claim(history, choice, &result.places, &claim).is_err(),
                         "{claim:?} of a valid {choice:?}: {result:#?}"
@@ -33,7 +33,7 @@ pub(super) fn assert_claims_and_witnesses(
             }
             ModelVerdict::Invalid(refutation) => {
                 if let Some(claim) =
-                    ViolationClaim::find(history, choice, &result.places, refutation)
+                    ViolationClaim::from_counterexample(history, choice, &result.places, refutation)
                 {
                     verify::verify_claim(history, choice, &result.places, &claim).unwrap();
                 }

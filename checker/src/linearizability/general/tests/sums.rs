@@ -57,7 +57,10 @@ fn decide_by_sums(operations: &[TimedOracleAction]) -> Option<bool> {
     let history = history_from_ops(operations);
     let parts = parts::split(&history, &CounterModel);
     let items = parts.first().map_or(&[][..], |part| &part.items);
-    match sums::check_sums(&SearchProblem::new(items), &BudgetMeter::new(Budget::default(), None)) {
+    match sums::check_counter_by_beam_search(
+        &SearchProblem::new(items),
+        &BudgetMeter::new(Budget::default(), None),
+    ) {
         FastResult::Order(_) => Some(true),
         FastResult::Refuted { .. } => Some(false),
         FastResult::Unknown => None,

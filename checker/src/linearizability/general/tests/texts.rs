@@ -210,7 +210,7 @@ fn no_subset_of_the_operations_of_a_linearizable_key_refutes_it() {
         // Passing all operations covers everything that any subset could show.
         let all: Vec<usize> = (0..operations.len()).collect();
         assert!(
-            !verify::texts::window_refutes_key(&history, &indices, &all),
+            !verify::texts::proves_not_linearizable(&history, &indices, &all),
             "history {number}: {operations:#?}"
         );
         tried += 1;

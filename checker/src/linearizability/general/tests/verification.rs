@@ -2,7 +2,9 @@
 //! no test can skip the verification.
 
 use crate::history::History;
-use crate::linearizability::general::{ModelResult, ModelVerdict, WindowConfirmation, verify};
+use crate::linearizability::general::{
+    CounterexampleConfirmation, ModelResult, ModelVerdict, verify,
+};
 use crate::model::Model;
 
 /// Maximum number of configurations to explore when trying all orders of a window.
@@ -28,7 +30,7 @@ pub(in crate::linearizability::general) fn assert_proof_holds<M: Model>(
             )
         }
         ModelVerdict::Invalid(refutation) => {
-            let by_search = refutation.confirmed != WindowConfirmation::ByForce
+            let by_search = refutation.confirmed != CounterexampleConfirmation::ByForce
                 && refutation.window.len() > BRUTE_FORCE_WINDOW_MAX;
             let verified = verify::verify_refutation(
                 history,

@@ -5,53 +5,60 @@
 //! prefix of the read's text, and was not overwritten by a write that lies entirely between the
 //! two. If only one write qualifies, the epoch is certain.
 
-use super::ops::{TextOp, TextOps};
+use super::ops::{StringKeyOps, TextOp};
 use super::prefixes::PrefixIndex;
 
-/// A read with the epoch assigned to it.
+/// A read, with its epoch: the write from which the string that it returned grew by appends.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EpochRead {
-    /// Index into [`TextOps::reads`].
+    /// Index into [`StringKeyOps::reads`].
     pub(super) read: u32,
-    /// Index into [`TextOps::resets`] of the write that starts the epoch.
+    /// The write whose string this read returned, possibly with appends, as an index into
+    /// [`StringKeyOps::resets`].
     pub(super) base: u32,
-    /// Whether no other epoch is possible.
+    /// Whether `base` is the only write that this read can have observed.
     pub(super) certain: bool,
 }
 
 /// The reads of a key, sorted by epoch, then by length, then by invocation.
 pub(super) struct ReadsByEpoch {
     pub(super) assigned: Vec<EpochRead>,
-    /// The earliest-returning read that has no possible epoch, if any.
+    /// A read whose string cannot have come from any write. If there are several, the one that
+    /// returned first.
     pub(super) orphan: Option<u32>,
 }
 
 impl ReadsByEpoch {
-    /// Returns the reads of each epoch that has any.
-    pub(super) fn epochs(&self) -> impl Iterator<Item = &[EpochRead]> {
+    /// Returns one slice of reads per write: the reads that returned that write's string, possibly
+    /// with appends.
+    pub(super) fn grouped_by_write(&self) -> impl Iterator<Item = &[EpochRead]> {
         self.assigned.chunk_by(|one, other| one.base == other.base)
     }
 }
 
-/// The writes that start epochs, indexed by the text written.
+/// An index of a key's writes by the string written. Each write starts an epoch, in which the
+/// string only grows by appends.
 pub(super) struct EpochIndex<'a> {
     texts: PrefixIndex<'a>,
-    /// Indices into [`TextOps::resets`], grouped by text with null last, and in invocation order
-    /// within a group.
+    /// The writes, as indices into [`StringKeyOps::resets`]. Writes of the same string are adjacent
+    /// and in invocation order; writes of null come last.
     indices: Vec<u32>,
-    /// Offset of each text's group in `indices`.
+    /// For each distinct string, the position in `indices` at which its writes start.
     offsets: Vec<u32>,
-    /// For each entry of `indices`, the latest return so far within its group.
+    /// Running maximum of the return times of the writes in `indices`. It restarts at each distinct
+    /// string.
     latest_ns: Vec<i64>,
-    /// Return times of the required writes, sorted, each with the latest invocation so far.
+    /// The successful writes sorted by return time, as `(return time, running maximum of the
+    /// invocation times)`.
     completed: Vec<(i64, i64)>,
 }
 
-/// Maximum number of writes of one text that are examined for one read.
+/// Maximum number of writes to examine, per distinct string, when looking for the write that a read
+/// observed.
 const CANDIDATES_MAX: usize = 32;
 
 impl<'a> EpochIndex<'a> {
-    pub(super) fn new(ops: &TextOps<'a>) -> EpochIndex<'a> {
+    pub(super) fn new(ops: &StringKeyOps<'a>) -> EpochIndex<'a> {
         let texts = PrefixIndex::new(ops.resets.iter().filter_map(|reset| reset.text).collect());
         let group = |reset: &TextOp<'_>| {
             reset.text.and_then(|text| texts.find(text)).unwrap_or(texts.len() as u32)
@@ -72,7 +79,7 @@ impl<'a> EpochIndex<'a> {
         let mut completed: Vec<(i64, i64)> = ops
             .resets
             .iter()
-            .filter(|reset| reset.is_required())
+            .filter(|reset| reset.has_returned())
             .map(|reset| (reset.returned_ns, reset.invoked_ns))
             .collect();
         completed.sort_unstable();
@@ -90,16 +97,24 @@ impl<'a> EpochIndex<'a> {
         }
     }
 
-    /// Returns the latest invocation among the writes that returned before `read` began. Any write
-    /// that returned before that time is overwritten.
-    pub(super) fn overwritten_ns(&self, read: &TextOp<'_>) -> i64 {
+    /// Returns the time before which writes are too old for `read` to observe.
+    ///
+    /// Of the writes that returned before `read` began, take the one invoked last. It overwrote
+    /// every write that returned before its invocation, so that invocation is the cutoff.
+    pub(super) fn stale_write_cutoff_ns(&self, read: &TextOp<'_>) -> i64 {
         let before =
             self.completed.partition_point(|&(returned_ns, _)| returned_ns < read.invoked_ns);
         before.checked_sub(1).map_or(i64::MIN, |last| self.completed[last].1)
     }
 
-    /// Returns the latest write, overwritten or not, of the longest written prefix of `read`.
-    pub(super) fn likely_source(&self, ops: &TextOps<'a>, read: &TextOp<'_>) -> Option<u32> {
+    /// Guesses which write `read` observed, even if that write had been overwritten. It finds the
+    /// longest written string that is a prefix of the result, and picks the latest write of that
+    /// string.
+    pub(super) fn guess_observed_write(
+        &self,
+        ops: &StringKeyOps<'a>,
+        read: &TextOp<'_>,
+    ) -> Option<u32> {
         let text = self.texts.prefixes_of(read.text?).next()? as usize;
         let writes = &self.indices[self.offsets[text] as usize..self.offsets[text + 1] as usize];
         let begun = writes
@@ -107,10 +122,14 @@ impl<'a> EpochIndex<'a> {
         begun.checked_sub(1).map(|last| writes[last])
     }
 
-    /// Returns the likely epoch of `read` and whether it is certain, or `None` if no epoch is
-    /// possible.
-    fn find_epoch(&self, ops: &TextOps<'a>, read: &TextOp<'_>) -> Option<(u32, bool)> {
-        let overwritten_ns = self.overwritten_ns(read);
+    /// Finds the write from which the string of `read` most likely grew by appends. Returns its
+    /// index and whether it is the only possibility, or `None` if no write fits.
+    fn find_observed_write(
+        &self,
+        ops: &StringKeyOps<'a>,
+        read: &TextOp<'_>,
+    ) -> Option<(u32, bool)> {
+        let overwritten_ns = self.stale_write_cutoff_ns(read);
         let texts = read.text.into_iter().flat_map(|text| self.texts.prefixes_of(text));
         let mut found = None;
         for text in texts.chain([self.texts.len() as u32]) {
@@ -133,12 +152,12 @@ impl<'a> EpochIndex<'a> {
         found.map(|found| (found, true))
     }
 
-    /// Assigns an epoch to every read.
-    pub(super) fn assign_epochs(&self, ops: &TextOps<'a>) -> ReadsByEpoch {
+    /// Groups the reads by epoch, that is, by the write from which their string grew by appends.
+    pub(super) fn group_reads_by_epoch(&self, ops: &StringKeyOps<'a>) -> ReadsByEpoch {
         let mut reads =
             ReadsByEpoch { assigned: Vec::with_capacity(ops.reads.len()), orphan: None };
         for (number, read) in (0..).zip(&ops.reads) {
-            match self.find_epoch(ops, read) {
+            match self.find_observed_write(ops, read) {
                 Some((base, certain)) => {
                     reads.assigned.push(EpochRead { read: number, base, certain })
                 }
@@ -152,9 +171,9 @@ impl<'a> EpochIndex<'a> {
             }
         }
         // The sort is stable, and the reads are already in invocation order.
-        reads
-            .assigned
-            .sort_by_key(|assigned| (assigned.base, ops.reads[assigned.read as usize].length()));
+        reads.assigned.sort_by_key(|assigned| {
+            (assigned.base, ops.reads[assigned.read as usize].length_sort_key())
+        });
         reads
     }
 }

@@ -26,39 +26,41 @@ mod prefixes;
 mod refute;
 
 use self::epochs::EpochIndex;
-use self::ops::TextOps;
-use self::pieces::{AppendIndex, TextDecomposition};
+use self::ops::StringKeyOps;
+use self::pieces::{AppendSequence, AppendsByText};
 use crate::history::History;
 
 pub(super) use self::refute::TextCounterexample;
 
-/// Unverified result of analysing a key's texts.
-pub(super) enum TextAnalysis {
+/// The result of the fast linearizability check of a string-valued key. The caller must still
+/// verify it.
+pub(super) enum StringKeyAnalysis {
     /// A candidate linearization, as operation indices.
     Order(Vec<usize>),
     /// A candidate counterexample of a few operations, in invocation order.
     Refuted(TextCounterexample),
-    /// The texts do not decide the key.
+    /// The strings that were read are not enough to decide whether the key is linearizable.
     Unknown,
 }
 
-/// Analyses the texts of the key whose operations are at `indices`.
-pub(super) fn analyse_texts(history: &History, indices: &[u32]) -> TextAnalysis {
-    let Some(ops) = TextOps::new(history, indices) else {
-        return TextAnalysis::Unknown;
+/// Looks for a linearization or a counterexample for one string key, using only the strings that
+/// were read and written. `indices` are the positions of the key's operations in `history`.
+pub(super) fn analyse_string_key(history: &History, indices: &[u32]) -> StringKeyAnalysis {
+    let Some(ops) = StringKeyOps::new(history, indices) else {
+        return StringKeyAnalysis::Unknown;
     };
     let bases = EpochIndex::new(&ops);
-    let reads = bases.assign_epochs(&ops);
-    let pieces = AppendIndex::new(&ops);
-    let decompositions: Vec<TextDecomposition> =
-        reads.epochs().map(|epoch| pieces.decompose(&ops, epoch)).collect();
+    let reads = bases.group_reads_by_epoch(&ops);
+    let pieces = AppendsByText::new(&ops);
+    let decompositions: Vec<AppendSequence> =
+        reads.grouped_by_write().map(|epoch| pieces.split_into_appends(&ops, epoch)).collect();
     if let Some(window) =
         refute::find_counterexample(&ops, &bases, &reads, &pieces, &decompositions)
     {
-        return TextAnalysis::Refuted(window);
+        return StringKeyAnalysis::Refuted(window);
     }
-    match order::linearization(&ops, &reads, &pieces, &decompositions) {
-        Some(order) => TextAnalysis::Order(order),
-        None => TextAnalysis::Unknown,
+    match order::build_candidate_linearization(&ops, &reads, &pieces, &decompositions) {
+        Some(order) => StringKeyAnalysis::Order(order),
+        None => StringKeyAnalysis::Unknown,
     }
 }

@@ -7,46 +7,48 @@ use crate::history::interval::{NEVER, interval};
 use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
-/// A read, write or append of a string. The text stays JSON-escaped; each character is escaped
-/// independently, so prefixes and suffixes are preserved.
+/// A read, write or append of a string. The string is kept JSON-escaped, which is safe because
+/// escaping works per character and so preserves prefixes and suffixes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TextOp<'a> {
     pub(super) index: u32,
     /// The text read, written or appended, or `None` for null.
     pub(super) text: Option<&'a str>,
     pub(super) invoked_ns: i64,
-    /// [`NEVER`] if the operation need not have taken effect.
+    /// The operation's return time, or [`NEVER`] if it is indeterminate.
     pub(super) returned_ns: i64,
 }
 
 impl TextOp<'_> {
-    /// Returns the text's length plus one, or 0 for null, so that null sorts before the empty text.
-    pub(super) fn length(&self) -> usize {
+    /// Returns a key for sorting by length: 0 for null, otherwise the string's length plus one.
+    /// Null thus sorts before the empty string.
+    pub(super) fn length_sort_key(&self) -> usize {
         self.text.map_or(0, |text| text.len() + 1)
     }
 
-    pub(super) fn is_required(&self) -> bool {
+    pub(super) fn has_returned(&self) -> bool {
         self.returned_ns != NEVER
     }
 }
 
 /// The string operations of one key, each list in invocation order.
 #[derive(Debug, Default)]
-pub(super) struct TextOps<'a> {
+pub(super) struct StringKeyOps<'a> {
     pub(super) reads: Vec<TextOp<'a>>,
     /// Writes and compare-and-sets, which replace the whole text. The first entry is the initial
     /// null.
     pub(super) resets: Vec<TextOp<'a>>,
     pub(super) appends: Vec<TextOp<'a>>,
-    /// Whether the key has compare-and-sets, whose expected values this algorithm ignores.
+    /// Whether any operation is a compare-and-set. These are treated as writes, and their expected
+    /// values are ignored.
     pub(super) has_cas: bool,
 }
 
-impl<'a> TextOps<'a> {
+impl<'a> StringKeyOps<'a> {
     /// Collects the operations at `indices`. Returns `None` unless all are string operations on one
     /// key.
-    pub(super) fn new(history: &'a History, indices: &[u32]) -> Option<TextOps<'a>> {
-        let mut ops = TextOps::default();
+    pub(super) fn new(history: &'a History, indices: &[u32]) -> Option<StringKeyOps<'a>> {
+        let mut ops = StringKeyOps::default();
         ops.resets.push(TextOp {
             index: u32::MAX,
             text: None,
@@ -102,7 +104,7 @@ impl<'a> TextOps<'a> {
 }
 
 /// Returns whether appends alone can turn `from` into `to`.
-pub(super) fn can_grow_into(from: Option<&str>, to: Option<&str>) -> bool {
+pub(super) fn is_reachable_by_appends(from: Option<&str>, to: Option<&str>) -> bool {
     match (from, to) {
         (None, _) => true,
         (Some(_), None) => false,

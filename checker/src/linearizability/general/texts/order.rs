@@ -7,36 +7,38 @@
 //! the latest epoch that began before it returned.
 
 use super::epochs::ReadsByEpoch;
-use super::ops::{TextOp, TextOps};
-use super::pieces::{AppendIndex, TextDecomposition};
+use super::ops::{StringKeyOps, TextOp};
+use super::pieces::{AppendSequence, AppendsByText};
 
-/// One epoch's operations, which are contiguous in the linearization.
-struct EpochBlock {
-    /// Start of the block's range in [`EpochBlocks::indices`].
+/// A contiguous part of the linearization: one write, and the appends and reads up to the next
+/// write.
+struct WriteSegment {
+    /// Start of the block's range in [`WriteSegments::indices`].
     begin: usize,
     end: usize,
     first_return_ns: i64,
     last_invocation_ns: i64,
 }
 
-/// The blocks of all epochs, in order of creation.
-struct EpochBlocks {
+/// The segments of a linearization before they are sorted. Each is one write with the appends and
+/// reads that follow it.
+struct WriteSegments {
     indices: Vec<u32>,
-    blocks: Vec<EpochBlock>,
+    blocks: Vec<WriteSegment>,
 }
 
-impl EpochBlocks {
-    fn start_block(&mut self, base: &TextOp<'_>) {
-        self.blocks.push(EpochBlock {
+impl WriteSegments {
+    fn start_segment(&mut self, write: &TextOp<'_>) {
+        self.blocks.push(WriteSegment {
             begin: self.indices.len(),
             end: self.indices.len(),
             first_return_ns: i64::MAX,
             last_invocation_ns: i64::MIN,
         });
-        self.push(base);
+        self.push_to_last_segment(write);
     }
 
-    fn push(&mut self, op: &TextOp<'_>) {
+    fn push_to_last_segment(&mut self, op: &TextOp<'_>) {
         let Some(block) = self.blocks.last_mut() else { return };
         block.first_return_ns = block.first_return_ns.min(op.returned_ns);
         block.last_invocation_ns = block.last_invocation_ns.max(op.invoked_ns);
@@ -48,59 +50,63 @@ impl EpochBlocks {
     }
 }
 
-/// Returns a candidate linearization as operation indices, or `None` if the texts are inconsistent.
-/// It is valid if the key is linearizable and its texts decompose uniquely.
-pub(super) fn linearization(
-    ops: &TextOps<'_>,
+/// Returns a candidate linearization as operation indices, or `None` if none can be built from the
+/// strings read.
+///
+/// If the key is linearizable, the candidate is valid, unless a string splits into appends in
+/// several ways.
+pub(super) fn build_candidate_linearization(
+    ops: &StringKeyOps<'_>,
     reads: &ReadsByEpoch,
-    pieces: &AppendIndex<'_>,
-    decompositions: &[TextDecomposition],
+    appends_by_text: &AppendsByText<'_>,
+    decompositions: &[AppendSequence],
 ) -> Option<Vec<usize>> {
     if ops.has_cas || reads.orphan.is_some() {
         return None;
     }
-    let mut blocks = EpochBlocks {
+    let mut blocks = WriteSegments {
         indices: Vec::with_capacity(ops.reads.len() + ops.resets.len() + ops.appends.len()),
         blocks: Vec::new(),
     };
     let mut is_read = vec![false; ops.resets.len()];
     let mut is_seen = vec![false; ops.appends.len()];
-    let mut used = vec![0; pieces.len()];
-    for (epoch, decomposition) in reads.epochs().zip(decompositions) {
+    let mut used = vec![0; appends_by_text.len()];
+    for (epoch, decomposition) in reads.grouped_by_write().zip(decompositions) {
         let base = epoch[0].base as usize;
         is_read[base] = true;
-        blocks.start_block(&ops.resets[base]);
+        blocks.start_segment(&ops.resets[base]);
         let mut remaining = decomposition.pieces.iter().peekable();
         for assigned in epoch {
             let read = &ops.reads[assigned.read as usize];
-            while let Some(piece) = remaining.next_if(|piece| piece.end < read.length()) {
-                let append = *pieces.appends(piece.text).get(used[piece.text as usize])?;
+            while let Some(piece) = remaining.next_if(|piece| piece.end < read.length_sort_key()) {
+                let append =
+                    *appends_by_text.appends_of_text(piece.text).get(used[piece.text as usize])?;
                 used[piece.text as usize] += 1;
                 is_seen[append as usize] = true;
-                blocks.push(&ops.appends[append as usize]);
+                blocks.push_to_last_segment(&ops.appends[append as usize]);
             }
-            blocks.push(read);
+            blocks.push_to_last_segment(read);
         }
     }
     let unread = ops
         .resets
         .iter()
         .zip(&is_read)
-        .filter(|(reset, is_read)| reset.is_required() && !**is_read);
-    unread.for_each(|(reset, _)| blocks.start_block(reset));
+        .filter(|(reset, is_read)| reset.has_returned() && !**is_read);
+    unread.for_each(|(reset, _)| blocks.start_segment(reset));
     let unseen = ops
         .appends
         .iter()
         .zip(&is_seen)
-        .filter(|(append, is_seen)| append.is_required() && !**is_seen);
-    Some(sort_blocks(blocks, unseen.map(|(append, _)| append)))
+        .filter(|(append, is_seen)| append.has_returned() && !**is_seen);
+    Some(linearize_segments(blocks, unseen.map(|(append, _)| append)))
 }
 
-fn sort_blocks<'d>(
-    blocks: EpochBlocks,
-    unobserved: impl Iterator<Item = &'d TextOp<'d>>,
+fn linearize_segments<'d>(
+    blocks: WriteSegments,
+    unobserved_appends: impl Iterator<Item = &'d TextOp<'d>>,
 ) -> Vec<usize> {
-    let EpochBlocks { indices, mut blocks } = blocks;
+    let WriteSegments { indices, mut blocks } = blocks;
     blocks.sort_by_key(|block| {
         (block.first_return_ns.min(block.last_invocation_ns), block.last_invocation_ns)
     });
@@ -113,23 +119,23 @@ fn sort_blocks<'d>(
         })
         .collect();
     // The unobserved appends arrive in invocation order.
-    let mut unobserved: Vec<(usize, u32)> = unobserved
+    let mut unobserved_appends: Vec<(usize, u32)> = unobserved_appends
         .map(|append| {
             (begun.partition_point(|&begun_ns| begun_ns <= append.returned_ns), append.index)
         })
         .collect();
-    unobserved.sort_by_key(|&(blocks_before, _)| blocks_before);
-    let mut unobserved = unobserved.into_iter().peekable();
-    let mut order = Vec::with_capacity(indices.len() + unobserved.len());
+    unobserved_appends.sort_by_key(|&(blocks_before, _)| blocks_before);
+    let mut unobserved_appends = unobserved_appends.into_iter().peekable();
+    let mut order = Vec::with_capacity(indices.len() + unobserved_appends.len());
     for (number, block) in (1..).zip(&blocks) {
         // Appends before the first block extend the initial null.
         while let Some((_, index)) =
-            unobserved.next_if(|&(blocks_before, _)| blocks_before < number)
+            unobserved_appends.next_if(|&(blocks_before, _)| blocks_before < number)
         {
             order.push(index as usize);
         }
         order.extend(indices[block.begin..block.end].iter().map(|&index| index as usize));
     }
-    order.extend(unobserved.map(|(_, index)| index as usize));
+    order.extend(unobserved_appends.map(|(_, index)| index as usize));
     order
 }

@@ -1,39 +1,43 @@
 //! Decomposes a read's text into the pieces that were appended.
 
 use super::epochs::EpochRead;
-use super::ops::TextOps;
+use super::ops::StringKeyOps;
 use super::prefixes::PrefixIndex;
 
-/// The appends of a key, indexed by text. Empty appends are omitted, since they match everywhere.
-pub(super) struct AppendIndex<'a> {
+/// An index from each appended string to the operations that appended it. Empty strings are
+/// omitted, because they would match at every position.
+pub(super) struct AppendsByText<'a> {
     texts: PrefixIndex<'a>,
-    /// Indices into [`TextOps::appends`], grouped by text and in invocation order within a group.
+    /// Indices into [`StringKeyOps::appends`], grouped by text and in invocation order within a
+    /// group.
     indices: Vec<u32>,
-    /// Offset of each text's group in `indices`.
+    /// For each distinct string, the position in `indices` at which its appends start.
     offsets: Vec<u32>,
 }
 
-/// One appended piece within a read's text.
+/// The part of a read's result that came from one append.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct TextPiece {
-    /// Id of the piece among the distinct appended texts.
+pub(super) struct AppendedSubstring {
+    /// The appended string, as its index among the key's distinct appended strings.
     pub(super) text: u32,
     /// Byte offset in the read's text at which the piece ends.
     pub(super) end: usize,
 }
 
-/// The appended pieces that make up an epoch's longest read, after the text of the epoch's write.
+/// The appends that followed one write, recovered from the longest string read before the next
+/// write. For example, after a write of "a", a read of "abc" may split into the appends "b" and
+/// "c".
 #[derive(Debug)]
-pub(super) struct TextDecomposition {
-    pub(super) pieces: Vec<TextPiece>,
-    /// Number of bytes of the read that the write and the pieces explain.
+pub(super) struct AppendSequence {
+    pub(super) pieces: Vec<AppendedSubstring>,
+    /// Length in bytes of the prefix of the read's result that the write and `pieces` account for.
     pub(super) end: usize,
-    /// Whether only one piece matched at each offset.
+    /// Whether the split is unambiguous: at each offset, only one appended string matched.
     pub(super) is_unique: bool,
 }
 
-impl<'a> AppendIndex<'a> {
-    pub(super) fn new(ops: &TextOps<'a>) -> AppendIndex<'a> {
+impl<'a> AppendsByText<'a> {
+    pub(super) fn new(ops: &StringKeyOps<'a>) -> AppendsByText<'a> {
         let texts = || ops.appends.iter().map(|append| append.text.unwrap_or_default());
         let distinct = PrefixIndex::new(texts().filter(|text| !text.is_empty()).collect());
         let mut grouped: Vec<(u32, u32)> = texts()
@@ -47,7 +51,7 @@ impl<'a> AppendIndex<'a> {
         for text in 1..offsets.len() {
             offsets[text] += offsets[text - 1];
         }
-        AppendIndex {
+        AppendsByText {
             texts: distinct,
             indices: grouped.into_iter().map(|(_, index)| index).collect(),
             offsets,
@@ -64,16 +68,22 @@ impl<'a> AppendIndex<'a> {
         self.texts.find(text)
     }
 
-    /// Returns the appends of one text, as indices into [`TextOps::appends`] in invocation order.
-    pub(super) fn appends(&self, text: u32) -> &[u32] {
+    /// Returns the appends of one text, as indices into [`StringKeyOps::appends`] in invocation
+    /// order.
+    pub(super) fn appends_of_text(&self, text_id: u32) -> &[u32] {
         &self.indices
-            [self.offsets[text as usize] as usize..self.offsets[text as usize + 1] as usize]
+            [self.offsets[text_id as usize] as usize..self.offsets[text_id as usize + 1] as usize]
     }
 
-    /// Decomposes the longest read of `epoch`, choosing the longest piece where several match.
-    pub(super) fn decompose(&self, ops: &TextOps<'a>, epoch: &[EpochRead]) -> TextDecomposition {
-        let mut decomposition = TextDecomposition { pieces: Vec::new(), end: 0, is_unique: true };
-        let Some(last) = epoch.last() else { return decomposition };
+    /// Splits the longest string among `reads_of_write` into appended pieces, choosing the longest
+    /// piece where several match.
+    pub(super) fn split_into_appends(
+        &self,
+        ops: &StringKeyOps<'a>,
+        reads_of_write: &[EpochRead],
+    ) -> AppendSequence {
+        let mut decomposition = AppendSequence { pieces: Vec::new(), end: 0, is_unique: true };
+        let Some(last) = reads_of_write.last() else { return decomposition };
         let text = ops.reads[last.read as usize].text.unwrap_or_default();
         decomposition.end = ops.resets[last.base as usize].text.map_or(0, str::len);
         while decomposition.end < text.len() {
@@ -81,7 +91,7 @@ impl<'a> AppendIndex<'a> {
             let Some(longest) = fitting.next() else { break };
             decomposition.is_unique &= fitting.next().is_none();
             decomposition.end += self.texts.text(longest).len();
-            decomposition.pieces.push(TextPiece { text: longest, end: decomposition.end });
+            decomposition.pieces.push(AppendedSubstring { text: longest, end: decomposition.end });
         }
         decomposition
     }

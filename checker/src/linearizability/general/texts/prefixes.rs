@@ -4,7 +4,8 @@
 #[derive(Debug, Default)]
 pub(super) struct PrefixIndex<'a> {
     texts: Vec<&'a str>,
-    /// For each string, the index of its longest proper prefix in `texts`, or [`NONE`].
+    /// For each string, the index of the longest other string in `texts` that is a prefix of it, or
+    /// [`NONE`].
     longest_prefix: Vec<u32>,
 }
 

@@ -3,8 +3,8 @@
 use rustc_hash::FxHashMap;
 
 use super::epochs::{EpochIndex, EpochRead, ReadsByEpoch};
-use super::ops::{TextOp, TextOps, can_grow_into};
-use super::pieces::{AppendIndex, TextDecomposition};
+use super::ops::{StringKeyOps, TextOp, is_reachable_by_appends};
+use super::pieces::{AppendSequence, AppendsByText};
 use crate::sorting::LightSort as _;
 
 /// A counterexample for a string key, as operation indices in invocation order.
@@ -13,13 +13,13 @@ pub(in super::super) struct TextCounterexample {
     pub(in super::super) indices: Vec<usize>,
     /// The read that cannot be linearized.
     pub(in super::super) stuck: usize,
-    /// Return time of `stuck`, when the violation became certain.
+    /// The time at which the violation became certain, which is when the failing read returned.
     pub(in super::super) certain_ns: i64,
 }
 
 impl TextCounterexample {
-    /// Builds a counterexample around `read`. Each of `others` returned before `read` or is
-    /// optional.
+    /// Builds a counterexample from the failing `read` and the `others` that contradict it. Each of
+    /// `others` must either return before `read` does, or be one that a linearization may omit.
     fn new(read: &TextOp<'_>, others: &[&TextOp<'_>]) -> TextCounterexample {
         let mut ops: Vec<&TextOp<'_>> = others.iter().copied().chain([read]).collect();
         // The initial null is not an operation of the history.
@@ -34,69 +34,75 @@ impl TextCounterexample {
     }
 }
 
-/// Returns the counterexample that became certain first, preferring fewer operations on a tie.
+/// Returns a few operations that prove the key not linearizable, if any are found. Prefers the
+/// counterexample whose failing read returned first, then the one with the fewest operations.
 pub(super) fn find_counterexample(
-    ops: &TextOps<'_>,
-    bases: &EpochIndex<'_>,
+    ops: &StringKeyOps<'_>,
+    write_index: &EpochIndex<'_>,
     reads: &ReadsByEpoch,
-    pieces: &AppendIndex<'_>,
-    decompositions: &[TextDecomposition],
+    appends_by_text: &AppendsByText<'_>,
+    append_sequences: &[AppendSequence],
 ) -> Option<TextCounterexample> {
-    let orphan =
-        reads.orphan.map(|read| orphan_read_counterexample(ops, bases, &ops.reads[read as usize]));
-    let mut budget = ScanBudget::new(ops);
-    let per_epoch = reads.epochs().zip(decompositions).flat_map(|(epoch, decomposition)| {
-        let epoch = EpochCheck {
-            deeds: ops,
-            pieces,
-            decomposition,
-            base: &ops.resets[epoch[0].base as usize],
-            is_last_read_decomposed: epoch.last().is_some_and(|last| last.certain),
-            reads: epoch
-                .iter()
-                .filter(|assigned| assigned.certain)
-                .map(|assigned: &EpochRead| &ops.reads[assigned.read as usize])
-                .collect(),
-        };
-        [
-            epoch.find_conflicting_reads(),
-            epoch.find_phantom_piece(),
-            epoch.find_lost_append(&mut budget),
-        ]
+    let orphan = reads.orphan.map(|read| {
+        counterexample_for_impossible_read(ops, write_index, &ops.reads[read as usize])
     });
+    let mut budget = ScanBudget::new(ops);
+    let per_epoch =
+        reads.grouped_by_write().zip(append_sequences).flat_map(|(epoch, decomposition)| {
+            let epoch = WriteWithReads {
+                ops,
+                pieces: appends_by_text,
+                decomposition,
+                base: &ops.resets[epoch[0].base as usize],
+                is_last_read_decomposed: epoch.last().is_some_and(|last| last.certain),
+                reads: epoch
+                    .iter()
+                    .filter(|assigned| assigned.certain)
+                    .map(|assigned: &EpochRead| &ops.reads[assigned.read as usize])
+                    .collect(),
+            };
+            [
+                epoch.find_conflicting_reads(),
+                epoch.find_read_of_unappended_text(),
+                epoch.find_lost_append(&mut budget),
+            ]
+        });
     let found = orphan.into_iter().chain(per_epoch.flatten());
     found.min_by_key(|window| (window.certain_ns, window.indices.len()))
 }
 
-/// Builds the counterexample for a read without a possible epoch: the read, its likely source, and
-/// the write that overwrote every possible source.
-fn orphan_read_counterexample(
-    ops: &TextOps<'_>,
-    bases: &EpochIndex<'_>,
+/// Builds the counterexample for a read of a string that was never written or was already
+/// overwritten. It lists the read and, if they exist, the write that it probably observed and the
+/// overwriting write.
+fn counterexample_for_impossible_read(
+    ops: &StringKeyOps<'_>,
+    write_index: &EpochIndex<'_>,
     read: &TextOp<'_>,
 ) -> TextCounterexample {
-    let overwritten_ns = bases.overwritten_ns(read);
+    let overwritten_ns = write_index.stale_write_cutoff_ns(read);
     let is_overwriter = |reset: &&TextOp<'_>| {
         reset.invoked_ns == overwritten_ns && reset.returned_ns < read.invoked_ns
     };
-    let source = bases.likely_source(ops, read).map(|source| &ops.resets[source as usize]);
+    let source =
+        write_index.guess_observed_write(ops, read).map(|source| &ops.resets[source as usize]);
     let others: Vec<&TextOp<'_>> =
         ops.resets.iter().find(is_overwriter).into_iter().chain(source).collect();
     TextCounterexample::new(read, &others)
 }
 
-/// Remaining appends and bytes that may be scanned, which bounds the time on any history.
+/// Limits on how many more appends and bytes the counterexample search may scan, so that its
+/// running time is bounded.
 struct ScanBudget {
     appends: usize,
     bytes: usize,
 }
 
 impl ScanBudget {
-    fn new(ops: &TextOps<'_>) -> ScanBudget {
+    fn new(ops: &StringKeyOps<'_>) -> ScanBudget {
         let all = ops.appends.iter().chain(&ops.reads);
         ScanBudget {
             appends: 8 * ops.appends.len() + 1_000,
-            bytes: 8 * all.map(TextOp::length).sum::<usize>() + 1_000_000,
+            bytes: 8 * all.map(TextOp::length_sort_key).sum::<usize>() + 1_000_000,
         }
     }
 
@@ -106,26 +112,26 @@ impl ScanBudget {
     }
 }
 
-/// An epoch and the reads that certainly belong to it.
-struct EpochCheck<'e, 'a> {
-    deeds: &'e TextOps<'a>,
-    pieces: &'e AppendIndex<'a>,
+/// One write and the reads that certainly observed it, possibly with later appends. Each such group
+/// is searched for a counterexample separately.
+struct WriteWithReads<'e, 'a> {
+    ops: &'e StringKeyOps<'a>,
+    pieces: &'e AppendsByText<'a>,
     base: &'e TextOp<'a>,
     /// The reads, sorted by length.
     reads: Vec<&'e TextOp<'a>>,
-    decomposition: &'e TextDecomposition,
-    /// Whether `decomposition` describes the last of `reads`.
+    decomposition: &'e AppendSequence,
+    /// Whether `decomposition` was computed from the last, and longest, element of `reads`.
     is_last_read_decomposed: bool,
 }
 
-impl EpochCheck<'_, '_> {
-    /// Finds two reads of which neither is a prefix of the other, or of which the longer returned
-    /// before the shorter began.
+impl WriteWithReads<'_, '_> {
+    /// Finds two reads that appends cannot explain. Either they diverge, like "ab" and "ac", or the
+    /// string shrank: "ab" was returned before a read of "a" began.
     fn find_conflicting_reads(&self) -> Option<TextCounterexample> {
-        let forked = self
-            .reads
-            .windows(2)
-            .find(|two| two[0].text != two[1].text && !can_grow_into(two[0].text, two[1].text));
+        let forked = self.reads.windows(2).find(|two| {
+            two[0].text != two[1].text && !is_reachable_by_appends(two[0].text, two[1].text)
+        });
         if let Some(&[one, other]) = forked {
             let (first, last) =
                 if one.returned_ns <= other.returned_ns { (one, other) } else { (other, one) };
@@ -133,7 +139,9 @@ impl EpochCheck<'_, '_> {
         }
         let mut earliest: Option<&TextOp<'_>> = None;
         let mut found: Option<TextCounterexample> = None;
-        for same in self.reads.chunk_by(|one, other| one.length() == other.length()).rev() {
+        for same in
+            self.reads.chunk_by(|one, other| one.length_sort_key() == other.length_sort_key()).rev()
+        {
             if let Some(longer) = earliest {
                 let late = same.iter().filter(|read| read.invoked_ns > longer.returned_ns);
                 let late = late.min_by_key(|read| read.returned_ns);
@@ -145,28 +153,26 @@ impl EpochCheck<'_, '_> {
         found
     }
 
-    /// Finds a read containing a piece that had not been appended, or not that often, when it
-    /// returned.
-    fn find_phantom_piece(&self) -> Option<TextCounterexample> {
+    /// Finds a read that shows an append which had not happened yet. For example, it returns "x"
+    /// twice when only one append of "x" had been invoked.
+    fn find_read_of_unappended_text(&self) -> Option<TextCounterexample> {
         if !self.decomposition.is_unique || !self.is_last_read_decomposed {
             return None;
         }
         let first_read_containing = |end: usize| {
-            let first = self.reads.partition_point(|read| read.length() <= end);
+            let first = self.reads.partition_point(|read| read.length_sort_key() <= end);
             self.reads.get(first).copied()
         };
         let mut used: FxHashMap<u32, usize> = FxHashMap::default();
         for piece in &self.decomposition.pieces {
             let used = used.entry(piece.text).or_default();
-            let appends = self.pieces.appends(piece.text);
+            let appends = self.pieces.appends_of_text(piece.text);
             let read = first_read_containing(piece.end)?;
             let begun =
-                |&index: &u32| self.deeds.appends[index as usize].invoked_ns <= read.returned_ns;
+                |&index: &u32| self.ops.appends[index as usize].invoked_ns <= read.returned_ns;
             if appends.get(*used).is_none_or(|append| !begun(append)) {
-                let same = appends
-                    .iter()
-                    .take(*used + 1)
-                    .map(|&index| &self.deeds.appends[index as usize]);
+                let same =
+                    appends.iter().take(*used + 1).map(|&index| &self.ops.appends[index as usize]);
                 let others: Vec<&TextOp<'_>> = same.chain([self.base]).collect();
                 return (others.len() <= CITED_OPERATIONS_MAX)
                     .then(|| TextCounterexample::new(read, &others));
@@ -178,7 +184,8 @@ impl EpochCheck<'_, '_> {
             .map(|read| TextCounterexample::new(read, &[self.base]))
     }
 
-    /// Finds a read that lacks an append which ran entirely between the epoch's start and the read.
+    /// Finds a read that is missing an append it must contain. Such an append began after this
+    /// write took effect, and returned before the read began.
     fn find_lost_append(&self, budget: &mut ScanBudget) -> Option<TextCounterexample> {
         // The first operation to return that proves the epoch had started.
         let known =
@@ -188,7 +195,7 @@ impl EpochCheck<'_, '_> {
         // For each position, the shortest read invoked from there on.
         let mut shortest = by_invocation.clone();
         for index in (1..shortest.len()).rev() {
-            if shortest[index].length() < shortest[index - 1].length() {
+            if shortest[index].length_sort_key() < shortest[index - 1].length_sort_key() {
                 shortest[index - 1] = shortest[index];
             }
         }
@@ -199,7 +206,7 @@ impl EpochCheck<'_, '_> {
                 ends.insert(piece.text, piece.end);
             }
         }
-        let appends = &self.deeds.appends;
+        let appends = &self.ops.appends;
         let first = appends.partition_point(|append| append.invoked_ns <= known.returned_ns);
         let within = appends[first..].iter().take_while(|append| append.invoked_ns < last_ns);
         for append in within {
@@ -210,10 +217,10 @@ impl EpochCheck<'_, '_> {
             let Some(read) = shortest.get(after) else { continue };
             let text = append.text.unwrap_or_default();
             let end = self.pieces.find(text).and_then(|text| ends.get(&text));
-            if end.is_some_and(|&end| end < read.length()) {
+            if end.is_some_and(|&end| end < read.length_sort_key()) {
                 continue;
             }
-            if !ScanBudget::try_spend(&mut budget.bytes, read.length()) {
+            if !ScanBudget::try_spend(&mut budget.bytes, read.length_sort_key()) {
                 return None;
             }
             let suffix = read.text.and_then(|text| text.get(known.text.map_or(0, str::len)..));
@@ -225,5 +232,5 @@ impl EpochCheck<'_, '_> {
     }
 }
 
-/// Maximum number of supporting operations in a counterexample.
+/// Maximum number of operations that a counterexample lists besides the failing read.
 const CITED_OPERATIONS_MAX: usize = 8;

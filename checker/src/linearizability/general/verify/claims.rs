@@ -12,11 +12,11 @@ use crate::model::{
     SetModel, SetOp,
 };
 
-/// Checks that `claim` holds for the object whose operations are at `indices`, which proves the
-/// object not linearizable.
+/// Verifies `claim`, a stated reason why an object is not linearizable, against the object's
+/// operations at `indices`.
 ///
 /// # Errors
-/// If the claim cites another object's operations or is false.
+/// If the claim is false, or refers to another object's operations.
 pub fn verify_claim(
     history: &History,
     choice: ModelChoice,
@@ -25,22 +25,25 @@ pub fn verify_claim(
 ) -> Result<(), ModelProofError> {
     let indices = || indices.iter().map(|&index| index as usize);
     let holds = match (choice, claim) {
-        (ModelChoice::Queue, _) => queue_claim_holds(
+        (ModelChoice::Queue, _) => confirm_queue_violation(
             &model_ops(history, &QueueModel, indices()).collect::<Vec<_>>(),
             claim,
         ),
-        (ModelChoice::Set, _) => {
-            set_claim_holds(&model_ops(history, &SetModel, indices()).collect::<Vec<_>>(), claim)
-        }
+        (ModelChoice::Set, _) => confirm_set_violation(
+            &model_ops(history, &SetModel, indices()).collect::<Vec<_>>(),
+            claim,
+        ),
         (ModelChoice::Counter, ViolationClaim::OutOfBounds { read }) => is_read_out_of_bounds(
             &model_ops(history, &CounterModel, indices()).collect::<Vec<_>>(),
             *read,
         ),
-        (ModelChoice::Mutex, ViolationClaim::Unbalanced { first, last }) => is_lock_unbalanced(
-            &model_ops(history, &MutexModel, indices()).collect::<Vec<_>>(),
-            *first,
-            *last,
-        ),
+        (ModelChoice::Mutex, ViolationClaim::Unbalanced { first, last }) => {
+            are_acquires_and_releases_unbalanced(
+                &model_ops(history, &MutexModel, indices()).collect::<Vec<_>>(),
+                *first,
+                *last,
+            )
+        }
         _ => None,
     };
     require(holds == Some(true), "the proof's claim does not hold in this history")
@@ -50,8 +53,9 @@ fn find_op<Op>(items: &[TimedModelOp<Op>], index: usize) -> Option<&TimedModelOp
     items.iter().find(|item| item.index == index)
 }
 
-/// Returns `Some(true)` if a queue claim holds. `None` and `Some(false)` both reject it.
-pub(in super::super) fn queue_claim_holds(
+/// Returns `Some(true)` if the queue operations in `items` show the violation that `claim`
+/// describes. Both `None` and `Some(false)` mean that they do not.
+pub(in super::super) fn confirm_queue_violation(
     items: &[TimedModelOp<QueueOp>],
     claim: &ViolationClaim,
 ) -> Option<bool> {
@@ -123,7 +127,7 @@ pub(in super::super) fn queue_claim_holds(
     })
 }
 
-pub(in super::super) fn set_claim_holds(
+pub(in super::super) fn confirm_set_violation(
     items: &[TimedModelOp<SetOp>],
     claim: &ViolationClaim,
 ) -> Option<bool> {
@@ -182,28 +186,31 @@ pub(in super::super) fn set_claim_holds(
     })
 }
 
-/// Returns whether `read` lies outside the bounds that the certain and possible adds give,
-/// including negative amounts.
+/// Returns whether the counter read at `read_index` is outside the range of possible values.
+/// Additions that completed before the read must count, and concurrent ones may; amounts can be
+/// negative.
 pub(in super::super) fn is_read_out_of_bounds(
     items: &[TimedModelOp<CounterOp>],
-    read: usize,
+    read_index: usize,
 ) -> Option<bool> {
-    let read = find_op(items, read)?;
-    let CounterOp::Read(observed) = read.op else { return None };
+    let read_index = find_op(items, read_index)?;
+    let CounterOp::Read(observed) = read_index.op else { return None };
     let (mut lower, mut upper) = (0_i128, 0_i128);
-    for item in items.iter().filter(|item| item.invoked_ns <= read.returned_ns) {
+    for item in items.iter().filter(|item| item.invoked_ns <= read_index.returned_ns) {
         let CounterOp::Add(amount) = item.op else { continue };
-        let certain = item.returned_ns < read.invoked_ns;
+        let certain = item.returned_ns < read_index.invoked_ns;
         lower += i128::from(if certain { amount } else { amount.min(0) });
         upper += i128::from(if certain { amount } else { amount.max(0) });
     }
     Some(observed < lower || observed > upper)
 }
 
-/// Returns whether the span from `first` to `last` breaks the alternation of acquires and releases.
-/// In any span one kind may exceed the other by at most one; from the start, when the lock is free,
-/// releases may not exceed acquires.
-pub(in super::super) fn is_lock_unbalanced(
+/// Returns whether acquires and releases cannot have alternated between the operations `first` and
+/// `last`, because their counts differ by more than one.
+///
+/// If `first` is `None`, counting starts at the beginning of the history. The lock is free there,
+/// so even one extra release is too many.
+pub(in super::super) fn are_acquires_and_releases_unbalanced(
     items: &[TimedModelOp<MutexOp>],
     first: Option<usize>,
     last: usize,

@@ -1,5 +1,5 @@
-//! A [`SetModel`] model for replays that keeps read results as JSON text, instead of building a set for
-//! every read.
+//! A [`SetModel`] model for replays that keeps read results as JSON text, instead of building a set
+//! for every read.
 
 use std::hash::{Hash, Hasher};
 
@@ -8,36 +8,37 @@ use rustc_hash::FxHashMap;
 use super::super::elements::{IntegerIdMap, JsonElement, NONE, count_elements, for_each_element};
 use crate::model::{Model, ModelCall, ModelValue, SetModel, SetOp, UnsupportedOperation};
 
-pub(super) struct SetInPlace;
+pub(super) struct SetReplayModel;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum InPlaceSetOp {
-    /// A read, with the unparsed list that it returned.
+    /// A read of the whole set, with the JSON text of the list that it returned.
     Read(ModelValue),
     Other(SetOp),
 }
 
-/// The elements of a set, each marked with the number of the last read that listed it.
+/// The elements of a set during a replay. Reads are numbered, and each element remembers the last
+/// read that returned it. This detects a read that returns an element twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct MarkedElements {
+pub(super) struct InPlaceSetState {
     len: usize,
     n_reads: u32,
     integers: IntegerIdMap,
     others: FxHashMap<ModelValue, u32>,
 }
 
-impl Hash for MarkedElements {
+impl Hash for InPlaceSetState {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
     }
 }
 
-/// Mark of an element that was removed.
+/// Sentinel read number for an element that has been removed from the set.
 const REMOVED: u32 = NONE - 1;
 
-impl MarkedElements {
-    fn mark(&self, item: JsonElement<'_>) -> Option<u32> {
-        let mark = match item {
+impl InPlaceSetState {
+    fn last_read_containing(&self, element: JsonElement<'_>) -> Option<u32> {
+        let mark = match element {
             JsonElement::Integer(integer) => self.integers.get(integer),
             JsonElement::Text(json) => {
                 self.others.get(&ModelValue::from_json(json)).copied().unwrap_or(NONE)
@@ -46,23 +47,25 @@ impl MarkedElements {
         (mark != NONE && mark != REMOVED).then_some(mark)
     }
 
-    fn set_mark(&mut self, item: JsonElement<'_>, mark: u32) {
-        match item {
-            JsonElement::Integer(integer) => self.integers.insert(integer, mark, self.len),
-            JsonElement::Text(json) => drop(self.others.insert(ModelValue::from_json(json), mark)),
+    fn set_last_read_containing(&mut self, element: JsonElement<'_>, read_number: u32) {
+        match element {
+            JsonElement::Integer(integer) => self.integers.insert(integer, read_number, self.len),
+            JsonElement::Text(json) => {
+                self.others.insert(ModelValue::from_json(json), read_number);
+            }
         }
     }
 
-    fn set_membership(&mut self, value: &ModelValue, is_present: bool) {
+    fn insert_or_remove(&mut self, value: &ModelValue, is_present: bool) {
         let json = value.to_string();
         let item = JsonElement::from_json(&json);
-        match (self.mark(item).is_some(), is_present) {
+        match (self.last_read_containing(item).is_some(), is_present) {
             (false, true) => {
-                self.set_mark(item, 0);
+                self.set_last_read_containing(item, 0);
                 self.len += 1;
             }
             (true, false) => {
-                self.set_mark(item, REMOVED);
+                self.set_last_read_containing(item, REMOVED);
                 self.len -= 1;
             }
             _ => {}
@@ -70,7 +73,7 @@ impl MarkedElements {
     }
 
     /// Returns whether the list in `json` holds exactly these elements, each once.
-    fn matches_read(&mut self, json: &str) -> bool {
+    fn matches_read_result(&mut self, json: &str) -> bool {
         if count_elements(json) != Some(self.len) {
             return false;
         }
@@ -79,18 +82,18 @@ impl MarkedElements {
         let read = for_each_element(json, |item| {
             // The counts are equal, so it suffices that no element is repeated or absent from the
             // set.
-            all_match &= self.mark(item).is_some_and(|last| last != self.n_reads);
+            all_match &= self.last_read_containing(item).is_some_and(|last| last != self.n_reads);
             if all_match {
-                self.set_mark(item, self.n_reads);
+                self.set_last_read_containing(item, self.n_reads);
             }
         });
         all_match && read.is_some()
     }
 }
 
-impl Model for SetInPlace {
+impl Model for SetReplayModel {
     type Op = InPlaceSetOp;
-    type State = MarkedElements;
+    type State = InPlaceSetState;
 
     fn name(&self) -> &'static str {
         SetModel.name()
@@ -105,23 +108,26 @@ impl Model for SetInPlace {
         }
     }
 
-    fn initial(&self) -> MarkedElements {
-        MarkedElements::default()
+    fn initial(&self) -> InPlaceSetState {
+        InPlaceSetState::default()
     }
 
-    fn step(&self, state: &MarkedElements, op: &InPlaceSetOp) -> Option<MarkedElements> {
+    fn step(&self, state: &InPlaceSetState, op: &InPlaceSetOp) -> Option<InPlaceSetState> {
         let mut after = state.clone();
         self.advance(&mut after, op).then_some(after)
     }
 
-    fn advance(&self, state: &mut MarkedElements, op: &InPlaceSetOp) -> bool {
+    fn advance(&self, state: &mut InPlaceSetState, op: &InPlaceSetOp) -> bool {
         match op {
-            InPlaceSetOp::Read(ModelValue::Json(json)) => return state.matches_read(json),
+            InPlaceSetOp::Read(ModelValue::Json(json)) => return state.matches_read_result(json),
             InPlaceSetOp::Read(_) => return false,
-            InPlaceSetOp::Other(SetOp::Add(value)) => state.set_membership(value, true),
-            InPlaceSetOp::Other(SetOp::Remove(value)) => state.set_membership(value, false),
+            InPlaceSetOp::Other(SetOp::Add(value)) => state.insert_or_remove(value, true),
+            InPlaceSetOp::Other(SetOp::Remove(value)) => state.insert_or_remove(value, false),
             InPlaceSetOp::Other(SetOp::Contains(value, there)) => {
-                return state.mark(JsonElement::from_json(&value.to_string())).is_some() == *there;
+                return state
+                    .last_read_containing(JsonElement::from_json(&value.to_string()))
+                    .is_some()
+                    == *there;
             }
             // A read of null means the empty set.
             InPlaceSetOp::Other(SetOp::Read(values)) => return values.is_empty() && state.len == 0,

@@ -13,7 +13,7 @@ use crate::trace::raft::RaftRules;
 use crate::trace::raft::event::TraceRole;
 use crate::trace::raft::slots::SLOTS_MAX;
 use crate::trace::raft::violation::RaftEventRef;
-use crate::trace::{FaultFreePeriod, PropertyKind, TraceConditions};
+use crate::trace::{FaultFreePeriod, SafetyOrLiveness, TraceCheckRunInfo};
 
 /// Returns the rules violated by health events with the given message rates. Their timestamps are
 /// rewritten to be a second apart, because scenario rows are a millisecond apart.
@@ -63,10 +63,10 @@ fn check_after_put(rows: &str) -> RaftRules {
     check_traces(&scenario_traces(&format!("{COMMITTED_PUT}{rows}")))
 }
 
-fn quiet_period_conditions(from_ms: u64, until_ms: u64) -> TraceConditions {
+fn quiet_period_conditions(from_ms: u64, until_ms: u64) -> TraceCheckRunInfo {
     let live: BTreeSet<String> = ["n1", "n2", "n3"].into_iter().map(str::to_owned).collect();
     let ns = |ms: u64| ms * 1_000_000;
-    TraceConditions {
+    TraceCheckRunInfo {
         calm: Some(FaultFreePeriod {
             from_ns: ns(from_ms),
             until_ns: ns(until_ms),
@@ -82,7 +82,7 @@ fn t15_a_leader_is_elected_soon_after_the_heal() {
     let deposed = check_after_put("n1 follower 1");
     let violations = deposed.violations(&quiet_period_conditions(100, 10_000));
     assert_eq!(rule_names(&violations), ["trace T15"]);
-    assert_eq!(violations[0].promise, PropertyKind::Liveness);
+    assert_eq!(violations[0].promise, SafetyOrLiveness::Liveness);
     assert_eq!(
         violations[0].message,
         "the cluster had no leader within 5000 ms after the last fault was healed"

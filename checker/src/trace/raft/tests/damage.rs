@@ -5,7 +5,7 @@ use std::io;
 
 use super::{COMMITTED_PUT, all_nodes_exited, rule_names, scenario_traces};
 use crate::trace::raft::RaftRules;
-use crate::trace::{NodeTraces, TraceConditions};
+use crate::trace::{NodeTraces, TraceCheckRunInfo};
 
 /// Scenario with messages, so that the traces of n1 and n2 depend on each other. n3 votes twice.
 const WITH_MESSAGES: &str = "
@@ -35,7 +35,7 @@ const WITH_MESSAGES: &str = "
 /// Returns the names of the violated rules, and each node's parse errors and warnings.
 fn violations_and_warnings(
     traces: &BTreeMap<&str, String>,
-    conditions: &TraceConditions,
+    conditions: &TraceCheckRunInfo,
 ) -> (Vec<&'static str>, Vec<String>) {
     let mut rules = RaftRules::new(["n1", "n2", "n3"]);
     for (node, text) in traces {
@@ -192,7 +192,7 @@ fn a_missing_event_is_no_violation_while_nodes_are_running() {
     let text = texts.get_mut("n2").expect("a node of the story");
     *text = first_lines(text, 2);
     assert_eq!(violations_and_warnings(&texts, &all_nodes_exited()).0, ["trace T9"]);
-    assert_eq!(violations_and_warnings(&texts, &TraceConditions::default()).0, [""; 0]);
+    assert_eq!(violations_and_warnings(&texts, &TraceCheckRunInfo::default()).0, [""; 0]);
 }
 
 /// The result must not depend on the chunk size or on checks between chunks.

@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::model::{ModelBug, ModelCluster};
 use super::{COMMITTED_PUT, all_nodes_exited, check_traces, rule_names, scenario_traces};
-use crate::trace::raft::{RaftAlarm, RaftRules};
+use crate::trace::raft::{LiveRaftViolation, RaftRules};
 
 const N_STEPS: usize = 800;
 
@@ -61,7 +61,7 @@ impl<'a> GrowingTrace<'a> {
 pub(super) fn check_incrementally(
     traces: &BTreeMap<&str, String>,
     seed: u64,
-) -> (Option<RaftAlarm>, RaftRules) {
+) -> (Option<LiveRaftViolation>, RaftRules) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut nodes: Vec<GrowingTrace<'_>> =
         traces.iter().map(|(node, text)| GrowingTrace::new(node, text)).collect();
@@ -172,10 +172,10 @@ fn events_of_a_clock_that_runs_ahead_wait_and_are_counted() {
     for (node, text) in &texts {
         rules.feed(node, text.as_bytes());
     }
-    let n_all = rules.n_waiting();
+    let n_all = rules.n_buffered_events();
     rules.check_until(0);
     let n_starts = 3;
-    assert_eq!((rules.n_events(), rules.n_waiting()), (n_starts, n_all - 3));
+    assert_eq!((rules.n_events(), rules.n_buffered_events()), (n_starts, n_all - 3));
     rules.check_until(u64::MAX);
-    assert_eq!(rules.n_waiting(), 0);
+    assert_eq!(rules.n_buffered_events(), 0);
 }

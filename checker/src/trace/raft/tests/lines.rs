@@ -10,12 +10,12 @@ use crate::trace::raft::RaftRules;
 use crate::trace::raft::event::RaftEventKind;
 use crate::trace::raft::line::RaftTraceLine;
 use crate::trace::raft::names::RaftNameInterner;
-use crate::trace::raft::scan::{FieldScanner, ScannedValue, parse_pair};
+use crate::trace::raft::scan::{JsonFieldScanner, ScannedValue, parse_pair};
 
 const GOLDEN: &str = include_str!("../../../../../node/tests/golden/raft_trace.jsonl");
 
 fn parse_event(line: &str) -> Result<Option<RaftEventKind>, &'static str> {
-    RaftTraceLine::parse(line.as_bytes())?.to_event(&mut RaftNameInterner::default(), 0)
+    RaftTraceLine::parse(line.as_bytes())?.to_event_kind(&mut RaftNameInterner::default(), 0)
 }
 
 /// The node's own tests check its output against the same file, which keeps writer and parser in
@@ -123,7 +123,7 @@ fn the_scanner_agrees_with_serde_json() {
 }
 
 fn scan_to_json_map(line: &[u8]) -> Option<serde_json::Map<String, Value>> {
-    let mut fields = FieldScanner::new(line).ok()?;
+    let mut fields = JsonFieldScanner::new(line).ok()?;
     let mut read = serde_json::Map::new();
     while let Some((name, value)) = fields.next_field().ok()? {
         let value = match value {
@@ -191,9 +191,10 @@ fn extreme_numbers_cause_no_panic() {
 fn integers_too_long_for_the_fast_path_are_still_integers() {
     for number in [10_u64.pow(18) - 1, 10_u64.pow(18), u64::MAX] {
         let line = format!(r#"{{"n":{number}}}"#);
-        let field = FieldScanner::new(line.as_bytes()).unwrap().next_field().unwrap();
+        let field = JsonFieldScanner::new(line.as_bytes()).unwrap().next_field().unwrap();
         assert_eq!(field, Some(("n".into(), ScannedValue::Number(number))));
     }
-    let field = FieldScanner::new(br#"{"n":18446744073709551616}"#).unwrap().next_field().unwrap();
+    let field =
+        JsonFieldScanner::new(br#"{"n":18446744073709551616}"#).unwrap().next_field().unwrap();
     assert_eq!(field, Some(("n".into(), ScannedValue::OtherNumber("18446744073709551616"))));
 }

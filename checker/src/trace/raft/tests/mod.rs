@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use self::notation::{scenario_traces, scenario_traces_for};
 use crate::trace::raft::RaftRules;
-use crate::trace::{TraceConditions, TraceViolation};
+use crate::trace::{TraceCheckRunInfo, TraceViolation};
 
 /// Scenario in which n1 and n2 elect n1 in term 1.
 const ELECTED: &str = "
@@ -52,8 +52,8 @@ const COMMITTED_PUT: &str = "
 ";
 
 /// Returns the check conditions for a run in which all nodes have exited.
-fn all_nodes_exited() -> TraceConditions {
-    TraceConditions { settled: true, ..TraceConditions::default() }
+fn all_nodes_exited() -> TraceCheckRunInfo {
+    TraceCheckRunInfo { settled: true, ..TraceCheckRunInfo::default() }
 }
 
 /// Feeds complete traces to a new checker and asserts that they parse.

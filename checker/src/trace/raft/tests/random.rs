@@ -116,7 +116,7 @@ fn correct_runs_violate_no_rule_with_shifted_lamport_clocks() {
         for rules in [check_traces(&texts), check_interleaved(&texts, &mut rng), in_rounds] {
             let violations = rules.violations(&all_nodes_exited());
             assert_eq!(super::rule_names(&violations), [""; 0], "seed {seed}: {violations:#?}");
-            assert_eq!(rules.n_waiting(), 0, "seed {seed}");
+            assert_eq!(rules.n_buffered_events(), 0, "seed {seed}");
         }
     }
 }

@@ -96,8 +96,8 @@ fn t12_the_highest_index_acknowledged_before_the_read_counts() {
     assert_violations(&scenario(1, 23), &["trace T12"]);
 }
 
-/// Extends [`COMMITTED_PUT`] with a request from n1 to n2 and its reply (rows 17 to 20). Then n1 serves a
-/// read that began in `start_row`.
+/// Extends [`COMMITTED_PUT`] with a request from n1 to n2 and its reply (rows 17 to 20). Then n1
+/// serves a read that began in `start_row`.
 fn round_trip_scenario(messages: [&str; 2], term: u64, basis: &str, start_row: u64) -> String {
     let [request, reply] = messages;
     format!(

@@ -2,27 +2,30 @@
 
 const NONE: u32 = u32::MAX;
 
-/// Items (reads or versions) in one row per key, sorted by position in the total order.
-pub(super) struct KeyRows {
+/// One list ("row") per key of either its reads or its versions. Each list is kept sorted by
+/// position in the transaction order.
+pub(super) struct SortedItemsByKey {
     rows: Vec<Vec<u32>>,
     /// The position of each item in the total order.
     positions: Vec<u32>,
-    /// The row of each item, or `NONE`, and its index in that row.
+    /// For each read or version, `(its key's row, its index in that row)`. The row is `NONE` if it
+    /// is in none.
     locations: Vec<(u32, u32)>,
 }
 
-/// The effect of moving an item within its row.
+/// The result of moving a read or version to a new position in the transaction order.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct RowMove {
-    /// The item's old and new position, the smaller one first.
-    pub(super) between: (u32, u32),
-    /// Whether the item passed other items of its row.
-    pub(super) has_passed: bool,
+pub(super) struct PositionChange {
+    /// The old and the new position in the transaction order, the smaller one first.
+    pub(super) position_range: (u32, u32),
+    /// Whether the move changed the relative order of the key's reads or versions.
+    pub(super) has_reordered_key: bool,
 }
 
-impl KeyRows {
-    /// Sorts the items of each row. `positions` covers all items, including those in no row.
-    pub(super) fn new(mut rows: Vec<Vec<u32>>, positions: Vec<u32>) -> KeyRows {
+impl SortedItemsByKey {
+    /// Creates the index from one list (row) of reads or versions per key. `positions` gives every
+    /// item's position in the total order, even if the item is in no row.
+    pub(super) fn new(mut rows: Vec<Vec<u32>>, positions: Vec<u32>) -> SortedItemsByKey {
         let mut locations = vec![(NONE, 0); positions.len()];
         for (row, items) in (0_u32..).zip(&mut rows) {
             items.sort_unstable_by_key(|&item| positions[item as usize]);
@@ -30,10 +33,11 @@ impl KeyRows {
                 locations[item as usize] = (row, index);
             }
         }
-        KeyRows { rows, positions, locations }
+        SortedItemsByKey { rows, positions, locations }
     }
 
-    /// Returns the row of `item` and its index there, or `None` if it is in no row.
+    /// Finds a read or version in the per-key lists. Returns `(which list, index in that list)`, or
+    /// `None` if it is in none.
     pub(super) fn locate(&self, item: u32) -> Option<(u32, usize)> {
         let (row, index) = self.locations[item as usize];
         (row != NONE).then_some((row, index as usize))
@@ -47,13 +51,15 @@ impl KeyRows {
         self.positions[item as usize]
     }
 
-    /// Returns the number of items in `row` at or before `position`.
-    pub(super) fn count_up_to(&self, row: u32, position: u32) -> usize {
+    /// Returns how many of one key's reads or versions are at or before `position` in the
+    /// transaction order. `row` selects the key.
+    pub(super) fn count_items_up_to(&self, row: u32, position: u32) -> usize {
         self.row(row).partition_point(|&item| self.position(item) <= position)
     }
 
-    /// Gives `item`, which must be in a row, a new position and keeps the row sorted.
-    pub(super) fn move_to(&mut self, item: u32, position: u32) -> RowMove {
+    /// Moves a read or version to a new position in the total order, and keeps the list of its key
+    /// sorted. The item must be in such a list.
+    pub(super) fn move_to(&mut self, item: u32, position: u32) -> PositionChange {
         let (row, from) = self.locations[item as usize];
         let old = std::mem::replace(&mut self.positions[item as usize], position);
         let (positions, locations) = (&self.positions, &mut self.locations);
@@ -71,9 +77,9 @@ impl KeyRows {
             index += 1;
         }
         locations[item as usize].1 = index as u32;
-        RowMove {
-            between: (old.min(position), old.max(position)),
-            has_passed: index != from as usize,
+        PositionChange {
+            position_range: (old.min(position), old.max(position)),
+            has_reordered_key: index != from as usize,
         }
     }
 }

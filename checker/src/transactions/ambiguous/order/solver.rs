@@ -4,23 +4,27 @@
 use crate::transactions::search::cdcl::{CdclSolver, ConflictResolution, Literal};
 use crate::transactions::search::topo_order::{AddEdgeError, IncrementalTopoOrder};
 
-/// Budget charged per moved vertex or visited clause, in edge visits.
+/// Search budget charged for moving one graph vertex or visiting one SAT clause. Visiting a graph
+/// edge costs 1.
 const VISIT_COST: u64 = 8;
 
 /// Why a search ended without an order.
 pub(in crate::transactions::ambiguous) enum SolverFailure {
     GaveUp,
-    /// No order exists, as the reasons with these ids prove.
+    /// No valid order exists. Holds the IDs of the conflicts from which the SAT solver derived
+    /// this.
     Impossible(Vec<u32>),
 }
 
 pub(in crate::transactions::ambiguous) struct OrderSolver<'s> {
     pub(in crate::transactions::ambiguous) topo_order: IncrementalTopoOrder<'s>,
     sat: CdclSolver,
-    /// The literals that imply each added edge, concatenated; `offsets` delimits them.
+    /// For each edge added to the graph, the literals that caused it, all in one flat list.
+    /// `offsets` gives the start of each edge's literals.
     edge_literals: Vec<Literal>,
     offsets: Vec<u32>,
-    /// The number of added edges before each decision.
+    /// For each SAT decision, the number of edges that had been added before it. Backtracking
+    /// removes the later ones.
     n_edges: Vec<usize>,
 }
 
@@ -52,20 +56,20 @@ impl<'s> OrderSolver<'s> {
         self.sat.decide(literal);
     }
 
-    /// Once there are `2 * n_revocable` decisions, makes all but the last `n_revocable` permanent.
-    /// Returns whether it did.
+    /// Stops the SAT solver from backtracking over all but its last `n_recent` decisions. Acts, and
+    /// returns true, only once there are `2 * n_recent` decisions.
     ///
-    /// Learning a unit clause undoes every revocable decision. In a long history with many unit
-    /// clauses, each would otherwise cost as much as all the work before it.
-    pub(in crate::transactions::ambiguous) fn freeze_old_decisions(
+    /// Learning a unit clause undoes every decision that is not permanent. A long history yields
+    /// many unit clauses, and each would otherwise repeat all the work so far.
+    pub(in crate::transactions::ambiguous) fn make_old_decisions_permanent(
         &mut self,
-        n_revocable: usize,
+        n_recent: usize,
     ) -> bool {
-        let n_old = self.sat.decision_level().saturating_sub(n_revocable);
-        if n_old < n_revocable {
+        let n_old = self.sat.decision_level().saturating_sub(n_recent);
+        if n_old < n_recent {
             return false;
         }
-        self.sat.freeze_decisions(n_old);
+        self.sat.make_decisions_permanent(n_old);
         self.n_edges.drain(..n_old);
         true
     }
@@ -76,8 +80,8 @@ impl<'s> OrderSolver<'s> {
     ) -> Result<Option<Literal>, SolverFailure> {
         loop {
             let next = self.sat.propagate_next();
-            let work = VISIT_COST * self.sat.take_work();
-            self.topo_order.spend(work).map_err(|_| SolverFailure::GaveUp)?;
+            let work = VISIT_COST * self.sat.take_propagation_cost();
+            self.topo_order.spend_budget(work).map_err(|_| SolverFailure::GaveUp)?;
             match next {
                 Ok(literal) => return Ok(literal),
                 Err(nogood) => {
@@ -88,8 +92,9 @@ impl<'s> OrderSolver<'s> {
         }
     }
 
-    /// Adds an edge that `literals` imply and returns the vertices that moved. If the edge would
-    /// close a cycle, learns from the conflict and returns `None`.
+    /// Adds a dependency edge, caused by `literals`, and returns the vertices whose topological
+    /// position changed. If the edge would close a cycle, learns a clause instead and returns
+    /// `None`.
     pub(in crate::transactions::ambiguous) fn insert_edge(
         &mut self,
         edge: (u32, u32),
@@ -99,7 +104,7 @@ impl<'s> OrderSolver<'s> {
             Ok(moved) => {
                 // Charge for the caller's recheck of each moved vertex.
                 self.topo_order
-                    .spend(VISIT_COST * moved.len() as u64)
+                    .spend_budget(VISIT_COST * moved.len() as u64)
                     .map_err(|_| SolverFailure::GaveUp)?;
                 self.offsets.push(self.edge_literals.len() as u32);
                 self.edge_literals.extend(literals);
@@ -109,7 +114,7 @@ impl<'s> OrderSolver<'s> {
             Err(AddEdgeError::Cycle(cycle)) => {
                 let others = cycle.tags.iter().flat_map(|&edge| self.literals_of_edge(edge));
                 let literals: Vec<Literal> = others.chain(literals).copied().collect();
-                self.report_conflict(cycle.vertices, literals).map(|()| None)
+                self.learn_from_conflict(cycle.vertices, literals).map(|()| None)
             }
         }
     }
@@ -122,8 +127,9 @@ impl<'s> OrderSolver<'s> {
         &self.edge_literals[self.offsets[edge as usize] as usize..end]
     }
 
-    /// Learns that `literals`, all currently true, conflict, as `vertices` show.
-    pub(in crate::transactions::ambiguous) fn report_conflict(
+    /// Reports to the solver that `literals` cannot all be true, although they currently are, so
+    /// that it learns a clause. `vertices` are the graph vertices involved in the conflict.
+    pub(in crate::transactions::ambiguous) fn learn_from_conflict(
         &mut self,
         vertices: Vec<u32>,
         mut literals: Vec<Literal>,
@@ -157,7 +163,8 @@ impl<'s> OrderSolver<'s> {
         }
     }
 
-    /// Returns the vertices on all cycles from which these reasons were derived.
+    /// Returns the vertices on the dependency cycles that led to the solver's conflicts with the
+    /// IDs `reasons`.
     pub(in crate::transactions::ambiguous) fn involved_vertices(
         &self,
         reasons: Vec<u32>,

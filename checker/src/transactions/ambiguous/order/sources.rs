@@ -1,19 +1,20 @@
 //! Chooses the write that an ambiguous read observed, as a decision of the order search.
 
-use super::reads::{OrderedRead, ReadOrigin};
+use super::reads::{ReadOrigin, RegisterRead};
 use super::solver::SolverFailure;
 use super::{AmbiguousOrderSearch, OrderProposition};
 use crate::transactions::ambiguous::unique_writes::AmbiguousRead;
 use crate::transactions::facts::INITIAL;
 use crate::transactions::search::cdcl::{Literal, negate};
 
-/// Distance in the order beyond which an indeterminate write is too far from a read to be tried.
+/// When the search considers only nearby writes, a read may observe an indeterminate write at most
+/// this many positions away in the transaction order.
 const NEAR_DISTANCE_MAX: u64 = 4_000;
 
 impl AmbiguousOrderSearch<'_, '_, '_> {
-    /// Returns the source version currently assigned to an ambiguous read, and the literal
-    /// asserting it.
-    pub(super) fn assigned_source(&self, read: u32) -> Option<(u32, Literal)> {
+    /// Returns the version that the SAT solver currently assumes `read` observed, and the literal
+    /// that represents this assumption.
+    pub(super) fn assumed_observed_version(&self, read: u32) -> Option<(u32, Literal)> {
         let is_true = |literal: &&Literal| self.solver.value_of(**literal) == Some(true);
         let literal = *self.source_literals.get(&read)?.iter().find(is_true)?;
         match self.propositions[literal as usize / 2] {
@@ -22,12 +23,12 @@ impl AmbiguousOrderSearch<'_, '_, '_> {
         }
     }
 
-    /// Decides on the nearest source that is still possible, or reports a conflict if there is
-    /// none.
+    /// Makes a solver decision on which write `read` observed, choosing the nearest one in the
+    /// order that is still possible. Reports a conflict if none is.
     pub(super) fn decide_source(&mut self, read: u32) -> Result<(), SolverFailure> {
-        let OrderedRead { transaction: reader, source, .. } = self.register_reads[read as usize];
+        let RegisterRead { transaction: reader, source, .. } = self.register_reads[read as usize];
         let ReadOrigin::Ambiguous(ambiguous) = source else { return Err(SolverFailure::GaveUp) };
-        let AmbiguousRead { key, sources, has_more, .. } =
+        let AmbiguousRead { key, sources, is_truncated: has_more, .. } =
             &self.ambiguous_reads[ambiguous as usize];
         let facts = self.layout.facts;
         let version = |writer: Option<u32>| {
@@ -50,8 +51,9 @@ impl AmbiguousOrderSearch<'_, '_, '_> {
             }
         };
         let is_far = |version: u32| {
-            let is_indeterminate =
-                facts.writer(version).is_some_and(|one| self.observed_by[one as usize].is_some());
+            let is_indeterminate = facts
+                .writer_of(version)
+                .is_some_and(|one| self.observed_by[one as usize].is_some());
             self.only_near && is_indeterminate && distance(version) > NEAR_DISTANCE_MAX
         };
         let possible = sources.iter().map(|source| version(source.writer)).filter(|&version| {
@@ -65,7 +67,7 @@ impl AmbiguousOrderSearch<'_, '_, '_> {
                 self.propositions.push(OrderProposition::Source { read, version: nearest });
                 let literal = self.solver.new_variable();
                 tried.push(literal);
-                if let Some(writer) = facts.writer(nearest)
+                if let Some(writer) = facts.writer_of(nearest)
                     && let Some(literals) = &mut self.observed_by[writer as usize]
                 {
                     literals.push(literal);
@@ -82,6 +84,6 @@ impl AmbiguousOrderSearch<'_, '_, '_> {
         // A source that is too far away at this point may still be unassigned.
         let refuted = tried.iter().filter(|&&literal| self.solver.value_of(literal) == Some(false));
         let literals = refuted.copied().map(negate).collect();
-        self.solver.report_conflict(involved, literals)
+        self.solver.learn_from_conflict(involved, literals)
     }
 }

@@ -5,8 +5,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::brute_force;
-use super::super::extended::ExtendedOps;
-use super::super::levels::check_levels_with_limit;
+use super::super::extended::MicroOpTable;
+use super::super::levels::check_levels_with_brute_force_limit;
 use super::parse_history;
 use crate::transactions::budget::StepBudget;
 use crate::transactions::data::TxnHistory;
@@ -148,21 +148,26 @@ fn compare_with_brute_force(key_type: GeneratedKeyType) -> usize {
     for seed in 0..n_histories() {
         let lines = random_history(seed, key_type);
         let transactions = parse_history(&lines);
-        let of_steps = ExtendedOps::from_history(&transactions);
+        let of_steps = MicroOpTable::from_history(&transactions);
         let script = transactions.extended_ops.as_deref().unwrap_or(&of_steps);
         let options = Options::default().with_steps(10_000_000);
-        let result = check_levels_with_limit(&transactions, script, &options, 0);
+        let result = check_levels_with_brute_force_limit(&transactions, script, &options, 0);
         let readings = script
-            .resolve_increment_results(true)
-            .zip(script.resolve_increment_results(false))
-            .map(<[ExtendedOps; 2]>::from);
+            .interpret_increment_responses(true)
+            .zip(script.interpret_increment_responses(false))
+            .map(<[MicroOpTable; 2]>::from);
         assert_proofs_replay(&transactions, &options, &lines);
         for level in
             IsolationLevel::all().filter(|level| level.isolation != Isolation::RepeatableRead)
         {
-            let defined = |script: &ExtendedOps| {
-                brute_force::level_holds(&transactions, script, level, &mut StepBudget::unlimited())
-                    .expect("time")
+            let defined = |script: &MicroOpTable| {
+                brute_force::level_holds_within_budget(
+                    &transactions,
+                    script,
+                    level,
+                    &mut StepBudget::unlimited(),
+                )
+                .expect("time")
             };
             let expected = match &readings {
                 Some(readings) => readings.each_ref().map(defined),

@@ -19,12 +19,13 @@ fn log_scale(value: f64, (min, max): (f64, f64), length: f64) -> f64 {
 }
 
 /// Returns the powers of ten within a range.
-fn decades((min, max): (f64, f64)) -> impl Iterator<Item = f64> {
+fn powers_of_ten_in((min, max): (f64, f64)) -> impl Iterator<Item = f64> {
     (-6..7).map(|power| 10_f64.powi(power)).filter(move |it| (min..=max).contains(it))
 }
 
-/// Plots each setting's p99 read latency against its share of stale reads, with the Pareto front.
-/// Settings without a violation are filled.
+/// Draws a scatter plot of p99 read latency against the fraction of stale reads, with one point per
+/// store setting. A line marks the Pareto front. A point is drawn solid if its setting had no
+/// violation.
 pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing> {
     const SIZE: (f64, f64) = (470.0, 260.0);
     const STALE: (f64, f64) = (1e-4, 1.0);
@@ -52,31 +53,48 @@ pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing>
     let names: Vec<String> = points.iter().map(|(cell, ..)| escape_text(&cell.setting)).collect();
     let names = strip_common_words(&names);
     let marks = html! {
-        @for share in decades(STALE) {
+        @for share in powers_of_ten_in(STALE) {
             (line(LEFT, y(share), LEFT + SIZE.0, y(share), "row"))
-            (text(LEFT - 8.0, y(share) + 4.0, "end", "small", &format_percent(Some(share), usize::from(share < 0.01) * 2)))
+            (
+                text(
+                    LEFT - 8.0, y(share) + 4.0, "end", "small",
+                    &format_percent(Some(share), usize::from(share < 0.01) * 2)
+                )
+            )
         }
         (text(LEFT - 8.0, y(0.0) + 4.0, "end", "small", "none"))
         (line(LEFT, TOP + SIZE.1 + 13.0, LEFT + SIZE.0, TOP + SIZE.1 + 13.0, "axis"))
         @for ms in log_ticks(times) {
-            (text(x(ms), TOP + SIZE.1 + NAMES_PX, "middle", "small", &format!("{} ms", format_number(Some(ms)))))
+            (
+                text(
+                    x(ms), TOP + SIZE.1 + BOTTOM_LABELS_HEIGHT_PX, "middle", "small",
+                    &format!("{} ms", format_number(Some(ms)))
+                )
+            )
         }
         (path(&format!("M{}", front.join("L")), "predicted"))
         @for ((cell, ..), at) in points.iter().zip(&positions) {
-            (circle(at.0, at.1, 6.0, if cell.violation_counts().0 > 0 { "hollow" } else { "full" }))
+            (
+                circle(
+                    at.0, at.1, 6.0,
+                    if cell.count_violating_and_conclusive_runs().0 > 0 { "hollow" } else { "full" }
+                )
+            )
         }
-        @for PointLabel { name, at, leader_line: tie } in layout_labels(&names, &positions, LEFT + SIZE.0 + 90.0, TOP + SIZE.1 + 13.0) {
+        @for PointLabel { name, at, leader_line: tie }
+        in place_point_labels(&names, &positions, LEFT + SIZE.0 + 90.0, TOP + SIZE.1 + 13.0) {
             @if let Some([x0, y0, x1, y1]) = tie { (line(x0, y0, x1, y1, "tie")) }
             (text(at.0 + 3.0, at.1, "start", "small", &name))
         }
     };
     let name = "p99 read latency versus the share of stale reads".into();
-    let height = TOP + SIZE.1 + NAMES_PX + 12.0;
+    let height = TOP + SIZE.1 + BOTTOM_LABELS_HEIGHT_PX + 12.0;
     Some(SvgDrawing { width: LEFT + SIZE.0 + 100.0, height, name, elements: marks })
 }
 
-/// Height reserved below the axis for the labels of settings without stale reads.
-const NAMES_PX: f64 = 130.0;
+/// Height in pixels reserved for labels below the chart's axis. Settings with no stale reads are
+/// drawn there, because a logarithmic axis has no zero.
+const BOTTOM_LABELS_HEIGHT_PX: f64 = 130.0;
 
 /// Removes the words that all names share, turning `N=3 R=2 W=2` into `R=2 W=2`.
 fn strip_common_words(names: &[String]) -> Vec<String> {
@@ -97,16 +115,16 @@ struct PointLabel {
 
 /// Places each label as near to its point as possible without covering another label, a point or
 /// the axis.
-fn layout_labels(
+fn place_point_labels(
     names: &[String],
     points: &[(f64, f64)],
-    right: f64,
-    axis: f64,
+    right_edge_x: f64,
+    axis_y: f64,
 ) -> Vec<PointLabel> {
     const LINE: f64 = 13.0;
     let point_box = |(x, y): &(f64, f64)| [x - 6.0, y - 6.0, x + 6.0, y + 6.0];
     let mut placed: Vec<[f64; 4]> = points.iter().map(point_box).collect();
-    placed.push([0.0, axis, right, axis]);
+    placed.push([0.0, axis_y, right_edge_x, axis_y]);
     let mut labels = Vec::new();
     for (name, &(x, y)) in names.iter().zip(points) {
         let width = name.chars().count() as f64 * SMALL_CHAR_PX + 6.0;
@@ -119,7 +137,7 @@ fn layout_labels(
         let is_free = |at: &(f64, f64)| {
             let [x0, y0, x1, y1] = frame(*at);
             let is_clear = |it: &[f64; 4]| x1 < it[0] || it[2] < x0 || y1 < it[1] || it[3] < y0;
-            x0 > LEFT && x1 < right && y0 > 0.0 && placed.iter().all(is_clear)
+            x0 > LEFT && x1 < right_edge_x && y0 > 0.0 && placed.iter().all(is_clear)
         };
         // Omit a label that does not fit; the table still lists the setting.
         let Some(at) = positions.find(is_free) else { continue };
@@ -137,7 +155,7 @@ fn pareto_point(cell: &ComparisonCell) -> Option<(&ComparisonCell, f64, f64)> {
     Some((cell, read.max(1e-3), cell.stale_read_share()?))
 }
 
-/// Returns four tick values, evenly spaced on a logarithmic axis.
+/// Returns four tick values between `min` and `max`, evenly spaced on a logarithmic axis.
 fn log_ticks((min, max): (f64, f64)) -> [f64; 4] {
     [0.05, 0.35, 0.65, 0.95].map(|share| min * (max / min).powf(share))
 }
@@ -174,7 +192,7 @@ pub(super) fn draw_visibility_chart(
         @for share in [0.0, most / 2.0, most] {
             (text(LEFT - 8.0, y(share) + 4.0, "end", "small", &format_percent(Some(share), 1)))
         }
-        @for ms in decades(TIMES) {
+        @for ms in powers_of_ten_in(TIMES) {
             @let at = LEFT + log_scale(ms, TIMES, SIZE.0);
             (text(at, y(0.0) + 18.0, "middle", "small", &format!("{ms} ms")))
         }
@@ -186,7 +204,8 @@ pub(super) fn draw_visibility_chart(
     SvgDrawing { width: LEFT + SIZE.0 + 30.0, height: TOP + SIZE.1 + 30.0, name, elements: marks }
 }
 
-/// Plots the share of successful reads and writes over the fault phase, one row per cell.
+/// Draws a bar chart of the success rates of reads and writes over time, while faults were being
+/// injected. Each pair of store setting and fault profile gets a row.
 pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDrawing> {
     const WIDTH: f64 = 700.0;
     const ROW: f64 = 46.0;
@@ -209,7 +228,9 @@ pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDra
             (text(NAMES - 10.0, middle + 4.0, "end", "label", &cell_label(cell)))
             @for (index, window) in windows.iter().enumerate() {
                 @let x = NAMES + index as f64 * width;
-                @if window.is_faulty { (rect(x, middle - ROW / 2.0 + 2.0, width + 0.2, ROW - 4.0, "fault")) }
+                @if window.is_faulty {
+                    (rect(x, middle - ROW / 2.0 + 2.0, width + 0.2, ROW - 4.0, "fault"))
+                }
                 (bar(window.reads, x, width - 1.0, middle, true))
                 (bar(window.writes, x, width - 1.0, middle, false))
             }

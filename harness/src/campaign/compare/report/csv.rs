@@ -22,8 +22,8 @@ fn format_median(
 const COLUMNS: [CsvColumn; 48] = [
     ("setting", |cell| quote_field(&cell.setting)),
     ("faults", |cell| quote_field(&cell.faults)),
-    ("runs", |cell| cell.violation_counts().1.to_string()),
-    ("violations", |cell| cell.violation_counts().0.to_string()),
+    ("runs", |cell| cell.count_violating_and_conclusive_runs().1.to_string()),
+    ("violations", |cell| cell.count_violating_and_conclusive_runs().0.to_string()),
     ("rate_from", |cell| format_float(Some(cell.violation_rate_interval().0))),
     ("rate_to", |cell| format_float(Some(cell.violation_rate_interval().1))),
     ("theory_linearizable", |cell| format_bool(cell.theory.linearizable)),
@@ -32,13 +32,13 @@ const COLUMNS: [CsvColumn; 48] = [
     ("writes_survive", |cell| cell.theory.writes_survive.to_string()),
     ("disks_survive", |cell| cell.theory.disks_survive.to_string()),
     ("stale_at_most", |cell| format_float(cell.theory.stale_at_most)),
-    ("operations", |cell| cell.sum(|run| run.operations).to_string()),
+    ("operations", |cell| cell.sum_over_runs(|run| run.operations).to_string()),
     ("per_10000", |cell| format_float(cell.violations_per_10k_ops())),
     ("witness_operations", |cell| {
         cell.smallest_witness().map_or_else(String::new, |proof| proof.operations.to_string())
     }),
-    ("reads", |cell| cell.sum(|run| run.staleness.reads).to_string()),
-    ("stale_reads", |cell| cell.sum(|run| run.staleness.stale_reads).to_string()),
+    ("reads", |cell| cell.sum_over_runs(|run| run.staleness.reads).to_string()),
+    ("stale_reads", |cell| cell.sum_over_runs(|run| run.staleness.stale_reads).to_string()),
     ("stale", |cell| format_float(cell.stale_read_share())),
     ("most_missed", |cell| {
         cell.runs.iter().map(|run| run.staleness.missed.len()).max().unwrap_or(0).to_string()
@@ -46,12 +46,20 @@ const COLUMNS: [CsvColumn; 48] = [
     ("k", |cell| cell.worst_k_atomicity().unwrap_or_default().to_owned()),
     ("delta_ms", |cell| format_max(cell, |run| run.staleness.delta_ms)),
     ("gamma_ms", |cell| format_max(cell, |run| run.staleness.gamma_ms)),
-    ("lost_writes", |cell| cell.sum(|run| run.staleness.lost_writes).to_string()),
-    ("impossible_reads", |cell| cell.sum(|run| run.staleness.impossible_reads).to_string()),
-    ("read_your_writes", |cell| cell.sum(|run| run.staleness.read_your_writes).to_string()),
-    ("monotonic_reads", |cell| cell.sum(|run| run.staleness.monotonic_reads).to_string()),
-    ("monotonic_writes", |cell| cell.sum(|run| run.staleness.monotonic_writes).to_string()),
-    ("writes_follow_reads", |cell| cell.sum(|run| run.staleness.writes_follow_reads).to_string()),
+    ("lost_writes", |cell| cell.sum_over_runs(|run| run.staleness.lost_writes).to_string()),
+    ("impossible_reads", |cell| {
+        cell.sum_over_runs(|run| run.staleness.impossible_reads).to_string()
+    }),
+    ("read_your_writes", |cell| {
+        cell.sum_over_runs(|run| run.staleness.read_your_writes).to_string()
+    }),
+    ("monotonic_reads", |cell| cell.sum_over_runs(|run| run.staleness.monotonic_reads).to_string()),
+    ("monotonic_writes", |cell| {
+        cell.sum_over_runs(|run| run.staleness.monotonic_writes).to_string()
+    }),
+    ("writes_follow_reads", |cell| {
+        cell.sum_over_runs(|run| run.staleness.writes_follow_reads).to_string()
+    }),
     ("read_p50_ms", |cell| format_median(cell, |run| run.read.map(|it| it.p50_ms))),
     ("read_p99_ms", |cell| format_median(cell, |run| run.read.map(|it| it.p99_ms))),
     ("read_p999_ms", |cell| format_median(cell, |run| run.read.map(|it| it.p999_ms))),
@@ -83,16 +91,17 @@ fn format_bool(value: Option<bool>) -> String {
 }
 
 /// Extracts N, R or W from a setting name such as `N=3 R=2 W=1` or `quorum --r 2`; empty if absent.
-fn quorum_parameter(cell: &ComparisonCell, name: char) -> String {
-    let lower = name.to_ascii_lowercase();
+fn parse_n_r_or_w(cell: &ComparisonCell, letter: char) -> String {
+    let lower = letter.to_ascii_lowercase();
     let tokens: Vec<&str> = cell.setting.split([' ', '=']).collect();
-    let named = [name.to_string(), format!("--{lower}")];
-    let found = tokens.windows(2).find(|pair| named.iter().any(|name| name == pair[0]));
+    let named = [letter.to_string(), format!("--{lower}")];
+    let found = tokens.windows(2).find(|pair| named.iter().any(|letter| letter == pair[0]));
     let value = found.map(|pair| pair[1].trim_end_matches(','));
     value.filter(|value| value.parse::<u32>().is_ok()).unwrap_or_default().to_owned()
 }
 
-/// Renders the CSV: all metrics, then the names of those that deviate from theory, then N, R and W.
+/// Renders the comparison as CSV. Each row has all metrics, the names of the metrics that deviate
+/// from their prediction, and the quorum parameters N, R and W.
 pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
     let names: Vec<&str> =
         COLUMNS.iter().map(|(name, _)| *name).chain(["parts", "n", "r", "w"]).collect();
@@ -101,7 +110,7 @@ pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
         let deviating: Vec<&str> =
             comparisons.iter().filter(|it| it.parts).map(|it| it.what).collect();
         let fields = COLUMNS.iter().map(|(_, value)| value(cell));
-        let numbers = ['N', 'R', 'W'].map(|name| quorum_parameter(cell, name));
+        let numbers = ['N', 'R', 'W'].map(|name| parse_n_r_or_w(cell, name));
         let fields = fields.chain([quote_field(&deviating.join("; "))]).chain(numbers);
         let fields: Vec<String> = fields.collect();
         let _ = writeln!(text, "{}", fields.join(","));

@@ -14,14 +14,17 @@ const TOP: f64 = 44.0;
 /// Maximum opacity of a tile, low enough for its text to stay readable.
 const OPACITY_MAX: f64 = 0.45;
 
-/// Draws one titled heat map for each combination of N and write-back in `cells`.
+/// Draws heat maps of the violation rate by read and write quorum size, and returns each with its
+/// title. There is one map per replica count, separately for stores whose reads do and do not write
+/// their result back.
 pub(super) fn draw_heat_maps(cells: &[ComparisonCell]) -> Vec<(String, SvgDrawing)> {
-    let mut keys: Vec<(u32, bool)> = cells.iter().filter_map(heat_map_key).collect();
+    let mut keys: Vec<(u32, bool)> =
+        cells.iter().filter_map(replica_count_and_write_back).collect();
     keys.sort_unstable();
     keys.dedup();
     let draw = |key: &(u32, bool)| {
         let matching: Vec<&ComparisonCell> =
-            cells.iter().filter(|cell| heat_map_key(cell) == Some(*key)).collect();
+            cells.iter().filter(|cell| replica_count_and_write_back(cell) == Some(*key)).collect();
         let (replicas, write_back) = key;
         let name = format!(
             "N={replicas}, {} write-back: runs with a violation",
@@ -32,8 +35,10 @@ pub(super) fn draw_heat_maps(cells: &[ComparisonCell]) -> Vec<(String, SvgDrawin
     keys.iter().map(draw).collect()
 }
 
-/// Returns the cell's N and whether reads write back; `None` if it is not a quorum store.
-fn heat_map_key(cell: &ComparisonCell) -> Option<(u32, bool)> {
+/// Returns the two properties that decide which heat map `cell` belongs to: the number of replicas,
+/// and whether reads write their result back to the replicas. Returns `None` unless the store uses
+/// quorums.
+fn replica_count_and_write_back(cell: &ComparisonCell) -> Option<(u32, bool)> {
     Some((cell.theory.waits.replicas, cell.theory.write_back?))
 }
 
@@ -57,10 +62,12 @@ fn draw_heat_map(name: String, cells: &[&ComparisonCell], replicas: u32) -> SvgD
         }
         @for r in 1..=replicas {
             @for w in 1..=replicas {
-                @if w < replicas && are_known_and_different(is_linearizable(r, w), is_linearizable(r, w + 1)) {
+                @if w < replicas
+                    && are_both_some_and_unequal(is_linearizable(r, w), is_linearizable(r, w + 1)) {
                     (line(x(w + 1), y(r), x(w + 1), y(r) + HEIGHT, "border"))
                 }
-                @if r < replicas && are_known_and_different(is_linearizable(r, w), is_linearizable(r + 1, w)) {
+                @if r < replicas
+                    && are_both_some_and_unequal(is_linearizable(r, w), is_linearizable(r + 1, w)) {
                     (line(x(w), y(r + 1), x(w) + WIDTH, y(r + 1), "border"))
                 }
             }
@@ -75,14 +82,15 @@ fn draw_heat_map(name: String, cells: &[&ComparisonCell], replicas: u32) -> SvgD
     }
 }
 
-fn are_known_and_different(one: Option<bool>, other: Option<bool>) -> bool {
+fn are_both_some_and_unequal(one: Option<bool>, other: Option<bool>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one != other)
 }
 
-/// Draws the tile of one R and W, combining all fault profiles.
+/// Draws one square of a heat map at `(x, y)`. It shows the violation rate and latencies of all
+/// runs in `cells`, which share their read and write quorum sizes.
 fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Markup {
     let (n_violations, n_runs) = cells.iter().fold((0, 0), |(n_violations, n_runs), cell| {
-        let (more_violations, more) = cell.violation_counts();
+        let (more_violations, more) = cell.count_violating_and_conclusive_runs();
         (n_violations + more_violations, n_runs + more)
     });
     if n_runs == 0 {
@@ -101,7 +109,8 @@ fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Markup {
     let middle = x + WIDTH / 2.0;
     let runs = format!("{n_violations} of {n_runs} runs");
     html! {
-        rect x=(coord(x + 2.0)) y=(coord(y + 2.0)) width=(coord(WIDTH - 4.0)) height=(coord(HEIGHT - 4.0)) class="heat"
+        rect x=(coord(x + 2.0)) y=(coord(y + 2.0)) width=(coord(WIDTH - 4.0))
+            height=(coord(HEIGHT - 4.0)) class="heat"
             fill-opacity=(format_opacity((share * OPACITY_MAX).max(0.03))) {}
         (text(middle, y + 32.0, "middle", "large", &format_percent(Some(share), 0)))
         (text(middle, y + 50.0, "middle", "label", &runs))

@@ -17,19 +17,22 @@ use serde_json::{Value, json};
 pub(crate) use self::csv::render_csv;
 pub(crate) use self::page::render_html;
 use crate::campaign::compare::{
-    ComparisonCell, ComparisonResults, KeyMovement, MetricComparison, MetricRange, POINTS_MIN,
-    PredictionKind, Recommendation, RunMeasurements, ScalingSeries, visibility_curve,
+    ClientScalingSeries, ComparisonCell, ComparisonResults, KeyMovement, MetricComparison,
+    MetricRange, POINTS_MIN, PredictionKind, Recommendation, RunMeasurements, stale_read_curve,
 };
 use crate::codec;
 use crate::report::debug_build;
-use crate::report::formatting::{COLUMNS, escape_text, fixed_percent, plural, wrap_text};
+use crate::report::formatting::{
+    COLUMNS, escape_text, format_percent_with_decimals, plural, wrap_text,
+};
 use crate::report::table::TextTable;
 
 /// The input for all output formats of a comparison.
 pub(crate) struct ComparisonReport<'a> {
     pub(crate) results: &'a ComparisonResults,
     pub(crate) recommendation: &'a Recommendation,
-    /// For each cell, its measured metrics and their predictions.
+    /// The measured and predicted metrics for each pair of store setting and fault profile, in the
+    /// order of `results.cells`.
     pub(crate) comparisons: &'a [Vec<MetricComparison>],
     pub(crate) key_movement: Option<KeyMovement>,
     /// Summary of the method, such as `seed 7, 5 runs of 5 s each`.
@@ -40,7 +43,7 @@ pub(crate) struct ComparisonReport<'a> {
 
 impl ComparisonReport<'_> {
     /// Returns a warning if any run used a debug build.
-    fn debug_warning(&self) -> Option<&'static str> {
+    fn debug_build_warning(&self) -> Option<&'static str> {
         let mut runs = self.results.cells.iter().flat_map(|cell| &cell.runs);
         runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
     }
@@ -56,7 +59,7 @@ pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
         .map(|(cell, comparisons)| {
             let mut value = codec::to_value(cell);
             value["beside"] = codec::to_value(&comparisons);
-            value["after_write"] = codec::to_value(&visibility_curve(cell));
+            value["after_write"] = codec::to_value(&stale_read_curve(cell));
             value
         })
         .collect();
@@ -84,9 +87,9 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
          p99 latency in ms (median over all runs)\n  served: share of the scheduled operations \
          that succeeded\n",
     );
-    if cells.iter().any(|cell| cell.sum(|run| run.staleness.violations) > 0) {
+    if cells.iter().any(|cell| cell.sum_over_runs(|run| run.staleness.violations) > 0) {
         let has_violations =
-            |_, cell: &ComparisonCell| cell.sum(|run| run.staleness.violations) > 0;
+            |_, cell: &ComparisonCell| cell.sum_over_runs(|run| run.staleness.violations) > 0;
         text.push_str("\nSeverity of the violations\n");
         let violating: Vec<ComparisonCell> =
             cells.iter().filter(|cell| has_violations(0, cell)).cloned().collect();
@@ -113,9 +116,11 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
          from the end of a fault to the next successful operation\n",
     );
     text.push_str("  in sync: ms from the end of the last fault until all replicas converged\n");
-    report.results.scaling.iter().for_each(|scaling| append_scaling(&mut text, scaling));
+    report.results.scaling.iter().for_each(|scaling| append_scalability_table(&mut text, scaling));
     append_notes(&mut text, report);
-    text.extend(report.debug_warning().map(|warning| format!("\n{}", wrap_text(warning, "", ""))));
+    text.extend(
+        report.debug_build_warning().map(|warning| format!("\n{}", wrap_text(warning, "", ""))),
+    );
     text
 }
 
@@ -138,10 +143,10 @@ type TextColumn = (&'static str, fn(&ComparisonCell) -> String);
 
 const MAIN_COLUMNS: [TextColumn; 8] = [
     ("failed", |cell| {
-        let (broken, all) = cell.violation_counts();
+        let (broken, all) = cell.count_violating_and_conclusive_runs();
         format!("{broken} of {all}")
     }),
-    ("theory", |cell| theory_label(cell).into()),
+    ("theory", |cell| format_linearizability_prediction(cell).into()),
     ("stale", |cell| format_percent(cell.stale_read_share(), 2)),
     ("read", |cell| format_median_ms(cell.metric_range(|run| run.read.map(|it| it.p50_ms)))),
     ("p99", |cell| format_median_ms(cell.metric_range(|run| run.read.map(|it| it.p99_ms)))),
@@ -159,9 +164,9 @@ const VIOLATION_COLUMNS: [TextColumn; 7] = [
         k => k.unwrap_or("-").into(),
     }),
     ("Δ", |cell| format_median_ms(cell.metric_range(|run| Some(run.staleness.delta_ms)))),
-    ("lost", |cell| cell.sum(|run| run.staleness.lost_writes).to_string()),
-    ("own", |cell| cell.sum(|run| run.staleness.read_your_writes).to_string()),
-    ("back", |cell| cell.sum(|run| run.staleness.monotonic_reads).to_string()),
+    ("lost", |cell| cell.sum_over_runs(|run| run.staleness.lost_writes).to_string()),
+    ("own", |cell| cell.sum_over_runs(|run| run.staleness.read_your_writes).to_string()),
+    ("back", |cell| cell.sum_over_runs(|run| run.staleness.monotonic_reads).to_string()),
     ("example", |cell| {
         cell.smallest_witness().map_or_else(|| "-".into(), |it| format!("{} ops", it.operations))
     }),
@@ -190,7 +195,7 @@ fn median_metric(
     cell.metric_range(metric).map(|span| span.median)
 }
 
-fn theory_label(cell: &ComparisonCell) -> &'static str {
+fn format_linearizability_prediction(cell: &ComparisonCell) -> &'static str {
     match cell.theory.linearizable {
         Some(true) => "holds",
         Some(false) => "may fail",
@@ -199,7 +204,7 @@ fn theory_label(cell: &ComparisonCell) -> &'static str {
 }
 
 fn format_percent(share: Option<f64>, digits: usize) -> String {
-    share.map_or_else(|| "-".into(), |share| fixed_percent(share, digits))
+    share.map_or_else(|| "-".into(), |share| format_percent_with_decimals(share, digits))
 }
 
 fn format_number(value: Option<f64>) -> String {
@@ -215,18 +220,20 @@ fn format_median_ms(span: Option<MetricRange>) -> String {
     format_number(span.map(|span| span.median))
 }
 
-/// Appends a table with one row per cell. If it is too wide, settings become subheadings.
+/// Appends a table to `text`, with one row per store setting and fault profile. Rows for which
+/// `deviates_from_theory` is true end in `≠`. If the table would be too wide, the settings become
+/// subheadings instead of a column.
 fn append_table(
     text: &mut String,
     cells: &[ComparisonCell],
     columns: &[TextColumn],
-    is_marked: &dyn Fn(usize, &ComparisonCell) -> bool,
+    deviates_from_theory: &dyn Fn(usize, &ComparisonCell) -> bool,
 ) {
     let titles = || columns.iter().map(|(title, _)| *title);
     let mut wide = TextTable::new(2, ["setting", "faults"].into_iter().chain(titles()));
     let mut narrow = TextTable::new(1, ["faults"].into_iter().chain(titles()));
     for (index, cell) in cells.iter().enumerate() {
-        let mark = if is_marked(index, cell) { " ≠" } else { "" };
+        let mark = if deviates_from_theory(index, cell) { " ≠" } else { "" };
         let mut values: Vec<String> = columns.iter().map(|(_, value)| value(cell)).collect();
         if let Some(last) = values.last_mut() {
             last.push_str(mark);
@@ -252,7 +259,7 @@ fn append_table(
     }
 }
 
-fn append_scaling(text: &mut String, scaling: &ScalingSeries) {
+fn append_scalability_table(text: &mut String, scaling: &ClientScalingSeries) {
     let _ = writeln!(
         text,
         "\nScaling of {} with the number of clients, without faults",
@@ -261,7 +268,9 @@ fn append_scaling(text: &mut String, scaling: &ScalingSeries) {
     let titles = ["clients", "ops/s", "by USL", "Amdahl", "Gustafson", "mean ms", "by M/M/1"];
     let mut table = TextTable::new(0, titles);
     for clients in scaling.client_counts() {
-        let Some((per_second, mean_ms)) = scaling.ranges_for_clients(clients) else { continue };
+        let Some((per_second, mean_ms)) = scaling.throughput_and_latency_ranges(clients) else {
+            continue;
+        };
         let fits = scaling.fits.as_ref();
         let laws = fits.map(|fits| fits.predict_throughput(clients));
         let law = |index: usize| format_integer(laws.map(|laws| laws[index]));
@@ -282,7 +291,7 @@ fn append_scaling(text: &mut String, scaling: &ScalingSeries) {
 }
 
 /// Describes the Universal Scalability Law fit, or why there is none.
-fn describe_scaling_fit(scaling: &ScalingSeries) -> String {
+fn describe_scaling_fit(scaling: &ClientScalingSeries) -> String {
     let Some(fits) = &scaling.fits else {
         return format!(
             "no scaling law was fitted, because that needs at least {POINTS_MIN} client counts"
@@ -303,13 +312,14 @@ fn format_integer(value: Option<f64>) -> String {
     value.map_or_else(|| "-".into(), |value| format!("{value:.0}"))
 }
 
-/// Appends notes on deviations from theory, inconclusive runs and key movement in the hash ring.
+/// Appends the report's footnotes to `text`. They list measurements that contradict theory,
+/// inconclusive runs, and how many keys move in a consistent-hashing ring.
 fn append_notes(text: &mut String, report: &ComparisonReport<'_>) {
     let mut notes = Vec::new();
     for (cell, comparisons) in report.results.cells.iter().zip(report.comparisons) {
         let name =
             format!("{} with faults {}", escape_text(&cell.setting), escape_text(&cell.faults));
-        if cell.contradicts_theory() {
+        if cell.violates_predicted_linearizability() {
             let example =
                 escape_text(cell.example.as_deref().unwrap_or("no run directory was kept"));
             let message = format!(
@@ -319,7 +329,7 @@ fn append_notes(text: &mut String, report: &ComparisonReport<'_>) {
             notes.push(message);
         }
         for comparison in comparisons.iter().filter(|it| it.parts && it.predicted != 0.0) {
-            notes.push(format!("≠ {name}: {}", describe_deviation(comparison)));
+            notes.push(format!("≠ {name}: {}", describe_deviation_from_theory(comparison)));
         }
         if let Some(reason) = &cell.trouble {
             let message = format!("{name}: a run was inconclusive: {}", escape_text(reason));
@@ -350,12 +360,12 @@ fn display_name(name: &str) -> &str {
 }
 
 /// Describes how a measured metric differs from its prediction.
-fn describe_deviation(comparison: &MetricComparison) -> String {
+fn describe_deviation_from_theory(comparison: &MetricComparison) -> String {
     let relation = match comparison.relation {
         PredictionKind::AtMost => "at most",
         PredictionKind::About => "about",
     };
-    let (measured, predicted) = format_values(comparison);
+    let (measured, predicted) = format_measured_and_predicted(comparison);
     format!(
         "{}: measured {measured}, but theory predicts {relation} {predicted}",
         display_name(comparison.what)
@@ -363,7 +373,7 @@ fn describe_deviation(comparison: &MetricComparison) -> String {
 }
 
 /// Formats the measured and the predicted value, as milliseconds or as percentages.
-fn format_values(comparison: &MetricComparison) -> (String, String) {
+fn format_measured_and_predicted(comparison: &MetricComparison) -> (String, String) {
     let value = |value: f64| match comparison.what.ends_with("ms") {
         true => format_number(Some(value)),
         false => format_percent(Some(value), 2),
@@ -372,7 +382,7 @@ fn format_values(comparison: &MetricComparison) -> (String, String) {
 }
 
 fn describe_key_movement(movement: KeyMovement) -> String {
-    let (join, leave) = movement.ideal_shares();
+    let (join, leave) = movement.optimal_moved_fractions();
     format!(
         "When a node joins a hash ring of {}, {:.1} % of all key replicas move to it (ideal: \
          {:.1} %). When a node leaves, {:.1} % move (ideal: {:.1} %)",

@@ -7,13 +7,13 @@ use squall_checker::sorting::LightSort as _;
 
 use super::{
     ComparisonReport, MAIN_COLUMNS, OUTAGE_COLUMNS, describe_key_movement, describe_scaling_fit,
-    display_name, format_percent, format_values, recommendation_sentence,
+    display_name, format_measured_and_predicted, format_percent, recommendation_sentence,
 };
 use super::{charts, heat_map};
 use crate::campaign::compare::{
-    ComparisonCell, MetricComparison, PredictionKind, quorum_availability, visibility_curve,
+    ComparisonCell, MetricComparison, PredictionKind, quorum_availability, stale_read_curve,
 };
-use crate::report::RunCard;
+use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::links::run_links;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
@@ -72,10 +72,12 @@ pub(crate) fn render_html(report: &ComparisonReport<'_>) -> String {
         main {
             p.crumb { b { "squall" } span { "compare" } span { (report.method) } }
             (headline(report))
-            @if let Some(warning) = report.debug_warning() { p.note { (warning) } }
+            @if let Some(warning) = report.debug_build_warning() { p.note { (warning) } }
             nav { @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } } }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
-            p.note { "The same data is in compare.csv and compare.json, in the directory of this page." }
+            p.note {
+                "The same data is in compare.csv and compare.json, in the directory of this page."
+            }
         }
     };
     render_document("squall compare", PageKind::Static, &body)
@@ -89,7 +91,9 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
         .map_or("No setting can be recommended".into(), escape_text);
     let css_class = if recommendation.setting.is_some() { "good" } else { "bad" };
     html! {
-        h1 { span class=(css_class) { (title) } b { (recommendation_sentence(recommendation)) "." } }
+        h1 {
+            span class=(css_class) { (title) } b { (recommendation_sentence(recommendation)) "." }
+        }
         @if recommendation.setting.is_some() {
             p.lead {
                 @let rate_bound = rate_upper_bound(0, recommendation.runs);
@@ -97,20 +101,22 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
                 @if rate_bound < 0.5 {
                     ": with 95 % confidence, fewer than " (format_percent(Some(rate_bound), 0))
                     " of such runs have a violation."
-                } @else { ". Detecting a rare violation takes more runs: increase `--repetitions`." }
+                } @else {
+                    ". Detecting a rare violation takes more runs: increase `--repetitions`."
+                }
             }
         }
     }
 }
 
-fn name_columns(cell: &ComparisonCell) -> [Markup; 2] {
+fn setting_and_faults_columns(cell: &ComparisonCell) -> [Markup; 2] {
     text_cells([escape_text(&cell.setting), escape_text(&cell.faults)])
 }
 
 fn outage_table(report: &ComparisonReport<'_>) -> Markup {
     let [a, b, c, d] = OUTAGE_COLUMNS.map(|(title, _)| title);
     let row = |cell: &ComparisonCell| {
-        let [setting, faults] = name_columns(cell);
+        let [setting, faults] = setting_and_faults_columns(cell);
         let [a, b, c, d] = OUTAGE_COLUMNS.map(|(_, value)| html! { (value(cell)) });
         ([setting, faults, a, b, c, d], false)
     };
@@ -126,13 +132,13 @@ fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
         ["setting", "faults"].into_iter().chain(MAIN_COLUMNS.iter().map(|(title, _)| *title));
     let titles: [&str; 10] = std::array::from_fn(|index| titles.clone().nth(index).unwrap_or(""));
     let row = |cell: &ComparisonCell| {
-        let [setting, faults] = name_columns(cell);
+        let [setting, faults] = setting_and_faults_columns(cell);
         let is_chosen = report.recommendation.setting.as_deref() == Some(cell.setting.as_str());
         let setting = html! { @if is_chosen { b { "✓ " (setting) } } @else { (setting) } };
         let values = MAIN_COLUMNS.map(|(_, value)| html! { (value(cell)) });
         let mut row = [setting, faults].into_iter().chain(values);
         let row = std::array::from_fn(|_| row.next().unwrap_or_default());
-        (row, cell.contradicts_theory())
+        (row, cell.violates_predicted_linearizability())
     };
     html! {
         (html_table(titles, report.results.cells.iter().map(row)))
@@ -150,7 +156,7 @@ fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
                 p.links {
                     span {
                         (escape_text(&cell.setting)) ", " (escape_text(&cell.faults)) ": "
-                        (describe_violation(cell, &witness.sentence))
+                        (violation_summary(cell, &witness.sentence))
                     }
                     @if let Some(run) = &cell.example { (run_links(report.out, Path::new(run))) }
                 }
@@ -159,11 +165,12 @@ fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
     }
 }
 
-/// Returns the summary from the example run's own report, falling back to `witness`.
-fn describe_violation(cell: &ComparisonCell, witness: &str) -> String {
+/// Returns a one-sentence description of the violation found in `cell`. It is taken from the report
+/// of an example run; if there is no such report, `fallback` is used.
+fn violation_summary(cell: &ComparisonCell, fallback: &str) -> String {
     let run = cell.example.as_ref().map(RunDirectory::from_path);
-    let card = run.and_then(|run| RunCard::from_run_dir(&run));
-    card.map_or_else(|| to_sentence(&escape_text(witness)), |card| escape_text(&card.sentence))
+    let card = run.and_then(|run| RunListEntry::from_run_dir(&run));
+    card.map_or_else(|| to_sentence(&escape_text(fallback)), |card| escape_text(&card.sentence))
 }
 
 fn quorums_section(all_cells: &[ComparisonCell]) -> Markup {
@@ -173,13 +180,14 @@ fn quorums_section(all_cells: &[ComparisonCell]) -> Markup {
         @if !maps.is_empty() {
             p.note { "The thick line separates the settings that are linearizable in theory from the \
                  others. Each cell shows the p99 latency of reads / writes." }
-            (other_stores_table())
+            (equivalent_settings_table())
         }
     }
 }
 
-/// Renders the table of equivalent settings in other stores, with the limits of the comparison.
-fn other_stores_table() -> Markup {
+/// Renders a table that shows what N, R and W correspond to in other databases, with a warning on
+/// how far the results carry over.
+fn equivalent_settings_table() -> Markup {
     let rows = OTHER_STORES.iter().map(|row| (text_cells(row.map(str::to_owned)), false));
     html! {
         details open {
@@ -213,7 +221,9 @@ fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
         @if !charts.is_empty() {
             div.curves {
                 @for (profile, drawing) in &charts {
-                    figure.panel { figcaption { "faults: " (escape_text(profile)) } (drawing.to_inline_svg()) }
+                    figure.panel {
+                        figcaption { "faults: " (escape_text(profile)) } (drawing.to_inline_svg())
+                    }
                 }
             }
             ul.legend {
@@ -243,7 +253,11 @@ fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
                 @for cell in stale.iter().take(CURVES_MAX) {
                     figure.panel {
                         figcaption { (escape_text(&cell.setting)) ", " (escape_text(&cell.faults)) }
-                        (charts::draw_visibility_chart(cell, &visibility_curve(cell)).to_inline_svg())
+                        (
+                            charts::draw_visibility_chart(
+                                cell, &stale_read_curve(cell)
+                            ).to_inline_svg()
+                        )
                     }
                 }
             }
@@ -270,7 +284,8 @@ fn availability_section(all_cells: &[ComparisonCell]) -> Markup {
     }
 }
 
-/// Renders the table of availability by phase and by side of a fault.
+/// Renders the table of success rates, by phase of the run and by the side of a partition to which
+/// the request was sent.
 fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
     let mut kinds: Vec<&str> = Vec::new();
     for share in all_cells.iter().flat_map(|cell| &cell.runs).flat_map(|run| &run.shares) {
@@ -286,12 +301,19 @@ fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
     html! {
         div.panel {
             table {
-                thead { tr { th { "setting" } th { "faults" } @for kind in &kinds { th { (display_name(kind)) } } } }
+                thead {
+                    tr {
+                        th { "setting" } th { "faults" }
+                        @for kind in &kinds { th { (display_name(kind)) } }
+                    }
+                }
                 tbody {
                     @for cell in all_cells {
                         tr {
-                            @for text in name_columns(cell) { td { (text) } }
-                            @for kind in &kinds { td { (format_percent(success_share(cell, kind), 0)) } }
+                            @for text in setting_and_faults_columns(cell) { td { (text) } }
+                            @for kind in &kinds {
+                                td { (format_percent(success_share(cell, kind), 0)) }
+                            }
                         }
                     }
                 }
@@ -308,22 +330,28 @@ fn theory_section(report: &ComparisonReport<'_>) -> Markup {
     let marked: Vec<_> = rows.iter().filter(|(_, comparison)| comparison.parts).copied().collect();
     html! {
         @if marked.is_empty() {
-            p { "All " (rows.len()) " measurements match their predictions, allowing for random variation." }
+            p {
+                "All " (rows.len())
+                " measurements match their predictions, allowing for random variation."
+            }
         } @else {
             (comparison_table(&marked))
             p.note { "≠ marks a difference that is too large to be random: the store or a fault does \
                  not behave as the theory assumes, or the theory is wrong." }
         }
         @if !rows.is_empty() {
-            details { summary { "All " (rows.len()) " measurements with their predictions" } (comparison_table(&rows)) }
+            details {
+                summary { "All " (rows.len()) " measurements with their predictions" }
+                (comparison_table(&rows))
+            }
         }
     }
 }
 
 fn comparison_table(rows: &[(&ComparisonCell, &MetricComparison)]) -> Markup {
     let row = |(cell, comparison): &(&ComparisonCell, &MetricComparison)| {
-        let [setting, faults] = name_columns(cell);
-        let (measured, predicted) = format_values(comparison);
+        let [setting, faults] = setting_and_faults_columns(cell);
+        let (measured, predicted) = format_measured_and_predicted(comparison);
         let relation = match comparison.relation {
             PredictionKind::AtMost => "at most ",
             PredictionKind::About => "about ",
@@ -346,7 +374,7 @@ fn tradeoffs_section(all_cells: &[ComparisonCell]) -> Markup {
     settings.dedup_by(|one, other| one.setting == other.setting);
     let row = |cell: &&ComparisonCell| {
         let theory = &cell.theory;
-        let (partition, otherwise) = theory.pacelc().unwrap_or(("unknown", "unknown"));
+        let (partition, otherwise) = theory.pacelc_tradeoff().unwrap_or(("unknown", "unknown"));
         let waits = theory.waits;
         // Assumes that each replica is up 99 % of the time.
         let format_availability =
@@ -389,10 +417,13 @@ fn scaling_section(report: &ComparisonReport<'_>) -> Markup {
             (html_table(
                 ["clients", "ops/s", "USL", "Amdahl", "Gustafson"],
                 scaling.client_counts().into_iter().filter_map(|clients| {
-                    let measured = scaling.ranges_for_clients(clients)?.0.median;
+                    let measured = scaling.throughput_and_latency_ranges(clients)?.0.median;
                     let laws = scaling.fits.map(|fits| fits.predict_throughput(clients));
                     let law = |index: usize| super::format_integer(laws.map(|laws| laws[index]));
-                    let texts = [clients.to_string(), super::format_integer(Some(measured)), law(0), law(1), law(2)];
+                    let texts = [
+                        clients.to_string(), super::format_integer(Some(measured)), law(0), law(1),
+                        law(2)
+                    ];
                     Some((text_cells(texts), false))
                 }),
             ))

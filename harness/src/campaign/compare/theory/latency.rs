@@ -8,29 +8,30 @@ use super::QuorumSizes;
 
 const N_SAMPLES: usize = 2_001;
 
-/// Predicts the median read and write latency; each is `None` if its delays were not measured.
-/// `write_backs` is the share of reads that need a write-back. Clients are assumed to have the same
-/// message delays as nodes.
+/// Predicts the median latency of reads and of writes from measured delays; `None` where there are
+/// no measurements. `write_back_share` is the fraction of reads that write their value back to the
+/// replicas. Clients are assumed to have the same message delays as nodes.
 pub(crate) fn predict_median_latency_ms(
     quorums: QuorumSizes,
-    (writes_ms, messages_ms): (&[f64], &[f64]),
-    write_backs: f64,
+    (write_delays_ms, message_delays_ms): (&[f64], &[f64]),
+    write_back_share: f64,
     rng: &mut ChaCha8Rng,
 ) -> (Option<f64>, Option<f64>) {
-    if messages_ms.is_empty() {
+    if message_delays_ms.is_empty() {
         return (None, None);
     }
     let (mut reads, mut writes) = (Vec::new(), Vec::new());
     for number in 0..N_SAMPLES {
         // The round trip between the client and the coordinator.
-        let client = sample_delay(messages_ms, rng) + sample_delay(messages_ms, rng);
-        let mut round =
-            |there: &[f64], answers| sample_round_ms(quorums, (there, messages_ms), answers, rng);
-        let mut read = client + round(messages_ms, quorums.read);
-        if !writes_ms.is_empty() {
-            let write = round(writes_ms, quorums.write);
-            writes.push(client + round(messages_ms, quorums.versions) + write);
-            if (number as f64) < write_backs * N_SAMPLES as f64 {
+        let client = sample_delay(message_delays_ms, rng) + sample_delay(message_delays_ms, rng);
+        let mut round = |there: &[f64], answers| {
+            sample_quorum_wait_ms(quorums, (there, message_delays_ms), answers, rng)
+        };
+        let mut read = client + round(message_delays_ms, quorums.read);
+        if !write_delays_ms.is_empty() {
+            let write = round(write_delays_ms, quorums.write);
+            writes.push(client + round(message_delays_ms, quorums.versions) + write);
+            if (number as f64) < write_back_share * N_SAMPLES as f64 {
                 read += write;
             }
         }
@@ -43,8 +44,9 @@ fn sample_delay(delays: &[f64], rng: &mut ChaCha8Rng) -> f64 {
     delays[rng.random_range(0..delays.len())]
 }
 
-/// Samples the time until `n_replies` replicas have replied.
-fn sample_round_ms(
+/// Simulates one request to all replicas with randomly drawn delays, and returns how long it takes
+/// to get `n_replies` replies.
+fn sample_quorum_wait_ms(
     quorums: QuorumSizes,
     (request_ms, reply_ms): (&[f64], &[f64]),
     n_replies: u32,

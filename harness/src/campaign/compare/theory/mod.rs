@@ -1,6 +1,6 @@
 //! Predicts the behaviour of a setting, for comparison with the measurements.
 //!
-//! [`SettingPrediction`] depends only on the setting. The models in [`staleness`], [`latency`],
+//! [`PredictedGuarantees`] depends only on the setting. The models in [`staleness`], [`latency`],
 //! [`uptime`] and [`scaling`] also use measurements, and [`ring`] computes key movement.
 
 mod latency;
@@ -13,21 +13,21 @@ use serde::Serialize;
 
 pub(crate) use self::latency::predict_median_latency_ms;
 pub(crate) use self::ring::{KeyMovement, measure_key_movement};
-pub(crate) use self::scaling::{POINTS_MIN, ScalingFits, ScalingPoint};
-pub(crate) use self::staleness::{k_staleness_bound, predict_stale_share};
+pub(crate) use self::scaling::{POINTS_MIN, ScalingLawParameters, ScalingPoint};
+pub(crate) use self::staleness::{k_staleness_bound, predict_stale_read_fraction};
 pub(crate) use self::uptime::{predict_availability, quorum_availability};
 use crate::systems::{SystemPlan, etcd, quorum, raft};
 
-/// The consistency and fault tolerance that a setting has by design.
+/// The consistency and fault tolerance that a store configuration has in theory.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct SettingPrediction {
+pub(crate) struct PredictedGuarantees {
     /// Whether every history is linearizable; `None` if there is no prediction.
     pub(crate) linearizable: Option<bool>,
     /// Whether every read sees the last acknowledged write or a newer one.
     pub(crate) fresh: Option<bool>,
-    /// Number of nodes that may fail with reads still available.
+    /// Number of node failures that reads can tolerate.
     pub(crate) reads_survive: u32,
-    /// Number of nodes that may fail with writes still available.
+    /// Number of node failures that writes can tolerate.
     pub(crate) writes_survive: u32,
     /// Number of disks that may be lost without losing an acknowledged write.
     pub(crate) disks_survive: u32,
@@ -35,52 +35,55 @@ pub(crate) struct SettingPrediction {
     /// and write quorums are disjoint (Bailis et al., "Probabilistically Bounded Staleness", 2012).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stale_at_most: Option<f64>,
-    /// Whether reads write their result back first; `None` if the store has no such option.
+    /// Whether a read writes its value back to the replicas before returning it; `None` if the
+    /// store has no such option.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) write_back: Option<bool>,
-    /// The number of replies that reads and writes wait for.
+    /// The read and write quorum sizes.
     pub(crate) waits: QuorumSizes,
 }
 
-/// The number of replicas, and of replies that each round of an operation waits for.
+/// The replication factor and the quorum sizes of reads and writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct QuorumSizes {
     pub(crate) replicas: u32,
     /// Number of replies that a read waits for.
     pub(crate) read: u32,
-    /// Number of replies in a write's version query; 0 if it has no such round.
+    /// Number of replies that a write waits for when it first asks the replicas for the newest
+    /// version; 0 if writes skip that step.
     pub(crate) versions: u32,
     /// Number of durable acknowledgements that a write waits for.
     pub(crate) write: u32,
-    /// Whether the coordinator is itself a replica whose own reply takes no time.
+    /// Whether the coordinator is a leader that counts towards its own quorum, with no network
+    /// delay.
     pub(crate) leads: bool,
 }
 
-/// Returns the theoretical properties of a system with these settings.
-pub(crate) fn predict(system: &SystemPlan) -> SettingPrediction {
+/// Returns the consistency and fault tolerance that `system` has in theory.
+pub(crate) fn predict(system: &SystemPlan) -> PredictedGuarantees {
     match system {
-        SystemPlan::Quorum(settings) => predict_quorum(settings),
+        SystemPlan::Quorum(settings) => predict_quorum_store_guarantees(settings),
         SystemPlan::Raft(raft::RaftSettings { nodes, reads, .. }) => {
-            predict_consensus(*nodes, *reads != raft::ReadModeOption::Local)
+            predict_consensus_guarantees(*nodes, *reads != raft::ReadModeOption::Local)
         }
         SystemPlan::Etcd(etcd::EtcdSettings { nodes, serializable }) => {
-            predict_consensus(*nodes, !serializable)
+            predict_consensus_guarantees(*nodes, !serializable)
         }
         // The protocol of an external store is unknown.
-        SystemPlan::ClusterFile(settings) => SettingPrediction {
+        SystemPlan::ClusterFile(settings) => PredictedGuarantees {
             linearizable: None,
             fresh: None,
-            ..predict_consensus(settings.nodes, true)
+            ..predict_consensus_guarantees(settings.nodes, true)
         },
     }
 }
 
-fn predict_consensus(nodes: u32, reads_use_quorum: bool) -> SettingPrediction {
+fn predict_consensus_guarantees(nodes: u32, reads_use_quorum: bool) -> PredictedGuarantees {
     let nodes = nodes.max(1);
     let minority = (nodes - 1) / 2;
     let majority = nodes / 2 + 1;
     let read = if reads_use_quorum { majority } else { 1 };
-    SettingPrediction {
+    PredictedGuarantees {
         linearizable: Some(reads_use_quorum),
         fresh: Some(reads_use_quorum),
         reads_survive: nodes - read,
@@ -92,11 +95,12 @@ fn predict_consensus(nodes: u32, reads_use_quorum: bool) -> SettingPrediction {
     }
 }
 
-/// Predicts the quorum store, whose writes first query a majority V for the newest version. Reads
-/// see every acknowledged write if R + W > N, and later writers do if V + W > N. Reads are
-/// monotonic if a returned value is on a quorum, through write-back or because the read waits for
-/// all replicas.
-fn predict_quorum(settings: &quorum::QuorumSettings) -> SettingPrediction {
+/// Predicts the guarantees of the quorum store.
+///
+/// Reads see every acknowledged write if R + W > N. A write first asks a majority V of the replicas
+/// for the newest version, so it supersedes every acknowledged write if V + W > N. Linearizability
+/// also needs monotonic reads. For that, a read must write its value back or wait for all replicas.
+fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> PredictedGuarantees {
     let quorum::QuorumSettings { n, r, w, write_back, versions, .. } = *settings;
     let majority = n / 2 + 1;
     let intersects = r + w > n && majority + w > n;
@@ -110,7 +114,7 @@ fn predict_quorum(settings: &quorum::QuorumSettings) -> SettingPrediction {
         | quorum::VersionSchemeOption::Vector => (None, None),
     };
     let version_quorum = if versions == quorum::VersionSchemeOption::Quorum { majority } else { 0 };
-    SettingPrediction {
+    PredictedGuarantees {
         linearizable,
         fresh,
         reads_survive: n - r,
@@ -128,9 +132,10 @@ fn predict_quorum(settings: &quorum::QuorumSettings) -> SettingPrediction {
     }
 }
 
-impl SettingPrediction {
-    /// Returns what the setting gives up during a partition, and otherwise (PACELC, Abadi 2012).
-    pub(crate) fn pacelc(&self) -> Option<(&'static str, &'static str)> {
+impl PredictedGuarantees {
+    /// Returns the PACELC trade-off (Abadi 2012): the property given up during a partition, and the
+    /// one given up in normal operation.
+    pub(crate) fn pacelc_tradeoff(&self) -> Option<(&'static str, &'static str)> {
         let partition = |is_consistent| if is_consistent { "availability" } else { "consistency" };
         let otherwise = |is_consistent| if is_consistent { "latency" } else { "consistency" };
         self.linearizable.map(|it| (partition(it), otherwise(it)))
@@ -149,7 +154,12 @@ fn binomial(n: u32, k: u32) -> f64 {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn quorum_prediction(n: u32, r: u32, w: u32, write_back: bool) -> SettingPrediction {
+    pub(crate) fn quorum_prediction(
+        n: u32,
+        r: u32,
+        w: u32,
+        write_back: bool,
+    ) -> PredictedGuarantees {
         let mut args = vec!["quorum".to_owned(), "--seed=1".into()];
         args.extend(
             [("n", n), ("r", r), ("w", w)].map(|(name, value)| format!("--{name}={value}")),
@@ -267,7 +277,7 @@ pub(crate) mod tests {
         let two = quorum_prediction(3, 2, 2, true);
         assert_eq!((two.reads_survive, two.writes_survive, two.disks_survive), (1, 1, 1));
         assert_eq!(two.stale_at_most, Some(0.0));
-        assert_eq!(two.pacelc(), Some(("availability", "latency")));
+        assert_eq!(two.pacelc_tradeoff(), Some(("availability", "latency")));
         let one = quorum_prediction(3, 1, 1, true);
         assert_eq!((one.reads_survive, one.writes_survive), (2, 1), "a writer asks a majority");
         assert!((one.stale_at_most.unwrap() - 2.0 / 3.0).abs() < 1e-9);

@@ -23,25 +23,25 @@ pub(crate) struct ScalingPoint {
 
 /// The best-fit parameters of the scaling laws.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct ScalingFits {
+pub(crate) struct ScalingLawParameters {
     /// Throughput of a single client, in operations per second.
     pub(crate) lambda: f64,
     pub(crate) sigma: f64,
     pub(crate) kappa: f64,
     /// The number of clients at peak throughput; `None` if throughput never declines.
     pub(crate) best_clients: Option<f64>,
-    /// λ and σ of the fit of Amdahl's law.
+    /// Fitted parameters of Amdahl's law: single-client throughput λ and serial fraction σ.
     pub(crate) amdahl: (f64, f64),
-    /// λ and α of Gustafson's law.
+    /// Fitted parameters of Gustafson's law: single-client throughput λ and serial fraction α.
     pub(crate) gustafson: (f64, f64),
     /// The service rate μ of the M/M/1 model, in operations per second.
     pub(crate) mu: f64,
 }
 
-impl ScalingFits {
+impl ScalingLawParameters {
     /// Fits the laws by least squares. Returns `None` for fewer than [`POINTS_MIN`] client counts
     /// or unusable data.
-    pub(crate) fn from_points(points: &[ScalingPoint]) -> Option<ScalingFits> {
+    pub(crate) fn from_points(points: &[ScalingPoint]) -> Option<ScalingLawParameters> {
         let mut loads: Vec<u32> = points.iter().map(|point| point.clients).collect();
         loads.sort_unstable();
         loads.dedup();
@@ -71,7 +71,7 @@ impl ScalingFits {
         let mut service_rates: Vec<f64> =
             points.iter().map(|point| point.per_second + 1e3 / point.mean_ms).collect();
         service_rates.sort_by(f64::total_cmp);
-        Some(ScalingFits {
+        Some(ScalingLawParameters {
             lambda,
             sigma,
             kappa,
@@ -155,14 +155,15 @@ mod tests {
         let law = |clients: f64| {
             900.0 * clients / (1.0 + 0.05 * (clients - 1.0) + 0.002 * clients * (clients - 1.0))
         };
-        let fits = ScalingFits::from_points(&points(law)).unwrap();
+        let fits = ScalingLawParameters::from_points(&points(law)).unwrap();
         let close = |one: f64, other: f64| (one - other).abs() < 1e-6 * other.abs().max(1.0);
         assert!(close(fits.lambda, 900.0) && close(fits.sigma, 0.05) && close(fits.kappa, 0.002));
         assert!(close(fits.best_clients.unwrap(), (0.95_f64 / 0.002).sqrt()));
         assert!(close(fits.predict_throughput(8)[0], law(8.0)));
-        let fits =
-            ScalingFits::from_points(&points(|clients| 500.0 * (clients - 0.1 * (clients - 1.0))))
-                .unwrap();
+        let fits = ScalingLawParameters::from_points(&points(|clients| {
+            500.0 * (clients - 0.1 * (clients - 1.0))
+        }))
+        .unwrap();
         assert!(close(fits.gustafson.0, 500.0) && close(fits.gustafson.1, 0.1), "{fits:?}");
     }
 
@@ -173,7 +174,8 @@ mod tests {
             let per_second = f64::from(clients) * 100.0;
             ScalingPoint { clients, per_second, mean_ms: 1e3 / (1e3 - per_second) }
         };
-        let fits = ScalingFits::from_points(&(1..=8).map(point).collect::<Vec<_>>()).unwrap();
+        let fits =
+            ScalingLawParameters::from_points(&(1..=8).map(point).collect::<Vec<_>>()).unwrap();
         assert!((fits.mu - 1_000.0).abs() < 1e-6);
         assert!((fits.predict_latency_ms(900.0) - 10.0).abs() < 1e-6);
         assert_eq!(fits.predict_latency_ms(1_000.0), f64::INFINITY);
@@ -181,6 +183,6 @@ mod tests {
 
     #[test]
     fn four_client_counts_are_too_few_to_fit() {
-        assert_eq!(ScalingFits::from_points(&points(|clients| clients)[..4]), None);
+        assert_eq!(ScalingLawParameters::from_points(&points(|clients| clients)[..4]), None);
     }
 }

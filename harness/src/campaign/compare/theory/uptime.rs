@@ -11,15 +11,15 @@ pub(crate) fn quorum_availability(needed: u32, total: u32, up: f64) -> f64 {
     (needed..=total).map(exactly).sum::<f64>().min(1.0)
 }
 
-/// Predicts the shares of reads and writes that succeed: the coordinator must be up and reach a
-/// quorum.
+/// Predicts the success rates of reads and of writes, in that order. An operation succeeds if its
+/// coordinator and a quorum of the replicas are up.
 pub(crate) fn predict_availability(
     quorums: QuorumSizes,
-    coordinator: f64,
-    replica: f64,
+    coordinator_uptime: f64,
+    replica_uptime: f64,
 ) -> (f64, f64) {
     let availability =
-        |needed| coordinator * quorum_availability(needed, quorums.replicas, replica);
+        |needed| coordinator_uptime * quorum_availability(needed, quorums.replicas, replica_uptime);
     (availability(quorums.read), availability(quorums.write.max(quorums.versions)))
 }
 

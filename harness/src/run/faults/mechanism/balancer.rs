@@ -8,17 +8,18 @@ use anyhow::Context;
 use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault};
 use tokio::time::{Instant, sleep_until};
 
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
-use crate::run::faults::probe::StageProbe;
+use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 
-/// Interval at which freed ports are occupied again: short compared with a fault, and long compared
-/// with the 10 ms that this takes for five nodes.
+/// How often a port-exhaustion fault grabs the load balancer's ports that have become free. One
+/// pass takes 10 ms for five nodes; the interval is much longer than that, but much shorter than a
+/// fault.
 const REFILL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Flushes the load balancer's flow table or exhausts its ports.
+/// Injects load balancer faults: it makes the balancer forget its connections or run out of ports.
 pub(super) struct BalancerInjector {
     network: Arc<RunNetwork>,
     /// Names of the nodes behind the load balancer.
@@ -36,15 +37,15 @@ impl Injector for BalancerInjector {
         &[FaultMechanism::Balancer]
     }
 
-    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
         "conntrack".to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             let Some((before, now)) = update.change.balancer else { return Ok(()) };
             let network = Arc::clone(&self.network);
-            let is_reached = update.after.is_reached_by_clients(&self.nodes);
+            let is_reached = update.after.can_clients_reach_any(&self.nodes);
             let report =
                 run_blocking(move || network.apply_balancer_fault(before, now, is_reached)).await;
             update.evidence.push(report.context("cannot reconfigure the load balancer")?.into());
@@ -52,12 +53,17 @@ impl Injector for BalancerInjector {
         })
     }
 
-    /// Keeps the ports exhausted by occupying those that older connections free when they close.
-    fn hold<'a>(&'a self, resolved: &'a ResolvedFault, until: Instant) -> InjectorFuture<'a, ()> {
+    /// Keeps the load balancer's ports exhausted until `until`, by occupying each port that a
+    /// closing connection frees.
+    fn keep_active_until<'a>(
+        &'a self,
+        resolved: &'a ResolvedFault,
+        until: Instant,
+    ) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             while resolved.state.balancer.no_ports && Instant::now() < until {
                 let network = Arc::clone(&self.network);
-                let refilled = run_blocking(move || network.exhaust_freed_ports()).await;
+                let refilled = run_blocking(move || network.keep_balancer_ports_exhausted()).await;
                 refilled.context(
                     "cannot keep the load balancer's ports exhausted: failed to occupy the ports \
                      that closed connections have freed",
@@ -69,7 +75,7 @@ impl Injector for BalancerInjector {
         })
     }
 
-    fn verify_held<'a>(
+    fn verify_stayed_active<'a>(
         &'a self,
         resolved: &'a ResolvedFault,
         now: &'a DesiredState,
@@ -79,8 +85,9 @@ impl Injector for BalancerInjector {
                 return Ok(Vec::new());
             }
             let network = Arc::clone(&self.network);
-            let is_reached = now.is_reached_by_clients(&self.nodes);
-            let report = run_blocking(move || network.verify_ports_exhausted(is_reached)).await;
+            let is_reached = now.can_clients_reach_any(&self.nodes);
+            let report =
+                run_blocking(move || network.verify_balancer_ports_exhausted(is_reached)).await;
             Ok(vec![
                 report.context("cannot probe the load balancer before healing the fault")?.into(),
             ])
@@ -89,10 +96,10 @@ impl Injector for BalancerInjector {
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
-            Ok(Some(fault.heal_probe(
+            Ok(Some(fault.conclude_heal(
                 "the heal cannot be verified, because another active fault has the same effect",
             )))
         })

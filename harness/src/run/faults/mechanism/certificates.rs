@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use squall_nemeses::deadline::AdaptiveDeadline;
-use squall_nemeses::{FaultMechanism, ProbeEvidence, SystemResponse};
+use squall_nemeses::{AdminRequestResult, FaultMechanism, ProbeEvidence};
 
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
-use crate::run::faults::probe::StageProbe;
+use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 use crate::systems::cluster_file::CertificateStatus;
 
@@ -52,7 +52,7 @@ impl CertificateInjector {
                 };
                 let duration_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
                 return Ok(Some(
-                    ProbeEvidence::from(SystemResponse { ok, said: message, duration_us })
+                    ProbeEvidence::from(AdminRequestResult { ok, said: message, duration_us })
                         .with_node(node),
                 ));
             }
@@ -64,7 +64,7 @@ impl CertificateInjector {
     /// Probes the certificate of each target of `fault` that is running.
     async fn probe_targets(
         &self,
-        fault: &FaultTransition<'_>,
+        fault: &FaultToVerify<'_>,
         expected: &CertificateStatus,
     ) -> Result<Vec<ProbeEvidence>> {
         let mut evidence = Vec::new();
@@ -80,11 +80,11 @@ impl Injector for CertificateInjector {
         &[FaultMechanism::Certificates]
     }
 
-    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
         "openssl".to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for (node, has_expired) in update.change.certificates.clone() {
                 let (cluster, member) =
@@ -99,23 +99,23 @@ impl Injector for CertificateInjector {
 
     fn verify_injected<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, StageProbe> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             fault.update.evidence = self.probe_targets(fault, &CertificateStatus::Expired).await?;
-            Ok(fault.injection_probe())
+            Ok(fault.conclude_injection())
         })
     }
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             fault.update.evidence = self.probe_targets(fault, &CertificateStatus::Valid).await?;
-            Ok(Some(fault.heal_probe("the target node is down")))
+            Ok(Some(fault.conclude_heal("the target node is down")))
         })
     }
 }

@@ -12,39 +12,42 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rustix::time::{ClockId, clock_gettime};
 use squall_nemeses::clock::{
-    self, ClockEvidence, ClockReading, ClockReadingSource, ReadingVerdict, true_time_ns,
+    self, ClockEvidence, ClockReading, ClockReadingSource, ClockReadingVerdict, true_time_ns,
 };
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::{FaultMechanism, ProbeEvidence};
 use tokio::time::Instant;
 
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
-use crate::deadline::with_deadline;
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
+use crate::deadline::await_with_deadline;
 use crate::run::clocks::NodeClocks;
 use crate::run::cluster::NodeCluster;
-use crate::run::faults::probe::StageProbe;
+use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 use crate::sandbox::launch::squall_program;
 
-/// Time allowed for the node's own replies to show the skew. A 1 % drift gains 5 ms in this time.
+/// How long to keep asking a node for its time until the injected skew shows. A clock that drifts
+/// by 1 % gains 5 ms in this time.
 const NODE_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for one clock query; a paused node never replies.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(250);
-/// Time allowed for probing by proxy: several process starts on a loaded machine.
-const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for reading the clock in a child process that has the same skew as the node. It leaves
+/// time to start several such processes on a loaded machine.
+const CHILD_PROCESS_TIMEOUT: Duration = Duration::from_secs(2);
 const READING_INTERVAL: Duration = Duration::from_millis(5);
-/// Coarsest clock resolution that can show that a clock is correct again.
+/// A clock reading must be at least this precise to prove that a clock fault has been healed.
 const RESOLUTION_MAX_NS: i64 = 1_000_000;
-/// Tolerance between readings of the same clock by different processes.
+/// Measurement error allowed when comparing clock readings that were taken by different processes.
 const MARGIN_NS: i64 = 50_000;
 
-/// The condition that a clock probe must establish.
+/// What a node's clock must show for a clock probe to succeed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClockExpectation {
-    /// The clock matches its page and definitely differs from the true time.
+    /// The clock shows the injected skew, and measurably differs from the true time.
     Skewed,
-    /// The clock matches its page: it is correct, unless another fault still skews it.
-    MatchesPage,
+    /// The clock shows the correct time, plus the skew of any other clock fault that is still
+    /// active.
+    AsConfigured,
 }
 
 /// Skews the wall clocks of nodes.
@@ -57,11 +60,11 @@ impl Injector for ClockInjector {
         &[FaultMechanism::Clocks]
     }
 
-    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
         "vdso".to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for (node, skew) in &update.change.clocks {
                 update.clocks.insert(node.clone(), self.node_clocks()?.set(node, skew)?);
@@ -70,52 +73,53 @@ impl Injector for ClockInjector {
         })
     }
 
-    /// Releases the lock first, because a drift takes time to become measurable.
+    /// Verifies that the clocks of the target nodes are skewed. A drift takes time to become
+    /// measurable, so other faults are not blocked during this check.
     fn verify_injected<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, StageProbe> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             let clocks = fault.resolved.state.clocks.keys();
             fault
                 .update
                 .evidence
                 .extend(self.probe_clocks(clocks, ClockExpectation::Skewed).await?);
-            Ok(fault.injection_probe())
+            Ok(fault.conclude_injection())
         })
     }
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             let clocks = fault.resolved.state.clocks.keys();
             fault.update.evidence =
-                self.probe_clocks(clocks, ClockExpectation::MatchesPage).await?;
-            Ok(Some(fault.heal_probe("no clock was changed")))
+                self.probe_clocks(clocks, ClockExpectation::AsConfigured).await?;
+            Ok(Some(fault.conclude_heal("no clock was changed")))
         })
     }
 
     fn verify_all_healed<'a>(
         &'a self,
-        update: &'a mut StateUpdate,
+        update: &'a mut FaultStateUpdate,
     ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
-        Box::pin(self.probe_clocks(update.before.clocks.keys(), ClockExpectation::MatchesPage))
+        Box::pin(self.probe_clocks(update.before.clocks.keys(), ClockExpectation::AsConfigured))
     }
 
-    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
+    fn describe_unhealed_fault(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
             let Some(pages) = self.cluster.clocks() else { return Ok(None) };
             let now_ns = true_time_ns();
-            let off_ns = |node: &str| pages.slot(node).skewed_time_ns(now_ns) - now_ns;
+            let off_ns = |node: &str| pages.clock_params(node).skewed_time_ns(now_ns) - now_ns;
             let mut nodes = self.cluster.nodes().iter().map(|member| &member.id);
             Ok(nodes.find_map(|node| {
                 self.cluster
                     .is_running(node)
-                    .then(|| describe_leftover(node, off_ns(node)))
+                    .then(|| describe_unhealed_skew(node, off_ns(node)))
                     .flatten()
             }))
         })
@@ -146,9 +150,9 @@ impl ClockInjector {
         expectation: ClockExpectation,
     ) -> Result<ClockEvidence> {
         let mut probe = ClockProbe::new(self.node_clocks()?, node, expectation);
-        let reason = self.probe_via_node(&mut probe).await;
+        let reason = self.probe_by_querying_node(&mut probe).await;
         let Some(reason) = reason else { return Ok(probe.into_evidence(None)) };
-        if probe.last == Some(ReadingVerdict::Unlike) {
+        if probe.last == Some(ClockReadingVerdict::Unlike) {
             return Ok(probe.into_evidence(Some(
                 "the clock fault did not change the time that the node reports, because the node \
                  reads the clock without the vDSO (the kernel's fast path for clock reads), which \
@@ -158,15 +162,15 @@ impl ClockInjector {
         }
         probe.by = ClockReadingSource::Proxy;
         let page = self.node_clocks()?.path(node);
-        let limit = AdaptiveDeadline::new(PROXY_TIMEOUT);
+        let limit = AdaptiveDeadline::new(CHILD_PROCESS_TIMEOUT);
         while !probe.ok && !limit.is_over() {
             let page = page.clone();
-            probe.take_reading(|| run_blocking(move || read_by_proxy(&page))).await?;
-            probe.sleep_unless_done().await;
+            probe.take_reading(|| run_blocking(move || read_clock_in_child_process(&page))).await?;
+            probe.wait_before_next_reading().await;
         }
         // A proxy is still valid for a heal, because a node that bypasses the redirect cannot be
         // skewed.
-        if expectation == ClockExpectation::Skewed && self.node_clocks()?.bypasses_redirect(node) {
+        if expectation == ClockExpectation::Skewed && self.node_clocks()?.reads_host_clock(node) {
             probe.ok = false;
             return Ok(probe.into_evidence(Some(format!(
                 "{reason}; cannot verify the clock fault with a helper process either, because the \
@@ -176,8 +180,9 @@ impl ClockInjector {
         Ok(probe.into_evidence(Some(reason)))
     }
 
-    /// Probes the clock through the node's own replies. Returns the reason if they prove nothing.
-    async fn probe_via_node(&self, probe: &mut ClockProbe<'_>) -> Option<String> {
+    /// Checks a node's clock by repeatedly asking the node for its time. If the replies are missing
+    /// or too imprecise to decide, returns the reason.
+    async fn probe_by_querying_node(&self, probe: &mut ClockProbe<'_>) -> Option<String> {
         let member = self.cluster.nodes().iter().find(|member| member.id == probe.node)?;
         let deadline_for = |timeout| {
             AdaptiveDeadline::for_processes(timeout, self.cluster.target(&member.id).init_pid)
@@ -187,7 +192,8 @@ impl ClockInjector {
             let query = || async {
                 let limit = deadline_for(QUERY_TIMEOUT);
                 let not_before_ns = true_time_ns();
-                let reply = with_deadline(&limit, self.cluster.system().wall_clock(member)).await;
+                let reply =
+                    await_with_deadline(&limit, self.cluster.system().wall_clock(member)).await;
                 let Some(reply) = reply.context("the node did not respond in time")?? else {
                     bail!("the node does not report its wall-clock time")
                 };
@@ -201,7 +207,7 @@ impl ClockInjector {
             if let Err(error) = probe.take_reading(query).await {
                 return Some(format!("cannot query the node's clock: {error:#}"));
             }
-            probe.sleep_unless_done().await;
+            probe.wait_before_next_reading().await;
         }
         (!probe.ok).then(|| {
             "the node reports its time too imprecisely to show whether its clock was changed".into()
@@ -222,8 +228,9 @@ struct ClockProbe<'a> {
     expectation: ClockExpectation,
     by: ClockReadingSource,
     ok: bool,
-    last: Option<ReadingVerdict>,
-    /// Whether further readings from the same source could not prove anything more.
+    last: Option<ClockReadingVerdict>,
+    /// Whether the clock readings are too imprecise to decide, so that taking more in the same way
+    /// would not help.
     is_inconclusive: bool,
     off_us: Option<i64>,
     n_readings: u32,
@@ -246,22 +253,23 @@ impl<'a> ClockProbe<'a> {
         }
     }
 
-    /// Takes and evaluates one reading, discarding it if another fault set the clock meanwhile.
+    /// Reads the node's clock once and compares it with the expected time. The reading is discarded
+    /// if another fault changed the clock in the meantime.
     async fn take_reading<F: Future<Output = Result<ClockReading>>>(
         &mut self,
         read: impl FnOnce() -> F,
     ) -> Result<()> {
-        let slot = self.clocks.slot(self.node);
+        let slot = self.clocks.clock_params(self.node);
         let reading = read().await?;
-        if self.clocks.slot(self.node) == slot {
+        if self.clocks.clock_params(self.node) == slot {
             let assessment = slot.classify_reading(&reading);
-            let fits = assessment == ReadingVerdict::PerhapsRight
-                && self.expectation == ClockExpectation::MatchesPage
+            let fits = assessment == ClockReadingVerdict::PerhapsRight
+                && self.expectation == ClockExpectation::AsConfigured
                 && reading.grain_ns <= RESOLUTION_MAX_NS;
-            self.ok = assessment == ReadingVerdict::Wrong || fits;
+            self.ok = assessment == ClockReadingVerdict::Wrong || fits;
             self.last = Some(assessment);
             self.is_inconclusive =
-                assessment == ReadingVerdict::PerhapsRight && !fits && slot.is_steady();
+                assessment == ClockReadingVerdict::PerhapsRight && !fits && slot.is_steady();
             self.off_us = Some(reading.offset_us());
             self.n_readings += 1;
         }
@@ -269,7 +277,7 @@ impl<'a> ClockProbe<'a> {
     }
 
     /// Sleeps before the next reading, unless the probe is finished.
-    async fn sleep_unless_done(&self) {
+    async fn wait_before_next_reading(&self) {
         if !self.ok && !self.is_inconclusive {
             tokio::time::sleep(READING_INTERVAL).await;
         }
@@ -288,17 +296,21 @@ impl<'a> ClockProbe<'a> {
     }
 }
 
-/// Describes a node's remaining clock offset, or returns `None` if it is zero.
-fn describe_leftover(node: &str, off_ns: i64) -> Option<String> {
-    (off_ns != 0).then(|| format!("the clock of {node} is off by {off_ns} ns"))
+/// Returns a message that says how far the clock of `node` is still off, or `None` if `offset_ns`
+/// is zero.
+fn describe_unhealed_skew(node: &str, offset_ns: i64) -> Option<String> {
+    (offset_ns != 0).then(|| format!("the clock of {node} is off by {offset_ns} ns"))
 }
 
-/// Reads the wall clock in a helper process that uses `page`. The helper shares this process's
-/// monotonic clock, which bounds the true time of the reading.
-fn read_by_proxy(page: &Path) -> Result<ClockReading> {
+/// Starts a child process with the same clock skew as a node, and returns the time that it sees.
+/// `clock_page` is the file that holds the node's skew.
+///
+/// The child also reads the monotonic clock, which is not skewed, before and after. That gives
+/// bounds on the true time of the reading.
+fn read_clock_in_child_process(clock_page: &Path) -> Result<ClockReading> {
     let mut command = Command::new(squall_program());
     command.arg("__clocks").env_clear().stdin(Stdio::null()).stdout(Stdio::piped());
-    let (child, _) = clock::spawn(&mut command, page, Command::spawn)?;
+    let (child, _) = clock::spawn(&mut command, clock_page, Command::spawn)?;
     let output = child
         .wait_with_output()
         .context("cannot read the output of the helper process that reads the clock")?;
@@ -319,7 +331,7 @@ fn read_by_proxy(page: &Path) -> Result<ClockReading> {
 
 /// Returns the output of `squall __clocks`: a wall-clock reading between two monotonic readings, in
 /// nanoseconds.
-pub(crate) fn format_clock_readings() -> String {
+pub(crate) fn read_and_format_clocks() -> String {
     let (before, wall, after) = (monotonic_ns(), true_time_ns(), monotonic_ns());
     format!("{before} {wall} {after}\n")
 }
@@ -335,7 +347,10 @@ mod tests {
 
     #[test]
     fn names_the_clock_that_is_still_off() {
-        assert_eq!(describe_leftover("n2", 0), None);
-        assert_eq!(describe_leftover("n2", -5).as_deref(), Some("the clock of n2 is off by -5 ns"));
+        assert_eq!(describe_unhealed_skew("n2", 0), None);
+        assert_eq!(
+            describe_unhealed_skew("n2", -5).as_deref(),
+            Some("the clock of n2 is off by -5 ns")
+        );
     }
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use squall_nemeses::{FaultMechanism, ProbeEvidence};
 
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
-use crate::run::faults::probe::StageProbe;
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
+use crate::run::faults::probe::FaultVerification;
 use crate::systems::cluster_file::{CustomFaultRunner, CustomFaultStep};
 
-/// Runs the fault commands of a cluster file.
+/// Injects user-defined faults by running the commands that the cluster file gives for them.
 pub(super) struct CommandInjector {
     custom_faults: Option<Arc<CustomFaultRunner>>,
 }
@@ -20,9 +20,9 @@ impl CommandInjector {
         CommandInjector { custom_faults }
     }
 
-    /// Runs `step` for each fault in turn, because user commands may not expect to run
-    /// concurrently.
-    async fn run_step(
+    /// Runs the user's command for `step` of each custom fault, given as (fault name, node). The
+    /// commands run one at a time, because they may not be safe to run concurrently.
+    async fn run_fault_commands(
         &self,
         faults: &BTreeSet<(String, String)>,
         step: CustomFaultStep,
@@ -42,38 +42,40 @@ impl Injector for CommandInjector {
         &[FaultMechanism::Commands]
     }
 
-    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
         "command".to_owned()
     }
 
     fn verify_injected<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, StageProbe> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             fault.update.evidence =
-                self.run_step(&fault.update.change.begin, CustomFaultStep::Begin).await;
-            Ok(fault.injection_probe())
+                self.run_fault_commands(&fault.update.change.begin, CustomFaultStep::Start).await;
+            Ok(fault.conclude_injection())
         })
     }
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             fault.update.evidence =
-                self.run_step(&fault.update.change.end, CustomFaultStep::End).await;
-            Ok(Some(fault.heal_probe("no command had to be run to heal the fault")))
+                self.run_fault_commands(&fault.update.change.end, CustomFaultStep::End).await;
+            Ok(Some(fault.conclude_heal("no command had to be run to heal the fault")))
         })
     }
 
     fn verify_all_healed<'a>(
         &'a self,
-        update: &'a mut StateUpdate,
+        update: &'a mut FaultStateUpdate,
     ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
-        Box::pin(async { Ok(self.run_step(&update.change.end, CustomFaultStep::End).await) })
+        Box::pin(async {
+            Ok(self.run_fault_commands(&update.change.end, CustomFaultStep::End).await)
+        })
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence};
 
-use super::links::{probe_changed_links, probe_improved_links};
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use super::links::{probe_changed_links, probe_healed_links};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::faults::network::RunNetwork;
-use crate::run::faults::probe::StageProbe;
+use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 
 /// Injector for network partitions between nodes.
@@ -23,10 +23,10 @@ impl PartitionInjector {
     }
 
     /// Probes that the cut links are exactly those in `state`.
-    async fn probe_cuts(&self, state: &DesiredState) -> Result<ProbeEvidence> {
+    async fn probe_partition(&self, state: &DesiredState) -> Result<ProbeEvidence> {
         let network = Arc::clone(&self.network);
         let (cuts, links) = (state.cuts.clone(), state.links.clone());
-        let report = run_blocking(move || network.verify_cuts(&cuts, &links)).await;
+        let report = run_blocking(move || network.verify_partitions(&cuts, &links)).await;
         report.map(ProbeEvidence::from).context("cannot probe the links between nodes")
     }
 }
@@ -36,7 +36,7 @@ impl Injector for PartitionInjector {
         &[FaultMechanism::Cuts]
     }
 
-    fn back_end(&self, fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, fault: &FaultToVerify<'_>) -> String {
         let links = fault.update.links.as_ref();
         links.map_or(String::new(), |links| links.back_end.name().to_owned())
     }
@@ -44,46 +44,49 @@ impl Injector for PartitionInjector {
     fn save_counters(&self) -> InjectorFuture<'_, ()> {
         let network = Arc::clone(&self.network);
         Box::pin(run_blocking(move || {
-            network.count_drops();
+            network.accumulate_dropped_packets();
             Ok(())
         }))
     }
 
-    /// Also probes changed links, because losing a failure domain cuts the clients' links too.
+    /// Verifies that the partition blocks exactly the expected links between nodes. Any other
+    /// changed link is probed too: a fault that isolates a whole failure domain also cuts it off
+    /// from the clients.
     fn verify_injected<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, StageProbe> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
             let changed = probe_changed_links(&self.network, &mut fault.update).await?;
             fault.update.evidence.extend(changed);
-            fault.update.evidence.push(self.probe_cuts(&fault.update.after).await?);
-            Ok(fault.injection_probe())
+            fault.update.evidence.push(self.probe_partition(&fault.update.after).await?);
+            Ok(fault.conclude_injection())
         })
     }
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
-            let better = probe_improved_links(&self.network, &mut fault.update).await?;
+            let better = probe_healed_links(&self.network, &mut fault.update).await?;
             fault.update.evidence.extend(better);
-            fault.update.evidence.insert(0, self.probe_cuts(&fault.update.after).await?);
-            Ok(Some(fault.heal_probe("no link was cut")))
+            fault.update.evidence.insert(0, self.probe_partition(&fault.update.after).await?);
+            Ok(Some(fault.conclude_heal("no link was cut")))
         })
     }
 
     fn verify_all_healed<'a>(
         &'a self,
-        _update: &'a mut StateUpdate,
+        _update: &'a mut FaultStateUpdate,
     ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
-        Box::pin(async { Ok(vec![self.probe_cuts(&DesiredState::default()).await?]) })
+        Box::pin(async { Ok(vec![self.probe_partition(&DesiredState::default()).await?]) })
     }
 
-    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
+    fn describe_unhealed_fault(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
-            let ProbeEvidence { ok, links, .. } = self.probe_cuts(&DesiredState::default()).await?;
+            let ProbeEvidence { ok, links, .. } =
+                self.probe_partition(&DesiredState::default()).await?;
             Ok((!ok).then(|| format!("some links are still cut: {links:?}")))
         })
     }

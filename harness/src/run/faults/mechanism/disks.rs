@@ -11,26 +11,29 @@ use squall_nemeses::disk::{BitRot, DiskFaultState, PowerCut, SimulatedDisk};
 use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault, StateTransition};
 
 use super::processes::kill_node;
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
-use crate::run::faults::probe::StageProbe;
+use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 
-/// How long a torn power cut waits for an fsync to interrupt. A store under write load issues one
-/// within milliseconds; for an idle store, any moment is as good as another.
+/// How long a torn-write fault waits for the node to call fsync, so that it can cut the power
+/// during the call. A store that is being written to calls it within milliseconds. If no call
+/// comes, the store is idle and the timing does not matter.
 const FSYNC_WAIT: Duration = Duration::from_millis(50);
 
 /// Nodes whose disks change, each with its new fault state.
-type DiskChanges<'a> = Vec<(&'a String, &'a DiskFaultState)>;
+type DiskFaultChanges<'a> = Vec<(&'a String, &'a DiskFaultState)>;
 
-/// Disks whose power is about to be cut, each with its witness if it is mounted.
-pub(super) type PowerCuts = LiteMap<String, (PowerCut, Option<PowerCutWitness>)>;
+/// The disks that are about to lose power, by node name. Each entry has the kind of power cut and
+/// the way to verify it afterwards, which is `None` if the disk is not mounted.
+pub(super) type PendingPowerCuts = LiteMap<String, (PowerCut, Option<PowerCutVerifier>)>;
 
 /// Injects faults into the nodes' FUSE disks and cuts their power.
 pub(super) struct DiskInjector {
     cluster: Arc<NodeCluster>,
-    /// Counter that makes the data of each disk probe unique.
-    stamp: AtomicU64,
+    /// A counter that is included in the data that each disk probe writes, so that no two probes
+    /// write the same data.
+    probe_counter: AtomicU64,
 }
 
 impl Injector for DiskInjector {
@@ -38,19 +41,21 @@ impl Injector for DiskInjector {
         &[FaultMechanism::Disks]
     }
 
-    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
         "fuse".to_owned()
     }
 
     /// Sets and verifies each disk's new fault state, and writes probe data to disks that will lose
     /// power.
-    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             let (change, after) = (&update.change, &update.after);
-            let (lying_disks, others) = self.split_off_lying_disks(change)?;
-            update.evidence.extend(self.power_cycle_lying_disks(lying_disks, change, after).await?);
+            let (lying_disks, others) = self.split_off_disks_that_resume_fsync(change)?;
+            update.evidence.extend(
+                self.power_cycle_disks_that_ignored_fsync(lying_disks, change, after).await?,
+            );
             for (node, fault_state) in others {
-                let changed = self.set_disk_fault(node, fault_state, change, after).await;
+                let changed = self.apply_disk_fault_change(node, fault_state, change, after).await;
                 let changed = changed.with_context(|| {
                     format!("cannot change the fault state of the disk of {node}")
                 })?;
@@ -66,8 +71,9 @@ impl Injector for DiskInjector {
         })
     }
 
-    /// Cuts the power, now that the nodes are killed, and checks which probe data survived.
-    fn finish<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    /// Cuts the power of the disks, whose nodes have been killed by now. Then checks how much of
+    /// the test data written before the cut has survived.
+    fn finish_update<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             let power_cuts = std::mem::take(&mut update.power_cuts);
             update.evidence.extend(self.cut_power(power_cuts).await?);
@@ -81,9 +87,9 @@ impl Injector for DiskInjector {
         })
     }
 
-    /// Counts misdirected writes just before the heal, since only the node's own writes are
-    /// affected.
-    fn verify_held<'a>(
+    /// Checks, just before the heal, whether a misdirected-write fault misdirected any writes. This
+    /// cannot be probed at injection, because the fault affects only the node's own writes.
+    fn verify_stayed_active<'a>(
         &'a self,
         resolved: &'a ResolvedFault,
         _now: &'a DesiredState,
@@ -103,22 +109,22 @@ impl Injector for DiskInjector {
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
             if fault.resolved.state.down.is_empty() {
-                return Ok(Some(fault.heal_probe(
-                    self.unverified_heal_reason(fault.resolved, &fault.update.change),
+                return Ok(Some(fault.conclude_heal(
+                    self.explain_unverified_heal(fault.resolved, &fault.update.change),
                 )));
             }
             // Discard the evidence gathered during the update, which says nothing about the power.
             fault.update.evidence =
-                self.probe_power_restored(fault.resolved, &fault.update.after).await?;
-            Ok(Some(fault.heal_probe("another fault keeps the node down")))
+                self.verify_power_restored(fault.resolved, &fault.update.after).await?;
+            Ok(Some(fault.conclude_heal("another fault keeps the node down")))
         })
     }
 
-    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
+    fn describe_unhealed_fault(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
             let runs = |node: &&String| self.cluster.is_running(node);
             let nodes: Vec<&String> = self.cluster.nodes().iter().map(|node| &node.id).collect();
@@ -127,27 +133,27 @@ impl Injector for DiskInjector {
             Ok(nodes
                 .into_iter()
                 .filter(runs)
-                .find_map(|node| describe_leftover(node, &fault_state(node))))
+                .find_map(|node| describe_unhealed_disk_fault(node, &fault_state(node))))
         })
     }
 }
 
 impl DiskInjector {
     pub(super) fn new(cluster: &Arc<NodeCluster>) -> DiskInjector {
-        DiskInjector { cluster: Arc::clone(cluster), stamp: AtomicU64::new(0) }
+        DiskInjector { cluster: Arc::clone(cluster), probe_counter: AtomicU64::new(0) }
     }
 
-    async fn cut_power(&self, power_cuts: PowerCuts) -> Result<Vec<ProbeEvidence>> {
+    async fn cut_power(&self, power_cuts: PendingPowerCuts) -> Result<Vec<ProbeEvidence>> {
         let mut evidence = Vec::new();
         for (node, (cut, witness)) in power_cuts {
             let disk = self.disk(&node)?;
             let lies = disk.faults().ignores_syncs();
             let report = run_blocking(move || match witness {
-                Some(PowerCutWitness::ProbeData(witness)) => {
+                Some(PowerCutVerifier::ProbeData(witness)) => {
                     Ok(Some(witness.cut_power(cut, lies)?))
                 }
-                Some(PowerCutWitness::HeldOperation(node)) => {
-                    Ok(Some(cut_while_held(&disk, node, cut)?))
+                Some(PowerCutVerifier::HeldOperation(node)) => {
+                    Ok(Some(cut_power_during_blocked_operation(&disk, node, cut)?))
                 }
                 None => disk.cut_power(cut).map(|_| None).map_err(Into::into),
             });
@@ -163,14 +169,14 @@ impl DiskInjector {
     }
 
     /// Verifies that power is restored: the nodes run, and their disks are mounted and working.
-    async fn probe_power_restored(
+    async fn verify_power_restored(
         &self,
         resolved: &ResolvedFault,
         state: &DesiredState,
     ) -> Result<Vec<ProbeEvidence>> {
         let mut evidence = Vec::new();
         for node in resolved.state.down.difference(&state.down) {
-            if self.cluster.has_departed(node) {
+            if self.cluster.is_down_and_not_a_member(node) {
                 continue;
             }
             let fault_state =
@@ -186,9 +192,9 @@ impl DiskInjector {
         Ok(evidence)
     }
 
-    /// Explains why a disk's heal has no evidence. Existing damage remains, and a node may rightly
-    /// refuse to start on it.
-    fn unverified_heal_reason(
+    /// Explains why there may be no probe result after a disk fault was healed. For example, data
+    /// that the fault corrupted is still on the disk, and the node rightly refuses to start.
+    fn explain_unverified_heal(
         &self,
         resolved: &ResolvedFault,
         change: &StateTransition,
@@ -207,12 +213,13 @@ impl DiskInjector {
         }
     }
 
-    /// Splits the changed disks into those whose lying-fsync fault ends and all others.
-    fn split_off_lying_disks<'a>(
+    /// Splits the disks that `change` affects into two lists. The first has the disks that have
+    /// been ignoring fsync and now stop doing so; the second has the rest.
+    fn split_off_disks_that_resume_fsync<'a>(
         &self,
         change: &'a StateTransition,
-    ) -> Result<(DiskChanges<'a>, DiskChanges<'a>)> {
-        let (mut lying_disks, mut others) = (DiskChanges::new(), DiskChanges::new());
+    ) -> Result<(DiskFaultChanges<'a>, DiskFaultChanges<'a>)> {
+        let (mut lying_disks, mut others) = (DiskFaultChanges::new(), DiskFaultChanges::new());
         for (node, fault_state) in &change.disks {
             let lied = self.disk(node)?.faults().ignores_syncs();
             let group =
@@ -222,31 +229,32 @@ impl DiskInjector {
         Ok((lying_disks, others))
     }
 
-    /// Ends a lying-fsync fault by cutting the power of all affected disks at once, which is the
-    /// only way to expose the lost writes, and then restarts their nodes.
-    async fn power_cycle_lying_disks(
+    /// Ends a fault in which disks acknowledge fsync without persisting anything. Cuts the power of
+    /// all these disks at once, since only that reveals the lost writes, and then restarts their
+    /// nodes.
+    async fn power_cycle_disks_that_ignored_fsync(
         &self,
-        lying_disks: DiskChanges<'_>,
+        disks: DiskFaultChanges<'_>,
         change: &StateTransition,
         after: &DesiredState,
     ) -> Result<Vec<ProbeEvidence>> {
         let mut evidence = Vec::new();
-        let mut power_cuts = PowerCuts::new();
-        for (node, _) in &lying_disks {
+        let mut power_cuts = PendingPowerCuts::new();
+        for (node, _) in &disks {
             let witness = self.prepare_power_cut(node, PowerCut::Clean).await?;
             power_cuts.insert((*node).clone(), (PowerCut::Clean, witness));
         }
-        for (node, _) in &lying_disks {
+        for (node, _) in &disks {
             evidence.extend(kill_node(&self.cluster, node, false).await?);
         }
         evidence.extend(self.cut_power(power_cuts).await?);
-        for (node, fault_state) in &lying_disks {
+        for (node, fault_state) in &disks {
             self.disk(node)?.set_faults((*fault_state).clone());
-            if self.should_restart(node, change, after) {
+            if self.should_restart_after_disk_heal(node, change, after) {
                 self.cluster.start(node).await?;
             }
         }
-        for (node, fault_state) in &lying_disks {
+        for (node, fault_state) in &disks {
             let report = self
                 .set_and_probe_disk(node, (*fault_state).clone(), (*fault_state).clone(), true)
                 .await;
@@ -259,27 +267,27 @@ impl DiskInjector {
         Ok(evidence)
     }
 
-    async fn set_disk_fault(
+    async fn apply_disk_fault_change(
         &self,
         node: &String,
         fault_state: &DiskFaultState,
         change: &StateTransition,
-        after: &DesiredState,
+        desired_state: &DesiredState,
     ) -> Result<Option<ProbeEvidence>> {
         let disk = self.disk(node)?;
         let before = disk.faults();
         if fault_state.may_crash_node() {
             // Allow the exit before the first operation can fail.
             self.cluster.expect_exit(node);
-            disk.take_failures();
+            disk.take_failure_count();
         }
         let was_healthy = before == DiskFaultState::default();
         let mut n_misdirected = 0;
         if !was_healthy {
             disk.set_faults(fault_state.clone());
-            n_misdirected = disk.take_misplaced();
+            n_misdirected = disk.take_misdirected_write_count();
             if before.may_crash_node() && !fault_state.may_crash_node() {
-                self.restart_if_affected(node, &disk, change, after).await?;
+                self.restart_if_hit_by_disk_fault(node, &disk, change, desired_state).await?;
             }
         }
         let damage_ends = before.corrupts_data() && !fault_state.corrupts_data();
@@ -297,66 +305,69 @@ impl DiskInjector {
         }))
     }
 
-    /// Restarts a node on its healed disk if the node has exited or met an I/O error. A node that
-    /// met no error keeps running, unless its disk was damaged, which shows only when it rereads
-    /// its data.
-    async fn restart_if_affected(
+    /// Restarts a node after its disk fault is healed, unless the fault left it unharmed.
+    ///
+    /// A node is restarted if it exited, saw an I/O error, or has corrupted data on its disk. In
+    /// the last case, the restart makes it read that data again.
+    async fn restart_if_hit_by_disk_fault(
         &self,
         node: &String,
         disk: &SimulatedDisk,
         change: &StateTransition,
-        after: &DesiredState,
+        desired_state: &DesiredState,
     ) -> Result<()> {
         if self.cluster.is_running(node) {
-            if disk.take_failures() == 0 && !disk.is_damaged() {
+            if disk.take_failure_count() == 0 && !disk.is_damaged() {
                 self.cluster.expect_no_exit(node);
                 return Ok(());
             }
             kill_node(&self.cluster, node, true).await?;
         }
-        if self.should_restart(node, change, after) {
+        if self.should_restart_after_disk_heal(node, change, desired_state) {
             self.cluster.start(node).await?;
         }
         Ok(())
     }
 
-    /// Returns whether this injector must restart a stopped node. Removed nodes are excluded: they
-    /// restart with no data when they rejoin.
-    fn should_restart(
+    /// Returns whether this injector should restart a stopped node after healing its disk. It
+    /// should not if another fault keeps the node down or restarts it anyway. Nor should it if the
+    /// node was removed from the cluster: that node starts with an empty disk when it rejoins.
+    fn should_restart_after_disk_heal(
         &self,
         node: &String,
         change: &StateTransition,
-        after: &DesiredState,
+        desired_state: &DesiredState,
     ) -> bool {
-        !after.down.contains(node)
+        !desired_state.down.contains(node)
             && !change.restart.contains(node)
-            && !self.cluster.with_state(node, |node| node.is_out())
+            && !self.cluster.with_state(node, |node| node.is_outside_cluster())
     }
 
-    /// Sets a disk's fault state and probes it. With `prepare`, the probe file is written first.
-    /// Returns `None` if the node is not running.
+    /// Applies `fault_state` to a node's disk, and tests that the disk behaves accordingly. If
+    /// `write_probe_file` is true, the test file is created before the fault starts. Returns `None`
+    /// if the node is not running.
     async fn set_and_probe_disk(
         &self,
         node: &str,
         fault_state: DiskFaultState,
-        before: DiskFaultState,
-        prepare: bool,
+        previous_state: DiskFaultState,
+        write_probe_file: bool,
     ) -> Result<Option<DiskReport>> {
         let disk = self.disk(node)?;
-        let Some(probe) = self.open_probe(node, &disk).await else {
-            let rot = pending_bit_rot(&fault_state, &before).cloned();
+        let Some(probe) = self.open_disk_probe(node, &disk).await else {
+            let rot = newly_requested_bit_rot(&fault_state, &previous_state).cloned();
             disk.set_faults(fault_state);
             return run_blocking(move || Ok(rot.map(|rot| disk.flip_bits(&rot)).transpose()?))
                 .await
                 .map(|_| None);
         };
         let run_probe = move || {
-            if prepare {
+            if write_probe_file {
                 probe.prepare()?;
             }
             disk.set_faults(fault_state.clone());
-            let mut report = probe.verify(&fault_state, &before)?;
-            if let Some(rot) = pending_bit_rot(&fault_state, &before) {
+            let mut report = probe.verify_faults(&fault_state, &previous_state)?;
+            if let Some(rot) = newly_requested_bit_rot(&fault_state, &previous_state) {
                 let rotten = probe.inject_bit_rot(rot)?;
                 report.ok &= rotten.ok;
                 report.said = format!("{}; {}", report.said, rotten.said);
@@ -371,29 +382,29 @@ impl DiskInjector {
         &self,
         node: &str,
         cut: PowerCut,
-    ) -> Result<Option<PowerCutWitness>> {
+    ) -> Result<Option<PowerCutVerifier>> {
         let disk = self.disk(node)?;
         if disk.is_root_dir_locked() {
-            return Ok(Some(PowerCutWitness::HeldOperation(node.to_owned())));
+            return Ok(Some(PowerCutVerifier::HeldOperation(node.to_owned())));
         }
-        let Some(probe) = self.open_probe(node, &disk).await else {
+        let Some(probe) = self.open_disk_probe(node, &disk).await else {
             return Ok(None);
         };
         let write_probe_data = move || {
             let left = probe.prepare_power_cut()?;
             if matches!(cut, PowerCut::Torn(_)) {
-                disk.hold_fsync(1);
-                disk.wait_held(FSYNC_WAIT);
+                disk.block_from_nth_fsync(1);
+                disk.wait_for_blocked_operation(FSYNC_WAIT);
             }
-            Ok(PowerCutWitness::ProbeData(left))
+            Ok(PowerCutVerifier::ProbeData(left))
         };
         run_blocking(write_probe_data).await.map(Some)
     }
 
-    async fn open_probe(&self, node: &str, disk: &SimulatedDisk) -> Option<DiskProbe> {
+    async fn open_disk_probe(&self, node: &str, disk: &SimulatedDisk) -> Option<DiskProbe> {
         let target = self.cluster.target(node);
         let init_pid = target.init_pid?;
-        let (disk, stamp) = (disk.clone(), self.stamp.fetch_add(1, Ordering::Relaxed) + 1);
+        let (disk, stamp) = (disk.clone(), self.probe_counter.fetch_add(1, Ordering::Relaxed) + 1);
         let open = move || Ok(DiskProbe::open(&target.id, init_pid, &target.data, &disk, stamp)?);
         // An error means that the node has just exited, which its supervisor task records.
         run_blocking(open).await.ok()
@@ -405,16 +416,20 @@ impl DiskInjector {
     }
 }
 
-/// The means by which a power cut on a node's disk is verified.
-pub(in crate::run::faults) enum PowerCutWitness {
-    /// Data that a probe wrote before the cut.
+/// How a power cut on a node's disk will be verified.
+pub(in crate::run::faults) enum PowerCutVerifier {
+    /// Test data was written before the power cut; check how much of it survives.
     ProbeData(PowerCutProbe),
-    /// The named node's disk is holding an operation that blocks probes, so only its own report
-    /// counts.
+    /// The disk of this node has paused an I/O operation, so test data cannot be written. Rely on
+    /// the simulated disk's own report instead.
     HeldOperation(String),
 }
 
-fn cut_while_held(disk: &SimulatedDisk, node: String, cut: PowerCut) -> Result<DiskReport> {
+fn cut_power_during_blocked_operation(
+    disk: &SimulatedDisk,
+    node: String,
+    cut: PowerCut,
+) -> Result<DiskReport> {
     let began = std::time::Instant::now();
     let lost = Some(disk.cut_power(cut)?);
     let message =
@@ -425,16 +440,18 @@ fn cut_while_held(disk: &SimulatedDisk, node: String, cut: PowerCut) -> Result<D
     Ok(DiskReport { ok: true, node, said: message, lost, flips: Vec::new(), took_us })
 }
 
-/// Returns the bit rot to apply now, or `None` if an already active fault has applied it.
-fn pending_bit_rot<'a>(
+/// Returns the bit flips that still have to be made: those in `fault_state`, unless
+/// `previous_state` had the same ones.
+fn newly_requested_bit_rot<'a>(
     fault_state: &'a DiskFaultState,
-    before: &DiskFaultState,
+    previous_state: &DiskFaultState,
 ) -> Option<&'a BitRot> {
-    fault_state.rot.as_ref().filter(|rot| before.rot.as_ref() != Some(rot))
+    fault_state.rot.as_ref().filter(|rot| previous_state.rot.as_ref() != Some(rot))
 }
 
-/// Describes a node's remaining disk fault, or returns `None` if the disk is healthy.
-fn describe_leftover(node: &str, fault_state: &DiskFaultState) -> Option<String> {
+/// Returns a message that names the fault still set on the disk of `node`, or `None` if the disk is
+/// healthy.
+fn describe_unhealed_disk_fault(node: &str, fault_state: &DiskFaultState) -> Option<String> {
     (*fault_state != DiskFaultState::default())
         .then(|| format!("the disk of {node} still has a fault: {fault_state:?}"))
 }
@@ -445,9 +462,11 @@ mod tests {
 
     #[test]
     fn names_what_is_left_on_a_disk_and_on_which_node() {
-        assert_eq!(describe_leftover("n2", &DiskFaultState::default()), None);
-        let left =
-            describe_leftover("n2", &DiskFaultState { full: true, ..DiskFaultState::default() });
+        assert_eq!(describe_unhealed_disk_fault("n2", &DiskFaultState::default()), None);
+        let left = describe_unhealed_disk_fault(
+            "n2",
+            &DiskFaultState { full: true, ..DiskFaultState::default() },
+        );
         let left = left.expect("a disk without room");
         assert!(
             left.starts_with("the disk of n2 still has a fault: ") && left.contains("full: true"),

@@ -6,21 +6,24 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use litemap::LiteMap;
 use squall_nemeses::limits::descriptors::DescriptorLimiter;
-use squall_nemeses::limits::{CgroupController, CgroupVersion, LimitsChange, NodeCgroup, load};
+use squall_nemeses::limits::{
+    CgroupController, CgroupVersion, NodeCgroup, ResourceLimitsChange, load,
+};
 use squall_nemeses::{FaultMechanism, ProbeEvidence, StateTransition};
 use tokio::task::JoinSet;
 
 use super::processes::verify_restarts;
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
-use crate::run::faults::probe::StageProbe;
+use crate::run::faults::probe::FaultVerification;
 use crate::run::faults::run_blocking;
 use crate::sandbox::groups;
 
-/// Time allowed for verifying a CPU limit. The burner needs 300 ms; the rest allows for a loaded
-/// machine.
+/// Time allowed for verifying a CPU limit. The busy-looping probe process needs 300 ms; the rest
+/// allows for a loaded machine.
 const CPU_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time allowed for a node to become ready before its file descriptors are limited.
+/// How long to wait for a node to finish starting before limiting its file descriptors. An earlier
+/// limit would keep it from starting at all.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for the kernel to OOM-kill a node. The memory hog takes 100 MiB in a tenth of a
 /// second.
@@ -29,7 +32,7 @@ const OOM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits the CPU time, memory and file descriptors of nodes.
 pub(super) struct ResourceLimitInjector {
     cluster: Arc<NodeCluster>,
-    /// The original descriptor limits of the nodes that are currently limited.
+    /// For each node whose file descriptors are limited, the original limits to restore on heal.
     descriptors: Mutex<LiteMap<String, DescriptorLimiter>>,
 }
 
@@ -38,7 +41,7 @@ impl Injector for ResourceLimitInjector {
         &[FaultMechanism::Limits]
     }
 
-    fn back_end(&self, fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, fault: &FaultToVerify<'_>) -> String {
         let Some((node, limits)) = fault.resolved.state.limits.iter().next() else {
             return String::new();
         };
@@ -51,7 +54,7 @@ impl Injector for ResourceLimitInjector {
             }
             _ => return "prlimit".to_owned(),
         };
-        let version = self.cluster.group(node).version(controller);
+        let version = self.cluster.cgroup(node).version(controller);
         version
             .map_or("", |version| match version {
                 CgroupVersion::V1 => "cgroup-v1",
@@ -61,14 +64,14 @@ impl Injector for ResourceLimitInjector {
     }
 
     /// Applies the changed limits. A node whose memory is exhausted is killed by the kernel.
-    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             update.evidence.extend(self.limit_cpus(&update.change).await?);
-            for (node, LimitsChange { before, now }) in &update.change.limits {
+            for (node, ResourceLimitsChange { before, now }) in &update.change.limits {
                 if before.spare_memory_kib != now.spare_memory_kib {
                     match now.spare_memory_kib {
                         Some(spare_kib) => {
-                            update.evidence.extend(self.exhaust_memory(node, spare_kib).await?);
+                            update.evidence.extend(self.trigger_oom_kill(node, spare_kib).await?);
                         }
                         None => self.remove_memory_limit(node).await?,
                     }
@@ -77,7 +80,8 @@ impl Injector for ResourceLimitInjector {
                 if before.spare_descriptors != now.spare_descriptors
                     && !update.change.restart.contains(node)
                 {
-                    let limited = self.limit_descriptors(node, now.spare_descriptors).await?;
+                    let limited =
+                        self.set_file_descriptor_limit(node, now.spare_descriptors).await?;
                     update.evidence.extend(limited);
                 }
             }
@@ -85,14 +89,14 @@ impl Injector for ResourceLimitInjector {
         })
     }
 
-    /// Reapplies descriptor limits to restarted nodes. Other limits persist, as cgroups outlive
-    /// processes.
-    fn finish<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    /// Limits the file descriptors of restarted nodes again, since that limit is per process. CPU
+    /// and memory limits are set on the cgroup and survive a restart.
+    fn finish_update<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for node in &update.change.restart {
                 let limits = update.after.limits.get(node);
                 if let Some(spare) = limits.and_then(|limits| limits.spare_descriptors) {
-                    let proof = self.limit_descriptors(node, Some(spare)).await?;
+                    let proof = self.set_file_descriptor_limit(node, Some(spare)).await?;
                     if proof.is_some_and(|proof| !proof.ok) {
                         bail!("{node} lost its file descriptor limit when it was restarted");
                     }
@@ -104,11 +108,11 @@ impl Injector for ResourceLimitInjector {
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
             if fault.resolved.state.down.is_empty() {
-                return Ok(Some(fault.heal_probe("the target node is down")));
+                return Ok(Some(fault.conclude_heal("the target node is down")));
             }
             // The target nodes were killed, by the OOM killer or by another fault, so verify that
             // they are back.
@@ -126,10 +130,10 @@ impl ResourceLimitInjector {
     /// a second.
     async fn limit_cpus(&self, change: &StateTransition) -> Result<Vec<ProbeEvidence>> {
         let mut probes = JoinSet::new();
-        for (node, LimitsChange { before, now }) in &change.limits {
+        for (node, ResourceLimitsChange { before, now }) in &change.limits {
             if before.cpu_percent != now.cpu_percent {
-                let (node, group) = (node.clone(), self.cluster.group(node).clone());
-                probes.spawn(limit_cpu(node, group, now.cpu_percent));
+                let (node, group) = (node.clone(), self.cluster.cgroup(node).clone());
+                probes.spawn(set_and_verify_cpu_limit(node, group, now.cpu_percent));
             }
         }
         let mut evidence = Vec::new();
@@ -141,15 +145,19 @@ impl ResourceLimitInjector {
 
     /// Exhausts a node's memory until the kernel kills it. Returns `None` if the node is not
     /// running.
-    async fn exhaust_memory(&self, node: &str, spare_kib: u32) -> Result<Option<ProbeEvidence>> {
-        let group = self.cluster.group(node).clone();
+    async fn trigger_oom_kill(
+        &self,
+        node: &str,
+        headroom_kib: u32,
+    ) -> Result<Option<ProbeEvidence>> {
+        let group = self.cluster.cgroup(node).clone();
         let Some(init_pid) = self.cluster.target(node).init_pid else {
             return Ok(None);
         };
         self.cluster.expect_exit(node);
         let exhaust = move || {
             let hog = |bytes| groups::memory_hog_command(&group, bytes);
-            Ok(load::exhaust_memory(&group, spare_kib, init_pid, hog, OOM_TIMEOUT)?)
+            Ok(load::exhaust_memory(&group, headroom_kib, init_pid, hog, OOM_TIMEOUT)?)
         };
         let exhausted = run_blocking(exhaust)
             .await
@@ -161,7 +169,7 @@ impl ResourceLimitInjector {
     }
 
     async fn remove_memory_limit(&self, node: &str) -> Result<()> {
-        let group = self.cluster.group(node).clone();
+        let group = self.cluster.cgroup(node).clone();
         let lift = move || {
             group.limit_memory(None)?;
             Ok(())
@@ -171,14 +179,16 @@ impl ResourceLimitInjector {
             .with_context(|| format!("cannot remove the memory limit of {node}"))
     }
 
-    async fn limit_descriptors(
+    async fn set_file_descriptor_limit(
         &self,
         node: &str,
-        spare: Option<u32>,
+        n_free_descriptors: Option<u32>,
     ) -> Result<Option<ProbeEvidence>> {
         // Wait until the node is ready. While starting it has few files open, so the limit would
         // keep it from starting through no fault of its own.
-        if spare.is_some() && self.cluster.poll_until_ready(node, READY_TIMEOUT).await.is_err() {
+        if n_free_descriptors.is_some()
+            && self.cluster.poll_until_ready(node, READY_TIMEOUT).await.is_err()
+        {
             return Ok(None);
         }
         let Some(init_pid) = self.cluster.target(node).init_pid else {
@@ -187,7 +197,7 @@ impl ResourceLimitInjector {
         let limits = self.descriptors.lock().expect("no holder of this lock panics").remove(node);
         let limit = move || {
             let mut limits = limits.unwrap_or_default();
-            let done = limits.limit(init_pid, spare)?;
+            let done = limits.limit(init_pid, n_free_descriptors)?;
             Ok((limits, done))
         };
         let (limits, done) = run_blocking(limit)
@@ -203,13 +213,17 @@ impl ResourceLimitInjector {
     }
 }
 
-async fn limit_cpu(node: String, group: NodeCgroup, percent: Option<u32>) -> Result<ProbeEvidence> {
+async fn set_and_verify_cpu_limit(
+    node: String,
+    cgroup: NodeCgroup,
+    percent: Option<u32>,
+) -> Result<ProbeEvidence> {
     let prove = move || {
-        group.limit_cpu(percent)?;
+        cgroup.limit_cpu(percent)?;
         Ok(load::verify_cpu_limit(
-            &group,
+            &cgroup,
             percent,
-            || groups::cpu_burner_command(&group),
+            || groups::cpu_burner_command(&cgroup),
             CPU_PROBE_TIMEOUT,
         )?)
     };

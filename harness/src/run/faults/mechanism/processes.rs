@@ -8,18 +8,19 @@ use squall_nemeses::process::{self, PauseReport};
 use squall_nemeses::{FaultMechanism, ProbeEvidence};
 use tokio::time::Instant;
 
-use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
 use crate::run::cluster::NodeCluster;
-use crate::run::faults::probe::{FaultObservation, StageProbe};
+use crate::run::faults::probe::{FaultObservation, FaultVerification};
 use crate::run::faults::run_blocking;
 
 /// Timeout for a signal's effect to show in `/proc`. It takes milliseconds on an idle machine; the
 /// rest allows for load.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time allowed for restarted nodes to report their incarnations. If another fault delays a node's
-/// response, its running process is accepted as evidence.
+/// Time that restarted nodes get to confirm the restart by reporting their incarnation numbers. If
+/// another fault delays the response, a running process counts as confirmation.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Minimum time each node gets to respond, even if earlier nodes used up `RESPONSE_TIMEOUT`.
+/// Minimum time that each restarted node gets to respond. Nodes are asked one after another, and
+/// the earlier ones may have used up `RESPONSE_TIMEOUT`.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Injects process faults: kills, restarts, pauses and resumes nodes.
@@ -35,12 +36,12 @@ impl ProcessInjector {
     async fn signal_node(
         &self,
         node: &str,
-        act: impl FnOnce(u32, Duration) -> squall_nemeses::Result<PauseReport> + Send + 'static,
+        send_signal: impl FnOnce(u32, Duration) -> squall_nemeses::Result<PauseReport> + Send + 'static,
     ) -> Result<Option<ProbeEvidence>> {
         let Some(init_pid) = self.cluster.target(node).init_pid else {
             return Ok(None);
         };
-        match run_blocking(move || Ok(act(init_pid, SIGNAL_TIMEOUT)?)).await {
+        match run_blocking(move || Ok(send_signal(init_pid, SIGNAL_TIMEOUT)?)).await {
             Ok(paused) => Ok(Some(ProbeEvidence::from(paused).with_node(node))),
             // The node exited on its own before the signal arrived. The exit watcher reports that.
             Err(_) if !self.cluster.is_running(node) => Ok(None),
@@ -54,11 +55,11 @@ impl ProcessInjector {
         // the result.
         let release_disk = move || {
             if let Some(disk) = disk {
-                disk.release();
+                disk.unblock();
             }
         };
         self.signal_node(node, move |init_pid, bound| {
-            process::pause_and(init_pid, bound, release_disk)
+            process::pause_with_callback(init_pid, bound, release_disk)
         })
         .await
     }
@@ -69,11 +70,11 @@ impl Injector for ProcessInjector {
         &[FaultMechanism::Life, FaultMechanism::Motion]
     }
 
-    fn back_end(&self, fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, fault: &FaultToVerify<'_>) -> String {
         if fault.mechanism == FaultMechanism::Motion { "sigstop" } else { "sigkill" }.to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut FaultStateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for node in &update.change.kill {
                 let power_stays = !update.change.cuts_of_power.contains_key(node);
@@ -94,25 +95,25 @@ impl Injector for ProcessInjector {
 
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
             if fault.mechanism == FaultMechanism::Motion {
                 // No process was resumed: the node has been killed, or another fault still pauses
                 // it.
-                return Ok(Some(fault.heal_probe("the node is no longer paused by this fault")));
+                return Ok(Some(fault.conclude_heal("the node is no longer paused by this fault")));
             }
             Ok(Some(verify_restarts(&self.cluster, fault).await))
         })
     }
 
-    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
+    fn describe_unhealed_fault(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
             for member in self.cluster.nodes() {
                 let Some(init_pid) = self.cluster.target(&member.id).init_pid else { continue };
                 let is_paused = move || Ok(process::is_paused(init_pid)?);
                 let stays_paused =
-                    run_blocking(move || holds_throughout(SIGNAL_TIMEOUT, is_paused)).await;
+                    run_blocking(move || stays_true_for(SIGNAL_TIMEOUT, is_paused)).await;
                 if stays_paused.context("cannot read the state of the node's processes")? {
                     return Ok(Some(format!("all processes of {} are still paused", member.id)));
                 }
@@ -122,14 +123,14 @@ impl Injector for ProcessInjector {
     }
 }
 
-/// Whether the condition is true at every check during `bound`.
+/// Polls `condition` for `duration`, and returns whether it was true every time.
 ///
-/// One check cannot detect a leftover pause: the tracer of clock faults stops a process for a
-/// moment at every `exec`, which looks the same in `/proc`.
-fn holds_throughout(bound: Duration, mut condition: impl FnMut() -> Result<bool>) -> Result<bool> {
+/// This is used to detect a node that was left paused. A single poll is not enough: clock faults
+/// briefly stop a process with ptrace at every `exec`, which looks like a pause in `/proc`.
+fn stays_true_for(duration: Duration, mut condition: impl FnMut() -> Result<bool>) -> Result<bool> {
     let began = Instant::now();
     while condition()? {
-        if began.elapsed() >= bound {
+        if began.elapsed() >= duration {
             return Ok(true);
         }
         std::thread::sleep(Duration::from_millis(2));
@@ -138,11 +139,11 @@ fn holds_throughout(bound: Duration, mut condition: impl FnMut() -> Result<bool>
 }
 
 /// Kills a node, if it is running, and waits for it to exit. Its pending disk requests are carried
-/// out if `power_stays`, and discarded otherwise.
+/// out if `finish_disk_io` is set, and otherwise discarded as in a power loss.
 pub(in crate::run::faults) async fn kill_node(
     cluster: &NodeCluster,
     node: &str,
-    power_stays: bool,
+    finish_disk_io: bool,
 ) -> Result<Option<ProbeEvidence>> {
     let Some(init_pid) = cluster.target(node).init_pid else {
         return Ok(None);
@@ -152,31 +153,32 @@ pub(in crate::run::faults) async fn kill_node(
     // A process blocked on a FUSE request dies only once the request is answered (fuse(4)), but
     // before it sees the reply.
     let release_disk = move || match disk {
-        Some(disk) if power_stays => disk.release_killed(),
-        Some(disk) => disk.turn_off(),
+        Some(disk) if finish_disk_io => disk.unblock_after_kill(),
+        Some(disk) => disk.disconnect_mounts(),
         None => {}
     };
-    let killed =
-        run_blocking(move || Ok(process::kill_and(init_pid, SIGNAL_TIMEOUT, release_disk)?))
-            .await?;
+    let killed = run_blocking(move || {
+        Ok(process::kill_with_callback(init_pid, SIGNAL_TIMEOUT, release_disk)?)
+    })
+    .await?;
     cluster.wait_for_exit(node, SIGNAL_TIMEOUT).await?;
     Ok(Some(ProbeEvidence::from(killed).with_node(node)))
 }
 
-/// Verifies that all nodes killed by `fault` have restarted. Releases the lock on the active faults
-/// first, because nodes may be slow to respond.
+/// Verifies that all nodes killed by `fault` have restarted. Nodes may be slow to respond, so this
+/// first unlocks the set of active faults to let other faults proceed.
 pub(super) async fn verify_restarts(
     cluster: &NodeCluster,
-    fault: &mut FaultTransition<'_>,
-) -> StageProbe {
-    fault.release_lock();
+    fault: &mut FaultToVerify<'_>,
+) -> FaultVerification {
+    fault.unlock_active_faults();
     let until = Instant::now() + RESPONSE_TIMEOUT;
     let mut seen = Vec::new();
     for node in &fault.resolved.nodes {
         let still_down = fault.update.after.down.contains(node);
         seen.push(verify_restart(cluster, node, still_down, until).await);
     }
-    StageProbe::from_observations(seen)
+    FaultVerification::from_observations(seen)
 }
 
 /// Verifies that a node has restarted, using its incarnation number if it reports one.
@@ -186,15 +188,19 @@ async fn verify_restart(
     still_down: bool,
     deadline: Instant,
 ) -> FaultObservation {
-    if cluster.has_departed(node) {
-        return FaultObservation::no_effect_on(
+    if cluster.is_down_and_not_a_member(node) {
+        return FaultObservation::no_effect_on_node(
             node,
             true,
             "the node has left the cluster in the meantime",
         );
     }
     if still_down {
-        return FaultObservation::no_effect_on(node, true, "another fault keeps the node down");
+        return FaultObservation::no_effect_on_node(
+            node,
+            true,
+            "another fault keeps the node down",
+        );
     }
     // The launch already confirmed that the program runs. It may have exited since, either on its
     // own (reported separately) or through the next fault, so only check that the incarnation is
@@ -213,7 +219,7 @@ mod tests {
     #[test]
     fn a_brief_stop_by_the_clock_tracer_is_not_a_leftover_pause() {
         let mut stopped = [true, true, false].into_iter();
-        assert!(!holds_throughout(Duration::MAX, || Ok(stopped.next().unwrap())).unwrap());
-        assert!(holds_throughout(Duration::from_millis(5), || Ok(true)).unwrap());
+        assert!(!stays_true_for(Duration::MAX, || Ok(stopped.next().unwrap())).unwrap());
+        assert!(stays_true_for(Duration::from_millis(5), || Ok(true)).unwrap());
     }
 }

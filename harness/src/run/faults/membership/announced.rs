@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use squall_checker::sorting;
 use squall_nemeses::disk::DiskFaultState;
-use squall_nemeses::{ProbeEvidence, StateTransition, SystemResponse};
+use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::requests::{NO_LEADER, RETRY_INTERVAL};
 use super::spares::saturating_micros;
 use super::steps::{MemberProcessState, MembershipGoal, MembershipStep};
-use super::{ChangeTimeout, MembershipInjector};
+use super::{MembershipChangeTimeout, MembershipInjector};
 use crate::run::faults::mechanism::processes::kill_node;
 use crate::systems::{AdminRequestOutcome, Member};
 
@@ -26,7 +26,8 @@ enum StepOutcome {
     Reached(String),
     /// One step succeeded.
     Progressed,
-    /// No step is possible at the moment. `has_learner` is set while a joining node is a learner.
+    /// The membership change cannot advance at the moment, for the reason `why`. `has_learner` says
+    /// whether a joining node is still a learner.
     Stuck { why: String, has_learner: bool },
     /// The leader refused the change permanently.
     Refused(String),
@@ -38,26 +39,27 @@ impl MembershipInjector {
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
-    pub(super) async fn change_announced_members(
+    pub(super) async fn change_members_one_by_one(
         &self,
         change: &StateTransition,
-        timeout: ChangeTimeout,
+        timeout: MembershipChangeTimeout,
     ) -> Result<Vec<ProbeEvidence>> {
         let goal = MembershipGoal::from_change(change);
         if goal == MembershipGoal::default() {
             return Ok(Vec::new());
         }
         for node in change.remove.iter().chain(&change.add) {
-            self.cluster.with_state(node, |node| node.mark_targeted());
+            self.cluster.with_state(node, |node| node.mark_membership_change_requested());
         }
-        let incarnation_of = |node: &String| self.cluster.with_state(node, |node| node.n_joins());
+        let incarnation_of =
+            |node: &String| self.cluster.with_state(node, |node| node.n_join_attempts());
         let incarnations_before: Vec<u32> = goal.join.iter().map(incarnation_of).collect();
         let running_leavers: Vec<&String> =
             goal.leave.iter().filter(|node| self.cluster.is_running(node)).collect();
         let began = Instant::now();
-        let (ok, said) = self.drive_to_goal(&goal, timeout).await?;
+        let (ok, said) = self.drive_membership_to_goal(&goal, timeout).await?;
         let duration_us = saturating_micros(began.elapsed());
-        let mut proofs = vec![ProbeEvidence::from(SystemResponse { ok, said, duration_us })];
+        let mut proofs = vec![ProbeEvidence::from(AdminRequestResult { ok, said, duration_us })];
         if !ok {
             return Ok(proofs);
         }
@@ -79,8 +81,8 @@ impl MembershipInjector {
         Ok(proofs)
     }
 
-    /// Records that `node` has joined, so that only a fault may terminate it from here on. Locks
-    /// the active faults, because one of them may be about to do so.
+    /// Records that `node` has joined, so that from now on it may exit only because of a fault.
+    /// Locks the active faults, because one of them may be about to kill it.
     async fn record_joined(&self, node: &str) {
         let active_faults = self.active_faults.lock().await;
         let disk_fault = active_faults.desired().disks.get(node).cloned();
@@ -88,20 +90,24 @@ impl MembershipInjector {
             .mark_joined(node, disk_fault.as_ref().is_some_and(DiskFaultState::may_crash_node));
     }
 
-    /// Returns the retry deadline of a change whose last step succeeded at `since`.
-    fn retry_deadline(&self, timeout: ChangeTimeout, since: Instant) -> Instant {
+    /// Returns the time at which to stop retrying a membership change that has been stuck since
+    /// `last_progress`.
+    fn retry_deadline(&self, timeout: MembershipChangeTimeout, last_progress: Instant) -> Instant {
         let moved = *self.last_change_at.lock().expect("no holder of this lock panics");
         let system = self.cluster.system();
         let last = timeout.fault_phase_end.and_then(|end| system.last_change_deadline(end, moved));
-        last.map_or(since + timeout.per_node, |last| last.max(since + timeout.per_node))
+        last.map_or(last_progress + timeout.per_node, |last| {
+            last.max(last_progress + timeout.per_node)
+        })
     }
 
-    /// Takes steps until a leader reports `goal` or the timeout expires. Blocks other membership
+    /// Requests one change after another until a leader reports the membership `goal` or the
+    /// timeout expires. Returns whether it succeeded, and a message. Blocks other membership
     /// changes while a joining node is still a learner.
-    async fn drive_to_goal(
+    async fn drive_membership_to_goal(
         &self,
         goal: &MembershipGoal,
-        timeout: ChangeTimeout,
+        timeout: MembershipChangeTimeout,
     ) -> Result<(bool, String)> {
         let mut since = Instant::now();
         let mut guard: Option<MutexGuard<'_, ()>> = None;
@@ -115,7 +121,7 @@ impl MembershipInjector {
                     Err(_) => return Ok((false, last_reason)),
                 }
             }
-            match self.try_next_step(goal).await? {
+            match self.try_step_towards(goal).await? {
                 StepOutcome::Reached(message) => return Ok((true, message)),
                 StepOutcome::Refused(why) => return Ok((false, why)),
                 StepOutcome::Progressed => {
@@ -138,8 +144,9 @@ impl MembershipInjector {
         }
     }
 
-    /// Tries the possible steps in order until one succeeds.
-    async fn try_next_step(&self, goal: &MembershipGoal) -> Result<StepOutcome> {
+    /// Tries to advance the membership towards `goal` by one step, attempting the possible steps in
+    /// order until one succeeds.
+    async fn try_step_towards(&self, goal: &MembershipGoal) -> Result<StepOutcome> {
         let stuck = |why: String, has_learner| StepOutcome::Stuck { why, has_learner };
         let Some((leader, status)) = self.find_current_leader().await else {
             return Ok(stuck(NO_LEADER.into(), false));
@@ -151,12 +158,12 @@ impl MembershipInjector {
         let down = self.active_faults.lock().await.desired().down;
         let node_state = |node: &str| MemberProcessState {
             is_running: self.cluster.is_running(node),
-            never_ran: self.cluster.with_state(node, |node| node.is_announced()),
+            never_ran: self.cluster.with_state(node, |node| node.awaits_start_after_add_request()),
             never_served: self.cluster.with_state(node, |node| node.is_joining()),
             is_kept_down: down.contains(node),
         };
         for node in goal.leave.iter().filter(|node| !list.contains(node)) {
-            self.record_departure(node);
+            self.mark_node_removed(node);
         }
         for node in goal.join.iter().filter(|node| list.is_voter(node)) {
             self.cluster.with_state(node, |node| node.mark_voter());
@@ -168,9 +175,9 @@ impl MembershipInjector {
                 leader.id
             )));
         }
-        let has_learner = goal.has_pending_learner(&list);
+        let has_learner = goal.has_unpromoted_learner(&list);
         let mut why = "another fault keeps the joining node down".to_owned();
-        for step in goal.next_steps(&leader.id, &list, node_state) {
+        for step in goal.possible_next_steps(&leader.id, &list, node_state) {
             let members: BTreeSet<&String> =
                 sorting::collect_set(list.voters.iter().chain(list.learners));
             match self.execute_step(&step, &leader, &members).await? {
@@ -207,7 +214,7 @@ impl MembershipInjector {
                     .change_members(leader, std::slice::from_ref(cluster.member(node)), &[])
                     .await;
                 if matches!(outcome, AdminRequestOutcome::Done | AdminRequestOutcome::Unknown(_)) {
-                    cluster.with_state(node, |node| node.mark_announced());
+                    cluster.with_state(node, |node| node.mark_add_requested());
                 }
                 outcome
             }
@@ -225,23 +232,24 @@ impl MembershipInjector {
         })
     }
 
-    /// Starts an announced node: as a new incarnation in a cluster of `members` if given, otherwise
-    /// with its existing data. Locks the active faults, because one of them may be about to start
-    /// or kill the node.
+    /// Starts a node that has already been added to the cluster. If `members_to_join` is given, the
+    /// node starts without data, like a new machine. Otherwise it restarts with its data.
+    ///
+    /// Locks the set of active faults, so that no other fault starts or kills the node meanwhile.
     async fn start_joining_node(
         &self,
         node: &str,
-        members: Option<Vec<Member>>,
+        members_to_join: Option<Vec<Member>>,
     ) -> Result<AdminRequestOutcome> {
         let active_faults = self.active_faults.lock().await;
         if active_faults.desired().down.contains(node) {
             return Ok(AdminRequestOutcome::NotYet(format!("another fault keeps {node} down")));
         }
-        if let Some(members) = members {
+        if let Some(members_to_join) = members_to_join {
             kill_node(&self.cluster, node, true).await?;
-            self.cluster.with_state(node, |node| node.begin_join(members));
-            // A new incarnation represents a new machine, so clear its scratch directory.
-            crate::sandbox::scratch::clear(node)?;
+            self.cluster.with_state(node, |node| node.begin_join(members_to_join));
+            // A new incarnation stands for a new machine, so clear its scratch directory.
+            crate::sandbox::scratch::clear_node_dirs(node)?;
         }
         if !self.cluster.is_running(node) {
             self.cluster.start(node).await?;
@@ -249,8 +257,8 @@ impl MembershipInjector {
         Ok(AdminRequestOutcome::Done)
     }
 
-    /// Requests the removal of `node`. From then on the node may exit at any time, unless the
-    /// request definitely had no effect.
+    /// Asks `leader` to remove `node` from the cluster. A removed node may exit by itself, so from
+    /// now on its exit is not treated as a crash, unless the request definitely failed.
     pub(super) async fn request_removal(&self, leader: &Member, node: &str) -> AdminRequestOutcome {
         self.cluster.expect_departure(node, true);
         let outcome = self
@@ -259,7 +267,7 @@ impl MembershipInjector {
             .change_members(leader, &[], std::slice::from_ref(self.cluster.member(node)))
             .await;
         match outcome {
-            AdminRequestOutcome::Done => self.record_departure(node),
+            AdminRequestOutcome::Done => self.mark_node_removed(node),
             AdminRequestOutcome::Unknown(_) => {
                 self.cluster.with_state(node, |node| node.mark_removal_uncertain())
             }
@@ -272,7 +280,7 @@ impl MembershipInjector {
         outcome
     }
 
-    fn record_departure(&self, node: &str) {
+    fn mark_node_removed(&self, node: &str) {
         self.cluster.expect_departure(node, true);
         self.cluster.with_state(node, |node| node.mark_removed());
     }

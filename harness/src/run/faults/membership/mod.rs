@@ -2,7 +2,8 @@
 //!
 //! The system may refuse a request, or apply it without responding. A request is therefore retried
 //! until a leader reports the change or a timeout expires, while other faults continue. Unconfirmed
-//! changes are retried after all other faults are healed ([`MembershipInjector::reconcile`]).
+//! changes are retried after all other faults are healed
+//! ([`MembershipInjector::restore_original_members`]).
 //!
 //! - [`requests`]: retries one request until a leader reports it as applied
 //! - [`secession`]: sends one request to a partitioned leader
@@ -29,41 +30,43 @@ use tracing::warn;
 
 use self::requests::{HEAL_TIMEOUT, INJECT_TIMEOUT, NO_LEADER, SystemRequest};
 use self::steps::MembershipGoal;
-use super::mechanism::{FaultTransition, Injector, InjectorFuture};
-use super::probe::{FaultObservation, StageProbe};
+use super::mechanism::{FaultToVerify, Injector, InjectorFuture};
+use super::probe::{FaultObservation, FaultVerification};
 use crate::run::cluster::NodeCluster;
 use crate::systems::JoinMode;
 
 /// Injects membership changes and leadership transfers through the system's own API.
 pub(super) struct MembershipInjector {
     cluster: Arc<NodeCluster>,
-    /// The active faults. Locked while a node is started or stopped.
+    /// The set of active faults. Its lock is held while a node is started or stopped, so that no
+    /// other fault interferes.
     active_faults: Arc<Mutex<ActiveFaults>>,
     /// Whether the system supports leadership transfer.
     can_transfer: bool,
     /// IDs of faults whose healing (removing or re-adding nodes) the system has not confirmed.
     unconfirmed_heals: std::sync::Mutex<BTreeSet<u64>>,
-    /// Spare nodes that were started and whose removal has not been confirmed.
+    /// Spare nodes that were started to join the cluster and may still be members.
     active_spares: std::sync::Mutex<BTreeSet<String>>,
     /// Serialises membership changes in systems that allow only one at a time.
     change_lock: Mutex<()>,
-    /// Time of the last successful step of a serialised membership change.
+    /// Time at which a node-by-node membership change last completed a step, such as adding or
+    /// promoting a node.
     last_change_at: std::sync::Mutex<Option<Instant>>,
 }
 
 /// How long to keep retrying a membership change.
 #[derive(Debug, Clone, Copy)]
-struct ChangeTimeout {
+struct MembershipChangeTimeout {
     /// Timeout for each node that joins or leaves.
     per_node: Duration,
-    /// End of the fault phase. Set only for the last fault of a kind, for which some systems allow
-    /// more time.
+    /// The time at which fault injection ends. Set only for the last fault of its kind in a run,
+    /// which some systems allow to retry for longer.
     fault_phase_end: Option<Instant>,
 }
 
-impl From<Duration> for ChangeTimeout {
-    fn from(bound: Duration) -> ChangeTimeout {
-        ChangeTimeout { per_node: bound, fault_phase_end: None }
+impl From<Duration> for MembershipChangeTimeout {
+    fn from(bound: Duration) -> MembershipChangeTimeout {
+        MembershipChangeTimeout { per_node: bound, fault_phase_end: None }
     }
 }
 
@@ -72,34 +75,36 @@ impl Injector for MembershipInjector {
         &[FaultMechanism::System]
     }
 
-    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
+    fn back_end_name(&self, _fault: &FaultToVerify<'_>) -> String {
         "system".to_owned()
     }
 
-    /// Combines the evidence for the membership change and for the affected nodes' state.
+    /// Verifies that a membership fault took effect. The system must have confirmed the change, and
+    /// the affected nodes must be in the expected state.
     fn verify_injected<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, StageProbe> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, FaultVerification> {
         Box::pin(async {
             if fault.update.evidence.len() < 2 {
-                return Ok(fault.injection_probe());
+                return Ok(fault.conclude_injection());
             }
             let proofs = std::mem::take(&mut fault.update.evidence);
-            Ok(StageProbe::from_evidence(proofs.iter().all(|proof| proof.ok), proofs))
+            Ok(FaultVerification::from_evidence_list(proofs.iter().all(|proof| proof.ok), proofs))
         })
     }
 
-    /// An unconfirmed change is not a harness error: a cluster that cannot change its membership
-    /// has lost liveness, which the recovery phase detects.
+    /// Reverts the fault's membership change and verifies the result. An unconfirmed change is not
+    /// a harness error: a cluster that cannot change its membership has lost liveness, which the
+    /// recovery phase detects.
     fn verify_healed<'a>(
         &'a self,
-        fault: &'a mut FaultTransition<'_>,
-    ) -> InjectorFuture<'a, Option<StageProbe>> {
+        fault: &'a mut FaultToVerify<'_>,
+    ) -> InjectorFuture<'a, Option<FaultVerification>> {
         Box::pin(async {
-            fault.release_lock();
+            fault.unlock_active_faults();
             let change = &fault.update.change;
-            let mut proofs = self.apply_change(change, HEAL_TIMEOUT).await?;
+            let mut proofs = self.apply_membership_change(change, HEAL_TIMEOUT).await?;
             let is_retried_later = !change.leave.is_empty()
                 || (!change.add.is_empty()
                     && self.cluster.system().joining() == JoinMode::Announced);
@@ -113,9 +118,12 @@ impl Injector for MembershipInjector {
             }
             let ok = proofs.iter().all(|proof| proof.ok || proof.answered.is_some());
             Ok(Some(match proofs.len() {
-                0 => StageProbe::One(FaultObservation::no_effect(true, "there is nothing to heal")),
-                1 => StageProbe::Request { ok, proof: Box::new(proofs.remove(0)) },
-                _ => StageProbe::from_evidence(ok, proofs),
+                0 => FaultVerification::One(FaultObservation::no_effect(
+                    true,
+                    "there is nothing to heal",
+                )),
+                1 => FaultVerification::Request { ok, proof: Box::new(proofs.remove(0)) },
+                _ => FaultVerification::from_evidence_list(ok, proofs),
             }))
         })
     }
@@ -138,27 +146,32 @@ impl MembershipInjector {
         })
     }
 
-    /// Sends the membership and leadership requests of a fault that was just applied. Returns the
-    /// reason if the system did not confirm them. `fault_phase_end` is set only for the last fault
-    /// of its kind.
-    pub(super) async fn request_change(
+    /// Asks the system to make the membership or leadership change that `fault` calls for. Returns
+    /// `None` on success, or the reason why the system did not confirm the change.
+    ///
+    /// `fault_phase_end` is given only for the last fault of its kind in a run, which may retry for
+    /// longer.
+    pub(super) async fn request_membership_change(
         &self,
-        fault: &mut FaultTransition<'_>,
+        fault: &mut FaultToVerify<'_>,
         fault_phase_end: Option<Instant>,
     ) -> Result<Option<String>> {
         if SystemRequest::from_change(&fault.update.change).is_empty() {
             return Ok(None);
         }
         // The response may have to wait for an election.
-        fault.release_lock();
-        let bound = match self.is_announced_change(&fault.update.change)
+        fault.unlock_active_faults();
+        let bound = match self.needs_stepwise_change(&fault.update.change)
             || !fault.update.change.join.is_empty()
         {
             true => self.cluster.system().join_bound(),
             false => INJECT_TIMEOUT,
         };
         let proofs = self
-            .apply_change(&fault.update.change, ChangeTimeout { per_node: bound, fault_phase_end })
+            .apply_membership_change(
+                &fault.update.change,
+                MembershipChangeTimeout { per_node: bound, fault_phase_end },
+            )
             .await?;
         let refused = proofs.iter().filter_map(|proof| proof.answered.as_ref());
         if let Some(refused) = refused.into_iter().find(|answered| !answered.ok) {
@@ -168,8 +181,10 @@ impl MembershipInjector {
         Ok(None)
     }
 
-    /// Returns the extended deadline for the last membership fault, if the system grants one.
-    pub(super) fn last_change_deadline(
+    /// Returns how long the run's last membership fault may wait to start, if the system needs more
+    /// time than usual. For example, etcd rejects changes until its members have been connected for
+    /// a while.
+    pub(super) fn deadline_for_last_fault(
         &self,
         fault: &Fault,
         fault_phase_end: Instant,
@@ -183,8 +198,9 @@ impl MembershipInjector {
             .filter(|_| fault.info().needs.iter().any(is_change))
     }
 
-    /// Returns whether `change` adds or removes nodes in a [`JoinMode::Announced`] system.
-    fn is_announced_change(&self, change: &StateTransition) -> bool {
+    /// Returns whether `change` adds or removes nodes, in a system where a node is added to the
+    /// cluster before it is started ([`JoinMode::Announced`]).
+    fn needs_stepwise_change(&self, change: &StateTransition) -> bool {
         self.cluster.system().joining() == JoinMode::Announced
             && MembershipGoal::from_change(change) != MembershipGoal::default()
     }
@@ -194,56 +210,63 @@ impl MembershipInjector {
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
-    async fn apply_change(
+    async fn apply_membership_change(
         &self,
         change: &StateTransition,
-        timeout: impl Into<ChangeTimeout>,
+        timeout: impl Into<MembershipChangeTimeout>,
     ) -> Result<Vec<ProbeEvidence>> {
         let timeout = timeout.into();
-        change
-            .join
-            .iter()
-            .for_each(|node| self.cluster.with_state(node, |node| node.mark_targeted()));
+        change.join.iter().for_each(|node| {
+            self.cluster.with_state(node, |node| node.mark_membership_change_requested())
+        });
         match self.cluster.system().joining() {
-            JoinMode::Started => self.change_started_members(change, timeout.per_node).await,
+            JoinMode::Started => {
+                self.start_nodes_then_change_members(change, timeout.per_node).await
+            }
             JoinMode::Announced => {
-                let mut proofs = self.change_announced_members(change, timeout).await?;
+                let mut proofs = self.change_members_one_by_one(change, timeout).await?;
                 if proofs.iter().all(|proof| proof.ok) {
-                    proofs
-                        .extend(self.send_requests(&transfer_only(change), timeout.per_node).await);
+                    proofs.extend(
+                        self.send_requests(&leadership_transfer_only(change), timeout.per_node)
+                            .await,
+                    );
                 }
                 Ok(proofs)
             }
         }
     }
 
-    /// Reverts the membership changes of faults. A timeout is not an error here: the affected nodes
-    /// will not become ready, which the checker reports.
+    /// Applies `change`, which undoes the membership changes that faults made. A timeout is not an
+    /// error here: the affected nodes will then never become ready, and the checker reports that.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
-    pub(super) async fn restore(&self, change: &StateTransition) -> Result<()> {
-        self.apply_change(change, HEAL_TIMEOUT).await.map(drop)
+    pub(super) async fn restore_membership(&self, change: &StateTransition) -> Result<()> {
+        self.apply_membership_change(change, HEAL_TIMEOUT).await.map(drop)
     }
 
-    /// Restores the planned membership once all other faults are healed: removes and stops spare
-    /// nodes, and re-adds missing members. Returns the probe result and the IDs of the faults that
-    /// this finally healed.
+    /// Restores the cluster's original members after all other faults are healed. Spare nodes are
+    /// removed and stopped, and missing members are added back.
+    ///
+    /// Returns the verification result, and the IDs of the faults that could not be healed earlier
+    /// but now are.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
-    pub(super) async fn reconcile(&self) -> Result<(StageProbe, BTreeSet<u64>)> {
+    pub(super) async fn restore_original_members(
+        &self,
+    ) -> Result<(FaultVerification, BTreeSet<u64>)> {
         // Include every node that was ever asked to join or leave: an unanswered request may have
         // taken effect later.
         let change = StateTransition {
             leave: self.cluster.spares_asked_to_join(),
-            add: self.cluster.members_asked_to_leave(),
+            add: self.cluster.members_targeted_for_removal(),
             ..StateTransition::default()
         };
         if change.leave.is_empty() && change.add.is_empty() {
-            return Ok((StageProbe::from_evidence(true, Vec::new()), BTreeSet::new()));
+            return Ok((FaultVerification::from_evidence_list(true, Vec::new()), BTreeSet::new()));
         }
-        let proofs = self.apply_change(&change, HEAL_TIMEOUT).await?;
+        let proofs = self.apply_membership_change(&change, HEAL_TIMEOUT).await?;
         // If the cluster has a leader and still refuses the change, healing has failed.
         let without_leader = |proof: &ProbeEvidence| {
             proof.answered.as_ref().is_some_and(|answered| answered.said == NO_LEADER)
@@ -252,7 +275,7 @@ impl MembershipInjector {
         if proofs.iter().all(|proof| proof.ok) {
             // No fault is active and every node serves through a majority, so any unanswered
             // request has been applied or lost by now.
-            change.add.iter().for_each(|node| self.cluster.settle_membership(node));
+            change.add.iter().for_each(|node| self.cluster.mark_membership_change_finished(node));
         }
         if !ok {
             warn!(?proofs, "the cluster's membership differs from the plan");
@@ -260,11 +283,11 @@ impl MembershipInjector {
         let unconfirmed_heals = std::mem::take(
             &mut *self.unconfirmed_heals.lock().expect("no holder of this lock panics"),
         );
-        Ok((StageProbe::from_evidence(ok, proofs), unconfirmed_heals))
+        Ok((FaultVerification::from_evidence_list(ok, proofs), unconfirmed_heals))
     }
 }
 
 /// Returns only the leadership transfer of `change`.
-fn transfer_only(change: &StateTransition) -> StateTransition {
+fn leadership_transfer_only(change: &StateTransition) -> StateTransition {
     StateTransition { transfer: change.transfer.clone(), ..StateTransition::default() }
 }

@@ -7,13 +7,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use squall_nemeses::{ProbeEvidence, StateTransition, SystemResponse};
+use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use tokio::time::Instant;
 
 use super::MembershipInjector;
 use crate::systems::{AdminRequestOutcome, Member, MembershipView, SystemFuture};
 
-/// Time after which an unconfirmed request counts as a skipped fault; allows a few elections.
+/// Time that the system gets to confirm a membership or leadership request, enough for a few
+/// elections. After that, the fault is recorded as skipped.
 pub(crate) const INJECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a healing request. A healed cluster elects a leader within a second, but a returning
 /// node must catch up first.
@@ -35,15 +36,16 @@ pub(crate) enum SystemRequest {
 
 /// Cluster membership as reported by a leader.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MemberList<'a, T> {
+pub(crate) struct ReportedMembership<'a, T> {
     pub(crate) voters: &'a [T],
     /// Non-voting members.
     pub(crate) learners: &'a [T],
-    /// Whether this configuration is uncommitted or transitional.
+    /// Whether a membership change is still in progress: this configuration is uncommitted, or is a
+    /// joint configuration.
     pub(crate) changing: bool,
 }
 
-impl<T: AsRef<str>> MemberList<'_, T> {
+impl<T: AsRef<str>> ReportedMembership<'_, T> {
     pub(crate) fn is_voter(&self, node: &str) -> bool {
         self.voters.iter().any(|voter| voter.as_ref() == node)
     }
@@ -70,13 +72,18 @@ impl SystemRequest {
             .collect()
     }
 
-    /// Returns whether the leader's view shows the request as applied and final.
-    pub(crate) fn is_applied<T: AsRef<str>>(&self, leader: &str, list: &MemberList<'_, T>) -> bool {
+    /// Returns whether the request has taken full effect, given the current leader and the
+    /// membership that it reports.
+    pub(crate) fn is_applied<T: AsRef<str>>(
+        &self,
+        leader: &str,
+        membership: &ReportedMembership<'_, T>,
+    ) -> bool {
         match self {
             SystemRequest::ChangeMembers { add, remove } => {
-                let is_out = |node: &String| !list.contains(node);
-                !list.changing
-                    && add.iter().all(|node| list.is_voter(node))
+                let is_out = |node: &String| !membership.contains(node);
+                !membership.changing
+                    && add.iter().all(|node| membership.is_voter(node))
                     && remove.iter().all(is_out)
             }
             SystemRequest::TransferLeadership(node) => leader == node,
@@ -85,11 +92,14 @@ impl SystemRequest {
 
     /// Returns the part of the request that is not yet applied. A leader would refuse the whole
     /// request if it repeated an applied part.
-    pub(crate) fn unapplied_part<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> SystemRequest {
+    pub(crate) fn remaining_changes<T: AsRef<str>>(
+        &self,
+        membership: &ReportedMembership<'_, T>,
+    ) -> SystemRequest {
         match self {
             SystemRequest::ChangeMembers { add, remove } => SystemRequest::ChangeMembers {
-                add: add.iter().filter(|node| !list.is_voter(node)).cloned().collect(),
-                remove: remove.iter().filter(|node| list.contains(node)).cloned().collect(),
+                add: add.iter().filter(|node| !membership.is_voter(node)).cloned().collect(),
+                remove: remove.iter().filter(|node| membership.contains(node)).cloned().collect(),
             },
             lead => lead.clone(),
         }
@@ -97,13 +107,18 @@ impl SystemRequest {
 }
 
 impl MembershipView {
-    pub(crate) fn member_list(&self) -> MemberList<'_, String> {
-        MemberList { voters: &self.voters, learners: &self.learners, changing: self.changing }
+    pub(crate) fn member_list(&self) -> ReportedMembership<'_, String> {
+        ReportedMembership {
+            voters: &self.voters,
+            learners: &self.learners,
+            changing: self.changing,
+        }
     }
 }
 
 impl MembershipInjector {
-    /// Sends each request needed for `change`, retrying each for up to `timeout`.
+    /// Sends the membership and leadership requests that `change` needs, and retries each for up to
+    /// `timeout`.
     pub(crate) async fn send_requests(
         &self,
         change: &StateTransition,
@@ -120,7 +135,7 @@ impl MembershipInjector {
         &self,
         request: &SystemRequest,
         timeout: Duration,
-    ) -> SystemResponse {
+    ) -> AdminRequestResult {
         let began = Instant::now();
         let mut message = String::from(NO_LEADER);
         let mut ok = false;
@@ -137,7 +152,7 @@ impl MembershipInjector {
                     break;
                 }
                 message = match self
-                    .send_to_leader(&leader, &request.unapplied_part(&status.member_list()))
+                    .send_to_leader(&leader, &request.remaining_changes(&status.member_list()))
                     .await
                 {
                     AdminRequestOutcome::Done => {
@@ -156,7 +171,7 @@ impl MembershipInjector {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
-        SystemResponse {
+        AdminRequestResult {
             ok,
             said: message,
             duration_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
@@ -178,7 +193,7 @@ impl MembershipInjector {
                     names.iter().map(|name| self.cluster.member(name).clone()).collect::<Vec<_>>()
                 };
                 let (add, remove) = (members(add), members(remove));
-                send_twice(|| system.change_members(leader, &add, &remove)).await
+                send_twice_concurrently(|| system.change_members(leader, &add, &remove)).await
             }
             SystemRequest::TransferLeadership(node) => {
                 system.transfer(leader, self.cluster.member(node)).await
@@ -219,7 +234,7 @@ fn resolve_member_names(status: MembershipView, nodes: &[Member]) -> MembershipV
 
 /// Sends the same request twice concurrently, like an impatient client. The system must not start
 /// the second change before the first is decided.
-async fn send_twice<'a>(
+async fn send_twice_concurrently<'a>(
     send: impl Fn() -> SystemFuture<'a, AdminRequestOutcome>,
 ) -> AdminRequestOutcome {
     match tokio::join!(send(), send()) {
@@ -241,8 +256,8 @@ mod tests {
         SystemRequest::ChangeMembers { add: names(add), remove: names(remove) }
     }
 
-    const LIST: MemberList<'_, &str> =
-        MemberList { voters: &["n1", "n3"], learners: &["n4"], changing: false };
+    const LIST: ReportedMembership<'_, &str> =
+        ReportedMembership { voters: &["n1", "n3"], learners: &["n4"], changing: false };
 
     #[test]
     fn a_request_is_applied_when_a_leader_reports_it() {
@@ -256,17 +271,17 @@ mod tests {
         );
         assert!(!holds(members(&["n4"], &[])), "it learns, and does not vote");
         assert!(!holds(members(&[], &["n4"])), "it is still served");
-        let changing = MemberList { changing: true, ..LIST };
+        let changing = ReportedMembership { changing: true, ..LIST };
         assert!(!members(&["n3"], &[]).is_applied("n1", &changing), "it may still be taken back");
     }
 
     #[test]
     fn only_the_unapplied_part_is_requested() {
         assert_eq!(
-            members(&["n3", "n4", "n5"], &["n1", "n2"]).unapplied_part(&LIST),
+            members(&["n3", "n4", "n5"], &["n1", "n2"]).remaining_changes(&LIST),
             members(&["n4", "n5"], &["n1"])
         );
-        assert_eq!(members(&["n3"], &[]).unapplied_part(&LIST), members(&[], &[]));
+        assert_eq!(members(&["n3"], &[]).remaining_changes(&LIST), members(&[], &[]));
     }
 
     #[tokio::test]
@@ -288,7 +303,7 @@ mod tests {
                 let answer = answers.borrow_mut().pop().expect("it is asked twice");
                 Box::pin(async move { answer })
             };
-            assert_eq!(send_twice(ask).await, *expected);
+            assert_eq!(send_twice_concurrently(ask).await, *expected);
         }
     }
 

@@ -26,8 +26,8 @@ pub(in crate::run::faults) struct SecessionRequest {
 }
 
 impl MembershipInjector {
-    /// Asks `leader` once to remove the other members. Does not wait or retry, because the leader
-    /// will soon step down.
+    /// Asks a partitioned `leader` to remove the other members from the cluster. The request is
+    /// sent once and not awaited, because that leader will soon step down.
     pub(in crate::run::faults) fn request_secession(
         self: &Arc<Self>,
         leader: &str,
@@ -38,9 +38,9 @@ impl MembershipInjector {
         let others: Vec<Member> = others.take(n_at_once).cloned().collect();
         // The request may take effect at any later time, so recheck these nodes after the fault
         // phase.
-        others
-            .iter()
-            .for_each(|other| self.cluster.with_state(&other.id, |node| node.mark_targeted()));
+        others.iter().for_each(|other| {
+            self.cluster.with_state(&other.id, |node| node.mark_membership_change_requested())
+        });
         let names = others.iter().map(|other| other.id.clone()).collect();
         let (membership, target) = (Arc::clone(self), self.cluster.member(leader).clone());
         let mut request = JoinSet::new();
@@ -55,8 +55,9 @@ impl MembershipInjector {
         SecessionRequest { leader: leader.to_owned(), others: names, request }
     }
 
-    /// Re-adds the members that the request removed and transfers leadership back to the node that
-    /// received it. Returns a description of that node's response and whether it leads.
+    /// Heals a `secede` fault: adds the removed members back, and returns leadership to the node
+    /// that was asked to remove them. Returns a message that says how that node responded, and
+    /// whether it is the leader again.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
@@ -77,7 +78,8 @@ impl MembershipInjector {
         };
         let removed = self.active_faults.lock().await.desired().removed;
         others.retain(|other| !removed.contains(other));
-        self.restore(&StateTransition { add: others, ..StateTransition::default() }).await?;
+        self.restore_membership(&StateTransition { add: others, ..StateTransition::default() })
+            .await?;
         if !self.can_transfer {
             return Ok(format!("{leader} {answer}"));
         }

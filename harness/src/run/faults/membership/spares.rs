@@ -9,18 +9,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use squall_checker::sorting::{self, LightSort as _};
-use squall_nemeses::{DesiredState, ProbeEvidence, StateTransition, SystemResponse};
+use squall_nemeses::{AdminRequestResult, DesiredState, ProbeEvidence, StateTransition};
 
 use super::MembershipInjector;
 use crate::run::faults::mechanism::processes::kill_node;
 use crate::systems::Member;
 
-/// Time a removed node gets to exit on its own before it is killed.
+/// Time to wait for a node to exit by itself after its removal from the cluster. After that it is
+/// killed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MembershipInjector {
-    /// Returns the stopped spare nodes that no fault is using, those that never ran first.
-    pub(in crate::run::faults) fn free_spares(&self, desired: &DesiredState) -> Vec<String> {
+    /// Returns the spare nodes that could join the cluster: those that are stopped and not used by
+    /// any fault. Spares that have never run come first.
+    pub(in crate::run::faults) fn available_spare_nodes(
+        &self,
+        desired: &DesiredState,
+    ) -> Vec<String> {
         let is_free = |spare: &&Member| {
             let claimed = [&desired.joined, &desired.down, &desired.paused];
             !self.cluster.is_running(&spare.id)
@@ -32,26 +37,32 @@ impl MembershipInjector {
         free
     }
 
-    /// Removes from `change` the restarts of removed members, which rejoin without data, and of
-    /// spare nodes that are already running or no longer needed. A leaving spare is still
-    /// restarted: it may be a voter whom the others need to commit its removal.
-    pub(in crate::run::faults) fn without_needless_restarts(
+    /// Returns `change` without the restarts of nodes that should not be started:
+    ///
+    /// - members that were removed from the cluster, because they will rejoin later without data;
+    /// - spare nodes that are already running, or that are no longer needed.
+    ///
+    /// A spare that is about to leave is still restarted, because its vote may be needed to commit
+    /// its own removal.
+    pub(in crate::run::faults) fn drop_unneeded_restarts(
         &self,
         mut change: StateTransition,
-        after: &DesiredState,
+        state_after: &DesiredState,
     ) -> StateTransition {
         let kill = &change.kill;
         change.restart.retain(|node| {
             let will_run = self.cluster.is_running(node) && !kill.contains(node);
-            let may_vote = after.joined.contains(node) || self.lock_active_spares().contains(node);
+            let may_vote =
+                state_after.joined.contains(node) || self.lock_active_spares().contains(node);
             let is_wanted = !self.cluster.is_spare(node) || (may_vote && !will_run);
-            is_wanted && !self.cluster.with_state(node, |node| node.is_out())
+            is_wanted && !self.cluster.with_state(node, |node| node.is_outside_cluster())
         });
         change
     }
 
-    /// Applies `change`, starting nodes before they are added and stopping them after removal.
-    pub(super) async fn change_started_members(
+    /// Applies `change` in a system where a node must be running before it can join. Joining nodes
+    /// are started and then added; leaving nodes are removed and then stopped.
+    pub(super) async fn start_nodes_then_change_members(
         &self,
         change: &StateTransition,
         timeout: Duration,
@@ -93,18 +104,20 @@ impl MembershipInjector {
     pub(super) async fn wait_until_serving(
         &self,
         node: &str,
-        how: &str,
+        join_description: &str,
         timeout: Duration,
-    ) -> SystemResponse {
+    ) -> AdminRequestResult {
         let began = Instant::now();
         let (ok, message) = match self.cluster.poll_until_ready(node, timeout).await {
-            Ok(_) => (true, format!("{node} {how}, and is now a voter and serves requests")),
+            Ok(_) => {
+                (true, format!("{node} {join_description}, and is now a voter and serves requests"))
+            }
             Err(why) => (
                 false,
                 format!("{node} was added to the cluster but does not serve requests: {why}"),
             ),
         };
-        SystemResponse { ok, said: message, duration_us: saturating_micros(began.elapsed()) }
+        AdminRequestResult { ok, said: message, duration_us: saturating_micros(began.elapsed()) }
     }
 
     /// Waits for a removed node to exit, and kills it if it does not.
@@ -113,7 +126,7 @@ impl MembershipInjector {
         if self.cluster.wait_for_exit(node, EXIT_TIMEOUT).await.is_err() {
             return self.kill_removed_node(node).await;
         }
-        Ok(Some(ProbeEvidence::from(SystemResponse {
+        Ok(Some(ProbeEvidence::from(AdminRequestResult {
             ok: true,
             said: format!(
                 "{node} was removed from the cluster, and {}",

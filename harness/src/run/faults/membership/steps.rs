@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use squall_checker::sorting::LightSort as _;
 use squall_nemeses::StateTransition;
 
-use super::requests::MemberList;
+use super::requests::ReportedMembership;
 
 /// The nodes that a membership change adds and removes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,20 +21,22 @@ pub(super) struct MembershipGoal {
     pub(super) leave: BTreeSet<String>,
 }
 
-/// The harness's knowledge of a node, in addition to the leader's member list.
+/// The state of a node's process, as the harness sees it. The leader's member list does not show
+/// this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct MemberProcessState {
     pub(super) is_running: bool,
-    /// The incarnation in the member list has never been started.
+    /// Whether the node is in the member list but has not been started since it was added.
     pub(super) never_ran: bool,
-    /// The node was started as a member and has not served a request yet.
+    /// Whether the node was started as a member but has not served a request yet.
     pub(super) never_served: bool,
-    /// Another fault keeps the node down.
+    /// Whether another fault requires the node to stay stopped.
     pub(super) is_kept_down: bool,
 }
 
 impl MemberProcessState {
-    /// Returns whether the node exited before it ever served, so that no fault will restart it.
+    /// Returns whether a joining node exited before it served its first request. Healing a fault
+    /// will not restart such a node, so the membership change must.
     pub(super) fn needs_restart(self) -> bool {
         self.never_served && !self.is_running
     }
@@ -43,11 +45,11 @@ impl MemberProcessState {
 /// One step of a membership change, with the node it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum MembershipStep {
-    /// Adds the node as a learner. The node must not be running.
+    /// Adds the node to the cluster as a learner (a non-voting member), before the node is started.
     Announce(String),
     /// Starts the node without data.
     Start(String),
-    /// Restarts the node with its existing data.
+    /// Restarts the node, keeping its data directory.
     Resume(String),
     /// Promotes the learner to a voter.
     Promote(String),
@@ -65,52 +67,56 @@ impl MembershipGoal {
         }
     }
 
-    pub(super) fn is_reached<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
+    pub(super) fn is_reached<T: AsRef<str>>(&self, list: &ReportedMembership<'_, T>) -> bool {
         self.join.iter().all(|node| list.is_voter(node))
             && !self.leave.iter().any(|node| list.contains(node))
     }
 
-    /// Returns whether a joining node is still a learner. No other node may join or leave then,
-    /// because the learner must be started with the complete member list.
-    pub(super) fn has_pending_learner<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
-        self.join.iter().any(|node| list.contains(node) && !list.is_voter(node))
+    /// Returns whether one of the joining nodes has been added as a learner but not yet promoted to
+    /// voter. Until then no other node may join or leave, because the learner must be started with
+    /// the complete member list.
+    pub(super) fn has_unpromoted_learner<T: AsRef<str>>(
+        &self,
+        membership: &ReportedMembership<'_, T>,
+    ) -> bool {
+        self.join.iter().any(|node| membership.contains(node) && !membership.is_voter(node))
     }
 
     /// Returns the possible next steps in the order to try them. Additions come first, so that the
     /// cluster never shrinks more than necessary; removals follow, because a cluster may refuse
     /// additions until a dead member is removed. While a joining node is a learner, only its steps
     /// are returned.
-    pub(super) fn next_steps<T: AsRef<str>>(
+    pub(super) fn possible_next_steps<T: AsRef<str>>(
         &self,
         leader: &str,
-        list: &MemberList<'_, T>,
+        membership: &ReportedMembership<'_, T>,
         node_state: impl Fn(&str) -> MemberProcessState,
     ) -> Vec<MembershipStep> {
-        let is_learner = |node: &&String| list.contains(node) && !list.is_voter(node);
-        if self.has_pending_learner(list) {
+        let is_learner = |node: &&String| membership.contains(node) && !membership.is_voter(node);
+        if self.has_unpromoted_learner(membership) {
             return self
                 .join
                 .iter()
                 .filter(is_learner)
-                .filter_map(|node| next_join_step(node, list, node_state(node)))
+                .filter_map(|node| next_join_step(node, membership, node_state(node)))
                 .collect();
         }
         let entering =
-            self.join.iter().filter_map(|node| next_join_step(node, list, node_state(node)));
+            self.join.iter().filter_map(|node| next_join_step(node, membership, node_state(node)));
         let mut leaving: Vec<&String> =
-            self.leave.iter().filter(|node| list.contains(node)).collect();
+            self.leave.iter().filter(|node| membership.contains(node)).collect();
         // Remove dead nodes first and the leader last, so that the remaining nodes commit each
         // removal.
         leaving.light_sort_by_key(|node| (node.as_str() == leader, node_state(node).is_running));
         entering
-            .chain(leaving.into_iter().map(|node| next_removal_step(node, leader, list)))
+            .chain(leaving.into_iter().map(|node| next_removal_step(node, leader, membership)))
             .collect()
     }
 }
 
 fn next_join_step<T: AsRef<str>>(
     node: &str,
-    list: &MemberList<'_, T>,
+    list: &ReportedMembership<'_, T>,
     state: MemberProcessState,
 ) -> Option<MembershipStep> {
     let step_for_node = |step: fn(String) -> MembershipStep| Some(step(node.to_owned()));
@@ -135,7 +141,7 @@ fn next_join_step<T: AsRef<str>>(
 fn next_removal_step<T: AsRef<str>>(
     node: &str,
     leader: &str,
-    list: &MemberList<'_, T>,
+    list: &ReportedMembership<'_, T>,
 ) -> MembershipStep {
     let other = list.voters.iter().map(AsRef::as_ref).find(|voter| *voter != node);
     match other {
@@ -163,8 +169,8 @@ mod tests {
         MembershipGoal { join: names(enter), leave: names(leave) }
     }
 
-    fn list<'a>(voters: &'a [&'a str], learners: &'a [&'a str]) -> MemberList<'a, &'a str> {
-        MemberList { voters, learners, changing: false }
+    fn list<'a>(voters: &'a [&'a str], learners: &'a [&'a str]) -> ReportedMembership<'a, &'a str> {
+        ReportedMembership { voters, learners, changing: false }
     }
 
     const THREE: &[&str] = &["n1", "n2", "n3"];
@@ -172,8 +178,8 @@ mod tests {
     #[test]
     fn a_new_node_is_announced_then_started_then_promoted() {
         let joins = goal(&["n4"], &[]);
-        let next = |list: &MemberList<'_, &str>, state: MemberProcessState| {
-            joins.next_steps("n1", list, |_| state)
+        let next = |list: &ReportedMembership<'_, &str>, state: MemberProcessState| {
+            joins.possible_next_steps("n1", list, |_| state)
         };
         assert_eq!(next(&list(THREE, &[]), DEAD), [MembershipStep::Announce("n4".into())]);
         let announced = MemberProcessState { never_ran: true, ..DEAD };
@@ -183,14 +189,15 @@ mod tests {
         assert_eq!(next(&four, RUNNING), []);
         assert!(joins.is_reached(&four) && !joins.is_reached(&list(THREE, &["n4"])));
         assert!(
-            joins.has_pending_learner(&list(THREE, &["n4"])) && !joins.has_pending_learner(&four)
+            joins.has_unpromoted_learner(&list(THREE, &["n4"]))
+                && !joins.has_unpromoted_learner(&four)
         );
     }
 
     #[test]
     fn a_learner_that_exited_is_removed() {
         assert_eq!(
-            goal(&["n4"], &[]).next_steps("n1", &list(THREE, &["n4"]), |_| DEAD),
+            goal(&["n4"], &[]).possible_next_steps("n1", &list(THREE, &["n4"]), |_| DEAD),
             [MembershipStep::Remove("n4".into())]
         );
     }
@@ -200,12 +207,12 @@ mod tests {
         let replaced = goal(&["n2"], &["n4"]);
         let members = ["n1", "n3", "n4"];
         assert_eq!(
-            replaced.next_steps("n1", &list(&members, &["n2"]), |_| RUNNING),
+            replaced.possible_next_steps("n1", &list(&members, &["n2"]), |_| RUNNING),
             [MembershipStep::Promote("n2".into())]
         );
         let voters = ["n1", "n2", "n3", "n4"];
         assert_eq!(
-            replaced.next_steps("n1", &list(&voters, &[]), |_| RUNNING),
+            replaced.possible_next_steps("n1", &list(&voters, &[]), |_| RUNNING),
             [MembershipStep::Remove("n4".into())]
         );
     }
@@ -213,7 +220,7 @@ mod tests {
     #[test]
     fn a_voter_killed_before_serving_restarts_with_its_data() {
         let next = |state: MemberProcessState| {
-            goal(&["n2"], &[]).next_steps("n1", &list(THREE, &[]), |_| state)
+            goal(&["n2"], &[]).possible_next_steps("n1", &list(THREE, &[]), |_| state)
         };
         let killed = MemberProcessState { never_served: true, ..DEAD };
         assert_eq!(next(killed), [MembershipStep::Resume("n2".into())]);
@@ -228,7 +235,10 @@ mod tests {
     #[test]
     fn a_node_kept_down_by_another_fault_has_no_step() {
         let down = MemberProcessState { is_kept_down: true, ..DEAD };
-        assert_eq!(goal(&["n2"], &[]).next_steps("n1", &list(&["n1", "n3"], &[]), |_| down), []);
+        assert_eq!(
+            goal(&["n2"], &[]).possible_next_steps("n1", &list(&["n1", "n3"], &[]), |_| down),
+            []
+        );
     }
 
     #[test]
@@ -237,7 +247,7 @@ mod tests {
             if node == "n2" { DEAD } else { MemberProcessState { is_running: false, ..RUNNING } }
         };
         assert_eq!(
-            goal(&["n4"], &["n2"]).next_steps("n1", &list(THREE, &[]), node_state),
+            goal(&["n4"], &["n2"]).possible_next_steps("n1", &list(THREE, &[]), node_state),
             [MembershipStep::Announce("n4".into()), MembershipStep::Remove("n2".into())]
         );
     }
@@ -248,17 +258,21 @@ mod tests {
         let removed: Vec<MembershipStep> =
             ["n3", "n2", "n1"].map(|node| MembershipStep::Remove(node.into())).into();
         let five = ["n1", "n2", "n3", "n4", "n5"];
-        assert_eq!(goal(&[], THREE).next_steps("n1", &list(&five, &[]), node_state), removed);
+        assert_eq!(
+            goal(&[], THREE).possible_next_steps("n1", &list(&five, &[]), node_state),
+            removed
+        );
     }
 
     #[test]
     fn the_leader_of_two_members_transfers_leadership_before_removal() {
         let two = list(&["n1", "n3"], &[]);
-        let next =
-            |leave: &str, leader: &str| goal(&[], &[leave]).next_steps(leader, &two, |_| RUNNING);
+        let next = |leave: &str, leader: &str| {
+            goal(&[], &[leave]).possible_next_steps(leader, &two, |_| RUNNING)
+        };
         assert_eq!(next("n1", "n1"), [MembershipStep::TransferLeadership("n3".into())]);
         assert_eq!(next("n1", "n3"), [MembershipStep::Remove("n1".into())]);
-        let last = goal(&[], &["n1"]).next_steps("n1", &list(THREE, &[]), |_| RUNNING);
+        let last = goal(&[], &["n1"]).possible_next_steps("n1", &list(THREE, &[]), |_| RUNNING);
         assert_eq!(
             last,
             [MembershipStep::Remove("n1".into())],

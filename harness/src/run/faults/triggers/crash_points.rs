@@ -19,25 +19,33 @@ use std::time::Duration;
 use squall_nemeses::disk::FileAction;
 use tokio::time::Instant;
 
-/// How long a phase lasts after the event that starts it.
+/// How long a phase lasts. A phase begins with a restart, election, membership change or
+/// compaction, and file operations during it are separate crash points.
 const PHASE_DURATION: Duration = Duration::from_millis(1_000);
 
-/// Number of operations per site in a phase that count as distinct crash points.
+/// Number of extra crash points per kind of file operation after an event such as an election. For
+/// example, the first, second and third sync of the log after an election are three different crash
+/// points.
 const POINTS_PER_PHASE: u32 = 3;
 
-/// Time after a crash in which the store may recover; only rare points are taken meanwhile.
+/// Time that the store gets to recover after a crash. During this time a node is crashed again only
+/// for a rare opportunity, such as a rename.
 const RECOVERY_TIME: Duration = Duration::from_millis(2_500);
 
-/// How long a pending crash waits for a better point than those that occur.
+/// How long a pending crash may be postponed in the hope of reaching a crash point that has been
+/// tested less.
 const BETTER_POINT_WAIT: Duration = Duration::from_millis(500);
 
-/// A pending crash does not wait for a point that has not occurred within this time.
+/// A crash point counts as recent for this long after a node reached it. A pending crash is
+/// postponed only for recent crash points.
 const RECENT_WINDOW: Duration = Duration::from_millis(1_000);
 
-/// Number of occurrences from which a site counts as common.
+/// A kind of file operation, such as `sync of wal/#`, counts as common once it has occurred this
+/// many times.
 const COMMON_SITE_THRESHOLD: u64 = 20;
 
-/// An event whose aftermath has crash points of its own.
+/// The kind of event that a node has just gone through, such as an election. A crash right after
+/// such an event is tested separately from a crash during normal operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CrashPhase {
     /// The node restarted after a crash.
@@ -50,22 +58,25 @@ pub(super) enum CrashPhase {
     Compaction,
 }
 
-/// A point in a node's file operations that can be recognised across runs.
+/// A situation in which a node can be crashed, such as the leader's first sync of its log after an
+/// election. Numbers in file names are masked, so the same point recurs in other runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CrashPoint {
     /// The operation and the file name pattern, such as `sync of wal/#`.
     site: String,
     /// Whether the node is the leader; `None` while no leader is known.
     is_leader: Option<bool>,
-    /// The current phase, and the ordinal of this operation at its site within the phase.
+    /// Set if the operation comes shortly after an event such as an election. For example,
+    /// `(Election, 2)` is the second operation at this `site` since an election.
     after: Option<(CrashPhase, u32)>,
-    /// Whether the operation is a rename or removal, which starts a compaction phase.
-    changes_names: bool,
+    /// Whether the operation renames or removes a file, which suggests that the node is compacting
+    /// its log.
+    is_rename_or_removal: bool,
 }
 
 impl CrashPoint {
-    fn is_rare(&self) -> bool {
-        self.after.is_some() || self.changes_names
+    fn is_rarely_reached(&self) -> bool {
+        self.after.is_some() || self.is_rename_or_removal
     }
 }
 
@@ -85,49 +96,56 @@ impl fmt::Display for CrashPoint {
     }
 }
 
-/// Tracks the crash points observed so far and decides which one to take next.
+/// Chooses the file operation at which a node is crashed next. It counts how often each crash point
+/// has been reached and tested.
 #[derive(Debug, Default)]
 pub(super) struct CrashPointSelector {
-    tallies: BTreeMap<CrashPoint, CrashPointTally>,
-    /// Counts aggregated by site.
-    sites: BTreeMap<String, CrashPointTally>,
-    nodes: BTreeMap<String, NodePhaseState>,
-    /// The last known leader. Nodes are not polled continuously, so it stays until replaced.
+    tallies: BTreeMap<CrashPoint, CrashPointStats>,
+    /// Statistics for each kind of file operation, such as `sync of wal/#`, summed over its crash
+    /// points.
+    sites: BTreeMap<String, CrashPointStats>,
+    nodes: BTreeMap<String, NodeCrashContext>,
+    /// The last known leader. It is kept while no leader is reported, because the nodes are not
+    /// polled continuously.
     leader: Option<String>,
-    /// Time at which the latest crash started waiting for a point.
-    armed_at: Option<Instant>,
-    /// Time of the last crash, and whether it fell within the previous crash's recovery time.
+    /// Time at which the most recent crash was requested. The crash happens at a suitable file
+    /// operation after that.
+    crash_requested_at: Option<Instant>,
+    /// Time of the last crash. The flag is true if the store was then still recovering from the
+    /// crash before.
     last_crash: Option<(Instant, bool)>,
     /// Time at which a crashed node last restarted.
     restarted_at: Option<Instant>,
-    /// Time of the last file operation that was not part of a restart.
-    served_at: Option<Instant>,
+    /// Time of the most recent file operation during normal work, as opposed to during a node's
+    /// restart.
+    last_normal_operation_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
-struct CrashPointTally {
+struct CrashPointStats {
     n_seen: u64,
     n_tried: u64,
     seen_at: Option<Instant>,
 }
 
-impl CrashPointTally {
-    fn record_occurrence(&mut self, now: Instant) {
+impl CrashPointStats {
+    fn record_reached(&mut self, now: Instant) {
         (self.n_seen, self.seen_at) = (self.n_seen + 1, Some(now));
     }
 }
 
 #[derive(Debug, Default)]
-struct NodePhaseState {
-    /// The node's latest phase and its start time.
+struct NodeCrashContext {
+    /// The node's most recent restart, election, membership change or compaction, and when it
+    /// happened.
     event: Option<(CrashPhase, Instant)>,
-    /// File operations in that phase, by site.
+    /// Number of file operations of each kind, such as `sync of wal/#`, since `event`.
     counts: BTreeMap<String, u32>,
-    /// Whether the node's next file operation is its first after a crash.
+    /// Whether the node was crashed and has performed no file operation since.
     is_crashed: bool,
 }
 
-impl NodePhaseState {
+impl NodeCrashContext {
     fn begin_phase(&mut self, now: Instant, phase: CrashPhase) {
         self.event = Some((phase, now));
         self.counts.clear();
@@ -139,9 +157,9 @@ impl NodePhaseState {
 }
 
 impl CrashPointSelector {
-    /// Records that a crash starts waiting for a point.
-    pub(super) fn arm(&mut self, now: Instant) {
-        self.armed_at = Some(now);
+    /// Records that a crash is scheduled from `now` on, to happen at the next suitable crash point.
+    pub(super) fn request_crash(&mut self, now: Instant) {
+        self.crash_requested_at = Some(now);
     }
 
     /// Starts `phase` on all nodes.
@@ -154,7 +172,7 @@ impl CrashPointSelector {
     pub(super) fn record_file_operation(
         &mut self,
         now: Instant,
-        (name, act, file): (&str, FileAction, &Path),
+        (node_name, action, file): (&str, FileAction, &Path),
         leader: Option<&str>,
     ) -> CrashPoint {
         if leader.is_some() && leader != self.leader.as_deref() {
@@ -165,12 +183,12 @@ impl CrashPointSelector {
             }
             self.leader = leader.map(str::to_owned);
         }
-        let node = self.nodes.entry(name.to_owned()).or_default();
+        let node = self.nodes.entry(node_name.to_owned()).or_default();
         if std::mem::take(&mut node.is_crashed) {
             node.begin_phase(now, CrashPhase::Restart);
             self.restarted_at = Some(now);
         }
-        let (verb, changes_names) = match act {
+        let (verb, changes_names) = match action {
             FileAction::Rename => ("rename to", true),
             FileAction::Remove => ("removal of", true),
             FileAction::Write => ("write of", false),
@@ -184,26 +202,27 @@ impl CrashPointSelector {
         });
         // Renames and removals during a restart are clean-up, not compaction.
         if node.phase(now) != Some(CrashPhase::Restart) {
-            self.served_at = Some(now);
+            self.last_normal_operation_at = Some(now);
             if changes_names {
                 node.begin_phase(now, CrashPhase::Compaction);
             }
         }
-        let leads = self.leader.as_deref().map(|leader| leader == name);
-        let point = CrashPoint { site, is_leader: leads, after, changes_names };
-        self.tallies.entry(point.clone()).or_default().record_occurrence(now);
-        self.sites.entry(point.site.clone()).or_default().record_occurrence(now);
+        let leads = self.leader.as_deref().map(|leader| leader == node_name);
+        let point =
+            CrashPoint { site, is_leader: leads, after, is_rename_or_removal: changes_names };
+        self.tallies.entry(point.clone()).or_default().record_reached(now);
+        self.sites.entry(point.site.clone()).or_default().record_reached(now);
         point
     }
 
     /// Returns whether a pending crash should happen at `point`.
     pub(super) fn should_crash_at(&self, now: Instant, point: &CrashPoint) -> bool {
-        let (Some(armed), Some(own)) = (self.armed_at, self.tallies.get(point)) else {
+        let (Some(armed), Some(own)) = (self.crash_requested_at, self.tallies.get(point)) else {
             return false;
         };
         let is_eligible = self.is_site_eligible(&point.site);
-        if point.is_rare() && is_eligible && self.may_crash_early(now, point) {
-            let rare = self.tallies.iter().filter(|(other, _)| other.is_rare());
+        if point.is_rarely_reached() && is_eligible && self.may_crash_during_recovery(now, point) {
+            let rare = self.tallies.iter().filter(|(other, _)| other.is_rarely_reached());
             if rare.map(|(_, tally)| tally.n_tried).min() == Some(own.n_tried) {
                 return true;
             }
@@ -215,21 +234,24 @@ impl CrashPointSelector {
         // Wait only for points that still occur. A store that renames on every write has no common
         // points.
         let is_recent =
-            |tally: &CrashPointTally| tally.seen_at.is_some_and(|at| now - at < RECENT_WINDOW);
+            |tally: &CrashPointStats| tally.seen_at.is_some_and(|at| now - at < RECENT_WINDOW);
         let recent = || self.tallies.iter().filter(|(_, tally)| is_recent(tally));
-        let first = recent().map(|(it, tally)| (it.is_rare(), tally.n_tried, tally.n_seen)).min();
+        let first =
+            recent().map(|(it, tally)| (it.is_rarely_reached(), tally.n_tried, tally.n_seen)).min();
         let Some((is_rare, n_tried, n_seen)) = first else { return true };
-        match (point.is_rare(), own.n_tried) == (is_rare, n_tried) {
+        match (point.is_rarely_reached(), own.n_tried) == (is_rare, n_tried) {
             _ if !is_eligible => waited > 3 * BETTER_POINT_WAIT,
             true => own.n_seen <= n_seen || waited > BETTER_POINT_WAIT,
             false => waited > 2 * BETTER_POINT_WAIT,
         }
     }
 
-    /// Returns whether `site` is untried, or all common sites in recent use have been tried.
+    /// Returns whether a node may be crashed at `site`, a kind of file operation such as
+    /// `sync of wal/#`. A site gets a second crash only after all common sites that are still in
+    /// use have had their first.
     fn is_site_eligible(&self, site: &str) -> bool {
-        let Some(served) = self.served_at else { return true };
-        let is_untried = |tally: &CrashPointTally| {
+        let Some(served) = self.last_normal_operation_at else { return true };
+        let is_untried = |tally: &CrashPointStats| {
             let is_used = tally.seen_at.is_some_and(|at| at + RECENT_WINDOW > served);
             tally.n_tried == 0 && tally.n_seen >= COMMON_SITE_THRESHOLD && is_used
         };
@@ -237,9 +259,12 @@ impl CrashPointSelector {
             || !self.sites.values().any(is_untried)
     }
 
-    /// Returns whether a crash may happen before the store has recovered. That is not allowed twice
-    /// in a row, except after a membership change, which the next crash will not repeat.
-    fn may_crash_early(&self, now: Instant, point: &CrashPoint) -> bool {
+    /// Returns whether a node may be crashed while the store is still recovering from the last
+    /// crash.
+    ///
+    /// Two such early crashes in a row are not allowed. The exception is a crash right after a
+    /// membership change, because that opportunity will not come again.
+    fn may_crash_during_recovery(&self, now: Instant, point: &CrashPoint) -> bool {
         let Some((at, was_early)) = self.last_crash else { return true };
         !was_early
             || (matches!(point.after, Some((CrashPhase::MembershipChange, _)))
@@ -360,7 +385,7 @@ mod tests {
             fixture.record(2_010, FileAction::Sync, "db"),
             fixture.record(2_020, FileAction::Sync, "wal/1"),
         );
-        fixture.0.arm(fixture.at(2_020));
+        fixture.0.request_crash(fixture.at(2_020));
         assert!(fixture.should_crash_at(2_030, &seldom) && !fixture.should_crash_at(2_030, &often));
         assert!(fixture.should_crash_at(2_600, &often), "the other one does not come again");
         fixture.0.record_crash(fixture.at(2_600), "n1", &often);
@@ -390,7 +415,7 @@ mod tests {
         while crashed.len() < n_crashes {
             assert!(ms < 60_000, "a crash waits for ever after {crashed:?}");
             if let Some(at_ms) = arm_ms.take_if(|at_ms| *at_ms <= ms) {
-                fixture.0.arm(fixture.at(at_ms));
+                fixture.0.request_crash(fixture.at(at_ms));
             }
             let (act, file) = acts[index % acts.len()];
             let point = fixture.record(ms, act, file);
@@ -418,7 +443,7 @@ mod tests {
     fn a_rare_point_is_taken_at_once_but_not_twice_in_a_row() {
         let mut fixture = SelectorFixture::with_busy_leader();
         let common = fixture.record(2_000, FileAction::Sync, "wal/1");
-        fixture.0.arm(fixture.at(2_000));
+        fixture.0.request_crash(fixture.at(2_000));
         fixture.0.record_crash(fixture.at(2_000), "n1", &common);
         let first = fixture.record(2_500, FileAction::Write, "wal/1");
         assert_eq!(

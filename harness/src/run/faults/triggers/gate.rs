@@ -30,16 +30,19 @@ use crate::plan::schedule::packet::ObservedPacket;
 use crate::plan::schedule::trigger::{FaultTrigger, ObservedNodeEvent};
 use crate::tasks;
 
-/// Name of the gate socket, relative to the node's working directory. An absolute path might not
-/// fit in a socket address.
+/// Name of the Unix socket on which a node reports its trace events and waits for permission to
+/// continue. It is relative to the node's working directory, because an absolute path might not fit
+/// in a socket address.
 pub(crate) const GATE_SOCKET: &str = "gate";
 
 /// Longest time a node is held. If injecting the fault takes longer, the node continues.
 pub(crate) const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest accepted batch. A node handles at most 64 messages per batch, each with a few entries.
+/// Size limit for one batch of trace lines from a node. Real batches are smaller: they cover at
+/// most 64 messages with a few log entries each.
 const BATCH_BYTES_MAX: u32 = 64 << 20;
 
-/// Substrings that cheaply select the trace lines worth parsing.
+/// Substrings that occur in the trace lines which can fire a trigger. Other lines need not be
+/// parsed.
 pub(super) const EVENT_MARKERS: [&str; 3] =
     [r#""kind":"role""#, r#""kind":"append""#, r#""kind":"assign""#];
 
@@ -65,19 +68,19 @@ impl TriggerWatcherState {
         }
     }
 
-    /// Counts an event for each matching trigger, up to the first that it fires, which is removed
-    /// and returned.
-    fn pop_fired_trigger(
+    /// Removes and returns the trigger that an event fires, if any. A trigger fires on its nth
+    /// matching event, so the event is counted for each matching trigger until one fires.
+    fn take_trigger_fired_by_event(
         &mut self,
-        fits: impl Fn(&FaultTrigger, &BTreeSet<String>) -> bool,
+        matches_event: impl Fn(&FaultTrigger, &BTreeSet<String>) -> bool,
     ) -> Option<PendingTrigger> {
         // Drop triggers whose receiver is gone.
         self.waiting.retain(|waiting| !waiting.sender.is_closed());
         let leaders = &self.leaders;
         let due = self.waiting.iter_mut().position(|waiting| {
-            let fits = fits(&waiting.when, leaders);
-            waiting.n_seen += u64::from(fits);
-            fits && waiting.n_seen == waiting.when.nth()
+            let matches_event = matches_event(&waiting.when, leaders);
+            waiting.n_seen += u64::from(matches_event);
+            matches_event && waiting.n_seen == waiting.when.occurrence_number()
         })?;
         Some(self.waiting.swap_remove(due))
     }
@@ -87,36 +90,38 @@ impl TriggerWatcherState {
 struct PendingTrigger {
     when: FaultTrigger,
     n_seen: u64,
-    sender: oneshot::Sender<EventHold>,
+    sender: oneshot::Sender<TriggerPauseGuard>,
 }
 
 impl PendingTrigger {
     /// Fires the trigger. The node or packet must be held until the returned receiver completes.
-    fn fire(
+    fn fire_for_event_or_packet(
         self,
         node: &str,
         leaders: &BTreeSet<String>,
-        packet: Option<PacketHold>,
+        packet: Option<WithheldPacket>,
     ) -> Option<oneshot::Receiver<()>> {
-        self.send_hold(node, leaders, packet, None)
+        self.send_guard_to_fault_injector(node, leaders, packet, None)
     }
 
-    /// Like `fire`, for a file operation that may be a crash point.
-    fn fire_at_point(
+    /// Fires the trigger because of a file operation, which the caller must block until the
+    /// returned receiver completes. For a crash point trigger, `crash_point` describes the
+    /// operation.
+    fn fire_for_file_operation(
         self,
         node: &str,
         leaders: &BTreeSet<String>,
-        point: Option<String>,
+        crash_point: Option<String>,
     ) -> Option<oneshot::Receiver<()>> {
-        self.send_hold(node, leaders, None, point)
+        self.send_guard_to_fault_injector(node, leaders, None, crash_point)
     }
 
-    fn send_hold(
+    fn send_guard_to_fault_injector(
         self,
         node: &str,
         leaders: &BTreeSet<String>,
-        packet: Option<PacketHold>,
-        point: Option<String>,
+        packet: Option<WithheldPacket>,
+        crash_point: Option<String>,
     ) -> Option<oneshot::Receiver<()>> {
         let (release, released) = oneshot::channel();
         let leader = match leaders.contains(node) {
@@ -125,23 +130,25 @@ impl PendingTrigger {
             false => leaders.first().filter(|_| leaders.len() == 1).cloned(),
         };
         let (node, since) = (node.to_owned(), Instant::now());
-        let hold = EventHold { node, leader, since, packet, point, release };
+        let hold = TriggerPauseGuard { node, leader, since, packet, point: crash_point, release };
         self.sender.send(hold).ok().map(|()| released)
     }
 }
 
-/// Holds a node at its gate, or a packet before its link, until dropped or for at most
-/// [`HOLD_TIMEOUT`].
+/// A guard that keeps a node blocked, or a packet undelivered, while a triggered fault is injected.
+/// It releases them when dropped, or after [`HOLD_TIMEOUT`].
 #[derive(Debug)]
-pub(crate) struct EventHold {
-    /// The held node, or the node to which the held packet is attributed.
+pub(crate) struct TriggerPauseGuard {
+    /// The node that is paused. For a held-back packet, it is the sending node, or the receiving
+    /// node if a client sent the packet.
     pub(crate) node: String,
-    /// The leader: this node if it claims to be one, or else the only node that does.
+    /// Best guess at the current leader. It is `node` if that claims to be leader. Otherwise it is
+    /// set only if exactly one other node does.
     pub(crate) leader: Option<String>,
     /// Time at which the hold began.
     pub(crate) since: Instant,
-    pub(crate) packet: Option<PacketHold>,
-    /// Description of the crash point, if the trigger was one.
+    pub(crate) packet: Option<WithheldPacket>,
+    /// The file operation at which the node is blocked, as text. Set only for crash point triggers.
     pub(crate) point: Option<String>,
     /// Dropping this sender releases the node or packet.
     release: oneshot::Sender<()>,
@@ -149,24 +156,26 @@ pub(crate) struct EventHold {
 
 /// A packet that is held before it enters its link.
 #[derive(Debug)]
-pub(crate) struct PacketHold {
-    /// Description of the packet for the fault's receipt.
+pub(crate) struct WithheldPacket {
+    /// The packet's sender, receiver and size, which are recorded with the injected fault.
     pub(crate) description: HeldPacket,
-    /// Receives the packet's fate after its release.
+    /// Receives a report after the packet is released, which says whether it passed or was dropped.
     fate: oneshot::Receiver<ReleaseReport>,
 }
 
-/// The switch's side of a packet hold: the release signal, and a sender for the packet's fate.
-pub(crate) type PacketReleaseChannels = (oneshot::Receiver<()>, oneshot::Sender<ReleaseReport>);
+/// Channels for a packet that a trigger holds back. The receiver signals when to release it, and
+/// the sender reports what then happened to it.
+pub(crate) type WithheldPacketChannels = (oneshot::Receiver<()>, oneshot::Sender<ReleaseReport>);
 
-impl EventHold {
+impl TriggerPauseGuard {
     /// Returns whether the node or packet has not yet been released by a timeout.
-    pub(crate) fn is_held(&self) -> bool {
+    pub(crate) fn is_still_paused(&self) -> bool {
         !self.release.is_closed()
     }
 
-    /// Releases the node or packet. Returns the packet's fate, if it was a packet.
-    pub(crate) async fn release(self) -> Option<ReleaseReport> {
+    /// Lets the node or packet continue. For a packet, returns a report of whether it then passed
+    /// or was dropped.
+    pub(crate) async fn resume(self) -> Option<ReleaseReport> {
         drop(self.release);
         let fate = self.packet?.fate;
         tokio::time::timeout(HOLD_TIMEOUT, fate).await.ok()?.ok()
@@ -174,14 +183,18 @@ impl EventHold {
 }
 
 impl TriggerWatcher {
-    /// Registers a trigger for the next event that matches `when`.
-    pub(crate) fn register(&self, when: &FaultTrigger) -> oneshot::Receiver<EventHold> {
+    /// Arms `trigger`. When it fires, the returned receiver gets a guard that keeps the node or
+    /// packet paused.
+    pub(crate) fn arm_trigger(
+        &self,
+        trigger: &FaultTrigger,
+    ) -> oneshot::Receiver<TriggerPauseGuard> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.lock();
-        if *when == (FaultTrigger::CrashPoint {}) {
-            state.crash_points.arm(Instant::now());
+        if *trigger == (FaultTrigger::CrashPoint {}) {
+            state.crash_points.request_crash(Instant::now());
         }
-        state.waiting.push(PendingTrigger { when: when.clone(), n_seen: 0, sender });
+        state.waiting.push(PendingTrigger { when: trigger.clone(), n_seen: 0, sender });
         receiver
     }
 
@@ -202,8 +215,8 @@ impl TriggerWatcher {
         self.lock().update_leaders(node, event);
     }
 
-    /// Handles a node's event. If it fires a trigger, the caller must hold the node until the
-    /// returned receiver completes.
+    /// Matches an event from a node's trace against the waiting triggers. If one fires, the caller
+    /// must keep the node blocked until the returned receiver completes.
     pub(crate) fn on_node_event(
         &self,
         node: &str,
@@ -212,29 +225,30 @@ impl TriggerWatcher {
         let mut state = self.lock();
         state.update_leaders(node, event);
         let is_leader = state.leaders.contains(node);
-        let waiting =
-            state.pop_fired_trigger(|when, _| when.matches_event(node, is_leader, event))?;
-        waiting.fire(node, &state.leaders, None)
+        let waiting = state
+            .take_trigger_fired_by_event(|when, _| when.matches_event(node, is_leader, event))?;
+        waiting.fire_for_event_or_packet(node, &state.leaders, None)
     }
 
-    /// Handles an imminent write, sync, rename or removal, like [`TriggerWatcher::on_node_event`].
+    /// Handles a write, sync, rename or removal that a node is about to perform. If it fires a
+    /// trigger, the caller must block the operation until the returned receiver completes.
     pub(crate) fn on_file_operation(
         &self,
         node: &str,
-        act: FileAction,
+        action: FileAction,
         file: &Path,
     ) -> Option<oneshot::Receiver<()>> {
         let mut state = self.lock();
         let leader = state.leaders.first().filter(|_| state.leaders.len() == 1).cloned();
         let now = Instant::now();
         let point =
-            state.crash_points.record_file_operation(now, (node, act, file), leader.as_deref());
+            state.crash_points.record_file_operation(now, (node, action, file), leader.as_deref());
         let (is_due, is_leader) =
             (state.crash_points.should_crash_at(now, &point), state.leaders.contains(node));
-        let waiting = state.pop_fired_trigger(|when, _| match when {
+        let waiting = state.take_trigger_fired_by_event(|when, _| match when {
             FaultTrigger::CrashPoint {} => is_due,
             when => {
-                act == FileAction::Sync
+                action == FileAction::Sync
                     && when.matches_event(node, is_leader, ObservedNodeEvent::Syncs)
             }
         })?;
@@ -242,28 +256,34 @@ impl TriggerWatcher {
         if is_crash {
             state.crash_points.record_crash(now, node, &point);
         }
-        waiting.fire_at_point(node, &state.leaders, is_crash.then(|| point.to_string()))
+        waiting.fire_for_file_operation(node, &state.leaders, is_crash.then(|| point.to_string()))
     }
 
-    /// Starts the crash point phase that follows a membership change request.
+    /// Records that a membership change was requested. File operations during the change count as
+    /// new crash points (places at which to kill a node), even if the same operations occurred
+    /// before.
     pub(crate) fn on_membership_change(&self) {
         self.lock().crash_points.begin_cluster_phase(Instant::now(), CrashPhase::MembershipChange);
     }
 
-    /// Handles a packet reported by the switch, like [`TriggerWatcher::on_node_event`].
-    pub(crate) fn on_packet(&self, packet: &ObservedPacket<'_>) -> Option<PacketReleaseChannels> {
+    /// Handles a packet that is about to enter a link. If it fires a trigger, returns the channels
+    /// through which the caller learns when to release it.
+    pub(crate) fn on_packet(&self, packet: &ObservedPacket<'_>) -> Option<WithheldPacketChannels> {
         let mut state = self.lock();
         let node = packet.node();
-        let waiting =
-            state.pop_fired_trigger(|when, leaders| when.matches_packet(packet, leaders))?;
+        let waiting = state
+            .take_trigger_fired_by_event(|when, leaders| when.matches_packet(packet, leaders))?;
         let (sender, fate) = oneshot::channel();
         let description = HeldPacket {
             from: packet.from.to_owned(),
             to: packet.to.to_owned(),
             bytes: packet.bytes,
         };
-        let released =
-            waiting.fire(node, &state.leaders, Some(PacketHold { description, fate }))?;
+        let released = waiting.fire_for_event_or_packet(
+            node,
+            &state.leaders,
+            Some(WithheldPacket { description, fate }),
+        )?;
         Some((released, sender))
     }
 
@@ -272,11 +292,16 @@ impl TriggerWatcher {
     }
 }
 
-/// Listens on the gate socket in a node's directory. The tasks end with the runtime.
+/// Creates the socket in `dir` on which `node` reports its trace events, and spawns tasks that pass
+/// the events to `watcher`. They run until the Tokio runtime shuts down.
 ///
 /// # Errors
 /// If the socket cannot be created.
-pub(crate) fn listen(node: &str, dir: &Path, watch: &Arc<TriggerWatcher>) -> Result<()> {
+pub(crate) fn listen_for_trace_events(
+    node: &str,
+    dir: &Path,
+    watcher: &Arc<TriggerWatcher>,
+) -> Result<()> {
     let opened = File::open(dir).with_context(|| format!("cannot open {}", dir.display()))?;
     let path = format!("/proc/self/fd/{}/{GATE_SOCKET}", opened.as_raw_fd());
     let listener = UnixListener::bind(&path).with_context(|| {
@@ -285,19 +310,24 @@ pub(crate) fn listen(node: &str, dir: &Path, watch: &Arc<TriggerWatcher>) -> Res
              faults"
         )
     })?;
-    let (node, watch) = (node.to_owned(), Arc::clone(watch));
+    let (node, watcher) = (node.to_owned(), Arc::clone(watcher));
     tasks::spawn(async move {
         // Each incarnation of the node opens a new connection.
         while let Ok((stream, _)) = listener.accept().await {
-            watch.lock().leaders.remove(&node);
-            tasks::spawn(serve_gate(node.clone(), stream, Arc::clone(&watch)));
+            watcher.lock().leaders.remove(&node);
+            tasks::spawn(serve_trace_connection(node.clone(), stream, Arc::clone(&watcher)));
         }
     });
     Ok(())
 }
 
-/// Reads and acknowledges batches of trace lines until the node exits.
-async fn serve_gate(node: String, mut stream: UnixStream, watch: Arc<TriggerWatcher>) {
+/// Reads batches of trace lines from a node until it exits. The node waits for each batch to be
+/// acknowledged, so delaying the acknowledgement pauses it when a trigger fires.
+async fn serve_trace_connection(
+    node: String,
+    mut stream: UnixStream,
+    watcher: Arc<TriggerWatcher>,
+) {
     let mut lines = Vec::new();
     while let Ok(length) = stream.read_u32().await {
         if length > BATCH_BYTES_MAX {
@@ -308,14 +338,14 @@ async fn serve_gate(node: String, mut stream: UnixStream, watch: Arc<TriggerWatc
             return;
         }
         // With no pending trigger, acknowledge before parsing so that the node does not wait.
-        let has_triggers = watch.has_pending_triggers();
+        let has_triggers = watcher.has_pending_triggers();
         if !has_triggers && stream.write_all(&[1]).await.is_err() {
             return;
         }
         for event in parse_events(&lines) {
             if !has_triggers {
-                watch.record_event(&node, event);
-            } else if let Some(released) = watch.on_node_event(&node, event) {
+                watcher.record_event(&node, event);
+            } else if let Some(released) = watcher.on_node_event(&node, event) {
                 // The node continues after either a release or the timeout.
                 let _ = tokio::time::timeout(HOLD_TIMEOUT, released).await;
             }
@@ -326,7 +356,8 @@ async fn serve_gate(node: String, mut stream: UnixStream, watch: Arc<TriggerWatc
     }
 }
 
-/// Parses the trigger events in a batch, skipping other lines (mostly messages) unparsed.
+/// Returns the events in `lines` that can fire a trigger. Other trace lines are skipped without
+/// being parsed.
 fn parse_events(lines: &[u8]) -> impl Iterator<Item = ObservedNodeEvent> {
     let text = std::str::from_utf8(lines).unwrap_or_default();
     let may_be_event = |line: &&str| EVENT_MARKERS.iter().any(|kind| line.contains(kind));
@@ -361,20 +392,21 @@ mod tests {
 
     #[test]
     fn the_nth_matching_event_holds_its_node_until_released() {
-        let watch = TriggerWatcher::default();
-        let mut receiver = watch.register(&parse_trigger(r#"{"append":{"nth":2,"on":"leader"}}"#));
+        let watcher = TriggerWatcher::default();
+        let mut receiver =
+            watcher.arm_trigger(&parse_trigger(r#"{"append":{"nth":2,"on":"leader"}}"#));
         let event = [
             ("n1", ObservedNodeEvent::Appends),
             ("n2", ObservedNodeEvent::Leads),
             ("n2", ObservedNodeEvent::Appends),
             ("n1", ObservedNodeEvent::Appends),
         ];
-        assert!(event.iter().all(|(node, event)| watch.on_node_event(node, *event).is_none()));
-        let mut released = watch
+        assert!(event.iter().all(|(node, event)| watcher.on_node_event(node, *event).is_none()));
+        let mut released = watcher
             .on_node_event("n2", ObservedNodeEvent::Appends)
             .expect("the second append of the leader");
         let hold = receiver.try_recv().expect("told");
-        assert_eq!((hold.node.as_str(), hold.is_held()), ("n2", true));
+        assert_eq!((hold.node.as_str(), hold.is_still_paused()), ("n2", true));
         assert_eq!(hold.leader.as_deref(), Some("n2"));
         assert!(
             released.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Empty)
@@ -384,64 +416,66 @@ mod tests {
             released.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Closed)
         );
         assert!(
-            watch.on_node_event("n2", ObservedNodeEvent::Appends).is_none(),
+            watcher.on_node_event("n2", ObservedNodeEvent::Appends).is_none(),
             "nobody waits any more"
         );
     }
 
     #[test]
     fn an_event_on_a_follower_names_the_leader() {
-        let watch = TriggerWatcher::default();
-        let mut receiver = watch.register(&parse_trigger(r#"{"append":{"on":"follower"}}"#));
-        watch.on_node_event("n1", ObservedNodeEvent::Leads);
-        assert!(watch.on_node_event("n1", ObservedNodeEvent::Appends).is_none());
-        let _released = watch.on_node_event("n3", ObservedNodeEvent::Appends).expect("it follows");
+        let watcher = TriggerWatcher::default();
+        let mut receiver = watcher.arm_trigger(&parse_trigger(r#"{"append":{"on":"follower"}}"#));
+        watcher.on_node_event("n1", ObservedNodeEvent::Leads);
+        assert!(watcher.on_node_event("n1", ObservedNodeEvent::Appends).is_none());
+        let _released =
+            watcher.on_node_event("n3", ObservedNodeEvent::Appends).expect("it follows");
         let hold = receiver.try_recv().expect("told");
         assert_eq!((hold.node.as_str(), hold.leader.as_deref()), ("n3", Some("n1")));
-        let mut receiver = watch.register(&parse_trigger(r#"{"append":{"on":"follower"}}"#));
-        watch.on_node_event("n2", ObservedNodeEvent::Leads);
-        let _released = watch.on_node_event("n3", ObservedNodeEvent::Appends).expect("it follows");
+        let mut receiver = watcher.arm_trigger(&parse_trigger(r#"{"append":{"on":"follower"}}"#));
+        watcher.on_node_event("n2", ObservedNodeEvent::Leads);
+        let _released =
+            watcher.on_node_event("n3", ObservedNodeEvent::Appends).expect("it follows");
         assert_eq!(receiver.try_recv().expect("told").leader, None, "two of them say so");
     }
 
     #[test]
     fn neither_a_former_leader_nor_a_dropped_trigger_causes_a_hold() {
-        let watch = TriggerWatcher::default();
-        let receiver = watch.register(&parse_trigger(r#"{"append":{"on":"leader"}}"#));
-        watch.on_node_event("n1", ObservedNodeEvent::Leads);
-        watch.on_node_event("n1", ObservedNodeEvent::Follows);
-        assert!(watch.on_node_event("n1", ObservedNodeEvent::Appends).is_none());
+        let watcher = TriggerWatcher::default();
+        let receiver = watcher.arm_trigger(&parse_trigger(r#"{"append":{"on":"leader"}}"#));
+        watcher.on_node_event("n1", ObservedNodeEvent::Leads);
+        watcher.on_node_event("n1", ObservedNodeEvent::Follows);
+        assert!(watcher.on_node_event("n1", ObservedNodeEvent::Appends).is_none());
         drop(receiver);
-        watch.on_node_event("n1", ObservedNodeEvent::Leads);
-        assert!(watch.on_node_event("n1", ObservedNodeEvent::Appends).is_none());
+        watcher.on_node_event("n1", ObservedNodeEvent::Leads);
+        assert!(watcher.on_node_event("n1", ObservedNodeEvent::Appends).is_none());
     }
 
     #[test]
     fn leaders_are_tracked_while_no_trigger_is_pending() {
-        let watch = TriggerWatcher::default();
-        watch.record_event("n1", ObservedNodeEvent::Leads);
-        assert!(!watch.has_pending_triggers());
-        let receiver = watch.register(&parse_trigger(r#"{"append":{"on":"leader"}}"#));
-        assert!(watch.has_pending_triggers());
-        assert!(watch.on_node_event("n1", ObservedNodeEvent::Appends).is_some());
-        assert!(!watch.has_pending_triggers(), "it came");
-        drop((receiver, watch.register(&parse_trigger(r#"{"append":{}}"#))));
-        assert!(!watch.has_pending_triggers(), "nobody waits any more");
+        let watcher = TriggerWatcher::default();
+        watcher.record_event("n1", ObservedNodeEvent::Leads);
+        assert!(!watcher.has_pending_triggers());
+        let receiver = watcher.arm_trigger(&parse_trigger(r#"{"append":{"on":"leader"}}"#));
+        assert!(watcher.has_pending_triggers());
+        assert!(watcher.on_node_event("n1", ObservedNodeEvent::Appends).is_some());
+        assert!(!watcher.has_pending_triggers(), "it came");
+        drop((receiver, watcher.arm_trigger(&parse_trigger(r#"{"append":{}}"#))));
+        assert!(!watcher.has_pending_triggers(), "nobody waits any more");
     }
 
     #[test]
     fn the_nth_matching_packet_is_held_across_leader_changes() {
-        let watch = TriggerWatcher::default();
-        let mut receiver = watch.register(&parse_trigger(
+        let watcher = TriggerWatcher::default();
+        let mut receiver = watcher.arm_trigger(&parse_trigger(
             r#"{"before-packet":{"nth":3,"from":"leader","to":"follower"}}"#,
         ));
-        let send = |from, to| watch.on_packet(&ObservedPacket { from, to, bytes: 9 });
+        let send = |from, to| watcher.on_packet(&ObservedPacket { from, to, bytes: 9 });
         assert!(send("n1", "n2").is_none(), "nobody leads");
-        watch.set_leaders(["n1".to_owned()].into());
+        watcher.set_leaders(["n1".to_owned()].into());
         assert!(
             send("n1", "n2").is_none() && send("n2", "n1").is_none() && send("n1", "n3").is_none()
         );
-        watch.set_leaders(["n2".to_owned()].into());
+        watcher.set_leaders(["n2".to_owned()].into());
         assert!(send("n1", "n3").is_none(), "it led");
         let (mut released, sender) = send("n2", "n1").expect("the third of whoever led then");
         let hold = receiver.try_recv().expect("told");
@@ -450,7 +484,7 @@ mod tests {
             (description.from.as_str(), description.to.as_str(), description.bytes),
             ("n2", "n1", 9)
         );
-        assert_eq!((hold.node.as_str(), hold.is_held()), ("n2", true));
+        assert_eq!((hold.node.as_str(), hold.is_still_paused()), ("n2", true));
         assert_eq!(hold.leader.as_deref(), Some("n2"));
         assert!(
             released.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Empty)
@@ -459,7 +493,7 @@ mod tests {
         sender.send(fate.clone()).expect("it is asked for");
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-        assert_eq!(runtime.block_on(hold.release()), Some(fate));
+        assert_eq!(runtime.block_on(hold.resume()), Some(fate));
         assert!(
             released.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Closed)
         );

@@ -5,49 +5,51 @@
 use std::sync::{Arc, Weak};
 
 use anyhow::Result;
-use squall_nemeses::switch::PassingPacket;
+use squall_nemeses::switch::TcpDataPacket;
 use tokio::runtime::Handle;
 
-use super::gate::{HOLD_TIMEOUT, PacketReleaseChannels, TriggerWatcher};
+use super::gate::{HOLD_TIMEOUT, TriggerWatcher, WithheldPacketChannels};
 use crate::plan::schedule::packet::ObservedPacket;
 use crate::run::faults::network::RunNetwork;
 use crate::tasks;
 
-/// Reports each packet with a payload to `events` before it enters its link. Must be called on the
-/// Tokio runtime, whose tasks release the held packets.
+/// Makes the network show each packet with a payload to `watcher` before forwarding it, so that a
+/// trigger can hold it back. Call this on the Tokio runtime: it spawns the tasks that release
+/// packets.
 ///
 /// # Errors
 /// If the run does not use the switch network.
 pub(crate) fn install_packet_hook(
     network: &Arc<RunNetwork>,
-    events: &Arc<TriggerWatcher>,
+    watcher: &Arc<TriggerWatcher>,
 ) -> Result<()> {
-    let (events, runtime, held_by) =
-        (Arc::clone(events), Handle::current(), Arc::downgrade(network));
-    network.set_packet_hook(move |passing: &PassingPacket<'_>| {
-        if !events.has_pending_triggers() {
+    let (watcher, runtime, held_by) =
+        (Arc::clone(watcher), Handle::current(), Arc::downgrade(network));
+    network.set_packet_hook(move |passing: &TcpDataPacket<'_>| {
+        if !watcher.has_pending_triggers() {
             return false;
         }
         let packet = ObservedPacket { from: passing.from, to: passing.to, bytes: passing.bytes };
-        let Some(hold) = events.on_packet(&packet) else {
+        let Some(hold) = watcher.on_packet(&packet) else {
             return false;
         };
-        runtime.spawn(release_when_signalled(hold, held_by.clone(), passing.number));
+        runtime.spawn(release_packet_when_signalled(hold, held_by.clone(), passing.number));
         true
     })
 }
 
-/// Releases packet `number` when signalled, and reports its fate.
-async fn release_when_signalled(
-    (released, fate_sender): PacketReleaseChannels,
+/// Waits for the release signal or a timeout, and then lets a held-back packet continue. Sends a
+/// report of whether the packet passed or was dropped.
+async fn release_packet_when_signalled(
+    (released, report_sender): WithheldPacketChannels,
     network: Weak<RunNetwork>,
-    number: u64,
+    packet_id: u64,
 ) {
     // The packet continues after either a release or the timeout.
     let _ = tokio::time::timeout(HOLD_TIMEOUT, released).await;
-    let release = move || network.upgrade()?.release_packet(number);
+    let release = move || network.upgrade()?.release_held_packet(packet_id);
     if let Ok(Some(fate)) = tasks::run_blocking(release).await {
         // The receiver may be gone, in which case the fate is not needed.
-        let _ = fate_sender.send(fate);
+        let _ = report_sender.send(fate);
     }
 }

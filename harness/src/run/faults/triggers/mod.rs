@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use squall_nemeses::receipt::TriggerRecord;
 use squall_nemeses::switch::ReleaseReport;
-use squall_nemeses::{Capability, Fault, RoleQuery};
+use squall_nemeses::{Capability, Fault, NodeRoleQuery};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::gate::{EventHold, TriggerWatcher};
+use self::gate::{TriggerPauseGuard, TriggerWatcher};
 use super::activity::ClientActivity;
 use super::targets::TargetResolver;
 use crate::plan::schedule::trigger::{FaultTrigger, ObservedNodeEvent};
@@ -29,26 +29,29 @@ use crate::run::cluster::NodeCluster;
 const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Poll interval for the leader; short compared with an election, long compared with a query.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Time a node is held at a crash point, simulating a slow disk. Meanwhile its other threads may
-/// acknowledge writes that are not yet durable.
+/// How long a node's file operation is blocked before the node is crashed, which simulates a slow
+/// disk. Meanwhile the node's other threads may acknowledge writes that are not yet durable.
 const CRASH_POINT_DELAY: Duration = Duration::from_millis(40);
 
 /// An event that has triggered a fault.
-pub(in crate::run::faults) struct TriggerEvent {
+pub(in crate::run::faults) struct FiredTrigger {
     description: String,
-    /// Time of the event. For a polled event, the start of the last poll that did not show it.
+    /// Time of the triggering event. If polling detected it, this is the start of the last poll
+    /// before the event was seen.
     since: Instant,
     /// The node on which the event occurred, if any.
     pub(in crate::run::faults) node: Option<String>,
     /// The leader at the time of the event, if known.
     pub(in crate::run::faults) leader: Option<String>,
-    /// The held node or packet, released when this value is dropped.
-    hold: Option<EventHold>,
+    /// Keeps the node blocked, or the packet delayed, at the triggering event. Dropping this lets
+    /// it continue.
+    hold: Option<TriggerPauseGuard>,
 }
 
-impl TriggerEvent {
-    /// Returns the trigger's part of the fault's receipt. Call this once the fault is applied.
-    pub(in crate::run::faults) fn receipt(&self) -> TriggerRecord {
+impl FiredTrigger {
+    /// Describes the triggering event for the history. Call this once the fault is applied, since
+    /// the record includes the time elapsed since the event.
+    pub(in crate::run::faults) fn to_record(&self) -> TriggerRecord {
         TriggerRecord {
             event: self.description.clone(),
             node: self.node.clone(),
@@ -56,19 +59,21 @@ impl TriggerEvent {
                 .hold
                 .as_ref()
                 .and_then(|hold| Some(hold.packet.as_ref()?.description.clone())),
-            held: self.hold.as_ref().is_some_and(EventHold::is_held),
+            held: self.hold.as_ref().is_some_and(TriggerPauseGuard::is_still_paused),
             latency_us: u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX),
         }
     }
 
-    /// Releases a held node before the fault is injected. A held packet stays held.
-    pub(in crate::run::faults) fn release_node(&mut self) {
+    /// Lets the node continue if the trigger blocked it at the triggering event. It is called
+    /// before the fault is injected. A delayed packet is not released.
+    pub(in crate::run::faults) fn unblock_node(&mut self) {
         self.hold.take_if(|hold| hold.packet.is_none());
     }
 
-    /// Releases the held node or packet. Returns the packet's fate, if it was a packet.
-    pub(in crate::run::faults) async fn release(self) -> Option<ReleaseReport> {
-        self.hold?.release().await
+    /// Lets the node or packet that the trigger stopped continue. For a packet, returns how long it
+    /// was delayed and whether it was dropped.
+    pub(in crate::run::faults) async fn release_node_or_packet(self) -> Option<ReleaseReport> {
+        self.hold?.resume().await
     }
 }
 
@@ -77,7 +82,7 @@ pub(in crate::run::faults) struct FaultTriggers {
     cluster: Arc<NodeCluster>,
     /// Client activity, for counting completed operations.
     activity: Arc<ClientActivity>,
-    /// Source of node, disk and packet events.
+    /// Reports the trace events, disk operations and packets that can trigger a fault.
     watch: Arc<TriggerWatcher>,
     targets: Arc<TargetResolver>,
 }
@@ -105,7 +110,7 @@ impl FaultTriggers {
         &self,
         when: &FaultTrigger,
         deadline: Instant,
-    ) -> Result<TriggerEvent, &'static str> {
+    ) -> Result<FiredTrigger, &'static str> {
         let traces = self.cluster.system().traces();
         let event = match when {
             FaultTrigger::Operations { completed } => {
@@ -118,17 +123,17 @@ impl FaultTriggers {
                     .iter()
                     .any(|node| self.cluster.disk(&node.id).is_none()) =>
             {
-                let instead = when.without_disks().filter(|_| traces);
+                let instead = when.fallback_without_fuse().filter(|_| traces);
                 let instead = instead.ok_or(
                     "needs the FUSE disk, which is not available; run `squall doctor` to see \
                          why",
                 )?;
-                let event = self.wait_for_reported_event(&instead, deadline).await;
+                let event = self.wait_for_watcher_event(&instead, deadline).await;
                 let description = format!(
                     "{instead} (used instead of the fsync trigger, which needs the FUSE disk)"
                 );
                 return event
-                    .map(|event| TriggerEvent { description, ..event })
+                    .map(|event| FiredTrigger { description, ..event })
                     .ok_or("did not occur in time");
             }
             FaultTrigger::BeforeFsync(_)
@@ -137,30 +142,32 @@ impl FaultTriggers {
                 if when.needs_traces() && !traces =>
             {
                 tokio::select! {
-                    event = self.wait_for_reported_event(when, deadline) => event,
-                    never = self.track_leader() => match never {},
+                    event = self.wait_for_watcher_event(when, deadline) => event,
+                    never = self.poll_leader_forever() => match never {},
                 }
             }
             FaultTrigger::BeforeFsync(_) | FaultTrigger::BeforePacket(_) => {
-                self.wait_for_reported_event(when, deadline).await
+                self.wait_for_watcher_event(when, deadline).await
             }
-            _ if traces => self.wait_for_reported_event(when, deadline).await,
+            _ if traces => self.wait_for_watcher_event(when, deadline).await,
             _ => self.poll_for_leader_change(when, deadline).await,
         };
         if event.is_some() && *when == (FaultTrigger::CrashPoint {}) {
             sleep(CRASH_POINT_DELAY).await;
         }
-        let description = |event: &TriggerEvent| {
+        let description = |event: &FiredTrigger| {
             let point = event.hold.as_ref().and_then(|hold| hold.point.clone());
             point.unwrap_or_else(|| when.to_string())
         };
         event
-            .map(|event| TriggerEvent { description: description(&event), ..event })
+            .map(|event| FiredTrigger { description: description(&event), ..event })
             .ok_or("did not occur in time")
     }
 
-    /// Notes that `fault` is about to be injected. A membership fault starts a crash point phase.
-    pub(in crate::run::faults) fn before_injection(&self, fault: &Fault) {
+    /// Tells the trigger watcher if `fault` will change the cluster's membership. The file
+    /// operations that follow then become separate crash points. Call this just before injecting
+    /// the fault.
+    pub(in crate::run::faults) fn notify_if_membership_change(&self, fault: &Fault) {
         let changes_members =
             |need: &Capability| matches!(need, Capability::Membership | Capability::Grow);
         if fault.info().needs.iter().any(changes_members) {
@@ -169,21 +176,22 @@ impl FaultTriggers {
     }
 
     /// Polls the leader forever, for systems whose traces do not report it.
-    async fn track_leader(&self) -> Infallible {
+    async fn poll_leader_forever(&self) -> Infallible {
         loop {
-            let leader = self.targets.query_roles(RoleQuery::LEADER, &BTreeSet::new()).await.leader;
+            let leader =
+                self.targets.query_roles(NodeRoleQuery::LEADER, &BTreeSet::new()).await.leader;
             self.watch.set_leaders(leader.into_iter().collect());
             sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 
-    async fn wait_for_reported_event(
+    async fn wait_for_watcher_event(
         &self,
         when: &FaultTrigger,
         deadline: Instant,
-    ) -> Option<TriggerEvent> {
-        let hold = timeout_at(deadline, self.watch.register(when)).await.ok()?.ok()?;
-        Some(TriggerEvent {
+    ) -> Option<FiredTrigger> {
+        let hold = timeout_at(deadline, self.watch.arm_trigger(when)).await.ok()?.ok()?;
+        Some(FiredTrigger {
             description: String::new(),
             since: hold.since,
             node: Some(hold.node.clone()),
@@ -192,7 +200,7 @@ impl FaultTriggers {
         })
     }
 
-    async fn wait_for_operations(&self, completed: u64, deadline: Instant) -> Option<TriggerEvent> {
+    async fn wait_for_operations(&self, completed: u64, deadline: Instant) -> Option<FiredTrigger> {
         let mut since = Instant::now();
         while self.activity.n_completed() < completed {
             if Instant::now() >= deadline {
@@ -201,7 +209,7 @@ impl FaultTriggers {
             since = Instant::now();
             sleep(COUNT_POLL_INTERVAL).await;
         }
-        Some(TriggerEvent {
+        Some(FiredTrigger {
             description: String::new(),
             since,
             node: None,
@@ -210,25 +218,27 @@ impl FaultTriggers {
         })
     }
 
-    /// Polls until the `nth` matching change of leader. The first leader observed does not count.
+    /// Polls the nodes until the leader has changed as often as `when` specifies. Only changes that
+    /// match `when` count, and the initial leader is not a change.
     async fn poll_for_leader_change(
         &self,
         when: &FaultTrigger,
         deadline: Instant,
-    ) -> Option<TriggerEvent> {
+    ) -> Option<FiredTrigger> {
         let mut known: Option<String> = None;
         let mut n_elected = 0;
         let mut since = Instant::now();
         while Instant::now() < deadline {
             let began = Instant::now();
-            let leader = self.targets.query_roles(RoleQuery::LEADER, &BTreeSet::new()).await.leader;
+            let leader =
+                self.targets.query_roles(NodeRoleQuery::LEADER, &BTreeSet::new()).await.leader;
             if let Some(leader) = leader {
                 let is_new = known.as_ref().is_some_and(|known| *known != leader);
                 n_elected += u64::from(
                     is_new && when.matches_event(&leader, true, ObservedNodeEvent::Leads),
                 );
-                if is_new && n_elected == when.nth() {
-                    return Some(TriggerEvent {
+                if is_new && n_elected == when.occurrence_number() {
+                    return Some(FiredTrigger {
                         description: String::new(),
                         since,
                         node: Some(leader.clone()),

@@ -20,14 +20,14 @@ pub(crate) fn read_events(run_dir: &RunDirectory, history: &History) -> Recorded
     let nodes = header.nodes.iter().chain(&header.spares);
     let events = nodes.map(|node| {
         let text = fs::read_to_string(run_dir.node(node).trace()).unwrap_or_default();
-        (node.clone(), parse_trace(&text, header.clock.origin_ns))
+        (node.clone(), parse_timed_trigger_events(&text, header.clock.origin_ns))
     });
     events.filter(|(_, events)| !events.is_empty()).collect()
 }
 
-fn parse_trace(trace: &str, origin_ns: u64) -> Vec<(u64, ObservedNodeEvent)> {
+fn parse_timed_trigger_events(trace: &str, origin_ns: u64) -> Vec<(u64, ObservedNodeEvent)> {
     #[derive(Deserialize)]
-    struct TraceTimeFields {
+    struct TraceLineTimestamp {
         mono_ns: u64,
         /// Offset of the node's monotonic clock, given in the node's first line.
         mono_offset_ns: Option<u64>,
@@ -37,7 +37,7 @@ fn parse_trace(trace: &str, origin_ns: u64) -> Vec<(u64, ObservedNodeEvent)> {
         line.contains("mono_offset_ns") || EVENT_MARKERS.iter().any(|kind| line.contains(kind))
     };
     for text in trace.lines().filter(is_relevant) {
-        let Ok(line) = codec::from_json::<TraceTimeFields>(text) else { continue };
+        let Ok(line) = codec::from_json::<TraceLineTimestamp>(text) else { continue };
         ahead_ns = line.mono_offset_ns.unwrap_or(ahead_ns);
         let time_ns = line.mono_ns.saturating_sub(ahead_ns).saturating_sub(origin_ns);
         events.extend(parse_event(text.as_bytes()).map(|event| (time_ns, event)));
@@ -58,7 +58,7 @@ mod tests {
 {"node":"n1","mono_ns":9400,"kind":"role","role":"leader"}
 {"node":"n1","mono_ns":95"#;
         assert_eq!(
-            parse_trace(trace, 1_000),
+            parse_timed_trigger_events(trace, 1_000),
             [(3_200, ObservedNodeEvent::Appends), (3_400, ObservedNodeEvent::Leads)]
         );
     }
