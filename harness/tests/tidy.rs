@@ -1,10 +1,12 @@
-//! Enforces repository rules that the compiler cannot: allowed dependencies, module headers, and
-//! that documents name only existing files.
+//! Enforces repository rules that the compiler cannot: allowed dependencies, layers, names, module
+//! headers, and that documents name only existing files.
 
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/layers.rs"]
 mod layers;
+#[path = "tidy/names.rs"]
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
