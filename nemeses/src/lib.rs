@@ -31,7 +31,7 @@
 //! #1389: no delay at all, and the error only in a daemon's log).
 //!
 //! This crate knows nothing of operations, histories, workloads or event timestamps, and makes no
-//! random choices at run time.
+//! random choices at run time. The harness schedules the faults, in `harness/src/plan/schedule`.
 //!
 //! - [`fault`] (one file per family), [`target`](crate::TargetChoice), [`world`]: the desired state
 //! - [`partition`]: partition shapes, as pure functions; [`topology`]: racks, zones and regions

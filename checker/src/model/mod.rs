@@ -7,7 +7,8 @@
 //! immutable values with no undo. Each distinct state is interned once, so repeating a step costs
 //! one look-up, whatever the state's size.
 //!
-//! The [crate's first page](crate#write-a-model) has a complete example.
+//! The [crate's first page](crate#write-a-model) has a complete example. Workloads such as the bank
+//! need no order of operations, and are checked in [`invariants`](crate::invariants) instead.
 
 use std::hash::Hash;
 
