@@ -9,7 +9,7 @@
 //! applies. In this history, a read misses a write that had already completed:
 //!
 //! ```
-//! use squall_checker::check::{AvailableTraces, check_history};
+//! use squall_checker::check::{NodeTraceAvailability, check_history};
 //! use squall_checker::formats::{self, ReadOptions};
 //! use squall_checker::verdict::Verdict;
 //!
@@ -19,7 +19,7 @@
 //!             {:process 1, :type :ok,     :f :read,  :value nil}";
 //! let history = formats::read(file.as_bytes(), &ReadOptions::default())?.history;
 //!
-//! let result = check_history(&history, AvailableTraces::Missing);
+//! let result = check_history(&history, NodeTraceAvailability::Missing);
 //! assert_eq!(result.verdict, Verdict::Invalid);
 //! println!("{}", result.witness.expect("the violation has a witness").text());
 //! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
@@ -91,7 +91,7 @@
 //!
 //! // There is one result for each key.
 //! let results = check_custom_model(&history, &MaxRegister, &Options::default());
-//! assert_eq!(results[0].verdict(), Verdict::Invalid);
+//! assert_eq!(results[0].answer.verdict(), Verdict::Invalid);
 //! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
 //! ```
 //!

@@ -42,7 +42,7 @@
 //! let violation = first_violation(&results).expect("17 was lost");
 //! let witness = LinearizabilityWitness::from_key_result(&history, violation);
 //! println!("{}", witness.expect("a violation has a witness").text());
-//! # Ok::<(), squall_checker::history::error::ReadError>(())
+//! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
 //! ```
 
 mod budget;

@@ -23,7 +23,9 @@
 //!
 //! ```
 //! use squall_checker::history::History;
-//! use squall_checker::staleness::{KAtomicity, KeyRegisters, atomicity, delta_gamma, stale_reads};
+//! use squall_checker::staleness::{
+//!     KAtomicity, RegistersByKey, atomicity, delta_gamma, stale_reads,
+//! };
 //!
 //! let lines = r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"x","value":1}
 //! {"time":2,"type":"ok","process":0,"f":"write","key":"x","value":1}
@@ -34,11 +36,11 @@
 //! {"time":11,"type":"invoke","process":1,"f":"read","key":"x","value":null}
 //! {"time":12,"type":"ok","process":1,"f":"read","key":"x","value":2}"#;
 //! let history = History::read(lines.as_bytes())?;
-//! let registers = KeyRegisters::new(&history);
+//! let registers = RegistersByKey::new(&history);
 //! assert_eq!(stale_reads(&registers).stale, 1, "the first read missed 2");
 //! assert_eq!(delta_gamma(&registers).delta_ns, [4], "from the end of write 2 to that read");
 //! assert_eq!(atomicity(&registers), KAtomicity::Two);
-//! # Ok::<(), squall_checker::history::error::ReadError>(())
+//! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
 //! ```
 
 mod atomicity;
