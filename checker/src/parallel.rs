@@ -96,7 +96,7 @@ pub fn join<A, B: Send>(
 }
 
 /// Runs a producer and a consumer, in parallel if `threads` is at least 2. `produce` fills a
-/// buffer, and `consume` receives the buffers in order. Buffers are reused, so at most [`BUFFERS`]
+/// buffer, and `consume` receives the buffers in order. Buffers are reused, so at most `BUFFERS`
 /// exist. The pipeline ends when `produce` returns `false`; that buffer is not consumed.
 ///
 /// # Errors

@@ -13,7 +13,7 @@
 //!
 //! Some stores also guarantee that a write sees everything acknowledged before its invocation
 //! ([`WRITES_REPLACE`]). Then no read may contain the values of two sequential writes;
-//! [`find_stale_sibling`] checks this.
+//! `find_stale_sibling` checks this.
 //!
 //! A delete is a write without a value: it may replace whatever it could have seen. The header says
 //! whether reads are sets ([`READS`]). Intervals are closed. Checking a read takes time logarithmic

@@ -12,9 +12,9 @@
 //! Etcd            etcd                  {"ClientId":1,"Input":{"Type":"range",…},"Call":1000,…}
 //! ```
 //!
-//! [`text`] undoes compression, encoding and wrapping to yield plain lines. [`detect`] examines the
-//! start of a file, [`read`] imports it, and [`export`] writes EDN that Knossos and Elle accept.
-//! [`records`] reads files with other field names. A compare-and-set is imported as
+//! `text` undoes compression, encoding and wrapping to yield plain lines. [`mod@detect`] examines
+//! the start of a file, [`read`] imports it, and [`export`] writes EDN that Knossos and Elle
+//! accept. `records` reads files with other field names. A compare-and-set is imported as
 //! [`OpFunction::Cas`](crate::history::operation::OpFunction::Cas) with its two values as a
 //! [pair](crate::history::values::ValueTable::pair).
 

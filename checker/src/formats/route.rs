@@ -1,5 +1,5 @@
 //! Chooses the reader for a file from its first bytes: a fast reader for a known format, or the
-//! general reader for [records](super::parse_transactions) with arbitrary names.
+//! general reader for [records](super::records) with arbitrary names.
 
 use super::detect::{FileSyntax, has_squall_header};
 use super::edn::keywords::has_only_standard_keywords;

@@ -63,7 +63,7 @@ pub struct TransactionFile {
 /// is accepted. `begins_empty` declares that the store started empty.
 ///
 /// Returns `None` for any other file, and for a file with an error that only the general reader can
-/// report. Use [`interpret_results`](super::interpret_results) in that case.
+/// report. Use [`read_interpretations`](super::read_interpretations) in that case.
 pub fn read_transactions(
     mut source: impl Read + Send,
     begins_empty: bool,

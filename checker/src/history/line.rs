@@ -1,6 +1,6 @@
 //! One event line of a client operation, borrowed from the file's bytes.
 //!
-//! [`HistoryEvent`](super::event::HistoryEvent) is the owned form with all fields. It costs ten
+//! [`HistoryEvent`] is the owned form with all fields. It costs ten
 //! allocations, whereas this form costs none.
 
 use std::borrow::Cow;

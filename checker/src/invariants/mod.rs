@@ -3,21 +3,21 @@
 //!
 //! | model | violated if |
 //! |---|---|
-//! | `unordered-queue` | an element was dequeued more often than enqueued, or a complete drain missed one ([`queue`]) |
-//! | `total-queue` | an enqueued element was never dequeued, or a dequeued one never enqueued ([`queue`]) |
+//! | `unordered-queue` | an element was dequeued more often than enqueued, or a complete drain missed one (`queue`) |
+//! | `total-queue` | an enqueued element was never dequeued, or a dequeued one never enqueued (`queue`) |
 //! | `ordered-queue` | as `unordered-queue`, or a newer element was dequeued before an older one |
-//! | `unique-ids` | an id was issued twice ([`unique_ids`]) |
-//! | `tolerant-set` | a final read lacks an acknowledged element, or contains one that was never added ([`tolerant_set`]) |
-//! | `long-fork` | two reads of the same keys saw two writes in different orders ([`long_fork`]) |
-//! | `lock` | two clients held the lock at once ([`lock`]) |
-//! | `owner-lock`, `reentrant-lock`, `fenced-lock`, `reentrant-fenced-lock` | two clients held the lock at once, or a client released it without holding it ([`owned_lock`]) |
-//! | `semaphore-2` | more permits were held than exist ([`semaphore`]) |
-//! | `tolerant-counter` | a final read is not a sum of the additions ([`tolerant_counter`]) |
-//! | `set-full` | as `tolerant-set`, or an element that was read is later lost ([`tolerant_set`]) |
-//! | `ledger` | more was withdrawn from an account than was deposited ([`ledger`]) |
-//! | `upsert` | a read returns two records where only one was to be created ([`upsert`]) |
-//! | `log` | a message was duplicated, reordered, seen at another offset, lost, or read before its commit ([`log`]) |
-//! | `bank`, `overdraft-bank` | the total changed, or a balance is missing or negative ([`bank`]) |
+//! | `unique-ids` | an id was issued twice (`unique_ids`) |
+//! | `tolerant-set` | a final read lacks an acknowledged element, or contains one that was never added (`tolerant_set`) |
+//! | `long-fork` | two reads of the same keys saw two writes in different orders (`long_fork`) |
+//! | `lock` | two clients held the lock at once (`lock`) |
+//! | `owner-lock`, `reentrant-lock`, `fenced-lock`, `reentrant-fenced-lock` | two clients held the lock at once, or a client released it without holding it (`owned_lock`) |
+//! | `semaphore-2` | more permits were held than exist (`semaphore`) |
+//! | `tolerant-counter` | a final read is not a sum of the additions (`tolerant_counter`) |
+//! | `set-full` | as `tolerant-set`, or an element that was read is later lost (`tolerant_set`) |
+//! | `ledger` | more was withdrawn from an account than was deposited (`ledger`) |
+//! | `upsert` | a read returns two records where only one was to be created (`upsert`) |
+//! | `log` | a message was duplicated, reordered, seen at another offset, lost, or read before its commit (`log`) |
+//! | `bank`, `overdraft-bank` | the total changed, or a balance is missing or negative (`bank`) |
 //!
 //! These are the guarantees that Jepsen's own workloads check. They are weaker than
 //! linearizability, so [`linearizability`](crate::linearizability) does not check them and reports

@@ -1,5 +1,5 @@
 //! Checks every object of a history against the requested model: registers with their own
-//! algorithms, and everything else with [`general`](super::general).
+//! algorithms, and everything else with [`general`].
 
 use std::borrow::Cow;
 

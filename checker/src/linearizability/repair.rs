@@ -10,7 +10,7 @@
 //! search thus gives a linearization of the key.
 //!
 //! A segment without a linearization proves nothing, because a longer one may have one. Only a
-//! [time window](super::find_counterexample) refutes the key, so segments and windows grow in
+//! [time window](super::window) refutes the key, so segments and windows grow in
 //! turns.
 
 use rustc_hash::FxHashSet;

@@ -7,8 +7,8 @@
 //! | function | metric |
 //! |---|---|
 //! | [`stale_reads`] | reads that certainly missed a newer write, how many writes they missed, and how long after the write (*t-visibility*) |
-//! | [`delta_gamma`] | Δ and Γ: how far operations must be moved or stretched to make the history linearizable |
-//! | [`atomicity`] | *k*-atomicity: the smallest k such that each read returns one of the last k values |
+//! | [`fn@delta_gamma`] | Δ and Γ: how far operations must be moved or stretched to make the history linearizable |
+//! | [`fn@atomicity`] | *k*-atomicity: the smallest k such that each read returns one of the last k values |
 //! | [`session_violations`] | violations of session guarantees |
 //!
 //! **Indeterminate writes.** One whose value was read took effect, and the first such read bounds

@@ -4,9 +4,9 @@
 //! its log (`replayed`), in one batch with `start`. The first event of another kind therefore marks
 //! the end of recovery.
 //!
-//! A replica only drops a key by reaping its tombstone; [`reaped`](super::reaped) checks that the
-//! deleted values do not return. For version vectors, [`replaced`](super::replaced) takes over the
-//! comparison, and [`transitivity`](super::transitivity) checks the vectors themselves.
+//! A replica only drops a key by reaping its tombstone; [`reaped`] checks that the
+//! deleted values do not return. For version vectors, [`replaced`] takes over the
+//! comparison, and [`transitivity`] checks the vectors themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 

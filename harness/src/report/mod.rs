@@ -1,8 +1,8 @@
 //! Presents the results of a run to people and programs. Apart from the command line, only this
 //! module prints.
 //!
-//! [`Report`] holds a check result and the history's statistics; [`text`] renders it for people and
-//! [`json`] for programs. A report depends only on the history and the nodes' traces, so
+//! [`Report`] holds a check result and the history's statistics; `text` renders it for people and
+//! `json` for programs. A report depends only on the history and the nodes' traces, so
 //! `squall check` prints the same as `squall run` did.
 
 mod account;

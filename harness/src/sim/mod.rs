@@ -12,7 +12,7 @@
 //! runtime.
 //!
 //! Faults that cannot be simulated (resource limits, pulses, triggers) are left out;
-//! [`unsupported_faults`] lists them. `explore` runs many plans in parallel, and `export` writes
+//! `unsupported_faults` lists them. `explore` runs many plans in parallel, and `export` writes
 //! one to a run directory.
 //!
 //! The simulator is harsher than a single machine: a kill is also a power failure, so unsynced

@@ -1,7 +1,7 @@
 //! Adapters for the databases under test, each of which implements [`System`].
 //!
 //! An adapter defines how nodes start, when they are ready, how clients talk to them and which
-//! features they have ([`Capability`]). It neither injects faults nor checks histories. To add a
+//! features they have (`Capability`). It neither injects faults nor checks histories. To add a
 //! database, write a module here and register it in [`SYSTEMS`] and [`SystemPlan`].
 
 pub mod cluster_file;

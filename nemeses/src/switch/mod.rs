@@ -19,7 +19,7 @@
 //! - `engine`: packet processing without I/O or clock; it uses `link_model` (one directed link),
 //!   `jitter`, `flows`, `segments` and `delay_queue`
 //! - `gate`: packets held by a trigger before they enter their link
-//! - `forward`: the thread; [`tun`]: the devices; `packet`: frame parsing
+//! - `forward`: the thread; `tun`: the devices; `packet`: frame parsing
 //! - `table`: link qualities and counters; `log`, `pcap`: records of the packets
 
 mod delay_queue;

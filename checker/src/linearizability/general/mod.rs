@@ -3,11 +3,11 @@
 //!
 //! | model | first | then |
 //! |---|---|---|
-//! | queue | [`aspects`](fast_queue): values enqueued once, O(n log n) | search |
-//! | set | [`chain`]: grow-only, read in full; linear in the size of the reads | search, per element if nothing reads the full set |
-//! | counter | [`bounds`](fast_counter): refutes only | [`sums`]: only added to; then search |
+//! | queue | `aspects` (in `fast_queue`): values enqueued once, O(n log n) | search |
+//! | set | `chain`: grow-only, read in full; linear in the size of the reads | search, per element if nothing reads the full set |
+//! | counter | `bounds` (in `fast_counter`): refutes only | `sums`: only added to; then search |
 //! | mutex | – | search, which never branches |
-//! | kv | [`texts`]: written, appended to and read; about linear | search |
+//! | kv | `texts`: written, appended to and read; about linear | search |
 //! | register, cas-register, any other | – | search |
 //!
 //! The result names the deciding algorithm. Fast algorithms are not trusted: an order is replayed,

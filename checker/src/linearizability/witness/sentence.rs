@@ -252,7 +252,7 @@ impl CertificateExplainer<'_> {
         format!("process {process} finished {action} at {}", self.format_return_time(op_ref))
     }
 
-    /// Describes an action, as in "writing 17", "cas [1,2]" or "reading 16".
+    /// Describes an action, as in "writing 17", "`cas [1,2]`" or "reading 16".
     fn describe_action(&self, operation: &Operation) -> String {
         let value = self.format_value(operation);
         match operation.f {
@@ -262,7 +262,7 @@ impl CertificateExplainer<'_> {
         }
     }
 
-    /// Describes an operation, as in "cas [1,2] by process 3 (1.203 s to 1.207 s)".
+    /// Describes an operation, as in "`cas [1,2]` by process 3 (1.203 s to 1.207 s)".
     fn describe_operation(&self, op_ref: RegisterOpRef) -> String {
         let Some(operation) = self.operation(op_ref) else {
             return self.describe_initial_value();

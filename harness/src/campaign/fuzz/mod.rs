@@ -1,8 +1,8 @@
 //! `squall fuzz`: a campaign of many runs, all generated from one seed.
 //!
-//! Run k of a seed is the same on every machine ([`generate`]), so machines can shard a campaign
+//! Run k of a seed is the same on every machine (`generate`), so machines can shard a campaign
 //! without communicating: machine i of n executes the runs with k mod n = i. `scheduler` picks the
-//! next run and `executor` executes it. A [`RunRecord`] stores one real run, `batch` stores a
+//! next run and `executor` executes it. A `RunRecord` stores one real run, `batch` stores a
 //! hundred simulated ones, and `evaluation` combines the records of one or more machines into a
 //! verdict.
 //!

@@ -2,8 +2,8 @@
 //!
 //! Rendering is a pure function that uses no clock, file or font. The diagram shows at most about
 //! twenty operations besides the witness, in twelve rows, so its size does not depend on the
-//! history's. [`content`] selects the operations, [`linearize`] and [`conflict`] explain the
-//! violation, [`layout`] positions everything, [`draw`] produces the SVG, and [`page`] adds the
+//! history's. `content` selects the operations, `linearize` and `conflict` explain the
+//! violation, `layout` positions everything, `draw` produces the SVG, and `page` adds the
 //! text.
 //!
 //! Only the witness's operations are needed, plus the failing operation for objects other than

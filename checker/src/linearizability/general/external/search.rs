@@ -1,7 +1,7 @@
 //! Searches depth-first for a linearization of one partition under a nondeterministic model.
 //!
-//! As in the [general search](super::super::search), a configuration is the state plus the set of
-//! linearized operations. Required operations are stored as a 128-bit hash, and optional
+//! As in the [general search](mod@super::super::search), a configuration is the state plus the set
+//! of linearized operations. Required operations are stored as a 128-bit hash, and optional
 //! (indeterminate) ones exactly. A configuration is skipped if another with the same hash used a
 //! subset of its optional operations, and so dominates it. All optional steps from a configuration
 //! are recorded before any is followed, so that small subsets are seen first.
