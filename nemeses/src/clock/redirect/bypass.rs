@@ -62,19 +62,27 @@ fn count_unpatched_processes(
         clock_page.display()
     )))?;
     for pid in namespace_pids(init_pid)? {
-        let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-        // A process that has just exited has no mappings.
-        if !maps.is_empty()
-            && !maps
-                .lines()
-                .any(|line| is_mapping_of_file(line, clock_page.dev(), clock_page.ino()))
-        {
+        let read_maps = || fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+        if runs_without_mapping(read_maps, clock_page.dev(), clock_page.ino()) {
             bypasses.n_unreached += 1;
             bypasses.program =
                 program_name(Pid::from_raw(pid.cast_signed())).or(bypasses.program.take());
         }
     }
     Ok(())
+}
+
+/// Returns whether a process is alive and does not map the given file. `read_maps` returns its
+/// `/proc/PID/maps`.
+///
+/// Reading that file takes several system calls, so the listing is cut short if the process exits
+/// meanwhile. A process that has exited has no mappings, which a second reading reveals.
+fn runs_without_mapping(mut read_maps: impl FnMut() -> String, device: u64, inode: u64) -> bool {
+    let mut lacks_file = || {
+        let maps = read_maps();
+        !maps.is_empty() && !maps.lines().any(|line| is_mapping_of_file(line, device, inode))
+    };
+    lacks_file() && lacks_file()
 }
 
 /// Returns whether a line of `/proc/PID/maps` maps the given file. The format is `start-end rwxp
@@ -244,6 +252,21 @@ fn program_name(pid: Pid) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_that_exits_while_its_mappings_are_read_is_not_counted() {
+        let program = "400000-401000 r--p 00000000 fe:00 12    /store\n";
+        let both = format!("{program}7f2000-7f3000 r--s 00000000 00:1d 4711    /clock/n1\n");
+        let is_counted = |readings: [&str; 2]| {
+            let mut readings = readings.into_iter().map(str::to_owned);
+            let read_maps = || readings.next().unwrap_or_default();
+            runs_without_mapping(read_maps, rustix::fs::makedev(0, 0x1d), 4711)
+        };
+        assert!(is_counted([program, program]));
+        assert!(!is_counted([program, ""]));
+        assert!(!is_counted([&both, &both]));
+        assert!(!is_counted(["", ""]));
+    }
 
     #[test]
     fn knows_the_mapping_of_a_file_by_its_device_and_inode() {
