@@ -95,7 +95,8 @@ const SNAPSHOT_BUG_RUN: [&str; 11] = [
 fn a_trace_violation_stops_the_run_and_the_final_check_confirms_it() {
     let Some(squall) = sandbox_or_skip() else { return };
     // Uses registers, because set reads often reveal this bug as early as the traces do.
-    let more = ["--workload", "register", "--hold", "10m"];
+    // No node is killed, because a node that is down at the violation cannot be frozen.
+    let more = ["--workload", "register", "--hold", "10m", "--faults", "partition,pause"];
     let run = squall.run(&[&SNAPSHOT_BUG_RUN[..], &more].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(
