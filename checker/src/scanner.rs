@@ -127,6 +127,19 @@ impl<'a> ByteCursor<'a> {
             }
         }
         // Fewer than eight bytes remain in the buffer.
+        self.parse_remaining_digits(number, length)
+    }
+
+    /// Accepts the same numbers as [`parse_u64`](Self::parse_u64), but reads one byte at a time.
+    /// That is faster for numbers of a few digits, such as the elements of a list.
+    #[inline]
+    pub(crate) fn parse_short_u64(&mut self) -> Option<u64> {
+        self.parse_remaining_digits(0, 0)
+    }
+
+    /// Finishes parsing an integer whose first `length` digits have the value `number`.
+    #[inline]
+    fn parse_remaining_digits(&mut self, mut number: u64, mut length: usize) -> Option<u64> {
         for &byte in &self.rest[length..] {
             let digit = byte.wrapping_sub(b'0');
             if digit > 9 {
@@ -253,8 +266,12 @@ mod tests {
 
     /// Returns the number at the start of `text`, and how many bytes remain.
     fn parse_number(text: &str) -> Option<(u64, usize)> {
-        let mut cursor = ByteCursor::new(text.as_bytes(), 0);
-        cursor.parse_u64().map(|number| (number, cursor.rest.len()))
+        let [wide, short] = [ByteCursor::parse_u64, ByteCursor::parse_short_u64].map(|parse| {
+            let mut cursor = ByteCursor::new(text.as_bytes(), 0);
+            parse(&mut cursor).map(|number| (number, cursor.rest.len()))
+        });
+        assert_eq!(wide, short, "both parsers must agree on {text:?}");
+        wide
     }
 
     #[test]

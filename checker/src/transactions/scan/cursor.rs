@@ -119,7 +119,7 @@ impl<'b> LineCursor<'b> {
     /// Parses a non-negative decimal integer.
     #[inline]
     pub(super) fn parse_number(&mut self) -> Option<u64> {
-        self.read_token_with(scanner::ByteCursor::parse_u64)
+        self.read_token_with(scanner::ByteCursor::parse_short_u64)
             .filter(|_| self.expect_token_end().is_some())
     }
 
