@@ -27,6 +27,7 @@ pub mod cli;
 #[doc(hidden)]
 pub mod client;
 pub(crate) mod codec;
+pub(crate) mod command_line;
 mod compat;
 pub(crate) mod deadline;
 #[doc(hidden)]

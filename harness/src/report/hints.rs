@@ -13,6 +13,7 @@ use super::Report;
 use super::formatting::{escape_text, wrap_text};
 use super::text::join_after_blank_line;
 use super::untested;
+pub(crate) use crate::command_line::shell_quote_path;
 use crate::plan::PLAN_FIELD;
 use crate::results::{RunDirectory, STANDARD_INPUT};
 
@@ -156,31 +157,6 @@ pub(super) fn plan_has_cluster_file(header: Option<&HistoryHeader>) -> bool {
     plan.is_some_and(|plan| !plan["system"]["cluster-file"].is_null())
 }
 
-/// Formats a path as a shell argument, quoting it only if necessary.
-pub(crate) fn shell_quote_path(path: &Path) -> String {
-    // An empty path means the current directory.
-    let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let text = path.to_string_lossy();
-    let is_safe = |char: char| char.is_ascii_alphanumeric() || "_./-=:+@,%".contains(char);
-    if !text.is_empty() && text.chars().all(is_safe) {
-        text.into_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
-}
-
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{ReportingSubcommand as Done, format_hints as text};
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_quoted_only_where_a_shell_needs_it() {
-        assert_eq!(shell_quote_path(Path::new("results/latest")), "results/latest");
-        assert_eq!(shell_quote_path(Path::new("")), ".");
-        assert_eq!(shell_quote_path(Path::new("my runs/it's")), r"'my runs/it'\''s'");
-    }
-}

@@ -18,6 +18,7 @@ const LAYERED_CRATES: &[(&str, &[&str])] =
 const HARNESS_LAYERS: &[&str] = &[
     "build",
     "codec",
+    "command_line",
     "exit",
     "statistics",
     "supervise",
