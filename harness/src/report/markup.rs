@@ -36,6 +36,68 @@ pub(super) fn data_element(id: &str, mime_type: &str, text: &str) -> Markup {
     html! { script id=(id) type=(mime_type) { (PreEscaped(text)) } }
 }
 
+/// Elements whose text is shown or run exactly as written, backticks included.
+const VERBATIM_ELEMENTS: [&str; 4] = ["code", "pre", "script", "style"];
+
+/// Elements that cannot contain a `<code>` element.
+const TEXT_ONLY_ELEMENTS: [&str; 2] = ["svg", "title"];
+
+/// Turns each `` `quotation` `` in the text of `markup` into a `<code>` element, so that a message
+/// written for the terminal can appear on a page. In SVG and titles, the backticks are dropped.
+pub(super) fn backticks_to_code(markup: &Markup) -> Markup {
+    let mut out = String::with_capacity(markup.0.len());
+    let (mut verbatim_depth, mut text_only_depth) = (0_u32, 0_u32);
+    // `<` and `>` occur only in tags, because they are escaped in text and attributes.
+    for piece in markup.0.split_inclusive('>') {
+        let (text, tag) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
+        match (verbatim_depth, text_only_depth) {
+            (0, 0) => push_with_quotations(&mut out, text, ("<code>", "</code>")),
+            (0, _) => push_with_quotations(&mut out, text, ("", "")),
+            _ => out.push_str(text),
+        }
+        out.push_str(tag);
+        let name = tag.trim_start_matches(['<', '/']).split([' ', '>']).next().unwrap_or_default();
+        let step = if tag.starts_with("</") { -1 } else { 1 };
+        if VERBATIM_ELEMENTS.contains(&name) {
+            verbatim_depth = verbatim_depth.saturating_add_signed(step);
+        } else if TEXT_ONLY_ELEMENTS.contains(&name) {
+            text_only_depth = text_only_depth.saturating_add_signed(step);
+        }
+    }
+    PreEscaped(out)
+}
+
+/// Returns `text` without the backticks around its quotations, for text that a script draws.
+pub(super) fn strip_backticks(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    push_with_quotations(&mut out, text, ("", ""));
+    out
+}
+
+/// Appends `text`, with `open` and `close` in place of the backticks around each quotation. A
+/// backtick inside a word or a JSON string is data, and stays.
+fn push_with_quotations(out: &mut String, text: &str, (open, close): (&str, &str)) {
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once('`') {
+        let previous = text[..text.len() - after.len() - 1].chars().next_back();
+        let begins_word = previous.is_none_or(|it| it.is_whitespace() || "([/=".contains(it));
+        // Truncation may have cut off the closing backtick.
+        let truncated = || after.find('…').map(|at| after.split_at(at + '…'.len_utf8()));
+        out.push_str(before);
+        rest = match after.split_once('`').or_else(truncated).filter(|_| begins_word) {
+            Some((quotation, after)) => {
+                out.extend([open, quotation, close]);
+                after
+            }
+            None => {
+                out.push('`');
+                after
+            }
+        };
+    }
+    out.push_str(rest);
+}
+
 /// SVG elements that are written self-closing when they are empty.
 const SVG_SHAPES: [&str; 6] = ["circle", "line", "path", "polygon", "polyline", "rect"];
 
@@ -88,6 +150,23 @@ mod tests {
         assert_eq!(text.matches('"').count(), 2, "{text}");
         assert!(!text.contains(['\u{202e}', '\u{0}', '\u{ffff}']), "{text}");
         assert!(text.contains(r"\u{202e}\u{0}\u{ffff}"), "{text}");
+    }
+
+    #[test]
+    fn quotations_become_code_and_data_keeps_its_backticks() {
+        let page = html! {
+            title { "use `a`" }
+            p { "add `--runs <5>` (`x`), not it`s \"`v`\"; see `squall repl…" }
+            pre { "echo `date`" }
+            svg { text { "no `fsync`" } }
+            p { "`last`" }
+        };
+        assert_eq!(
+            backticks_to_code(&page).0,
+            "<title>use a</title><p>add <code>--runs &lt;5&gt;</code> (<code>x</code>), not it`s \
+             &quot;`v`&quot;; see <code>squall repl…</code></p><pre>echo `date`</pre>\
+             <svg><text>no fsync</text></svg><p><code>last</code></p>"
+        );
     }
 
     #[test]

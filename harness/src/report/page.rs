@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use maud::{Markup, Render, html};
 use squall_checker::history::mark::HistoryHeader;
 
-use super::markup::{serialize_markup, style_element};
+use super::markup::{backticks_to_code, serialize_markup, style_element};
 use super::palette::{AXIS_CSS, DIAGRAM_CSS, PAGE_CSS, expand_css};
 use super::svg::SvgDrawing;
 use super::witness::short_text::truncate_long;
@@ -33,7 +33,7 @@ pub(crate) enum PageKind {
     Served(Option<u32>),
 }
 
-/// Wraps `body` in a complete HTML document.
+/// Wraps `body` in a complete HTML document. Text in backticks is set as code.
 pub(crate) fn render_document(title: &str, kind: PageKind, body: &Markup) -> String {
     let (script, form, refresh_s) = match kind {
         PageKind::Static => (String::new(), "'none'", None),
@@ -57,7 +57,7 @@ pub(crate) fn render_document(title: &str, kind: PageKind, body: &Markup) -> Str
             body { (body) }
         }
     };
-    format!("<!doctype html>\n{}", serialize_markup(&page))
+    format!("<!doctype html>\n{}", serialize_markup(&backticks_to_code(&page)))
 }
 
 /// A diagram of a violation with its explanation, used as a page of its own or a report section.

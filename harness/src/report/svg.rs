@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::markup::{serialize_markup, style_element};
+use super::markup::{backticks_to_code, serialize_markup, style_element};
 use super::palette::{DIAGRAM_CSS, expand_css};
 
 /// Width of one character of the 12.5 px monospaced font, so that layout needs no font file.
@@ -65,7 +65,8 @@ impl SvgDrawing {
 
     /// Renders the image as a stand-alone SVG file with its own style sheet.
     pub(crate) fn to_svg_file(&self) -> String {
-        serialize_markup(&self.render(&style_element(&expand_css(DIAGRAM_CSS))))
+        let image = self.render(&style_element(&expand_css(DIAGRAM_CSS)));
+        serialize_markup(&backticks_to_code(&image))
     }
 
     fn render(&self, style: &Markup) -> Markup {

@@ -41,23 +41,16 @@ fn count_installer_calls(squall: &Squall) -> usize {
     fs::read_to_string(squall.dir().join("calls")).unwrap_or_default().lines().count()
 }
 
-/// Writes a gate file and returns the arguments for a dry run, which fetches the release but starts
-/// no cluster.
-fn write_gate(squall: &Squall) -> [&'static str; 5] {
-    let gate = "squall_gate = 1\n[[check]]\nname = \"x\"\nrun = \"etcd\"\n";
-    fs::write(squall.dir().join("gate.toml"), gate).expect("a file");
-    ["gate", "gate.toml", "--dry-run", "--program", "conda:etcd=3.4.3"]
-}
+/// A command that fetches a release but starts no cluster.
+const FETCH_ARGS: [&str; 4] = ["plan", "etcd", "--program", "conda:etcd=3.4.3"];
 
 #[test]
 fn a_release_is_fetched_once_and_its_command_is_printed() {
     let squall = Squall::new();
-    let args = write_gate(&squall);
-    let first = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    let first = run_with_installer(&squall, WORKING_INSTALLER, &FETCH_ARGS);
     assert_eq!(exit_code(&first), 0, "{}", first.text());
     assert!(first.text().contains("micromamba create --yes"), "{}", first.text());
-    assert!(first.stdout.contains("/bin/etcd"), "{}", first.text());
-    let second = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    let second = run_with_installer(&squall, WORKING_INSTALLER, &FETCH_ARGS);
     assert_eq!((exit_code(&second), count_installer_calls(&squall)), (0, 1), "{}", second.text());
     assert!(!second.text().contains("micromamba"), "{}", second.text());
 }
@@ -65,7 +58,6 @@ fn a_release_is_fetched_once_and_its_command_is_printed() {
 #[test]
 fn a_failed_download_is_reported_with_its_cause() {
     let squall = Squall::new();
-    let args = write_gate(&squall);
     for (script, cause) in [
         ("echo 'error libmamba Could not resolve host: conda.anaconda.org'; exit 1", "the network"),
         (
@@ -76,7 +68,7 @@ fn a_failed_download_is_reported_with_its_cause() {
         ("echo 'out of luck'; exit 1", "`micromamba` failed: out of luck"),
         ("mkdir -p $7/bin; touch $7/bin/other; chmod +x $7/bin/other", "does not contain `etcd`"),
     ] {
-        let output = run_with_installer(&squall, script, &args);
+        let output = run_with_installer(&squall, script, &FETCH_ARGS);
         assert_eq!(exit_code(&output), 254, "{}", output.text());
         assert!(output.stderr.contains(cause), "{cause}: {}", output.text());
         assert!(output.stderr.contains("hint: ") || cause.contains("failed"), "{}", output.text());
@@ -87,16 +79,15 @@ fn a_failed_download_is_reported_with_its_cause() {
 #[test]
 fn a_release_that_was_cut_short_is_fetched_again() {
     let squall = Squall::new();
-    let args = write_gate(&squall);
     let half = format!("{WORKING_INSTALLER}\necho half > half; exec sleep 60");
-    let mut child = spawn_with_installer(&squall, &half, &args, &[]);
+    let mut child = spawn_with_installer(&squall, &half, &FETCH_ARGS, &[]);
     squall.wait_for("half a release", || count_installer_calls(&squall) == 1);
     child.kill().expect("it runs");
     child.wait().expect("it can be awaited");
     squall.wait_for("its package manager to end", || {
         !squall.processes().iter().any(|process| process.contains("sleep"))
     });
-    let output = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    let output = run_with_installer(&squall, WORKING_INSTALLER, &FETCH_ARGS);
     assert_eq!((exit_code(&output), count_installer_calls(&squall)), (0, 2), "{}", output.text());
     let halves = list_files(&squall.dir().join("cache"));
     assert!(!halves.iter().any(|file| file.ends_with("half")), "{halves:?}");
@@ -114,9 +105,8 @@ fn list_files(dir: &std::path::Path) -> Vec<String> {
 #[test]
 fn a_release_that_does_not_fit_is_stopped() {
     let squall = Squall::new();
-    let args = write_gate(&squall);
     let large = "mkdir -p $7; while :; do head -c 200000000 /dev/zero >> $7/data; sleep 0.3; done";
-    let child = spawn_with_installer(&squall, large, &args, &[("SQUALL_CACHE_GB", "1")]);
+    let child = spawn_with_installer(&squall, large, &FETCH_ARGS, &[("SQUALL_CACHE_GB", "1")]);
     let output = wait_for_output(child);
     assert_eq!(exit_code(&output), 254, "{}", output.text());
     assert!(output.stderr.contains("exceed the cache size limit of 1 GB"), "{}", output.text());

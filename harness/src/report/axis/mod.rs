@@ -22,6 +22,7 @@ use self::lanes::add_lanes;
 use self::logs::NodeLogs;
 use self::rows::OperationRows;
 use crate::codec;
+use crate::report::markup::strip_backticks;
 use crate::results::RunDirectory;
 
 /// Height of the area above the lanes, which holds the overview strip, the ruler and the flags.
@@ -240,7 +241,7 @@ impl TimeAxis {
         ViolationMarker {
             from: self.offset_us(violation.from_ns),
             to: self.offset_us(violation.to_ns),
-            label: display_text(&violation.label),
+            label: display_text(&strip_backticks(&violation.label)),
             operation: violation.operation_index.and_then(number).map(|(_, number)| number),
         }
     }

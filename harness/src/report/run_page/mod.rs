@@ -131,13 +131,13 @@ fn page_header(
         @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
         h1 { span class=(class) { (symbol) " " (word) (until) } b { (summary.sentence) } }
         ul.lead {
-            @if let Some(rule) = &summary.rule { li { "Rule: " (rule.replace('`', "")) } }
+            @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
             @for line in summary.cause.lines() { li { (to_sentence(line)) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
             @if let Some(account) = summary.account {
                 li { "Observed: " (account::summarize_run_evidence(account)) "." }
                 @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid) {
-                    li { (to_sentence(&gap.message.replace('`', ""))) }
+                    li { (to_sentence(&gap.message)) }
                 }
             }
             @for (kind, it) in summary.outages.by_kind() {
@@ -148,7 +148,7 @@ fn page_header(
             }
             @for lost in
                 losses::describe_disk_losses(&report.objects.evidence.losses, LOST_FILES_MAX) {
-                li { (to_sentence(&lost.replace('`', ""))) }
+                li { (to_sentence(&lost)) }
             }
             @for found in known_bugs::matching_known_bugs(report) {
                 li {
