@@ -102,7 +102,7 @@ pub(crate) fn note_if_server_is_child_process(run_dir: &RunDirectory) -> Option<
     let program = TestedProgram::from_run_directory(run_dir)?;
     let started = program.starts?.describe();
     Some(format!(
-        "clients were not served by {} itself, but by a program that it started: {started}",
+        "clients were not served by {}, but by another program on the node: {started}",
         program.path.display()
     ))
 }

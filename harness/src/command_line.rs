@@ -3,9 +3,13 @@
 //! A suggested command is a list of arguments, never a formatted string, so that it survives being
 //! pasted into a shell whatever the paths and values in it are.
 
+mod typed;
+
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::path::Path;
+
+pub(crate) use self::typed::TypedArguments;
 
 /// A `squall` command line. `Display` writes it as a POSIX shell would read it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -53,6 +53,7 @@ pub mod run;
 pub mod sandbox;
 pub(crate) mod seed;
 pub mod sim;
+mod spelling;
 pub(crate) mod statistics;
 #[doc(hidden)]
 pub mod supervise;

@@ -7,9 +7,12 @@ mod cgroup;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::Write;
+use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use self::cgroup::watch_cgroup_limit;
+use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::exit;
 
 /// True if a failed allocation prints a message and exits instead of aborting.
@@ -19,6 +22,19 @@ static EXIT_ON_OOM: AtomicBool = AtomicBool::new(false);
 /// `unknown`, instead of aborting.
 pub(crate) fn enable_oom_message() {
     EXIT_ON_OOM.store(true, Ordering::Relaxed);
+}
+
+/// The advice on checking a part of the history. It is built while memory is still available.
+static CHECK_START_ADVICE: OnceLock<String> = OnceLock::new();
+
+/// Makes the out-of-memory message show how to check only the start of the file `history`.
+pub(crate) fn name_history_in_oom_message(history: &Path) {
+    if history.is_file() {
+        let (file, check) = (shell_quote_path(history), SquallCommand::new("check").arg("-"));
+        let _ = CHECK_START_ADVICE.set(format!(
+            ", or check the start of the file: `gzip -dcf {file} | head -n 1000000 | {check}`"
+        ));
+    }
 }
 
 /// A wrapper around the system allocator that can print a message and exit when an allocation
@@ -69,15 +85,15 @@ fn exit_at_cgroup_limit(limit: u64) -> ! {
 
 /// Prints the out-of-memory message and exits, without allocating.
 fn exit_out_of_memory(reason: std::fmt::Arguments<'_>) -> ! {
-    let mut text = [0; 512];
+    let mut text = [0; 2048];
     let length = text.len();
     let mut unwritten = &mut text[..];
     // The message fits the buffer, and a truncated one would still be useful.
     let _ = write!(
         unwritten,
         "error: {reason}, so the history was not checked\nhint: checking needs up to four times the \
-         size of the file in memory; raise the limit (`ulimit -v`, `docker run --memory`), or \
-         check the start of the file: `head -n 1000000 FILE | squall check -`\n"
+         size of the file in memory; raise the limit (`ulimit -v`, `docker run --memory`){}\n",
+        CHECK_START_ADVICE.get().map_or("", String::as_str)
     );
     let length = length - unwritten.len();
     // SAFETY: the buffer is local, and `_exit` runs no exit handlers, which might need a held lock.

@@ -6,6 +6,7 @@
 //!   plan.json  resolved.json  doctor.json    the plan, its supported part, machine features
 //!   replay.json                              the plan with each fault's actual targets
 //!   program.json  machine.json               the program under test, and the machine
+//!   arguments.json                           the arguments of `squall run`, for later hints
 //!   upgrade.json                             the program that the nodes ran before an upgrade
 //!   history.jsonl                            the history: the only input of the checker
 //!   history.sqh                              a fast binary copy; checked only if named itself
@@ -37,6 +38,7 @@ pub use self::input::{CheckInput, STANDARD_INPUT, open};
 pub use self::page::{DiagramFiles, RenderedReport};
 pub use self::store::CheckResultFiles;
 
+mod arguments;
 pub(crate) mod coverage;
 mod error;
 mod external;

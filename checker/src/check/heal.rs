@@ -1,8 +1,11 @@
 //! Checks that Squall's faults really end when they are healed. A heal that the probe refutes is a
 //! harness error, not a bug in the system under test (docs/verdicts.md).
 
+use serde_json::Value;
+
+use super::evidence::failed_fault_command_output;
 use super::timeline::Timeline;
-use crate::finding::RuleFinding;
+use crate::finding::{REMEDY_PREFIX, RuleFinding};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
@@ -14,13 +17,36 @@ pub(super) fn check_faults_were_healed(timeline: &Timeline) -> Vec<RuleFinding> 
     let refuted = timeline.injected().filter(|injection| injection.healed == Some(false));
     refuted
         .map(|injection| {
+            let (name, probe) = (injection.name(), injection.probe.as_ref());
+            if let Some(output) = probe.and_then(failed_fault_command_output) {
+                let message = format!("{name} could not be healed: {output}");
+                let remedy = format!("{REMEDY_PREFIX}fix the fault's command in the cluster file");
+                return RuleFinding::new(RULE, Verdict::HarnessError, message)
+                    .with_evidence([remedy]);
+            }
             let when = injection.healed_ns.map(seconds).unwrap_or_default();
             let message = format!(
-                "{} was healed at {when}, but Squall's probe shows that it is still in effect",
-                injection.name()
+                "{name} was healed at {when}, but Squall's probe shows that it is still in effect"
             );
-            let probe = injection.probe.iter().map(|probe| format!("probe: {probe}"));
-            RuleFinding::new(RULE, Verdict::HarnessError, message).with_evidence(probe)
+            let evidence = probe.map(|probe| format!("probe: {}", describe_probe(probe)));
+            RuleFinding::new(RULE, Verdict::HarnessError, message).with_evidence(evidence)
         })
         .collect()
+}
+
+/// Describes what a probe recorded as `name value` pairs, leaving out the parts that succeeded.
+fn describe_probe(probe: &Value) -> String {
+    let parts: Vec<String> = match probe {
+        Value::String(text) => return text.clone(),
+        Value::Array(items) => {
+            items.iter().filter(|item| item["ok"] != true).map(describe_probe).collect()
+        }
+        Value::Object(fields) => fields
+            .iter()
+            .filter(|(name, _)| *name != "ok")
+            .map(|(name, value)| format!("{name} {}", describe_probe(value)))
+            .collect(),
+        other => return other.to_string(),
+    };
+    parts.join(", ")
 }

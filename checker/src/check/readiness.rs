@@ -41,11 +41,7 @@ pub(super) fn check_readiness(timeline: &Timeline) -> Vec<RuleFinding> {
 fn not_ready_finding(readiness: &NodeReadinessWait, timeline: &Timeline) -> Option<RuleFinding> {
     let found = match readiness.after {
         ReadinessWaitReason::Start => {
-            let message = format!(
-                "node {} was not ready within {} of its start",
-                readiness.node,
-                format_wait_time(readiness)
-            );
+            let message = describe_failure(readiness, Some("its start"));
             RuleFinding::new(RULE, Verdict::HarnessError, message)
         }
         ReadinessWaitReason::Restart | ReadinessWaitReason::Recovery => {
@@ -74,37 +70,47 @@ fn not_ready_finding(readiness: &NodeReadinessWait, timeline: &Timeline) -> Opti
                     } else {
                         "the last heal"
                     };
-                    let message = format!(
-                        "node {} was not ready within {} of {after}",
-                        readiness.node,
-                        format_wait_time(readiness)
-                    );
+                    let message = describe_failure(readiness, Some(after));
                     RuleFinding::violation(RULE, ViolationClass::Liveness, message)
                 }
             }
         }
     };
-    let reason = readiness.reason.iter().map(|reason| {
-        format!(
-            "last readiness check of {} at {}: {reason}",
-            readiness.node,
-            seconds(readiness.time_ns)
-        )
+    let node = &readiness.node;
+    let last_check = readiness.reason.as_ref().filter(|_| !has_exited(readiness)).map(|reason| {
+        format!("last readiness check of {node} at {}: {reason}", seconds(readiness.time_ns))
     });
-    Some(found.with_evidence(reason.chain(log_evidence(&readiness.node, &readiness.log_tail))))
+    let mut evidence = log_evidence(node, &readiness.log_tail);
+    // Summaries quote the last line, so it must be the one that names the cause.
+    let at = if readiness.log_tail.is_empty() { evidence.len() } else { 0 };
+    evidence.splice(at..at, last_check);
+    Some(found.with_evidence(evidence))
 }
 
 fn inconclusive_finding(readiness: &NodeReadinessWait, why: &str) -> RuleFinding {
-    let message = format!(
-        "node {} was not ready within {}, but liveness cannot be checked: {why}",
-        readiness.node,
-        format_wait_time(readiness)
-    );
-    RuleFinding::new(RULE, Verdict::Unknown, message)
+    let failure = describe_failure(readiness, None);
+    RuleFinding::new(
+        RULE,
+        Verdict::Unknown,
+        format!("{failure}, but liveness cannot be checked: {why}"),
+    )
 }
 
-fn format_wait_time(readiness: &NodeReadinessWait) -> String {
-    seconds(readiness.waited_ms.saturating_mul(NS_PER_MS))
+/// Returns whether the wait ended because the node's process was gone, rather than by a timeout.
+fn has_exited(readiness: &NodeReadinessWait) -> bool {
+    readiness.reason.as_ref().is_some_and(|reason| reason.starts_with("its process "))
+}
+
+/// Says how the node failed to become ready. `event` names what the wait followed.
+fn describe_failure(readiness: &NodeReadinessWait, event: Option<&str>) -> String {
+    let node = &readiness.node;
+    if let Some(reason) = readiness.reason.as_ref().filter(|_| has_exited(readiness)) {
+        let after = event.map(|event| format!(" after {event}")).unwrap_or_default();
+        return format!("node {node} did not become ready{after}: {reason}");
+    }
+    let waited = seconds(readiness.waited_ms.saturating_mul(NS_PER_MS));
+    let of = event.map(|event| format!(" of {event}")).unwrap_or_default();
+    format!("node {node} was not ready within {waited}{of}")
 }
 
 /// Whether the cluster was free of faults while the harness waited for a node to become ready. If

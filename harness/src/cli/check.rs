@@ -15,6 +15,7 @@ use squall_checker::verdict::Verdict;
 use super::interrupt::InterruptHandler;
 use super::{page, proof};
 use crate::checking::{note_if_server_is_child_process, read_traces, write_replay_plan};
+use crate::command_line::TypedArguments;
 use crate::exit::usage;
 use crate::memory;
 use crate::model_program::{self, ModelProgram};
@@ -97,13 +98,22 @@ pub(super) struct CheckOutputArgs {
     /// Write a proof of each key's verdict to this file, as JSON lines that `--verify` can check
     #[arg(long, value_name = "OUT.jsonl")]
     proof: Option<PathBuf>,
+
+    /// The options that the commands in hints and reports repeat.
+    #[arg(skip)]
+    check_options: TypedArguments,
 }
+
+/// The arguments of `squall check` that do not affect the verdict.
+const INPUT_AND_OUTPUTS: [&str; 6] =
+    [TypedArguments::POSITIONAL, "--out", "--numbers", "--picture", "--report", "--proof"];
 
 /// Checks the run or history file named in `args`, or verifies a proof for it.
 pub(super) fn run_check(args: &CheckArgs) -> Result<u8> {
     memory::enable_oom_message();
     args.judging.reject_conflicting_level()?;
     let input = history_file::resolve_input(&args.input, &args.out)?;
+    memory::name_history_in_oom_message(&input.history_path());
     if args.verify.is_some() || args.wishes.proof.is_some() {
         history_file::require_single_file(&input.history_path())?;
     }
@@ -120,7 +130,13 @@ pub(super) fn run_check(args: &CheckArgs) -> Result<u8> {
         refuse_to_overwrite(path, &input.history_path())?;
     }
     let done = ReportingSubcommand::Check { numbers: args.numbers };
-    check_and_print_verdict(&input, &args.input, &args.history, &args.judging, &args.wishes, done)
+    let mut outputs = args.wishes.clone();
+    // A plain check avoids clap; see `parse_fast_path`.
+    if std::env::args_os().len() > 3 {
+        outputs.check_options =
+            TypedArguments::from_process::<CheckArgs>().without(&INPUT_AND_OUTPUTS);
+    }
+    check_and_print_verdict(&input, &args.input, &args.history, &args.judging, &outputs, done)
 }
 
 /// Checks a run or history file, prints the verdict, saves it in the run directory if there is one,
@@ -202,7 +218,7 @@ pub(super) fn check_and_print_verdict(
         None => run_checker(),
     };
     program.map(ModelProgram::finish).transpose()?;
-    report.objects.model_program = command.map(str::to_owned);
+    report.objects.check_options = outputs.check_options.clone();
     let history = &history;
     add_budget_note(&mut report, &deadline);
     let ended_early = interrupt.as_ref().is_some_and(InterruptHandler::was_stop_requested)

@@ -53,6 +53,7 @@ use crate::doctor;
 use crate::download;
 use crate::exit;
 use crate::image;
+use crate::options::program::program_arg;
 use crate::report::stdout;
 use crate::sandbox::enter::SandboxArgs;
 use crate::sandbox::groups;
@@ -252,6 +253,12 @@ struct DoctorArgs {
         )
     ]
     wait: Option<u64>,
+    /// Number of nodes in the client self-test [default: as for `squall run`]
+    #[arg(long, value_name = "NUM", requires = "file")]
+    nodes: Option<u32>,
+    /// Program under test in the client self-test, as for `squall run`
+    #[arg(long, value_name = "PATH", requires = "file")]
+    program: Option<PathBuf>,
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     of_run: bool,
@@ -389,7 +396,11 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         crate::sandbox::enter::die_with_parent()?;
     }
     if let Some(file) = &args.file {
-        return self_test::run_self_test(self_test::require_existing(file)?, args.wait, args.json);
+        let nodes = args.nodes.map(|nodes| format!("--nodes={nodes}"));
+        let options: Vec<String> =
+            nodes.into_iter().chain(args.program.as_deref().map(program_arg)).collect();
+        let file = self_test::require_existing(file)?;
+        return self_test::run_self_test(file, &options, args.wait, args.json);
     }
     // Cgroups are the only thing that a run can leave on the host, if its cleanup process is killed
     // too.

@@ -19,6 +19,7 @@ use super::unsupported_faults::FaultRequestSource;
 use super::{check, exact, hold, live, network};
 use crate::campaign::{ChildRunSpec, RunPool};
 use crate::codec;
+use crate::command_line::TypedArguments;
 use crate::exit::{self, UsageError, usage};
 use crate::image;
 use crate::options::checking::CheckerArgs;
@@ -121,6 +122,10 @@ pub(super) struct RunArgs {
     /// Run the client self-test of a cluster file instead of testing the store
     #[arg(long, hide = true)]
     examine: bool,
+
+    /// The arguments that the user gave to the parent process, as JSON
+    #[arg(long, value_name = "JSON", hide = true)]
+    typed: Option<String>,
 }
 
 impl RunArgs {
@@ -140,6 +145,19 @@ impl RunArgs {
         &self.out
     }
 
+    /// Returns the arguments that the user typed, for hints to repeat. Call it once the results
+    /// directory exists, or its path is not recognised as one.
+    fn typed_arguments(&self) -> TypedArguments {
+        match self.typed.as_deref().and_then(|json| codec::from_json(json).ok()) {
+            Some(typed) => typed,
+            // The results directory belongs to a campaign.
+            None if self.supervised => {
+                TypedArguments::from_process::<RunArgs>().without(&["--out"])
+            }
+            None => TypedArguments::from_process::<RunArgs>(),
+        }
+    }
+
     /// Prints notes before a run: its expected duration, and any faults that the user requested but
     /// the generated plan leaves out.
     fn print_plan_notes(&self, plan: &RunPlan) {
@@ -156,7 +174,8 @@ impl RunArgs {
     /// the user did not choose the faults.
     fn print_omitted_default_faults(&self, plan: &RunPlan) {
         if self.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
-            self.plan_args.print_omitted_fault_kinds(plan);
+            let options = self.typed_arguments().accepted_by::<PlanArgs>();
+            self.plan_args.print_omitted_fault_kinds(plan, &options);
         }
     }
 
@@ -201,7 +220,9 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.live {
         stdout::print_note(&format!("seed {}", first.seed));
         args.plan_args.print_expected_duration(&first);
-        return check_run_and_print_verdict(live::record_live_run(&first, &args.out)?);
+        let dir = live::record_live_run(&first, &args.out)?;
+        dir.save_typed_arguments(&args.typed_arguments());
+        return check_run_and_print_verdict(dir);
     }
     if args.exact {
         args.print_plan_notes(&first);
@@ -225,9 +246,10 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.only_record {
         return Ok(exit::VALID);
     }
+    dir.save_typed_arguments(&args.typed_arguments());
     // Print these notes before the verdict, since the output must end with the link to the report.
     args.print_omitted_default_faults(&first);
-    warn_if_self_test_not_passed(&args.out, &first);
+    warn_if_self_test_not_passed(&args.out, &first, &dir);
     check_run_and_print_verdict(dir)
 }
 
@@ -514,7 +536,8 @@ fn child_run_spec(plan: &RunPlan, args: &RunArgs) -> ChildRunSpec {
     let live = args.live.then(|| "--live".to_owned());
     let verbose = args.verbose.then(|| "--verbose".to_owned());
     let run_args = hold.into_iter().flatten().chain(live).chain(verbose).chain(faults_arg);
-    let run_args = run_args.chain(program).chain(args.upgrade.to_run_args());
+    let typed = format!("--typed={}", codec::to_json(&args.typed_arguments()));
+    let run_args = run_args.chain(program).chain(args.upgrade.to_run_args()).chain([typed]);
     ChildRunSpec {
         args: run_args.map(Into::into).collect(),
         plan: Some(plan.to_json()),

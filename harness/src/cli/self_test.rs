@@ -1,6 +1,7 @@
 //! Implements `squall doctor FILE`, which self-tests the clients of a cluster file and records
 //! which files passed.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -14,9 +15,12 @@ use crate::codec;
 use crate::exit;
 use crate::plan::RunPlan;
 use crate::report::formatting::wrap_line;
+use crate::report::rerun::ClusterFileRun;
 use crate::report::stdout;
+use crate::results::RunDirectory;
 use crate::run::client_check::SelfTestStep;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 
 /// File in the results directory that lists the hashes of the cluster files that passed.
@@ -34,8 +38,13 @@ struct SelfTestCli {
 const DEFAULT_RECOVERY_TIMEOUT_MS: u64 = 45_000;
 
 /// Tests that the client programs of a cluster file work, and prints the results. `wait_ms` is the
-/// time allowed for a restart or a failover.
-pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u8> {
+/// time allowed for a restart or a failover, and `options` are further options of `squall run`.
+pub(super) fn run_self_test(
+    file: &Path,
+    options: &[String],
+    wait_ms: Option<u64>,
+    json: bool,
+) -> Result<u8> {
     let argv = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
     let file = file
         .to_str()
@@ -43,7 +52,7 @@ pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Re
     // A name without a directory or an extension would be parsed as a built-in system.
     let file =
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
-    let argv = argv.into_iter().chain([file.as_str()]);
+    let argv = argv.into_iter().chain([file.as_str()]).chain(options.iter().map(String::as_str));
     let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
     let mut plan = run.plan_for_first_run()?;
     let allowance_ms =
@@ -94,32 +103,47 @@ pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Re
 }
 
 /// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.
-pub(super) fn warn_if_self_test_not_passed(results_dir: &Path, plan: &RunPlan) {
+pub(super) fn warn_if_self_test_not_passed(results_dir: &Path, plan: &RunPlan, dir: &RunDirectory) {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return };
-    let passed = fs::read_to_string(results_dir.join(PASSED_FILE)).unwrap_or_default();
-    if !passed.lines().any(|line| line == cluster_fingerprint(plan)) {
+    // The self-test writes to the default directory, wherever the runs go.
+    let lists = [results_dir, Path::new("results")].map(|dir| dir.join(PASSED_FILE));
+    let passed: String = lists.iter().filter_map(|list| fs::read_to_string(list).ok()).collect();
+    let fingerprints = [client_fingerprint(settings), whole_file_fingerprint(settings)];
+    if passed.lines().any(|line| fingerprints.iter().any(|it| it == line)) {
+        return;
+    }
+    if let Some(doctor) = ClusterFileRun::from_plan(plan, dir).and_then(|it| it.self_test_command())
+    {
         stdout::print_note(&format!(
-            "the clients of {} have not passed the self-test yet; run it with `squall doctor FILE`",
+            "the clients of {} have not passed the self-test yet; run it with `{doctor}`",
             settings.name
         ));
     }
 }
 
 fn record_self_test_passed(results_dir: &Path, plan: &RunPlan) -> std::io::Result<()> {
+    let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(()) };
     fs::create_dir_all(results_dir)?;
     let mut file =
         fs::File::options().create(true).append(true).open(results_dir.join(PASSED_FILE))?;
-    writeln!(file, "{}", cluster_fingerprint(plan))
+    writeln!(file, "{}", client_fingerprint(settings))
 }
 
-/// Hashes the cluster file and the programs that it names, to recognise a setup that has passed the
-/// self-test. The hash ignores the fields that the self-test itself proposes, so that adding them
-/// does not call for another self-test.
-fn cluster_fingerprint(plan: &RunPlan) -> String {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return String::new() };
-    let cluster = settings.cluster.without_proposed_fields();
-    let known = (&cluster, &settings.programs);
-    let text = codec::to_json(&known);
+/// Hashes what the self-test examines: how Squall talks to the store, and the programs and scripts
+/// on both sides. A copy of the file with other settings of the store has the same hash.
+fn client_fingerprint(settings: &ClusterFileSettings) -> String {
+    const FIELDS: [&str; 7] = ["client", "http", "port", "tls", "ready", "leader", "image"];
+    let file = codec::to_value(&settings.cluster);
+    let programs: BTreeSet<&String> = settings.programs.values().collect();
+    hash(&codec::to_json(&(FIELDS.map(|name| &file[name]), programs)))
+}
+
+/// Returns the hash under which earlier releases recorded a self-test.
+fn whole_file_fingerprint(settings: &ClusterFileSettings) -> String {
+    hash(&codec::to_json(&(&settings.cluster.without_proposed_fields(), &settings.programs)))
+}
+
+fn hash(text: &str) -> String {
     Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -10,6 +10,7 @@ use super::interrupt::InterruptHandler;
 use super::unsupported_faults::FaultRequestSource;
 use crate::checking;
 use crate::codec;
+use crate::command_line::{SquallCommand, TypedArguments};
 use crate::exit::{self, usage};
 use crate::options::plan::{PlanArgs, parse_run_args, plan_from_args, read_plan};
 use crate::plan::RunPlan;
@@ -53,7 +54,7 @@ pub(super) struct SimArgs {
 enum SimPlanSource<'a> {
     /// A plan loaded from a file. Every run uses its fault schedule, but with different operations,
     /// delays and fault targets.
-    Plan(Box<RunPlan>),
+    Plan(Box<RunPlan>, &'a Path),
     /// Command-line options, from which each seed generates its own schedule.
     Generated(&'a PlanArgs),
 }
@@ -75,36 +76,51 @@ impl SimPlanSource<'_> {
                 "remove the other options, or edit the plan",
             ));
         }
-        Ok(SimPlanSource::Plan(Box::new(read_plan(Path::new(name))?)))
+        Ok(SimPlanSource::Plan(Box::new(read_plan(Path::new(name))?), Path::new(name)))
     }
 
     fn seed(&self) -> Result<u64> {
         match self {
-            SimPlanSource::Plan(plan) => Ok(plan.seed),
+            SimPlanSource::Plan(plan, _) => Ok(plan.seed),
             SimPlanSource::Generated(_) => random_seed(),
         }
     }
 
     fn plan(&self, seed: u64) -> Result<RunPlan> {
         match self {
-            SimPlanSource::Plan(plan) => Ok(plan.with_seed(seed)),
+            SimPlanSource::Plan(plan, _) => Ok(plan.with_seed(seed)),
             SimPlanSource::Generated(args) => args.generate_plan(seed),
+        }
+    }
+
+    /// Returns the command that runs the same plan on a real cluster.
+    fn real_run_command(&self) -> SquallCommand {
+        let run = SquallCommand::new("run");
+        match self {
+            SimPlanSource::Plan(_, path) => run.path_option("--plan", path),
+            SimPlanSource::Generated(_) => {
+                run.typed(&TypedArguments::from_process::<SimArgs>().without(&["--jobs", "--runs"]))
+            }
         }
     }
 
     /// Checks that the simulator can run the plan. A fault that cannot be simulated is an error if
     /// the user asked for it explicitly; otherwise a note says that it is left out.
     fn validate(&self, first_plan: &RunPlan) -> Result<()> {
-        sim::ensure_plan_can_be_simulated(first_plan)
-            .map_err(|why| usage(why, "use `squall run` to test on a real cluster"))?;
+        sim::ensure_plan_can_be_simulated(first_plan).map_err(|why| {
+            usage(why, format!("test a real cluster: `{}`", self.real_run_command()))
+        })?;
         let refusals = sim::unsupported_faults(first_plan);
         let reasons: Vec<String> =
             refusals.iter().map(|(kind, why)| format!("{kind}: {why}")).collect();
         match self {
-            SimPlanSource::Plan(_) if reasons.is_empty() => Ok(()),
-            SimPlanSource::Plan(_) => Err(usage(
+            SimPlanSource::Plan(..) if reasons.is_empty() => Ok(()),
+            SimPlanSource::Plan(..) => Err(usage(
                 format!("the plan has faults that cannot be simulated: {}", reasons.join("; ")),
-                "run the plan on a real cluster with `squall run --plan`, or remove these faults",
+                format!(
+                    "remove these faults, or test a real cluster: `{}`",
+                    self.real_run_command()
+                ),
             )),
             SimPlanSource::Generated(args) => {
                 if let Some(refusal) = FaultRequestSource::Flag(args.faults_spec())
@@ -131,8 +147,10 @@ pub(super) fn run_sim(args: &SimArgs) -> Result<u8> {
     let interrupt = InterruptHandler::install()?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = args.jobs.map_or(cores, usize::from);
-    let mut explored =
-        SimCampaignSummary::new(first.system.name(), single_run_command(std::env::args().skip(1)));
+    let mut explored = SimCampaignSummary::new(
+        first.system.name(),
+        single_run_command(TypedArguments::from_process::<SimArgs>()),
+    );
     let mut error = None;
     interrupt.run_interruptible(|| {
         let plan = |number| source.plan(seed_for_run(seed, number));
@@ -160,22 +178,9 @@ pub(super) fn run_sim(args: &SimArgs) -> Result<u8> {
     Ok(exit::code_for_verdict(explored.verdict(), explored.n_runs() < args.runs))
 }
 
-/// Returns `argv` as a shell command without `--runs`, `--jobs`, `--out` and `--seed`. Adding a
-/// seed to it repeats a single run of the batch.
-fn single_run_command(argv: impl Iterator<Item = String>) -> String {
-    const BATCH_OPTIONS: [&str; 4] = ["--runs", "--jobs", "--out", "--seed"];
-    let (mut args, mut is_value) = (vec!["squall".to_owned()], false);
-    for arg in argv {
-        if std::mem::take(&mut is_value) {
-            continue;
-        }
-        match BATCH_OPTIONS.iter().find_map(|flag| arg.strip_prefix(flag)) {
-            Some("") => is_value = true,
-            Some(rest) if rest.starts_with('=') => {}
-            _ => args.push(crate::report::hints::shell_quote_path(Path::new(&arg))),
-        }
-    }
-    args.join(" ")
+/// Returns the command with the `typed` arguments that repeats a single run, once a seed is added.
+fn single_run_command(typed: TypedArguments) -> SquallCommand {
+    SquallCommand::new("sim").typed(&typed.without(&["--jobs", "--seed"]).with("--runs", 1))
 }
 
 /// Reads the arguments of runs from stdin, one JSON list per line, and writes each simulated
@@ -204,7 +209,7 @@ mod tests {
     #[test]
     fn the_single_run_command_omits_batch_options() {
         let typed = "sim raft --nodes 5 --runs 100 --seed=7 --out x --jobs=2 --cas 50";
-        let words = typed.split(' ').map(str::to_owned);
-        assert_eq!(single_run_command(words), "squall sim raft --nodes 5 --cas 50");
+        let command = single_run_command(TypedArguments::parse::<SimArgs>(typed.split(' ')));
+        assert_eq!(command.to_string(), "squall sim raft --cas 50 --nodes 5 --out x --runs 1");
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::confidence_interval;
+use crate::report::formatting::{confidence_interval, plural};
 use crate::results::LATEST;
 use crate::statistics::wilson_interval;
 
@@ -46,17 +46,18 @@ impl VerdictTally {
         let hits = self.count(Verdict::Invalid);
         let decided = hits + self.count(Verdict::Valid);
         let interval = confidence_interval(wilson_interval(hits, decided));
-        format!("violations in {hits} of {decided} conclusive runs ({interval})\n")
+        let decided = plural(decided.into(), "conclusive run");
+        format!("violations in {hits} of {decided} ({interval})\n")
     }
 
     /// Renders the overall verdict, the count of each verdict, and the runs that were not valid.
     pub(super) fn summary(&self) -> String {
-        let total: usize = self.counts.values().sum();
+        let total = plural(self.counts.values().sum::<usize>() as u64, "run");
         let found = match self.count(Verdict::Invalid) {
             0 => "no violation".to_owned(),
             count => format!("{count} with a violation"),
         };
-        let mut text = format!("{total} runs, {found}: {}\n", self.overall_verdict());
+        let mut text = format!("{total}, {found}: {}\n", self.overall_verdict());
         if self.not_valid.is_empty() {
             return text;
         }
@@ -97,7 +98,7 @@ mod tests {
         let mut runs = VerdictTally::default();
         let out = tempfile::tempdir().unwrap();
         runs.record_run(Verdict::Valid, 1, out.path());
-        assert_eq!(runs.summary(), "1 runs, no violation: valid\n");
+        assert_eq!(runs.summary(), "1 run, no violation: valid\n");
         std::os::unix::fs::symlink("a-run", out.path().join(LATEST)).unwrap();
         runs.record_run(Verdict::Vacuous, 2, out.path());
         let text = runs.summary();

@@ -1,9 +1,9 @@
 //! Adds Squall-specific tips to clap's errors for common mistakes on the command line.
 
-use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::Cli;
+use crate::options::near_misses::{intended_argument, remove_suggestions};
 use crate::parse::database;
 
 /// Tips for options that users pass to a command that does not have them, such as `--budget` to
@@ -24,59 +24,43 @@ const MISPLACED_OPTIONS: [(&str, &str, &str); 5] = [
     ("fuzz", "--time", "use `--budget` to set how long the campaign runs"),
 ];
 
-/// Adds a tip to a clap error where one is known, and removes clap's misleading suggestions.
+const GENERIC_TEMPLATES_TIP: &str =
+    "for any other store, start from a generic template: `squall init http`, `python` or `sh`";
+
+/// Replaces clap's suggestions in `error` with a tip of Squall's, where one is known.
 pub(super) fn with_tip(mut error: clap::Error, argv: &[String]) -> clap::Error {
-    let is_init = argv.get(1).is_some_and(|command| command == "init");
-    if let (ErrorKind::InvalidValue, true, Some(kind)) = (error.kind(), is_init, argv.get(2)) {
-        let tip = match database::unknown_system_hint(kind) {
-            tip if tip.starts_with("`squall init") => tip,
-            _ => {
-                "for any other store, start from a generic template: `squall init http`, `python` \
-                 or `sh`"
-                    .into()
-            }
-        };
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    use ErrorKind::{InvalidSubcommand, InvalidValue, UnknownArgument};
+    if !matches!(error.kind(), InvalidSubcommand | InvalidValue | UnknownArgument) {
         return error;
     }
-    if error.kind() != ErrorKind::UnknownArgument {
-        return error;
+    let mut command = <Cli as clap::CommandFactory>::command();
+    // The subcommands have no options until they are built.
+    command.build();
+    for word in argv.iter().skip(1) {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand.clone();
+        }
     }
-    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidArg) else {
-        return error;
+    let near_miss = intended_argument(&error, &command).map(|it| format!("did you mean `{it}`?"));
+    let tip = match (error.kind(), error.get(ContextKind::InvalidArg), argv.get(2)) {
+        (UnknownArgument, Some(ContextValue::String(typed)), _) => MISPLACED_OPTIONS
+            .iter()
+            .find(|(of, name, _)| *of == command.get_name() && name == typed)
+            .map(|(.., tip)| (*tip).to_owned())
+            .or(near_miss),
+        (InvalidValue, _, Some(kind)) if command.get_name() == "init" => {
+            Some(match database::unknown_system_hint(kind) {
+                tip if tip.starts_with("`squall init") => tip,
+                _ => near_miss.unwrap_or_else(|| GENERIC_TEMPLATES_TIP.into()),
+            })
+        }
+        _ => near_miss,
     };
-    let tip = argv.get(1).and_then(|command| tip_for_option(command, typed));
-    match tip {
-        Some(tip) => {
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-        }
-        // Drop clap's suggestion to pass the unknown option as a value, which is never intended.
-        None if suggests_passing_as_value(error.get(ContextKind::Suggested)) => {
-            error.remove(ContextKind::Suggested);
-        }
-        None => {}
+    remove_suggestions(&mut error, &mut command);
+    if let Some(tip) = tip {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
-}
-
-fn suggests_passing_as_value(tips: Option<&ContextValue>) -> bool {
-    let is_one = |tip: &StyledStr| tip.to_string().contains("as a value");
-    matches!(tips, Some(ContextValue::StyledStrs(tips)) if tips.iter().all(is_one))
-}
-
-fn tip_for_option(command: &str, option_name: &str) -> Option<String> {
-    let elsewhere =
-        MISPLACED_OPTIONS.iter().find(|(of, name, _)| *of == command && *name == option_name);
-    if let Some((.., tip)) = elsewhere {
-        return Some((*tip).to_owned());
-    }
-    let mut program = <Cli as clap::CommandFactory>::command();
-    // The subcommands have no options until they are built.
-    program.build();
-    let lower = option_name.trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
-    let mut options = program.find_subcommand(command)?.get_arguments();
-    let is_there = options.any(|option| option.get_long() == Some(lower.as_str()));
-    is_there.then(|| format!("did you mean `--{lower}`?"))
 }
 
 /// Returns a warning if a duration has no unit, since `--budget 6` rarely means six seconds.
@@ -127,6 +111,24 @@ mod tests {
         assert!(error_text("squall run --fault_every 3s").contains("did you mean `--fault-every`"));
         let other = error_text("squall run --nix 3");
         assert!(!other.contains("as a value"), "{other}");
+    }
+
+    #[test]
+    fn only_a_near_miss_among_the_visible_names_is_proposed() {
+        for (line, meant) in [
+            ("squall rnu", "run"),
+            ("squall run --nods 3", "--nodes"),
+            ("squall run --bind folow", "follow"),
+            ("squall list fault", "faults"),
+        ] {
+            assert!(error_text(line).contains(&format!("did you mean `{meant}`?")), "{line}");
+        }
+        for line in
+            ["squall run --results x", "squall run --examin", "squall _live", "squall plan --live"]
+        {
+            let text = error_text(line);
+            assert!(!text.contains("tip:") && !text.contains("--faults"), "{text}");
+        }
     }
 
     #[test]

@@ -9,6 +9,8 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 use serde_json::{Map, Number, Value};
 
+use crate::spelling::{did_you_mean, near_miss, synonym_or_near_miss};
+
 /// Deserialises a type from `value`.
 ///
 /// # Errors
@@ -89,6 +91,20 @@ impl de::Error for TreeError {
             message: what.to_string(),
             ..TreeErrorDetails::default()
         }))
+    }
+
+    fn unknown_field(field: &str, expected: &'static [&'static str]) -> TreeError {
+        match near_miss(field, expected.iter().copied()) {
+            Some(meant) => Self::custom(format!("unknown field `{field}`{}", did_you_mean(meant))),
+            None => Self::custom(de::value::Error::unknown_field(field, expected)),
+        }
+    }
+
+    fn unknown_variant(word: &str, expected: &'static [&'static str]) -> TreeError {
+        match synonym_or_near_miss(word, expected) {
+            Some(meant) => Self::custom(format!("unknown variant `{word}`{}", did_you_mean(meant))),
+            None => Self::custom(de::value::Error::unknown_variant(word, expected)),
+        }
     }
 }
 

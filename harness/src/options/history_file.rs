@@ -14,6 +14,7 @@ use squall_checker::history::History;
 use squall_checker::model::ModelChoice;
 
 use self::source::{BoxedReader, RewindableReader};
+use crate::command_line::shell_quote_path;
 use crate::exit::usage;
 use crate::options::checking::thread_count;
 use crate::pack::{self, UnpackedRun};
@@ -356,7 +357,10 @@ fn parse_history_interpretations(
         let has_own_hint = error.to_string().contains("type `");
         let hint = "`squall check --help` lists the formats; choose one with `--format`";
         let hint = if has_own_hint { "" } else { hint };
-        usage(format!("{}: {error}", path.display()), hint)
+        usage(
+            format!("{}: {}", path.display(), name_file_in_command(&error.to_string(), path)),
+            hint,
+        )
     })?;
     // Do not announce a format that the user specified.
     print_import_notes(
@@ -364,4 +368,15 @@ fn parse_history_interpretations(
         &import.notes,
     );
     Ok(import.interpretations)
+}
+
+/// Replaces `FILE` in the command that `error` suggests with `path`, which the checker does not know.
+fn name_file_in_command(error: &str, path: &Path) -> String {
+    match error.rsplit_once("type `").filter(|_| path.is_file()) {
+        Some((before, command)) => {
+            let file = format!(" {}", shell_quote_path(path));
+            format!("{before}type `{}", command.replacen(" FILE", &file, 1))
+        }
+        None => error.to_owned(),
+    }
 }

@@ -28,6 +28,7 @@ use self::values::{
     DurationRange, PercentRange, parse_clock_offset, parse_duration_range, parse_network,
     parse_percent_range,
 };
+use super::near_misses::intended_argument;
 use super::program::ProgramArgs;
 use super::upgrade::UpgradeArgs;
 use crate::exit::usage;
@@ -39,7 +40,8 @@ use crate::plan::schedule::profiles;
 use crate::plan::{LASTING_KEYS_DEFAULT, NodeBinding, PlanOptions, RunPlan, RunTiming, SPARES_MAX};
 use crate::report::stdout;
 use crate::seed::random_seed;
-use crate::systems::cluster_file::START_TIMEOUT_MS;
+use crate::spelling::did_you_mean;
+use crate::systems::cluster_file::{RunDefaults, START_TIMEOUT_MS};
 use crate::systems::quorum_extras::QuorumAdvancedOptions;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::{SystemPlan, quorum, raft};
@@ -76,6 +78,10 @@ pub(crate) struct PlanArgs {
     /// The system's default faults, once the system is known.
     #[arg(skip)]
     usual_faults: OnceLock<String>,
+
+    /// The `[usual]` table of the cluster file, once it is read.
+    #[arg(skip)]
+    usual: OnceLock<RunDefaults>,
 
     /// Set if the default faults must start at fixed times.
     #[arg(skip)]
@@ -162,14 +168,9 @@ pub(crate) struct PlanArgs {
     clients_per_key: u32,
 
     /// Total operations per second across all clients; 0 means no limit: each client sends its next
-    /// operation as soon as it gets a response
-    #[
-        arg(
-            long, value_name = "NUM", default_value_t = workloads::Options::default().rate,
-            help_heading = "Clients"
-        )
-    ]
-    rate: u32,
+    /// operation as soon as it gets a response [default: 1000]
+    #[arg(long, value_name = "NUM", help_heading = "Clients")]
+    rate: Option<u32>,
 
     /// Number of keys that each group of clients (see `--clients-per-key`) uses at the same time
     #[
@@ -458,9 +459,8 @@ pub(crate) fn parse_run_args(args: &[String]) -> Result<ParsedRunArgs> {
     <ParsedRunArgs as clap::Parser>::try_parse_from(args).map_err(|error| {
         let message = error.to_string();
         let first = message.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        // Keep clap's spelling suggestion, which is on a later line.
-        let tip = message.lines().find_map(|line| line.trim().strip_prefix("tip: "));
-        let tip = tip.map(|tip| format!("; {tip}")).unwrap_or_default();
+        let meant = intended_argument(&error, &<ParsedRunArgs as clap::CommandFactory>::command());
+        let tip = meant.as_deref().map(did_you_mean).unwrap_or_default();
         usage(format!("{first}{tip}"), "see `squall run --help`")
     })
 }
@@ -604,7 +604,7 @@ impl PlanArgs {
             spares: self.spares,
             system,
             workload,
-            bind: self.bind.unwrap_or(default_bind),
+            bind: self.bind.or_else(|| self.usual.get()?.bind).unwrap_or(default_bind),
             timing,
         })
         .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help`"))?;
@@ -633,6 +633,11 @@ impl PlanArgs {
         }
         plan.validate().map_err(|error| usage(error, "see `squall run --help`"))?;
         Ok(plan)
+    }
+
+    /// Returns the length of the run in milliseconds, if `--time` or the cluster file sets it.
+    fn chosen_time_ms(&self) -> Option<u64> {
+        self.time.or_else(|| Some(self.usual.get()?.time?.as_ms()))
     }
 
     /// Returns the parts of the deployment that some faults need: a topology, a load balancer and

@@ -1,5 +1,7 @@
 //! Gives a hint when the user names a real database instead of one of Squall's built-in systems.
 
+use crate::command_line::SquallCommand;
+
 /// Databases that have a `squall init` template: the template's name and its aliases.
 const INIT_TEMPLATES: [(&str, &[&str]); 8] = [
     ("postgres", &["postgres", "postgresql", "pg"]),
@@ -21,9 +23,9 @@ pub(crate) fn unknown_system_hint(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let template = INIT_TEMPLATES.iter().find(|(_, names)| names.contains(&name.as_str()));
     if let Some((kind, _)) = template {
+        let init = SquallCommand::new("init").arg(kind);
         return format!(
-            "`squall init {kind}` creates a cluster file for this database; pass that file to \
-             `squall run`"
+            "`{init}` creates a cluster file for this database; pass that file to `squall run`"
         );
     }
     let any = "to test any other database, create a cluster file with `squall init`";

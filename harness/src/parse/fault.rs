@@ -1,16 +1,31 @@
 //! Looks up fault kinds by name.
 
-use squall_nemeses::FaultInfo;
 use squall_nemeses::fault::command;
+use squall_nemeses::{FAULTS, FaultInfo};
+
+use crate::spelling::{did_you_mean, synonym_or_near_miss};
 
 /// Returns the built-in or custom fault kind called `name`.
 ///
 /// # Errors
-/// A message that lists the built-in kinds.
+/// A message that proposes a built-in kind, or lists them all.
 pub fn fault_info(name: &str) -> Result<&'static FaultInfo, String> {
-    let known = squall_nemeses::FAULTS.iter().find(|info| info.name == name);
-    known.or_else(|| command::find_user_fault(name)).ok_or_else(|| {
-        let known: Vec<&str> = squall_nemeses::FAULTS.iter().map(|info| info.name).collect();
-        format!("unknown fault `{name}`; choose from {}", known.join(", "))
-    })
+    let known = FAULTS.iter().find(|info| info.name == name);
+    known
+        .or_else(|| command::find_user_fault(name))
+        .ok_or_else(|| unknown_fault_message(name, FAULTS.iter().map(|info| info.name)))
+}
+
+/// Returns the error for the unknown fault `name`, in a place where only `valid` are allowed.
+pub(crate) fn unknown_fault_message<'a>(
+    name: &str,
+    valid: impl IntoIterator<Item = &'a str>,
+) -> String {
+    let valid: Vec<&str> = valid.into_iter().collect();
+    let advice = match synonym_or_near_miss(name, &valid) {
+        Some(meant) => did_you_mean(meant),
+        None if valid.is_empty() => String::new(),
+        None => format!("; choose from {}", valid.join(", ")),
+    };
+    format!("unknown fault `{name}`{advice}")
 }

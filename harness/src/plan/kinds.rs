@@ -59,12 +59,19 @@ pub fn unsupported_reason(
         .map(ToString::to_string)
         .collect();
     if !missing.is_empty() {
-        let field = match system.settings().is_from_cluster_file()
-            && info.needs.contains(&Capability::Leader)
-            && !capabilities.contains(&Capability::Leader)
-        {
-            true => "; set `leader` in the cluster file so that Squall can find the leader",
+        let lacks = |need| info.needs.contains(&need) && !capabilities.contains(&need);
+        let field = match system.settings().is_from_cluster_file() {
             false => "",
+            true if lacks(Capability::Transfer) => {
+                "; no field of a cluster file enables this fault"
+            }
+            true if lacks(Capability::Membership) || lacks(Capability::Grow) => {
+                "; set `members`, `join`, `leave` and `leader` in the cluster file"
+            }
+            true if lacks(Capability::Leader) => {
+                "; set `leader` in the cluster file so that Squall can find the leader"
+            }
+            true => "",
         };
         return Some(format!("{} cannot {}{field}", system.name(), missing.join(" or ")));
     }

@@ -69,7 +69,7 @@ fn an_error_in_toml_is_reported_with_its_line_and_column() {
     let line = text.lines().position(|line| line.starts_with("for_ms")).expect("a length") + 1;
     assert!(
         typo.starts_with(&format!(
-            "line {line}, column 1: unknown field `for_mss`, expected one of "
+            "line {line}, column 1: unknown field `for_mss`; did you mean `for_ms`?"
         )) && !typo.contains('\n'),
         "{typo}"
     );

@@ -305,10 +305,16 @@ impl WorkloadPlan {
         let supported = system.functions();
         match self.client_functions().into_iter().find(|f| !supported.contains(f)) {
             None => Ok(()),
-            Some(missing) => Err(format!(
-                "`{name}` does not support the operation {missing:?}, which the workload \
-                 `{workload}` needs"
+            Some(ClientFunction::Cas) if system.settings().is_from_cluster_file() => Err(format!(
+                "`--cas` needs a client program (`client`) or a `cas` request in `[http]`, and \
+                 `{name}` has neither"
             )),
+            Some(_) if system.settings().is_from_cluster_file() => Err(format!(
+                "the workload `{workload}` needs a client program (`client`), because `[http]` \
+                 supports only registers"
+            )),
+            Some(ClientFunction::Cas) => Err(format!("`{name}` does not support compare-and-set")),
+            Some(_) => Err(format!("`{name}` does not support the workload `{workload}`")),
         }
     }
 }

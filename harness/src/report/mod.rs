@@ -13,6 +13,7 @@ mod compressed_axis;
 mod crash_points;
 pub(crate) mod debug_build;
 mod evidence;
+mod follow_up;
 #[doc(hidden)]
 pub mod formatting;
 #[doc(hidden)]
@@ -29,6 +30,7 @@ pub(crate) mod page;
 mod palette;
 #[doc(hidden)]
 pub mod progress;
+pub(crate) mod rerun;
 pub(crate) mod run_page;
 pub(crate) mod runs_page;
 mod sandbox_notes;

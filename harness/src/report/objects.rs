@@ -2,7 +2,6 @@
 //! as one line of text.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::Serialize;
 use squall_checker::check::{ModelCheckReport, ModelChoiceSource};
@@ -13,7 +12,7 @@ use squall_checker::verdict::Verdict;
 use super::ReportSections;
 use super::evidence::ReportEvidence;
 use super::formatting::{format_count, plural};
-use super::hints::shell_quote_path;
+use crate::command_line::TypedArguments;
 
 /// Maximum number of objects listed individually; a history may have a million keys.
 const LISTED_MAX: usize = 1_000;
@@ -35,9 +34,9 @@ pub struct CheckedObjects {
     /// Number of objects omitted from `objects`.
     #[serde(skip_serializing_if = "is_zero")]
     not_listed: usize,
-    /// The command given to `--model-program`.
+    /// The options of `squall check` that affect the verdict, such as `--model`.
     #[serde(skip)]
-    pub(crate) model_program: Option<String>,
+    pub(crate) check_options: TypedArguments,
     /// Further data for the report, such as outages and power losses. It lives here because adding
     /// a field to the public `Report` would break the API.
     #[serde(skip)]
@@ -95,17 +94,9 @@ impl CheckedObjects {
             algorithms: check_report.algorithms.clone(),
             objects: rows.collect(),
             not_listed: check_report.objects.len().saturating_sub(LISTED_MAX),
-            model_program: None,
+            check_options: TypedArguments::default(),
             evidence: ReportEvidence::from_history(history, sections),
         }
-    }
-
-    /// Returns the `squall check` command line that repeats this check, including any
-    /// `--model-program` option. `path_arg` is the history's path, already quoted for the shell.
-    pub(super) fn recheck_command_line(&self, path_arg: &str) -> String {
-        let option = |command| format!(" --model-program {}", shell_quote_path(Path::new(command)));
-        let option = self.model_program.as_ref().map(option).unwrap_or_default();
-        format!("squall check {path_arg}{option}")
     }
 
     /// Returns a line such as `checked as cas-register: 78 objects (algorithm: zones), 1

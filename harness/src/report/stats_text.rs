@@ -265,7 +265,13 @@ fn format_client_and_node_metrics(stats: &RunStats) -> Option<String> {
     let mut facts: Vec<String> = stats
         .clients
         .iter()
-        .map(|(counter, value)| format!("{} {}", display_name(counter), format_count(*value)))
+        .filter_map(|(counter, value)| match counter.as_str() {
+            "retries" => Some(format!("client reconnections {}", format_count(*value))),
+            "retried_ok" => {
+                (*value > 0).then(|| format!("succeeded after a retry {}", format_count(*value)))
+            }
+            _ => Some(format!("{} {}", display_name(counter), format_count(*value))),
+        })
         .collect();
     if let Some((node, depth)) = stats.node_with_highest_count("queue_depth_max") {
         facts.push(format!(

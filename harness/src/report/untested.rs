@@ -1,82 +1,162 @@
 //! Finds the workloads, operations and faults that a valid run of a cluster file did not test,
 //! although the store may support them. A verdict covers only what was tested.
 
-use std::path::Path;
-
 use serde_json::Value;
-use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
+use squall_workloads::TransactionWorkloadKind;
 
 use super::Report;
-use super::hints::shell_quote_path;
+use super::rerun::ClusterFileRun;
 use super::stats::FaultStats;
-use crate::codec;
-use crate::plan::{MIXED, PLAN_FIELD, WorkloadPlan};
-use crate::systems::cluster_file::{CONCURRENT_KILLS, ClusterFileSettings, OptionalOperation};
-use crate::systems::program::TestedProgram;
+use crate::command_line::{SquallCommand, TypedArguments};
+use crate::parse::duration::{format_time_ms, parse_time_ms};
+use crate::plan::schedule::episode::EPISODES;
+use crate::plan::schedule::{self, ScheduleRecipe};
+use crate::plan::{RunTiming, WorkloadPlan};
+use crate::results::RunDirectory;
+use crate::systems::cluster_file::{
+    CONCURRENT_KILLS, ClusterFile, ClusterFileDuration, ClusterFileSettings, OptionalOperation,
+};
+use crate::systems::{SystemPlan, SystemSettings};
+
+/// The options that choose a run's faults.
+const FAULT_OPTIONS: [&str; 5] =
+    ["--faults", "--overlap", "--fault-every", "--fault-for", "--fault-intensity"];
+
+/// The options that do not apply to a transactional workload.
+const REGISTER_OPTIONS: [&str; 4] = ["--cas", "--deletes", "--retry", "--feeds"];
+
+/// The fault kinds that a store must survive unless its file disclaims them.
+const DEFAULT_CLAIMS: [&str; 2] = ["partition", "kill"];
 
 /// The features that a run did not test, and how to test them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UntestedFeatures {
     /// Comma-separated names, such as `power failures, transactions`.
     pub(super) names: String,
-    /// A command that tests some of the features.
-    pub(super) command: String,
+    /// A command that tests some of the features. It tests only what the cluster file declares.
+    pub(super) command: SquallCommand,
     /// What to add to the cluster file or the command line to test the others, as a clause.
     pub(super) advice: Option<String>,
+    /// Whether the command tests nothing new until the advice is followed.
+    needs_advice: bool,
 }
 
-/// Returns what a run did not test, or `None` if there is nothing. This applies only to runs of a
-/// cluster file with a valid verdict; any other run gives `None`.
-pub(super) fn find_untested(report: &Report) -> Option<UntestedFeatures> {
+impl UntestedFeatures {
+    /// Returns the names, the command and the advice, in the order in which the user acts on them.
+    pub(super) fn to_sentence(&self) -> String {
+        let UntestedFeatures { names, command, .. } = self;
+        match &self.advice {
+            Some(advice) if self.needs_advice => format!("{names}; {advice}, and run `{command}`"),
+            Some(advice) => format!("{names}; try `{command}`; {advice}"),
+            None => format!("{names}; try `{command}`"),
+        }
+    }
+}
+
+/// Returns what a run did not test, or `None` if there is nothing. This applies only to runs with a
+/// valid verdict, of a cluster file that still exists; any other run gives `None`.
+pub(super) fn find_untested(
+    report: &Report,
+    run_dir: Option<&RunDirectory>,
+) -> Option<UntestedFeatures> {
     let header = report.header.as_ref().filter(|_| report.judgement.verdict == Verdict::Valid)?;
-    let plan = header.extra.get(PLAN_FIELD)?;
-    let settings: ClusterFileSettings =
-        codec::from_value(plan["system"].get("cluster-file")?).ok()?;
-    let workload: WorkloadPlan = codec::from_value(&plan["workload"]).ok()?;
-    let file = &settings.cluster;
-    let faults = untested_faults(&settings, &report.numbers.faults);
-    let operations = untested_operations(&settings, &workload);
-    let is_transactional = |part: &&WorkloadPlan| part.transaction_workload_kind().is_some();
-    let lacks_transactions =
-        file.client.is_some() && !workload.component_workloads().iter().any(is_transactional);
+    let run = ClusterFileRun::from_header(header, run_dir)?;
+    let file = &run.settings.cluster;
+    let faults = untested_faults(&run.settings, &report.numbers.faults);
+    let operations = untested_operations(&run.settings, &run.workload);
+    let transactions = untested_transactions(&run.settings, &run.workload);
 
     let mut names: Vec<&str> = faults.iter().map(|(name, _)| *name).collect();
     names.extend(operations.iter().map(|operation| match operation {
         OptionalOperation::Cas => "compare-and-set",
         OptionalOperation::Delete => "deletes",
     }));
-    names.extend(lacks_transactions.then_some("transactions"));
+    names.extend(transactions.map(|_| "transactions"));
     if names.is_empty() {
         return None;
     }
 
-    // Prefer a command that works whatever the client implements.
-    let mut additions = proposed_fields(&settings, &faults, &operations);
-    let kinds = faults.iter().map(|(_, kind)| *kind).filter(|kind| *kind != CONCURRENT_KILLS);
-    let kinds = kinds.collect::<Vec<_>>().join(",");
-    let run = run_command(&settings, header);
-    let own_workload = match workload.name() {
-        MIXED => String::new(),
-        "register" if file.usual.workload.is_none() => String::new(),
-        name => format!(" --workload {name}"),
-    };
-    let can_ask_doctor = file.client.is_some() && !file.describes_existing_cluster();
-    let command = if !kinds.is_empty() {
-        format!("{run}{own_workload} --faults {kinds}")
-    } else if !operations.is_empty() && can_ask_doctor {
-        format!("squall doctor {}", quoted_cluster_file_path(&settings))
-    } else if lacks_transactions {
-        format!("{run} --workload list-append")
+    let mut additions = proposed_fields(&run.settings, &faults, &operations);
+    let is_claimed = |kind: &&str| DEFAULT_CLAIMS.contains(kind) || file.claims_to_survive(kind);
+    let kinds: Vec<&str> = faults.iter().map(|(_, kind)| *kind).filter(is_claimed).collect();
+    let self_test = run.self_test_command().filter(|_| file.client.is_some());
+    let (command, needs_advice) = if !kinds.is_empty() {
+        additions.extend(transactions.map(|name| format!("the option `--workload {name}`")));
+        (run.run_command(&options_for_faults(&run, &kinds)), false)
+    } else if let Some(name) = transactions {
+        let options = run.options.clone().without(&REGISTER_OPTIONS).with("--workload", name);
+        (run.run_command(&options), false)
+    } else if let Some(self_test) = self_test.filter(|_| !operations.is_empty()) {
+        // The self-test finds out which operations the client implements.
+        (self_test, false)
     } else {
-        format!("{run}{own_workload}")
+        (run.run_command(&options_for_new_claims(&run, !faults.is_empty())), true)
     };
-    if lacks_transactions && !command.ends_with("list-append") {
-        additions.push("the option `--workload list-append`".into());
-    }
     let advice = (!additions.is_empty())
         .then(|| format!("as far as the store supports them, add {}", additions.join(", ")));
-    Some(UntestedFeatures { names: names.join(", "), command, advice })
+    Some(UntestedFeatures { names: names.join(", "), command, advice, needs_advice })
+}
+
+/// Returns the run's options with the faults `kinds`, and with enough time for all of them.
+fn options_for_faults(run: &ClusterFileRun, kinds: &[&str]) -> TypedArguments {
+    /// Whether the faults fit can depend on the seed.
+    const SEEDS: u64 = 20;
+    const DOUBLINGS_MAX: u32 = 8;
+    let options = run.options.clone().without(&FAULT_OPTIONS).with("--faults", kinds.join(","));
+    let time_ms = |name| options.value(name).and_then(|time| parse_time_ms(time).ok());
+    let usual_ms = run.settings.cluster.usual.time.map(ClusterFileDuration::as_ms);
+    let chosen_ms = time_ms("--time").or(usual_ms);
+    if chosen_ms.is_none() && run.settings.recovery_times().is_some() {
+        return options; // The default length grows with the faults.
+    }
+    let chosen_ms = chosen_ms.unwrap_or_else(|| RunTiming::default().total_ms());
+    let system = SystemPlan::ClusterFile(Box::new(run.settings.clone()));
+    let recipe = ScheduleRecipe::from(kinds.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let fits = |total_ms: &u64| {
+        let timing = RunTiming::from_total(*total_ms, RunTiming::default().operation_timeout_ms);
+        (0..SEEDS).all(|seed| schedule::generate(seed, (&system, None), &timing, &recipe).is_ok())
+    };
+    match (0..DOUBLINGS_MAX).map(|times| chosen_ms.saturating_mul(1 << times)).find(fits) {
+        Some(total_ms) if total_ms == chosen_ms => options,
+        Some(total_ms) => options.with("--time", format_time_ms(total_ms)),
+        None => options.without(&["--time"]),
+    }
+}
+
+/// Returns the run's options without those that would keep a run from using new entries of
+/// `operations` and, if `adds_faults`, of `survives`.
+fn options_for_new_claims(run: &ClusterFileRun, adds_faults: bool) -> TypedArguments {
+    let mut options = run.options.clone().without(&["--cas", "--deletes"]);
+    let ClusterFile { usual, promises, .. } = &run.settings.cluster;
+    let is_default = usual.workload.is_none() && *promises == Default::default();
+    if is_default && options.value("--workload") == Some("register") {
+        options = options.without(&["--workload"]);
+    }
+    match (adds_faults, &usual.faults) {
+        (false, _) => options,
+        (true, None) => options.without(&FAULT_OPTIONS),
+        (true, Some(_)) => options.without(&FAULT_OPTIONS).with("--faults", EPISODES),
+    }
+}
+
+/// Returns a transactional workload for which the cluster file promises an isolation level, unless
+/// the run had transactions.
+fn untested_transactions(
+    settings: &ClusterFileSettings,
+    workload: &WorkloadPlan,
+) -> Option<&'static str> {
+    let parts = workload.component_workloads();
+    let mut kinds = parts.iter().filter_map(|part| part.transaction_workload_kind());
+    if kinds.any(|kind| !kind.is_single_op()) || settings.check_transaction_support().is_err() {
+        return None;
+    }
+    let kinds = squall_workloads::TRANSACTION_WORKLOADS.iter().map(|info| info.name);
+    kinds
+        .filter(|name| {
+            TransactionWorkloadKind::from_name(name).is_some_and(|it| !it.is_single_op())
+        })
+        .find(|name| settings.isolation_level_for(name).is_some())
 }
 
 /// Returns the common faults that never took effect and are not disclaimed, as `(display name,
@@ -159,34 +239,6 @@ fn proposed_fields(
         fields.push(format!("`operations = {names:?}`"));
     }
     fields
-}
-
-/// Returns the `squall run` command for the same cluster and program.
-fn run_command(settings: &ClusterFileSettings, header: &HistoryHeader) -> String {
-    let mut command = format!("squall run {}", quoted_cluster_file_path(settings));
-    if settings.cluster.describes_existing_cluster() {
-        return command + " --live";
-    }
-    if settings.nodes != settings.cluster.usual.nodes.unwrap_or(ClusterFileSettings::DEFAULT_NODES)
-    {
-        command += &format!(" --nodes {}", settings.nodes);
-    }
-    if let Some(program) = TestedProgram::from_header(header).filter(|program| program.named) {
-        let name = program.release.map_or(program.path, Into::into);
-        command += &format!(" --program {}", shell_quote_path(&name));
-    }
-    command
-}
-
-/// Returns the cluster file's path, quoted for a shell. The file is `<name>.toml`, or `squall.toml`
-/// if the cluster takes its name from the directory.
-fn quoted_cluster_file_path(settings: &ClusterFileSettings) -> String {
-    let (dir, name): (&Path, &str) = (&settings.files, &settings.name);
-    let own = dir.join(format!("{name}.toml"));
-    let is_named_by_dir = dir.file_name().is_some_and(|dir| dir == name);
-    let path = if is_named_by_dir && !own.exists() { dir.join("squall.toml") } else { own };
-    let cwd = std::env::current_dir().unwrap_or_default();
-    shell_quote_path(path.strip_prefix(cwd).unwrap_or(&path))
 }
 
 #[cfg(test)]

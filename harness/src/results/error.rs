@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::command_line::SquallCommand;
 use crate::exit::usage;
 
 /// An error from creating, finding or writing a run directory.
@@ -91,10 +92,8 @@ impl ResultsError {
                 let plans = ["replay.json", "plan.json"].map(|name| path.join(name));
                 match plans.into_iter().find(|plan| plan.is_file()) {
                     Some(plan) => {
-                        format!(
-                            "to rerun the plan in this directory, use `squall run --plan {}`",
-                            plan.display()
-                        )
+                        let run = SquallCommand::new("run").path_option("--plan", plan);
+                        format!("to rerun the plan in this directory, use `{run}`")
                     }
                     None => "specify a run directory or a history file".into(),
                 }

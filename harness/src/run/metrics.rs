@@ -66,13 +66,14 @@ impl MetricsCollector {
 /// Records the clients' counters: reconnections, and operations that succeeded after a retry.
 pub(super) fn record_client_counters(
     history: &RecorderHandle,
-    retries: u64,
+    reconnections: u64,
     succeeded_after_retry: u64,
 ) {
     history.record_finding(HarnessObservation::Counters {
         node: "clients".into(),
         counters: sorting::collect_map([
-            ("retries".into(), retries),
+            // Stored histories have this name.
+            ("retries".into(), reconnections),
             ("retried_ok".into(), succeeded_after_retry),
         ]),
     });

@@ -9,6 +9,7 @@ use squall_checker::history::mark::HistoryHeader;
 use super::client::{SimClient, SimClientConfig, SimFinalReads};
 use crate::client::final_reads::NodeFinalReads;
 use crate::plan::{FinalReadGenerator, RunPlan, WorkloadInstance, node_names};
+use crate::report::formatting::plural;
 use crate::run::clients::{ClientIndex, retry_window_ns};
 
 /// Builds the history header of a simulated run.
@@ -19,7 +20,7 @@ pub(super) fn build_header(plan: &RunPlan, system: &str) -> HistoryHeader {
         seed: plan.seed,
         clock: Default::default(),
         requested: plan.requested.clone(),
-        system: format!("{system}, {} nodes", plan.system.nodes()),
+        system: format!("{system}, {}", plural(plan.system.nodes().into(), "node")),
         nodes: node_names(plan.system.nodes()),
         spares: plan.spare_names(),
         workload: plan.workload.name().into(),

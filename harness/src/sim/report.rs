@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use squall_checker::verdict::Verdict;
 
+use crate::command_line::SquallCommand;
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
 use crate::results::coverage::{RunCoverage, rare_state_display_name, rare_state_names};
 use crate::sim::explore::SimRunSummary;
@@ -21,7 +22,7 @@ const UNDECIDED_PERCENT_MAX: u64 = 1;
 pub(crate) struct SimCampaignSummary {
     system: String,
     /// The command that reproduces a run, without its seed.
-    command: String,
+    command: SquallCommand,
     valid: u64,
     /// Number of inconclusive runs, by reason.
     undecided: BTreeMap<String, u64>,
@@ -47,7 +48,7 @@ pub(crate) struct SimFailureGroup {
 }
 
 impl SimCampaignSummary {
-    pub(crate) fn new(system: &str, command: String) -> SimCampaignSummary {
+    pub(crate) fn new(system: &str, command: SquallCommand) -> SimCampaignSummary {
         SimCampaignSummary {
             system: system.to_owned(),
             command,
@@ -76,7 +77,7 @@ impl SimCampaignSummary {
             (None, Some(Verdict::Valid)) => self.valid += 1,
             (None, verdict) => {
                 let verdict = verdict.unwrap_or(Verdict::HarnessError);
-                self.worst = if self.undecided.is_empty() { verdict } else { Verdict::Unknown };
+                self.worst = Verdict::merge([self.worst, verdict]);
                 *self.undecided.entry(format!("{verdict}: {message}")).or_default() += 1;
             }
         }
@@ -123,6 +124,7 @@ impl SimCampaignSummary {
     pub(crate) fn verdict(&self) -> Verdict {
         match self.n_undecided() {
             _ if !self.groups.is_empty() => Verdict::Invalid,
+            _ if self.n_runs() == 0 => Verdict::Unknown,
             undecided if undecided == self.n_runs() => self.worst,
             undecided if undecided * 100 > self.n_runs() * UNDECIDED_PERCENT_MAX => {
                 Verdict::Unknown
@@ -151,8 +153,8 @@ pub(crate) fn format_summary(summary: &SimCampaignSummary) -> String {
             format_percent_two_digits(from),
             format_percent_two_digits(to)
         );
-        let _ =
-            writeln!(text, "    reproduce: `{} --runs 1 --seed {}`", summary.command, group.seed);
+        let command = summary.command.clone().option("--seed", group.seed);
+        let _ = writeln!(text, "    reproduce: `{}`", escape_text(&command.to_string()));
         if !group.other_seeds.is_empty() {
             let seeds: Vec<String> = group.other_seeds.iter().map(ToString::to_string).collect();
             let _ = writeln!(text, "    other failing seeds: {}", seeds.join(", "));
@@ -237,7 +239,10 @@ mod tests {
 
     #[test]
     fn the_first_hit_is_the_one_with_the_lowest_number() {
-        let mut summary = SimCampaignSummary::new("raft", "squall sim raft".into());
+        let mut summary = SimCampaignSummary::new(
+            "raft",
+            SquallCommand::new("sim").args(["raft", "--runs", "1"]),
+        );
         for (number, seed) in [(4, 44), (2, 22), (9, 99)] {
             summary.add_run(number, seed, outcome(Verdict::Invalid));
         }
@@ -256,8 +261,16 @@ mod tests {
     }
 
     #[test]
+    fn runs_that_are_all_vacuous_are_vacuous_together() {
+        let mut summary = SimCampaignSummary::new("raft", SquallCommand::new("sim"));
+        assert_eq!(summary.verdict(), Verdict::Unknown, "nothing has run");
+        (0..3).for_each(|number| summary.add_run(number, number, outcome(Verdict::Vacuous)));
+        assert_eq!(summary.verdict(), Verdict::Vacuous);
+    }
+
+    #[test]
     fn more_than_one_percent_without_a_verdict_makes_all_unknown() {
-        let mut summary = SimCampaignSummary::new("raft", String::new());
+        let mut summary = SimCampaignSummary::new("raft", SquallCommand::new("sim"));
         summary.add_run(0, 0, outcome(Verdict::Vacuous));
         assert_eq!(summary.verdict(), Verdict::Vacuous);
         (1..99).for_each(|number| summary.add_run(number, number, outcome(Verdict::Valid)));

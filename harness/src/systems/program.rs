@@ -123,7 +123,8 @@ impl TestedProgram {
     pub(crate) fn describe(&self) -> String {
         let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
         let space = if self.version.is_empty() { "" } else { " " };
-        let starts = self.starts.as_ref().map(|it| format!("; it starts {}", it.describe()));
+        let starts =
+            self.starts.as_ref().map(|it| format!("; clients were served by {}", it.describe()));
         let starts = starts.unwrap_or_default();
         format!("{}{space}{}, SHA-256 {hash}…{starts}", self.path.display(), self.version)
     }

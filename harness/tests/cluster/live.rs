@@ -24,13 +24,13 @@ struct MockClusterState {
 }
 
 /// Three in-process HTTP servers that share one key-value store.
-struct MockHttpCluster {
+pub(crate) struct MockHttpCluster {
     shared: Arc<MockClusterState>,
     ports: Vec<u16>,
 }
 
 impl MockHttpCluster {
-    fn start(is_stale: bool) -> MockHttpCluster {
+    pub(crate) fn start(is_stale: bool) -> MockHttpCluster {
         let shared = Arc::new(MockClusterState { is_stale, ..MockClusterState::default() });
         let serve = |number: usize| {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -49,7 +49,7 @@ impl MockHttpCluster {
     }
 
     /// Writes the cluster file `live.toml`, with `faults` appended.
-    fn write_cluster_file(&self, squall: &Squall, faults: &str) {
+    pub(crate) fn write_cluster_file(&self, squall: &Squall, faults: &str) {
         let nodes: Vec<String> =
             self.ports.iter().map(|port| format!("\"127.0.0.1:{port}\"")).collect();
         let text = format!(

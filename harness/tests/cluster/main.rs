@@ -28,6 +28,7 @@ mod old_kernel;
 mod online;
 mod operations;
 mod planted_bugs;
+mod printed_commands;
 mod quirky_store;
 mod replay;
 mod reported_paths;

@@ -166,7 +166,9 @@ fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
 
 /// Returns the output of a user-defined fault command if it failed on any node. `probe_result` is
 /// the recorded result of the probe that verified the fault.
-fn failed_fault_command_output(probe_result: &serde_json::Value) -> Option<String> {
+pub(in crate::check) fn failed_fault_command_output(
+    probe_result: &serde_json::Value,
+) -> Option<String> {
     let per_node = probe_result["proofs"].as_array().into_iter().flatten();
     let mut answers = std::iter::once(probe_result).chain(per_node).map(|proof| &proof["answered"]);
     let output = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;

@@ -50,7 +50,7 @@ pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut R
         Some((message, began_ns)) if changes.iter().all(|change_ns| *change_ns < began_ns) => {
             evidence.record_missing_essential_evidence(
                 message,
-                "measure the failover time with `squall doctor FILE` and set `takes_over` to it; \
+                "measure the failover time with the client self-test and set `takes_over` to it; \
                  remove `takes_over` if the store does not fail over",
             );
         }

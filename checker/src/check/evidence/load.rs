@@ -37,8 +37,8 @@ pub(super) fn check_writes_acknowledged(
     }
     if acknowledged.count() == 0 {
         evidence.record_missing_essential_evidence(
-            format!("the store accepts no writes: none of {n_attempts} attempts was acknowledged"),
-            "see the clients' errors with `squall check RUN --numbers`, and test the clients with `squall doctor FILE`",
+            format!("the store accepts no writes: {}", unacknowledged(n_attempts, "")),
+            "see the clients' errors in the report, and run the client self-test",
         );
     } else if let (Some(healed_ns), Some(0)) = (healed_ns, evidence.writes_after_last_heal) {
         match writes.filter(|write| write.invoked_ns >= healed_ns).count() {
@@ -49,8 +49,8 @@ pub(super) fn check_writes_acknowledged(
             ),
             n_late => evidence.record_missing_essential_evidence(
                 format!(
-                    "the store no longer accepts writes: none of {n_late} attempts after the last \
-                     heal was acknowledged"
+                    "the store no longer accepts writes: {}",
+                    unacknowledged(n_late, " after the last heal")
                 ),
                 SLOW_RECOVERY_REMEDY,
             ),
@@ -104,10 +104,18 @@ pub(super) fn check_operation_counts(
     }
 }
 
+/// Says that none of `count` attempts to write, made at the time `when`, was acknowledged.
+fn unacknowledged(count: usize, when: &str) -> String {
+    match count {
+        1 => format!("the only attempt{when} was not acknowledged"),
+        _ => format!("none of {count} attempts{when} was acknowledged"),
+    }
+}
+
 const MORE_LOAD_REMEDY: &str = "use a longer `--time` or a higher `--rate`";
 
-const FAILING_STORE_REMEDY: &str = "most operations fail even without a fault; test the clients \
-    with `squall doctor FILE`, or give a slow store a longer `--operation-timeout`";
+const FAILING_STORE_REMEDY: &str = "most operations fail even without a fault; run the client \
+    self-test, or give a slow store a longer `--operation-timeout`";
 
 /// Warns if no two operations overlapped in time, although there were several clients.
 ///

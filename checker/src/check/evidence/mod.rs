@@ -17,6 +17,7 @@ use serde::Serialize;
 
 #[doc(hidden)]
 pub use self::access::{OBJECTS_FIELD, ObjectKind, ReadWriteSet, WorkloadTable};
+pub(super) use self::faults::failed_fault_command_output;
 #[doc(hidden)]
 pub use self::faults::fault_rejection_message;
 pub(super) use self::final_reads::final_reads_start_ns;

@@ -99,6 +99,32 @@ fn a_node_that_is_never_ready_at_the_start_is_a_harness_error_even_if_it_ended()
 }
 
 #[test]
+fn a_failed_start_ends_with_its_cause_and_an_exit_is_no_timeout() {
+    let finding = |reason: &str| {
+        let run = valid_run_with(|run| {
+            run.fail_readiness("n1", "start");
+            let wait = run.events.iter_mut().find(|event| event.3["ok"] == false).unwrap();
+            (wait.3["reason"], wait.3["log_tail"]) = (json!(reason), json!([]));
+        });
+        check_run(&run).findings.remove(0)
+    };
+    assert_eq!(
+        finding("its process ended with exit status 3").message,
+        "node n1 did not become ready after its start: its process ended with exit status 3"
+    );
+    assert!(finding("refused").evidence.last().unwrap().ends_with(": refused"));
+}
+
+#[test]
+fn a_failed_end_command_is_quoted_without_json() {
+    let said = "`end` of `fault.x`: ture: not found";
+    let probe = json!({"ok": false, "answered": {"ok": false, "said": said}});
+    let run = valid_run_with(|run| run.edit_stage("healed", |it| it["probe"] = probe.clone()));
+    assert_finding(&run, HarnessError, None, &format!("could not be healed: {said}"));
+    assert!(check_run(&run).findings[0].evidence.iter().all(|line| !line.contains('{')));
+}
+
+#[test]
 fn a_node_that_does_not_recover_after_a_proved_heal_has_lost_liveness() {
     let run = valid_run_with(|run| run.fail_readiness("n3", "recovery"));
     assert_finding(
@@ -191,7 +217,7 @@ fn a_refuted_heal_is_a_harness_error_and_no_loss_of_liveness() {
         "fault 1 (partition) was healed at 2.010 s, but Squall's probe shows that it is still in \
          effect",
     );
-    assert_eq!(check_run(&run).findings[0].evidence, [r#"probe: {"ok":false,"saw":"still cut"}"#]);
+    assert_eq!(check_run(&run).findings[0].evidence, ["probe: saw still cut"]);
 }
 
 #[test]

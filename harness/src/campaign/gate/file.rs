@@ -10,10 +10,8 @@ use crate::image::is_image_reference;
 use crate::options::plan::{cluster_file_path, plan_from_args, read_plan, read_text};
 use crate::options::program;
 use crate::parse::typo;
-use crate::plan::schedule::episode::EPISODES;
-use crate::plan::schedule::profiles::{DEFAULT, PROFILES};
+use crate::plan::schedule::profiles::DEFAULT;
 use crate::statistics::runs_to_detect_bug;
-use crate::systems::SYSTEMS;
 
 /// Format version of the gate file.
 const FORMAT: u32 = 1;
@@ -128,12 +126,6 @@ pub(crate) enum TestedVersion {
 /// Number of runs of a check that sets neither `runs` nor `rate`.
 const RUNS_DEFAULT: u32 = 5;
 
-/// Returns the names of all fault profiles and systems, as candidates for typo suggestions.
-fn profile_and_system_names() -> impl Iterator<Item = &'static str> {
-    let profiles = PROFILES.iter().map(|profile| profile.name).chain([EPISODES]);
-    profiles.chain(SYSTEMS.iter().map(|system| system.name))
-}
-
 /// Maximum size of a gate file.
 const BYTES_MAX: u64 = 1 << 20;
 
@@ -171,7 +163,7 @@ impl GateFile {
                          several checks"
                         .into();
                 }
-                typo::with_suggestion(&error, profile_and_system_names())
+                error
             })?;
         if gate.squall_gate != FORMAT {
             return Err(format!(
@@ -184,12 +176,7 @@ impl GateFile {
         }
         for check in &gate.checks {
             check.validate().map_err(|why| {
-                typo::add_position_and_suggestion(
-                    text,
-                    &check.name,
-                    &format!("check `{}`: {why}", check.name),
-                    profile_and_system_names(),
-                )
+                typo::add_position(text, &check.name, &format!("check `{}`: {why}", check.name))
             })?;
         }
         Ok(gate)

@@ -32,6 +32,7 @@ use self::subject::ZooSubject;
 use crate::campaign::zoo::report::ZooScoreRow;
 use crate::campaign::{ChildRunSpec, ExitedRun, RunPool};
 use crate::codec;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 
 /// Settings of a zoo session.
@@ -279,15 +280,16 @@ fn summary_lines(score: &ZooScore<'_>) -> Vec<String> {
             seconds(time.to)
         ),
         format!(
-            "false positives on stores without a planted bug: {} in {} runs",
-            score.false_alarms, score.control_runs
+            "false positives on stores without a planted bug: {} in {}",
+            score.false_alarms,
+            plural(u64::from(score.control_runs), "run")
         ),
     ];
     let undecided: u32 = score.cards.iter().flat_map(|card| card.undecided.values()).sum();
     if undecided > 0 {
         lines.push(format!(
-            "{undecided} more runs were inconclusive and are not counted above; zoo.json lists \
-             them"
+            "not counted above: {}, listed in zoo.json",
+            plural(undecided.into(), "inconclusive run")
         ));
     }
     let unseen =

@@ -83,7 +83,8 @@ impl PlanArgs {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
         let times = plan.system.settings().recovery_times();
         let needed_ms = times.map_or(0, |it| it.failover_ms.max(it.restart_ms)).max(CALM_PHASE_MS);
-        let total_ms = plan.timing.total_ms() - if self.time.is_none() { OVERHEAD_MS } else { 0 };
+        let total_ms =
+            plan.timing.total_ms() - if self.chosen_time_ms().is_none() { OVERHEAD_MS } else { 0 };
         let (warm_up_ms, recovery_ms) = (warm_up_ms.min(CALM_PHASE_MS), recovery_ms.min(needed_ms));
         let storm_ms = total_ms - warm_up_ms - recovery_ms;
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };

@@ -8,8 +8,9 @@ use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
 
 use super::PlanArgs;
 use super::values::{DurationRange, PercentRange};
+use crate::command_line::{SquallCommand, TypedArguments};
 use crate::exit::usage;
-use crate::parse::typo::with_suggestion_within;
+use crate::parse::fault::unknown_fault_message;
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::mix::claimed_kinds;
 use crate::plan::schedule::profiles::{self, FaultProfile};
@@ -37,13 +38,15 @@ impl PlanArgs {
         [profiles::DEFAULT, EPISODES].contains(&self.faults_spec())
     }
 
-    /// Prints the names of the fault kinds that the plan leaves out, without the reasons.
-    pub(crate) fn print_omitted_fault_kinds(&self, plan: &RunPlan) {
+    /// Prints the names of the fault kinds that the plan leaves out, without the reasons. `typed`
+    /// are these options as the user gave them.
+    pub(crate) fn print_omitted_fault_kinds(&self, plan: &RunPlan, typed: &TypedArguments) {
         let kinds: Vec<&str> = self.omitted_kinds(plan).into_iter().map(|(kind, _)| kind).collect();
         if !kinds.is_empty() {
             stdout::print_note(&format!(
-                "faults not injected: {}; run `squall plan` to see why",
-                kinds.join(", ")
+                "faults not injected: {}; run `{}` to see why",
+                kinds.join(", "),
+                SquallCommand::new("plan").typed(typed)
             ));
         }
     }
@@ -168,7 +171,7 @@ impl PlanArgs {
         let default_ms = RunTiming::default().total_ms();
         let n_kinds = if recipe.all { recipe.kinds.len() } else { 0 };
         let storm_ms = |total_ms| RunTiming::from_total(total_ms, self.operation_timeout).storm_ms;
-        self.time.unwrap_or_else(|| {
+        self.chosen_time_ms().unwrap_or_else(|| {
             rhythm.map_or(default_ms, |rhythm| rhythm.min_run_duration_ms(n_kinds, storm_ms))
         })
     }
@@ -178,7 +181,7 @@ impl PlanArgs {
         let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
         let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.timing.worst_case_ms());
         let is_stretched = plan.system.settings().recovery_times().is_some()
-            && self.time.is_none()
+            && self.chosen_time_ms().is_none()
             && total_ms > RunTiming::default().total_ms();
         let why = if is_stretched {
             " (longer than the default, to fit the restart time `returns` and the failover time \
@@ -205,7 +208,7 @@ impl PlanArgs {
         if plan.has_episodes() && n_short < n_all {
             return;
         }
-        let remedy = match (&self.fault_for, self.time) {
+        let remedy = match (&self.fault_for, self.chosen_time_ms()) {
             _ if n_short == 0 => return,
             (Some(_), _) => "use a longer `--fault-for`",
             (None, Some(_)) => "use a longer `--time`, or remove `--time`",
@@ -341,10 +344,17 @@ pub(super) fn parse_fault_kinds(
                 "use it alone, or list individual fault kinds; see `squall list faults`",
             ));
         }
-        let info = fault_info(name).map_err(|error| {
-            let profiles = profiles::PROFILES.iter().map(|profile| profile.name).chain([EPISODES]);
+        let info = fault_info(name).map_err(|_| {
+            let all =
+                squall_nemeses::FAULTS.iter().chain(system.settings().user_defined_fault_kinds());
+            let possible =
+                all.filter(|info| unsupported_reason(info, system, deployment).is_none());
+            let profiles = profiles::PROFILES.iter().map(|profile| profile.name);
+            let sets = profiles.chain([EPISODES, "all", "none", "swarm"]);
+            let sets = sets.filter(|_| flag == "--faults" && !list.contains(','));
+            let valid = possible.map(|info| info.name).chain(sets);
             usage(
-                format!("{flag}: {}", with_suggestion_within(2, &error, profiles)),
+                format!("{flag}: {}", unknown_fault_message(name, valid)),
                 "see `squall list faults`; profiles, `all`, `none` and `swarm` cannot be combined",
             )
         })?;

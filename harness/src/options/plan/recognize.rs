@@ -5,6 +5,8 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
+use crate::command_line::SquallCommand;
+
 /// The kinds of files that a user may pass by mistake in place of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InputFileKind {
@@ -63,23 +65,25 @@ impl InputFileKind {
 
     /// Returns a description of the file and a hint with the right command for it.
     pub(super) fn description_and_hint(self, path: &Path) -> (&'static str, String) {
-        let path = path.display();
+        let command = SquallCommand::new;
         match self {
             InputFileKind::Empty => {
                 ("the file is empty", "`squall plan --toml` prints a plan to start from".into())
             }
-            InputFileKind::Plan => {
-                ("this is a plan", format!("run it with `squall run --plan {path}`"))
-            }
+            InputFileKind::Plan => (
+                "this is a plan",
+                format!("run it with `{}`", command("run").path_option("--plan", path)),
+            ),
             InputFileKind::Topology => (
                 "this is a topology, not a plan",
                 format!(
-                    "generate a plan for it with `squall plan --topology {path}`, or add it to a \
-                     plan as the `[topology]` table"
+                    "generate a plan for it with `{}`, or add it to a plan as the `[topology]` \
+                     table",
+                    command("plan").path_option("--topology", path)
                 ),
             ),
             InputFileKind::History => {
-                ("this is a history", format!("check it with `squall check {path}`"))
+                ("this is a history", format!("check it with `{}`", command("check").path(path)))
             }
             InputFileKind::Verdict => (
                 "this is the verdict of a run",

@@ -10,6 +10,7 @@ use super::PlanArgs;
 use super::cluster_file::{DEFAULT_FILE, DEFAULT_NODES, is_cluster_file, read_cluster_file};
 use crate::exit::usage;
 use crate::parse::database;
+use crate::spelling::{did_you_mean, suggest_or_list};
 use crate::systems::{SYSTEMS, SystemPlan, etcd, quorum, raft};
 
 impl PlanArgs {
@@ -34,6 +35,7 @@ impl PlanArgs {
                 let mut system = read_cluster_file(Path::new(name), nodes(DEFAULT_NODES)?)?;
                 if let SystemPlan::ClusterFile(settings) = &mut system {
                     let default = &settings.cluster.usual;
+                    self.usual.get_or_init(|| default.clone());
                     if let Some(faults) = &default.faults {
                         self.usual_faults.get_or_init(|| faults.clone());
                     }
@@ -88,8 +90,13 @@ impl PlanArgs {
             }
             other => {
                 let known: Vec<&str> = SYSTEMS.iter().map(|system| system.name).collect();
+                let file = format!("{other}.toml");
+                let advice = match Path::new(&file).is_file() {
+                    true => did_you_mean(&file),
+                    false => suggest_or_list(other, &known),
+                };
                 return Err(usage(
-                    format!("unknown system `{other}`; choose one of {}", known.join(", ")),
+                    format!("unknown system `{other}`{advice}"),
                     database::unknown_system_hint(other),
                 ));
             }

@@ -15,6 +15,7 @@ use super::recognize::InputFileKind;
 use crate::codec::{self, SCHEMA, SourceDocument};
 use crate::exit::usage;
 use crate::plan::Overlay;
+use crate::report::formatting::plural;
 
 /// Options that describe the network topology.
 #[derive(Debug, Clone, clap::Args)]
@@ -125,7 +126,7 @@ impl TopologyArgs {
         let n_nodes = u32::try_from(topology.n_nodes())?;
         match requested {
             Some(requested) if requested != n_nodes => Err(usage(
-                format!("--nodes {requested}: the topology has {n_nodes} nodes"),
+                format!("--nodes {requested}: the topology has {}", plural(n_nodes as u64, "node")),
                 "remove `--nodes`; the topology sets the number of nodes",
             )),
             _ => Ok(n_nodes),

@@ -1,7 +1,7 @@
 //! Builds the clients' workload from the command-line options, or picks the system's default.
 
 use anyhow::Result;
-use squall_workloads::{Options, WorkloadKind};
+use squall_workloads::{Options, TRANSACTION_WORKLOADS, WORKLOADS, WorkloadKind};
 
 use super::PlanArgs;
 use crate::exit::usage;
@@ -9,6 +9,7 @@ use crate::plan::schedule::TargetPolicy;
 use crate::plan::schedule::profiles::FaultProfile;
 use crate::plan::{MIXED, MixedWorkload, WorkloadPlan, feeds};
 use crate::report::stdout;
+use crate::spelling::{did_you_mean, near_miss};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::OptionalOperation;
 
@@ -55,7 +56,13 @@ impl PlanArgs {
             return Ok((mixed.into(), feeds));
         }
         let workload = WorkloadPlan::from_name(name, options).ok_or_else(|| {
-            usage(format!("--workload {name}: unknown workload"), "see `squall list workloads`")
+            let names = WORKLOADS.iter().chain(TRANSACTION_WORKLOADS).map(|info| info.name);
+            let meant = near_miss(name, names.chain([MIXED, feeds::FEED_WORKLOAD.name]));
+            let advice = meant.map(did_you_mean).unwrap_or_default();
+            usage(
+                format!("--workload {name}: unknown workload{advice}"),
+                "see `squall list workloads`",
+            )
         })?;
         if self.workload.is_some() || has_chosen_operations {
             return Ok((workload, feeds));
@@ -65,12 +72,14 @@ impl PlanArgs {
 
     /// Returns the workload options, with the rate capped at the system's maximum.
     fn workload_options(&self, system: &SystemPlan, seed: u64) -> Options {
+        let chosen = self.rate.or_else(|| self.usual.get()?.rate);
+        let asked = chosen.unwrap_or(Options::default().rate);
         let rate = match system.settings().ops_per_second_max() {
-            Some(max_rate) if self.rate == 0 => max_rate,
-            Some(max_rate) => self.rate.min(max_rate),
-            None => self.rate,
+            Some(max_rate) if asked == 0 => max_rate,
+            Some(max_rate) => asked.min(max_rate),
+            None => asked,
         };
-        if rate != self.rate && self.rate != Options::default().rate {
+        if chosen.is_some_and(|chosen| chosen != rate) {
             stdout::print_note(&format!(
                 "limiting the load to {rate} operations per second; raise `rate` in the cluster \
                  file to allow more"

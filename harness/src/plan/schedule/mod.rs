@@ -133,7 +133,7 @@ pub fn generate(
     let periods = generate_fault_periods(&mut time_rng, timing, recipe, (slot_ms, rhythm));
     if recipe.all && periods.len() < recipe.kinds.len() {
         return Err(format!(
-            "the fault phase of {} ms has room for only {} faults, but {} kinds of faults were \
+            "the fault phase of {} ms has room for only {} of the {} kinds of faults that were \
              requested; use a longer --time or a shorter --fault-every",
             timing.storm_ms,
             periods.len(),

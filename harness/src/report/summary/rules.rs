@@ -7,7 +7,7 @@ use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::formatting::{format_count, plural};
+use crate::report::formatting::plural;
 
 /// One row of the report's table of rules.
 #[derive(Debug, Serialize)]
@@ -59,8 +59,8 @@ pub(super) fn rule_rows(
             name: "traces".into(),
             verdict: Verdict::Valid,
             message: format!(
-                "no violation in the event traces of {} nodes",
-                format_count(nodes as u64)
+                "no violation in the event traces of {}",
+                plural(nodes as u64, "node")
             ),
             evidence: Vec::new(),
         });

@@ -1,20 +1,20 @@
 //! Suggests commands that the reader of a report may want to run next, ready to paste.
 
-use std::borrow::Cow;
 use std::path::Path;
 
 use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::hints::{run_used_cluster_file, shell_quote_path};
+use crate::report::follow_up::FollowUpCommands;
+use crate::report::page::to_sentence;
 use crate::report::untested::{self, UntestedFeatures};
 use crate::results::RunDirectory;
 
 /// A suggested shell command and its purpose.
 #[derive(Debug, Serialize)]
 pub(in crate::report) struct SuggestedCommand {
-    pub(in crate::report) what: Cow<'static, str>,
+    pub(in crate::report) what: String,
     pub(in crate::report) command: String,
 }
 
@@ -25,40 +25,36 @@ pub(super) fn suggest_commands(
     input_path: &str,
     run_dir: Option<&RunDirectory>,
 ) -> Vec<SuggestedCommand> {
-    let input_path = shell_quote_path(Path::new(input_path));
-    let has_plan = run_dir.is_some_and(|run_dir| run_dir.plan().exists());
-    let check = report.objects.recheck_command_line(&input_path);
+    let commands = FollowUpCommands::new(report, Path::new(input_path), run_dir);
     let mut next = Vec::new();
-    let mut add =
-        |what: &'static str, command| next.push(SuggestedCommand { what: what.into(), command });
-    match report.judgement.verdict {
-        Verdict::Invalid if has_plan => {
-            add(
-                "See how often the violation reproduces",
-                format!("squall replay {input_path} --runs 10"),
-            );
-        }
-        Verdict::Unknown => {
-            let command = format!("{check} --budget 10m,8GiB");
-            add("Give the checker more time and memory", command);
-        }
-        Verdict::HarnessError if run_used_cluster_file(report) => {
-            add("Read the node logs", format!("tail {input_path}/nodes/*/log.txt"));
-        }
-        // A vacuous verdict already includes its own advice.
-        Verdict::Vacuous => {}
-        Verdict::HarnessError => {
-            add("Check what this machine supports", "squall doctor".to_owned());
-        }
-        Verdict::Valid | Verdict::Invalid => {}
+    let mut add = |what: &str, command: String| {
+        let what = to_sentence(what).trim_end_matches('.').to_owned();
+        next.push(SuggestedCommand { what, command });
+    };
+    if let Some(replay) = commands.exact_replay() {
+        add("replay the recording deterministically", replay.to_string());
+    } else if let Some(replay) = commands.replay() {
+        add("see how often the violation reproduces", replay.to_string());
     }
-    add("Check the saved history again", check);
-    if let Some(UntestedFeatures { names, command, advice }) = untested::find_untested(report) {
+    if report.judgement.verdict == Verdict::Unknown
+        && let Some(check) = commands.check_with_budget("10m,8GiB")
+    {
+        add("give the checker more time and memory", check.to_string());
+    }
+    if let Some((why, doctor)) = commands.self_test() {
+        add(why, doctor.to_string());
+    }
+    if let Some((what, command)) = commands.diagnosis() {
+        add(what, command);
+    }
+    if let Some(check) = commands.check() {
+        add("check the saved history again", check.to_string());
+    }
+    if let Some(UntestedFeatures { names, command, advice, .. }) =
+        untested::find_untested(report, run_dir)
+    {
         let advice = advice.map(|it| format!("; {}", it.replace('`', ""))).unwrap_or_default();
-        next.push(SuggestedCommand {
-            what: format!("Not tested: {names}{advice}").into(),
-            command,
-        });
+        add(&format!("not tested: {names}{advice}"), command.to_string());
     }
     next
 }

@@ -34,6 +34,7 @@ use super::stall::StallMeter;
 use super::stop_run_on_failure;
 use crate::codec;
 use crate::plan::RunPlan;
+use crate::report::formatting::plural;
 use crate::results::RunDirectory;
 use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultStep};
 use crate::systems::{Member, System, SystemPlan};
@@ -148,8 +149,11 @@ async fn run_and_record(
     let system: Arc<dyn System> = plan.open_system()?.into();
     let own = settings.build_custom_fault_runner(&members, None)?;
     let clock = RunClock::start();
-    let description =
-        format!("{}, {} nodes of an existing cluster", system.describe(), plan.system.nodes());
+    let description = format!(
+        "{}, {} of an existing cluster",
+        system.describe(),
+        plural(plan.system.nodes().into(), "node")
+    );
     let header = build_header(&plan, (description, false), &run_dir, &BTreeMap::new());
     let recorder = Recorder::create(&run_dir.history(), &header, clock.clone());
     let recorder = recorder.context("cannot create the history file")?;

@@ -3,12 +3,11 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_nemeses::FaultMechanism;
+use squall_nemeses::{FAULTS, FaultMechanism};
 use squall_workloads::Options;
 
 use super::ClusterFile;
-use crate::parse::fault::fault_info;
-use crate::parse::typo::with_suggestion_within;
+use crate::parse::fault::{fault_info, unknown_fault_message};
 
 /// The entry of `survives` which claims that any number of nodes may be killed at any time.
 pub(crate) const CONCURRENT_KILLS: &str = "concurrent-kills";
@@ -78,8 +77,9 @@ impl ClusterFile {
     pub(super) fn validate_claims(&self) -> Result<(), String> {
         let groups = [CONCURRENT_KILLS, DISK_FAULTS];
         for entry in self.extensions().survives.iter().filter(|it| !groups.contains(&it.as_str())) {
-            fault_info(entry).map_err(|why| {
-                format!("`survives`: {}", with_suggestion_within(2, &why, groups))
+            fault_info(entry).map_err(|_| {
+                let kinds = FAULTS.iter().chain(self.custom_fault_kinds()).map(|info| info.name);
+                format!("`survives`: {}", unknown_fault_message(entry, kinds.chain(groups)))
             })?;
             if self.disclaims.contains(entry) {
                 return Err(format!(

@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::fields::ClusterFileExtensions;
+use super::span::ClusterFileDuration;
+use crate::client::NodeBinding;
 
 /// Default values for options that are not given on the command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -23,6 +25,15 @@ pub struct RunDefaults {
     /// The default for `--flush-after-setup`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub flush_after_setup: bool,
+    /// The default for `--time`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<ClusterFileDuration>,
+    /// The default for `--rate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rate: Option<u32>,
+    /// The default for `--bind`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bind: Option<NodeBinding>,
     /// Not part of the table; see [`super::fields`].
     #[serde(skip)]
     pub(super) extensions: ClusterFileExtensions,

@@ -61,6 +61,10 @@ macro_rules! cluster_file_fields {
             http: Option<HttpTableDocument>,
         }
 
+        /// The names of the fields at the top level of a cluster file.
+        pub(super) const TOP_LEVEL_FIELDS: &[&str] =
+            &[$(stringify!($name),)* $(stringify!($extension),)*];
+
         impl From<ClusterFileDocument> for ClusterFile {
             fn from(document: ClusterFileDocument) -> ClusterFile {
                 let (http, more) = document.http.map(HttpTableDocument::into_parts).unzip();

@@ -12,9 +12,9 @@ use super::super::Member;
 use super::super::known::KnownBug;
 pub use super::fields::ClusterFile;
 use super::log_table::LogSection;
+use super::misplaced::explain_misplaced_field;
 use crate::codec::{SCHEMA, SourceDocument};
 use crate::parse::fault::fault_info;
-use crate::parse::typo::with_suggestion;
 
 /// Version of the protocol between Squall and a client program. It is passed as `SQUALL_PROTOCOL`,
 /// because stdin carries only operations.
@@ -58,8 +58,7 @@ impl ClusterFile {
     /// # Errors
     /// A one-line message with the position and cause of the mistake.
     pub fn from_toml(text: &str) -> Result<ClusterFile, String> {
-        let wrong = |error: String| with_suggestion(&error, []);
-        let written = SourceDocument::from_toml(text).map_err(wrong)?;
+        let written = SourceDocument::from_toml(text)?;
         // Check the version first: a newer format may have fields that this release does not know.
         let format = written.value().get("squall_cluster");
         if format.is_some_and(|format| format.as_u64() != Some(FORMAT_VERSION)) {
@@ -68,8 +67,10 @@ impl ClusterFile {
                  {FORMAT_VERSION}"
             ));
         }
-        let written = written.without_fields(&[SCHEMA, "squall_cluster"]).map_err(wrong)?;
-        let file: ClusterFile = written.deserialise().map_err(wrong)?;
+        let written = written.without_fields(&[SCHEMA, "squall_cluster"])?;
+        let file: ClusterFile = written
+            .deserialise()
+            .map_err(|error| explain_misplaced_field(error, written.value()))?;
         file.validate()?;
         Ok(file)
     }
@@ -104,8 +105,8 @@ impl ClusterFile {
         } else {
             if self.rate.is_some() {
                 return Err(
-                    "`rate` applies only to an existing cluster listed in `nodes`; use `--rate` \
-                     when Squall starts the nodes"
+                    "`rate` applies only to an existing cluster listed in `nodes`; when Squall \
+                     starts the nodes, set `rate` in the table `[usual]`"
                         .into(),
                 );
             }

@@ -12,6 +12,8 @@ use squall_workloads::{TRANSACTION_WORKLOADS, TransactionWorkloadKind, WORKLOADS
 
 use crate::parse::duration::parse_time_ms;
 
+use crate::spelling::{did_you_mean, near_miss, suggest_or_list};
+
 /// Isolation levels, under the names that the transaction checker uses.
 const ISOLATION_LEVELS: [&str; 9] =
     ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", "ra", "pl-1"];
@@ -83,7 +85,10 @@ impl TryFrom<RawGuarantee> for StoreGuarantee {
             }
             let words = valid_guarantees(workload).ok_or_else(|| {
                 let all: Vec<&str> = workload_names().chain([FEED]).collect();
-                format!("`promises.{workload}`: unknown workload; choose one of {}", all.join(", "))
+                format!(
+                    "`promises.{workload}`: unknown workload{}",
+                    suggest_or_list(workload, &all)
+                )
             })?;
             let is_level = words.contains(&ISOLATION_LEVELS[0])
                 && matches!(
@@ -92,8 +97,8 @@ impl TryFrom<RawGuarantee> for StoreGuarantee {
                 );
             if !is_level && !words.contains(&word.as_str()) {
                 return Err(format!(
-                    "`promises.{workload}` has the invalid value `{word}`; choose one of {}",
-                    words.join(", ")
+                    "`promises.{workload}` has the invalid value `{word}`{}",
+                    suggest_or_list(word, &words)
                 ));
             }
         }
@@ -252,6 +257,13 @@ impl TryFrom<String> for StoreGuarantee {
         if ISOLATION_LEVELS.contains(&level) || word == TRANSITIVE {
             return Ok(StoreGuarantee::Isolated(word));
         }
+        let names = OBJECT_GUARANTEES.iter().map(|(name, ..)| *name).chain([LINEARIZABLE]);
+        if let Some(meant) = near_miss(&word, names.chain(ISOLATION_LEVELS)) {
+            return Err(format!(
+                "`promises` has the invalid value `{word}`{}",
+                did_you_mean(meant)
+            ));
+        }
         Err(format!(
             "`promises` is `{word}`, which is not a known consistency model; choose one of \
              {LINEARIZABLE}, {}; an isolation level may have the prefix `session-` or `strong-`; \
@@ -352,11 +364,13 @@ mod tests {
         assert_eq!(model("linearizable", "queue"), Some(ModelChoice::UnorderedQueue));
         assert_eq!(model("durable", "set"), Some(ModelChoice::TolerantSet));
         assert_eq!((model("durable", "register"), model("si", "set")), (None, None));
-        for word in ["magic", "strong-transitive", "strong-strong-ser", "SI", "", "strong-"] {
+        for word in ["magic", "strong-transitive", "strong-strong-ser", "", "strong-"] {
             let refused =
                 StoreGuarantee::try_from(word.to_owned()).expect_err("nobody knows this level");
             assert!(refused.contains(&format!("`{word}`")) && refused.contains("ser, si, rr"));
         }
+        let typo = StoreGuarantee::try_from("SI".to_owned()).unwrap_err();
+        assert!(typo.ends_with("did you mean `si`?"), "{typo}");
     }
 
     #[test]

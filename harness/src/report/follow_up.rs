@@ -1,0 +1,141 @@
+//! Decides which commands can follow a check. The hints in the terminal and the HTML report both
+//! take their commands from here.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+use squall_checker::verdict::Verdict;
+use squall_workloads::MISMATCH;
+
+use super::Report;
+use super::rerun::{ClusterFileRun, cluster_file_settings};
+use crate::command_line::{SquallCommand, TypedArguments, shell_quote_path};
+use crate::results::{RunDirectory, STANDARD_INPUT};
+use crate::systems::cluster_file::ClusterFileSettings;
+
+/// The number of runs with which to measure how often a violation reproduces.
+const REPLAY_RUNS: u32 = 10;
+
+/// The words with which a remedy of the checker refers to `squall doctor`.
+const SELF_TEST: &str = "client self-test";
+
+/// The commands that work on one checked run or history. Each method returns `None` if its command
+/// would fail or mislead.
+pub(super) struct FollowUpCommands<'a> {
+    report: &'a Report,
+    input: &'a Path,
+    run_dir: Option<&'a RunDirectory>,
+    settings: Option<ClusterFileSettings>,
+}
+
+impl<'a> FollowUpCommands<'a> {
+    /// `input` is the path by which commands name the run or history.
+    pub(super) fn new(
+        report: &'a Report,
+        input: &'a Path,
+        run_dir: Option<&'a RunDirectory>,
+    ) -> FollowUpCommands<'a> {
+        let settings = report.header.as_ref().and_then(cluster_file_settings);
+        FollowUpCommands { report, input, run_dir, settings }
+    }
+
+    /// Returns false for standard input and other pipes.
+    fn can_read_input_again(&self) -> bool {
+        let is_descriptor =
+            ["/dev/fd", "/dev/stdin", "/proc"].iter().any(|it| self.input.starts_with(it));
+        let is_stream = fs::metadata(self.input).is_ok_and(|it| !it.is_file() && !it.is_dir());
+        !(self.input == Path::new(STANDARD_INPUT) || is_descriptor || is_stream)
+    }
+
+    fn check_with(&self, options: &TypedArguments) -> Option<SquallCommand> {
+        self.can_read_input_again()
+            .then(|| SquallCommand::new("check").path(self.input).typed(options))
+    }
+
+    /// Repeats the check, with all options that affect its verdict.
+    pub(super) fn check(&self) -> Option<SquallCommand> {
+        self.check_with(&self.report.objects.check_options)
+    }
+
+    /// Repeats the check with the limits `budget`.
+    pub(super) fn check_with_budget(&self, budget: &str) -> Option<SquallCommand> {
+        self.check_with(&self.report.objects.check_options.clone().with("--budget", budget))
+    }
+
+    /// Replays the recording of a run in the emulator.
+    pub(super) fn exact_replay(&self) -> Option<SquallCommand> {
+        self.run_dir.filter(|run_dir| run_dir.replay_recording_dir().is_dir())?;
+        Some(SquallCommand::new("replay").path(self.input).arg("--exact"))
+    }
+
+    /// Measures how often the violation reproduces.
+    pub(super) fn replay(&self) -> Option<SquallCommand> {
+        // A replay is checked with the default options, under which it may never be invalid.
+        let has_default_rules =
+            self.report.objects.check_options.clone().without(&["--budget", "--format"]).is_empty();
+        let has_plan = match self.run_dir {
+            Some(run_dir) => run_dir.plan().exists(),
+            None => {
+                self.report.header.as_ref().is_some_and(|header| !header.system.is_empty())
+                    && self.settings.as_ref().is_none_or(|settings| settings.files.is_dir())
+                    && self.can_read_input_again()
+            }
+        };
+        let is_live = self.settings.iter().any(|it| it.cluster.describes_existing_cluster());
+        (self.report.judgement.verdict == Verdict::Invalid && has_default_rules && has_plan).then(
+            || {
+                let replay = SquallCommand::new("replay").path(self.input);
+                replay.option("--runs", REPLAY_RUNS).flag_if("--live", is_live)
+            },
+        )
+    }
+
+    /// Runs the client self-test, if the result casts doubt on the client or a remedy asks for it.
+    /// Also returns the reason, as a clause.
+    pub(super) fn self_test(&self) -> Option<(&'static str, SquallCommand)> {
+        let account = self.report.objects.evidence.run_evidence.as_ref();
+        let why = if has_failed_write(self.report) {
+            "a read returned a value whose write was reported as failed; see whether the store or \
+             its client is at fault"
+        } else if account.is_some_and(|it| it.gaps.iter().any(|gap| gap.remedy.contains(SELF_TEST)))
+        {
+            "run the client self-test"
+        } else {
+            return None;
+        };
+        let run = ClusterFileRun::from_header(self.report.header.as_ref()?, self.run_dir)?;
+        Some((why, run.self_test_command()?))
+    }
+
+    /// Looks for the cause of a harness error. Also returns what the shell command does.
+    pub(super) fn diagnosis(&self) -> Option<(&'static str, String)> {
+        let result = &self.report.judgement;
+        if result.verdict != Verdict::HarnessError || self.report.header.is_none() {
+            return None;
+        }
+        if self.settings.is_none() {
+            let doctor = SquallCommand::new("doctor").to_string();
+            return Some(("check what this machine supports", doctor));
+        }
+        // The cluster file is a more likely cause than the machine.
+        let run_dir = self.run_dir?;
+        let has_content = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() > 0);
+        let mut nodes = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
+        let dir = shell_quote_path(self.input);
+        if nodes.any(|node| has_content(&node.path().join("log.txt"))) {
+            return Some(("read the node logs", format!("tail {dir}/nodes/*/log.txt")));
+        }
+        has_content(&run_dir.client_log())
+            .then(|| ("read the clients' log", format!("tail {dir}/clients.log")))
+    }
+}
+
+/// Returns whether the witness contains a write that its client reported as definitely failed.
+fn has_failed_write(report: &Report) -> bool {
+    let lines = report.judgement.witness.as_ref().map(|witness| witness.history_lines());
+    let lines = String::from_utf8_lossy(lines.as_deref().unwrap_or_default()).into_owned();
+    lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()).any(|event| {
+        event["type"] == "fail" && event["f"] != "read" && event["error"]["kind"] != MISMATCH
+    })
+}
