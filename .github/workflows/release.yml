@@ -9,7 +9,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install stable --profile minimal --target aarch64-unknown-linux-gnu && rustup default stable
       - run: .ci/package x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
