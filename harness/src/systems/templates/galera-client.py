@@ -18,7 +18,8 @@ REFUSED = ("ERROR 1213", "ERROR 1205", "ERROR 1047")
 
 def connect(op):
     """A `mariadb` that stays, so that an operation costs a round trip and not a process."""
-    command = ["mariadb", "-NB", "--unbuffered", "--force", "--connect-timeout=1"]
+    # Since MariaDB 11.4, a login without a password rejects a self-signed certificate.
+    command = ["mariadb", "--skip-ssl", "-NB", "--unbuffered", "--force", "--connect-timeout=1"]
     pipe = subprocess.PIPE
     node = subprocess.Popen(
         [*command, "-h", op["node"], "-u", "app", "app"],
