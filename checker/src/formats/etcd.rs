@@ -51,8 +51,8 @@ pub(super) fn read_etcd(
             break;
         }
         let text = line.trim_ascii();
-        // Only watches have a `Responses` field.
-        if memchr::memmem::find(text, b"\"Responses\"").is_some()
+        // Only watches have a `Request` field.
+        if memchr::memmem::find(text, b"\"Request\"").is_some()
             && let Ok(watch) = serde_json::from_slice::<EtcdWatch>(text)
         {
             watches += 1;

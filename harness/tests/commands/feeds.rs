@@ -100,6 +100,28 @@ fn the_watches_in_an_etcd_robustness_report_are_checked() {
 }
 
 #[test]
+fn watches_without_the_fields_that_etcd_omits_when_empty_are_read() {
+    let squall = Squall::new();
+    let request = json!({ "Key": "a", "Revision": 2, "WithPrefix": false });
+    let refusal = json!({ "Time": 9_000, "Error": "required revision has been compacted" });
+    let response = |revision: u64| {
+        let value = json!({ "Value": revision.to_string() });
+        let event =
+            json!({ "Type": "put-operation", "Key": "a", "Value": value, "Revision": revision });
+        json!({ "Events": [event], "Revision": revision, "Time": 9_000 })
+    };
+    for (watch, code) in [
+        (json!({ "Request": request }), 0),
+        (json!({ "Request": request, "Responses": [refusal] }), 0),
+        (json!({ "Request": request, "Responses": [{}, response(2), response(3), refusal] }), 0),
+        (json!({ "Request": request, "Responses": [response(2), response(4), refusal] }), 1),
+    ] {
+        let output = check_etcd_report(&squall, &watch);
+        assert_eq!(exit_code(&output), code, "{watch}: {}", output.text());
+    }
+}
+
+#[test]
 fn feeds_survive_the_binary_form_of_a_history() {
     let squall = Squall::new();
     let lines = r#"{"time":10,"type":"invoke","process":0,"f":"write","key":"a","value":1}

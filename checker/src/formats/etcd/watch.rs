@@ -1,4 +1,7 @@
 //! Imports the watches that etcd's robustness tests save in `watch.json` as change feeds.
+//!
+//! Since etcd 3.7, every field of a response or an event is omitted if it is empty or zero, and so
+//! is an empty list of responses.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,25 +27,24 @@ struct WatchRequest {
     with_prefix: bool,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 struct WatchResponse {
-    #[serde(default)]
     events: Option<Vec<EtcdWatchEvent>>,
-    #[serde(default)]
     is_progress_notify: bool,
     revision: i64,
     /// Arrival time in nanoseconds, on the same clock as the operations.
     time: u64,
+    /// Why the watch ended, such as a compaction of its start revision.
+    error: String,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 struct EtcdWatchEvent {
     #[serde(rename = "Type")]
     kind: String,
     key: String,
-    #[serde(default)]
     value: ValueOrHash,
     revision: i64,
 }
@@ -74,8 +76,11 @@ impl EtcdWatch {
         let name = if *with_prefix { "prefix" } else { "key" };
         let from = (*revision > 0).then_some(*revision);
         emit(start_ns, json!({ "f": "watch", name: key, "from": from }));
-        // The file has no opening time, but the watch must have been open at its first response.
-        if self.responses.iter().flatten().next().is_some() {
+        // The file has no opening time, but the watch must have been open at its first response,
+        // unless that is a refusal.
+        if responses.clone().next().is_some_and(|first| {
+            first.error.is_empty() || first.events.iter().flatten().next().is_some()
+        }) {
             emit(start_ns, json!({ "opened": {} }));
         }
         for response in responses {
@@ -83,7 +88,7 @@ impl EtcdWatch {
                 response.events.iter().flatten().map(EtcdWatchEvent::to_json).collect();
             if !events.is_empty() {
                 emit(response.time, json!({ "events": events }));
-            } else if response.is_progress_notify {
+            } else if response.is_progress_notify && response.revision > 0 {
                 emit(response.time, json!({ "bookmark": response.revision }));
             }
         }
