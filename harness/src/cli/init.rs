@@ -12,6 +12,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 
+use crate::command_line::SquallCommand;
 use crate::exit::{self, usage};
 use crate::report::stdout;
 
@@ -173,19 +174,15 @@ pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
     let template = match &args.kind {
         Some(InitSource::Image(image)) => {
             let (name, text) = from_image::generate_cluster_file(image, &args.out)?;
-            return write_files(args, None, &[(&name, &text)]);
+            return write_files(args, &[(&name, &text)]);
         }
         Some(InitSource::Template(template)) => Some(*template),
         None => None,
     };
-    write_files(args, template, &template_files(template))
+    write_files(args, &template_files(template))
 }
 
-fn write_files(
-    args: &InitArgs,
-    template: Option<ClusterTemplate>,
-    files: &[(&str, &str)],
-) -> Result<u8> {
+fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<u8> {
     let path = |name: &str| args.out.join(name);
     // An identical file, perhaps from another template, is not a conflict.
     let differs = |(name, text): &&(&str, &str)| {
@@ -203,11 +200,9 @@ fn write_files(
     }
     let names: Vec<String> =
         files.iter().map(|(name, _)| path(name).display().to_string()).collect();
-    let run = match template {
-        None if args.kind.is_some() => format!("squall run {}", names[0]),
-        None if args.out == Path::new(".") => "squall run".to_owned(),
-        _ => format!("squall run {}", names[0]),
-    };
+    let run = SquallCommand::new("run");
+    let is_default_file = args.kind.is_none() && args.out == Path::new(".");
+    let run = if is_default_file { run } else { run.path(&names[0]) };
     stdout::print(&format!("wrote {}\nnext, run: {run}\n", names.join(" and ")));
     Ok(exit::VALID)
 }

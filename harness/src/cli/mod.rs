@@ -189,6 +189,13 @@ enum CliCommand {
         /// What to run, as JSON
         spec: String,
     },
+    #[command(name = "__id-namespace", hide = true)]
+    IdNamespace,
+    #[command(name = "__release-files", hide = true)]
+    ReleaseFiles {
+        /// The directory of a run's nodes
+        nodes_dir: std::path::PathBuf,
+    },
     #[command(name = "__clocks", hide = true)]
     Clocks,
     #[command(name = "__groups", hide = true)]
@@ -363,6 +370,12 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         }
         CliCommand::Container { spec } => {
             forward_exit_code(crate::sandbox::container::exec_container(&spec))
+        }
+        CliCommand::IdNamespace => {
+            forward_exit_code(crate::sandbox::id_namespace::hold_new_namespace())
+        }
+        CliCommand::ReleaseFiles { nodes_dir } => {
+            forward_exit_code(crate::sandbox::node_files::release_after_parent_exits(&nodes_dir))
         }
         CliCommand::Clocks => {
             stdout::print(&crate::run::faults::mechanism::clocks::read_and_format_clocks());

@@ -21,7 +21,6 @@ use crate::campaign::{ChildRunSpec, RunPool};
 use crate::codec;
 use crate::command_line::TypedArguments;
 use crate::exit::{self, UsageError, usage};
-use crate::image;
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
 use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings, read_plan};
@@ -41,6 +40,7 @@ use crate::run::record::seal;
 use crate::sandbox::disks;
 use crate::sandbox::enter::{self, SandboxArgs, SandboxHandle};
 use crate::sandbox::groups::{CgroupManagerProcess, HostResources};
+use crate::sandbox::node_files::NodeFilesGuard;
 use crate::seed::random_seed;
 use crate::seed::seed_for_run;
 use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
@@ -357,13 +357,16 @@ fn execute_run(
         provided: (provided != HostResources::default()).then(|| codec::to_json(&provided)),
         examine: args.examine,
     };
+    let node_files = NodeFilesGuard::new(root.join("nodes"), plan.system.has_image())?;
     let guardian = SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?;
     let doctor = (!args.only_record).then(|| spawn_host_diagnostics(&dir)).flatten();
     let default_program =
         (program.is_none() && !args.only_record).then(|| identify_program_in_background(plan));
     let sandbox_exit = guardian.wait()?;
     dir.free_preallocated_space();
-    image::users::reclaim_ownership(&root).context("cannot take ownership of the nodes' files")?;
+    if let Err(error) = node_files.release() {
+        stdout::print_note(&format!("{error:#}"));
+    }
     if let Some(Err(error)) = keeper.map(CgroupManagerProcess::end) {
         stdout::print_note(&format!("{error:#}"));
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 
+use super::debian;
 use super::spec::{PackageSource, ReleaseSpec};
 use super::subprocess::{FetchOutcome, run_with_time_and_disk_limits};
 use crate::exit::usage;
@@ -15,6 +16,9 @@ const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
 
 /// Subdirectory for the package manager's own files, which is removed afterwards.
 const SCRATCH_DIR: &str = "tools";
+
+/// Maximum number of output lines that an error message quotes.
+const CAUSE_LINES_MAX: usize = 4;
 
 /// Downloads a release into the cache entry `dir`, within `bytes_max`, and returns its size on
 /// disk.
@@ -80,6 +84,8 @@ impl ReleaseDownload<'_> {
                 environment.push((name, home.join(file)));
             }
         }
+        // micromamba 2.0 refuses a prefix that exists, even if it is empty.
+        std::fs::remove_dir(self.root).context("cannot prepare the release's directory")?;
         self.run_package_manager(program, &args, &environment)
     }
 
@@ -115,17 +121,39 @@ impl ReleaseDownload<'_> {
                 "use a conda-forge package instead: `conda:NAME=VERSION`",
             ));
         }
-        let requirement = self.format_package_spec("=");
-        // Users know the upstream version, not the Debian revision, so match any revision.
-        let has_revision = self.spec.version.as_ref().is_none_or(|version| version.contains('-'));
-        let requirement = if has_revision { requirement } else { format!("{requirement}-*") };
+        let ReleaseSpec { name, version, .. } = self.spec;
+        let available = debian::available_versions(name);
+        let requirement =
+            match version.as_ref().and_then(|it| debian::select_version(&available, it)) {
+                Some(version) => format!("{name}={version}"),
+                // If the package lists lack the version, `apt-get` reports that.
+                None => self.format_package_spec("="),
+            };
+        let (mut pending, mut seen) = (vec![requirement], vec![name.clone()]);
+        while let Some(requirement) = pending.pop() {
+            let package = self.download_debian_package(requirement)?;
+            let args = ["-x".into(), package.clone().into(), self.root.into()];
+            self.run_package_manager("dpkg", &args, &[])?;
+            for (name, version) in debian::companion_packages(&package) {
+                if !seen.contains(&name) {
+                    pending.push(format!("{name}={version}"));
+                    seen.push(name);
+                }
+            }
+            std::fs::remove_file(&package).context("cannot remove the downloaded package")?;
+        }
+        debian::redirect_absolute_links(self.root, self.root)
+            .context("cannot adjust the package's symbolic links")
+    }
+
+    /// Downloads one package into the scratch directory, and returns its path.
+    fn download_debian_package(&self, requirement: String) -> Result<PathBuf> {
         self.run_package_manager("apt-get", &["download".into(), requirement.into()], &[])?;
         let files =
             std::fs::read_dir(self.scratch_dir).context("cannot read the download directory")?;
-        let package = files.flatten().map(|entry| entry.path());
-        let mut package = package.filter(|path| path.extension().is_some_and(|it| it == "deb"));
-        let package = package.next().context("cannot find the downloaded package")?;
-        self.run_package_manager("dpkg", &["-x".into(), package.into(), self.root.into()], &[])
+        let mut files = files.flatten().map(|entry| entry.path());
+        let package = files.find(|path| path.extension().is_some_and(|it| it == "deb"));
+        package.context("cannot find the downloaded package")
     }
 
     fn run_package_manager(
@@ -154,6 +182,14 @@ impl ReleaseDownload<'_> {
         let has = |patterns: &[&str]| patterns.iter().any(|pattern| output.contains(pattern));
         if has(&["No space left on device", "Disk quota exceeded"]) {
             return rustix::io::Errno::NOSPC.into();
+        }
+        let not_found = ["404  Not Found", "404 Not Found"];
+        if self.spec.source == PackageSource::Debian && has(&not_found) {
+            let line = last_line_containing(output, &not_found);
+            return usage(
+                format!("the mirror no longer has the file that the package lists name: {line}"),
+                "run `apt-get update` to refresh the package lists, and try again",
+            );
         }
         let unreachable = [
             "Could not resolve",
@@ -205,12 +241,16 @@ impl ReleaseDownload<'_> {
                     }
                     _ => format!("see https://pypi.org/project/{name}/"),
                 },
-                PackageSource::Debian => {
-                    format!(
-                        "run `apt-get update` to refresh the package list, then `apt-cache policy \
-                         {name}` to see the available versions"
-                    )
-                }
+                PackageSource::Debian => match &debian::available_versions(name)[..] {
+                    [] => format!(
+                        "run `apt-get update` to refresh the package lists, then `apt-cache \
+                         policy {name}` to see the available versions"
+                    ),
+                    versions => format!(
+                        "available versions: {}; run `apt-get update` to refresh this list",
+                        versions.join(", ")
+                    ),
+                },
             };
             return usage(
                 "the package registry does not have this release, or has no build of it for this \
@@ -218,9 +258,32 @@ impl ReleaseDownload<'_> {
                 list,
             );
         }
-        let line = output.lines().map(str::trim).rfind(|line| !line.is_empty());
-        anyhow!("`{program}` failed: {}", line.unwrap_or("no error message was printed"))
+        anyhow!("`{program}` failed: {}", failure_cause(output))
     }
+}
+
+/// Returns the lines of a package manager's output that say why it failed. The last line alone is
+/// often just "Aborting."
+fn failure_cause(output: &str) -> String {
+    let is_error = |line: &&str| {
+        let word = line.split([' ', ':']).next().unwrap_or_default().to_lowercase();
+        word.ends_with("error") || ["critical", "fatal", "e"].contains(&&*word)
+    };
+    let lines: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let tail = lines.len().saturating_sub(CAUSE_LINES_MAX);
+    // Start at the first error, which tends to be the cause of the later ones. If that is the last
+    // line, the cause may be among the lines before it.
+    let first = lines.iter().position(is_error).filter(|first| first + 1 < lines.len());
+    let cause = lines[first.unwrap_or(tail)..].iter().take(CAUSE_LINES_MAX);
+    let mut cause: Vec<&str> = cause.copied().collect();
+    if first.is_some_and(|first| first < tail) {
+        cause.extend(lines.last());
+    }
+    if cause.is_empty() {
+        return "no error message was printed".to_owned();
+    }
+    let printable = |line: &&str| squall_checker::escape::printable(line, 200);
+    Vec::from_iter(cause.iter().map(printable)).join("; ")
 }
 
 fn last_line_containing(text: &str, patterns: &[&str]) -> String {

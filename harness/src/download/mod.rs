@@ -9,6 +9,7 @@
 //! only to Squall's cache. This leaves nothing behind, and avoids a list of download URLs that
 //! would go stale.
 
+mod debian;
 mod fetch;
 mod spec;
 mod subprocess;
@@ -28,6 +29,7 @@ pub(crate) use self::subprocess::exec_with_parent_death_signal;
 use crate::codec;
 use crate::exit::{UsageError, usage};
 use crate::image::cache::{ArtifactCache, CachedImage, to_hex};
+use crate::image::id_map::IdSubstitutes;
 use crate::image::{ImageConfig, ImageInfo};
 
 /// Name of the cache subdirectory for releases.
@@ -35,6 +37,9 @@ const CACHE_CATEGORY: &str = "releases";
 
 /// Directories of a release that are searched first for its programs.
 const PROGRAM_DIRS: [&str; 5] = ["bin", "usr/bin", "sbin", "usr/sbin", "usr/local/bin"];
+
+/// Directories whose executables are named after a program without being it, such as init scripts.
+const NON_PROGRAM_DIRS: [&str; 6] = ["etc", "init.d", "doc", "examples", "bash-completion", "bug"];
 
 /// Maximum number of programs listed in an error message.
 const PROGRAMS_MAX: usize = 30;
@@ -67,10 +72,18 @@ pub(crate) struct CachedRelease {
 pub(crate) fn open_release(arg: &str) -> Result<CachedRelease> {
     let spec = ReleaseSpec::parse(arg)?;
     let cache = ArtifactCache::open(CACHE_CATEGORY)?.build_entries_in_place();
+    // Earlier releases fetched a Debian package without the packages that its links point into.
+    let cache = cache.rebuild_old_entries_if(|entry| {
+        let dirs = PROGRAM_DIRS.iter().filter_map(|dir| fs::read_dir(entry.root().join(dir)).ok());
+        let mut files = dirs.flatten().flatten();
+        entry.image.name.starts_with("debian:")
+            && files.any(|file| is_broken_link(&entry.root(), &file.path()))
+    });
     let opened = cache.get_or_create(&spec.cache_key(), 0, |dir, quota| {
         let bytes = fetch::fetch_release(&spec, dir, quota.bytes)?;
         let id = to_hex(&Sha256::digest(spec.to_string()));
-        Ok(ImageInfo { name: spec.to_string(), id, bytes, config: ImageConfig::default() })
+        let (config, id_substitutes) = (ImageConfig::default(), IdSubstitutes::new());
+        Ok(ImageInfo { name: spec.to_string(), id, bytes, config, id_substitutes })
     });
     let unpacked: CachedImage = opened.map_err(|error| {
         let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
@@ -96,9 +109,10 @@ impl CachedRelease {
             let binary = candidates
                 .iter()
                 .find(|path| self.spec.source == PackageSource::Pypi && is_elf(path));
-            binary.or(candidates.first()).cloned()
+            let program = binary.or(candidates.first()).cloned();
+            program.map(Ok).or_else(|| self.broken_link_error(name).map(Err))
         });
-        let Some(program) = found else {
+        let Some(program) = found.transpose()? else {
             let wanted = match names {
                 [] => "the program that the nodes run".to_owned(),
                 names => format!("`{}`", names.join("` or `")),
@@ -121,6 +135,29 @@ impl CachedRelease {
         Ok(program)
     }
 
+    /// Returns an error if the release has the program `name` only as a link to a file that it does
+    /// not contain.
+    fn broken_link_error(&self, name: &str) -> Option<anyhow::Error> {
+        let mut paths = PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(name));
+        let link = paths.find(|path| is_broken_link(&self.root, &self.root.join(path)))?;
+        let target = fs::read_link(self.root.join(&link)).ok()?;
+        let package = &self.spec.name;
+        let hint = match self.spec.source {
+            PackageSource::Debian => format!(
+                "run `apt-get install {package}` and pass the installed program to `--program`, or \
+                 use a conda-forge package: `conda:NAME=VERSION`"
+            ),
+            _ => "specify the package that contains this file".to_owned(),
+        };
+        let message = format!(
+            "{}: `{}` is a link to `{}`, which the package does not contain",
+            self.spec,
+            link.display(),
+            target.display()
+        );
+        Some(usage(message, hint))
+    }
+
     /// Returns names of the release's programs, to suggest in an error message. Programs of its
     /// dependencies are left out if the package metadata identifies them.
     fn list_programs(&self) -> Vec<String> {
@@ -136,7 +173,9 @@ impl CachedRelease {
         let mut names: Vec<String> = dirs
             .filter_map(|(dir, path)| Some((dir, fs::read_dir(path).ok()?)))
             .flat_map(|(dir, entries)| entries.flatten().map(move |entry| (dir, entry)))
-            .filter(|(_, entry)| is_executable(&entry.path()))
+            .filter(|(_, entry)| {
+                is_executable(&entry.path()) && !is_broken_link(&self.root, &entry.path())
+            })
             .filter_map(|(dir, entry)| Some((dir, entry.file_name().into_string().ok()?)))
             .filter(|(dir, name)| own.is_empty() || own.contains(&format!("{dir}/{name}").into()))
             .map(|(_, name)| name)
@@ -147,7 +186,7 @@ impl CachedRelease {
     }
 
     /// Checks that the host has the program's shared libraries, as a Debian package is fetched
-    /// without its dependencies.
+    /// without the libraries that it depends on.
     fn check_libraries(&self, program: &Path) -> Result<()> {
         // Without `ldd`, skip the check; the nodes will report a missing library themselves.
         let Ok(output) = Command::new("ldd").arg(program).output() else { return Ok(()) };
@@ -179,12 +218,25 @@ fn is_executable(path: &Path) -> bool {
         .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// Returns all executables called `name` under `root`, those in the standard directories first.
+/// Returns true if `path` is a symlink that does not lead to a file of the release in `root`.
+fn is_broken_link(root: &Path, path: &Path) -> bool {
+    let is_inside = || Some(path.canonicalize().ok()?.starts_with(root.canonicalize().ok()?));
+    path.is_symlink() && is_inside() != Some(true)
+}
+
+/// Returns all executables called `name` under `root`: first those in the standard directories,
+/// then those in other `bin` directories, then the rest.
 fn find_executables(root: &Path, name: &str) -> Vec<PathBuf> {
     let standard = PROGRAM_DIRS.iter().map(|dir| root.join(dir).join(name));
     let mut found: Vec<PathBuf> = standard.filter(|path| is_executable(path)).collect();
     search_recursively(root, name, DEPTH_MAX, &mut found);
-    found
+    // A link out of the release would run whichever version is installed.
+    found.retain(|path| !is_broken_link(root, path));
+    let is_in_bin = |path: &PathBuf| {
+        path.parent().is_some_and(|it| it.ends_with("bin") || it.ends_with("sbin"))
+    };
+    let (in_bin, elsewhere): (Vec<_>, Vec<_>) = found.into_iter().partition(is_in_bin);
+    [in_bin, elsewhere].concat()
 }
 
 fn search_recursively(dir: &Path, name: &str, depth: usize, found: &mut Vec<PathBuf>) {
@@ -196,6 +248,7 @@ fn search_recursively(dir: &Path, name: &str, depth: usize, found: &mut Vec<Path
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let mut dirs: Vec<PathBuf> = dirs.map(|entry| entry.path()).collect();
+    dirs.retain(|dir| !NON_PROGRAM_DIRS.iter().any(|name| dir.ends_with(name)));
     dirs.sort();
     dirs.iter().for_each(|dir| search_recursively(dir, name, deeper, found));
 }

@@ -63,3 +63,29 @@ fn a_program_is_found_wherever_the_package_has_it() {
         "the package contains these programs: psql"
     );
 }
+
+#[test]
+fn neither_an_init_script_nor_a_link_out_of_the_package_is_the_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().to_owned();
+    for path in ["etc/init.d/db", "usr/share/bug/db", "usr/lib/tools/check", "usr/bin/other"] {
+        let path = root.join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    for (name, target) in [("db", "db-check"), ("sh", "/bin/sh"), ("own", "/usr/lib/tools/check")] {
+        std::os::unix::fs::symlink(target, root.join("usr/bin").join(name)).unwrap();
+    }
+    debian::redirect_absolute_links(&root, &root).unwrap();
+    let release = CachedRelease { spec: ReleaseSpec::parse("debian:db").unwrap(), root };
+    let find = |name: &str| release.find_program(&[name.to_owned(), "other".to_owned()]);
+    let error = find("db").unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "debian:db: `usr/bin/db` is a link to `db-check`, which the package does not contain"
+    );
+    assert!(error.downcast_ref::<UsageError>().unwrap().hint().contains("apt-get install db"));
+    assert!(find("sh").unwrap_err().to_string().contains("is a link to `/bin/sh`"));
+    assert!(find("own").unwrap().canonicalize().unwrap().ends_with("usr/lib/tools/check"));
+}

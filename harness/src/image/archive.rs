@@ -80,7 +80,7 @@ impl ImageArchive {
     pub(super) fn has_blob(&self, name: &str) -> bool {
         match self {
             ImageArchive::Dir(dir) => dir.join(normalize_path(Path::new(name))).is_file(),
-            ImageArchive::Tar { blobs, .. } => blobs.contains_key(name),
+            ImageArchive::Tar { blobs, .. } => blobs.contains_key(&normalize_path(Path::new(name))),
         }
     }
 
@@ -99,7 +99,7 @@ impl ImageArchive {
                 (file, length)
             }
             ImageArchive::Tar { path, blobs } => {
-                let mut location = blobs.get(name);
+                let mut location = blobs.get(&normalize_path(Path::new(name)));
                 // Follow a bounded chain of links.
                 for _ in 0..8 {
                     let Some(BlobLocation::Link(target)) = location else { break };

@@ -43,6 +43,9 @@ const SIZE_VARIABLE: &str = "SQUALL_CACHE_GB";
 const DEFAULT_SIZE_GB: u64 = 10;
 const GB: u64 = 1_000_000_000;
 
+/// Version of the way in which entries are built. Entries without a version have 0.
+const ENTRY_VERSION: u32 = 1;
+
 /// Locks on the cache entries that this process uses, held until it exits.
 static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
@@ -52,6 +55,8 @@ pub(crate) struct ArtifactCache {
     bytes_max: u64,
     /// True if entries are created at their final path and synced, so that they survive a reboot.
     in_place: bool,
+    /// Decides whether an entry of an earlier [`ENTRY_VERSION`] must be built again.
+    is_old_entry_defective: fn(&CachedImage) -> bool,
 }
 
 impl ArtifactCache {
@@ -86,13 +91,27 @@ impl ArtifactCache {
     }
 
     pub(super) fn new(dir: PathBuf, bytes_max: u64) -> ArtifactCache {
-        ArtifactCache { dir, bytes_max, in_place: false }
+        ArtifactCache { dir, bytes_max, in_place: false, is_old_entry_defective: |_| false }
     }
 
     /// Makes the cache build each entry directly at its final path instead of moving it there. This
     /// is needed for files that embed their own path.
     pub(crate) fn build_entries_in_place(self) -> ArtifactCache {
         ArtifactCache { in_place: true, ..self }
+    }
+
+    /// Makes the cache rebuild an entry from an earlier release of Squall if `is_defective`.
+    pub(crate) fn rebuild_old_entries_if(
+        self,
+        is_defective: fn(&CachedImage) -> bool,
+    ) -> ArtifactCache {
+        ArtifactCache { is_old_entry_defective: is_defective, ..self }
+    }
+
+    /// Returns the entry in `dir`, unless it must be built.
+    fn current_entry(&self, dir: &Path) -> Option<CachedImage> {
+        let is_old = read_metadata(dir)?.version < ENTRY_VERSION;
+        CachedImage::from_dir(dir).filter(|entry| !(is_old && (self.is_old_entry_defective)(entry)))
     }
 
     /// Returns true if `file` is inside the cache directory.
@@ -114,7 +133,7 @@ impl ArtifactCache {
         let dir = self.dir.join(key);
         let lock =
             self.lock_entry(key, FlockOperation::LockShared)?.context("cannot lock the cache")?;
-        if let Some(unpacked) = CachedImage::from_dir(&dir) {
+        if let Some(unpacked) = self.current_entry(&dir) {
             return Ok(protect_entry_from_eviction(lock, unpacked));
         }
         drop(lock);
@@ -122,7 +141,7 @@ impl ArtifactCache {
             .lock_entry(key, FlockOperation::LockExclusive)?
             .context("cannot lock the cache")?;
         // Another process may have created the entry in the meantime.
-        if CachedImage::from_dir(&dir).is_none() {
+        if self.current_entry(&dir).is_none() {
             // Evict nothing for an entry that may be too large for the cache anyway.
             self.evict_to_fit(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
             self.create_entry(key, populate).map_err(|error| self.add_space_hint(error))?;
@@ -156,10 +175,11 @@ impl ArtifactCache {
         }
         let made = populate(&build_dir, &mut UnpackQuota::new(self.bytes_max)).and_then(|image| {
             if self.in_place {
-                let metadata = CacheEntryMetadata { boot: String::new(), has_owners: true, image };
+                let metadata = CacheEntryMetadata::synced(image);
                 return mark_complete(&build_dir, &metadata);
             }
             let metadata = CacheEntryMetadata {
+                version: ENTRY_VERSION,
                 boot: boot_id(),
                 has_owners: is_root_with_multiple_uids(),
                 image,
@@ -294,6 +314,8 @@ fn protect_entry_from_eviction(lock: File, image: CachedImage) -> CachedImage {
 /// Content of a cache entry's `image.json`.
 #[derive(Serialize, Deserialize)]
 struct CacheEntryMetadata {
+    #[serde(default)]
+    version: u32,
     /// The kernel's boot ID when the image was unpacked. After a reboot the entry is discarded,
     /// because a power failure may have lost unsynced data. Empty if the files were synced and so
     /// stay valid.
@@ -301,6 +323,13 @@ struct CacheEntryMetadata {
     /// True if the files have the owners that the image specifies.
     has_owners: bool,
     image: ImageInfo,
+}
+
+impl CacheEntryMetadata {
+    /// Returns the metadata of an entry that stays valid after a reboot.
+    fn synced(image: ImageInfo) -> CacheEntryMetadata {
+        CacheEntryMetadata { version: ENTRY_VERSION, boot: String::new(), has_owners: true, image }
+    }
 }
 
 /// Reads the metadata of the cached image in `dir`. Returns `None` if the image must be unpacked
@@ -321,8 +350,7 @@ pub(super) fn read_usable_entry(dir: &Path) -> Option<ImageInfo> {
 /// Returns the path and content of the `image.json` to put into a VM along with a cached image. The
 /// host's boot ID is left out, since the VM has a different one and would reject the entry.
 pub(crate) fn image_metadata_for_vm(unpacked: &CachedImage) -> (PathBuf, String) {
-    let metadata =
-        CacheEntryMetadata { boot: String::new(), has_owners: true, image: unpacked.image.clone() };
+    let metadata = CacheEntryMetadata::synced(unpacked.image.clone());
     (unpacked.dir.join(METADATA_FILE), codec::to_pretty_json(&metadata))
 }
 

@@ -10,10 +10,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use flate2::bufread::MultiGzDecoder;
 use sha2::{Digest, Sha256};
 use tar::{Entry, EntryType};
 
+use super::compression::decompress;
 use super::manifest::to_hex;
 use super::rootfs::{ImageRootfs, LayerFileAttributes, sanitize_layer_path};
 
@@ -78,19 +78,6 @@ impl<R: Read> Read for HashingReader<R> {
     }
 }
 
-/// Returns a reader that decompresses `blob` if it is gzip or zstd, and passes it through
-/// otherwise.
-pub(super) fn decompress<'a>(mut blob: impl BufRead + 'a) -> Result<Box<dyn Read + 'a>> {
-    let magic = blob.fill_buf().context("cannot read the start of the archive")?;
-    Ok(match magic {
-        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(blob)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(
-            ruzstd::decoding::StreamingDecoder::new(blob).context("cannot read the zstd header")?,
-        ),
-        _ => Box::new(blob),
-    })
-}
-
 /// Applies a layer to `rootfs` and verifies the layer's hash.
 ///
 /// # Errors
@@ -101,7 +88,8 @@ pub(super) fn apply_layer(
     rootfs: &mut ImageRootfs,
     quota: &mut UnpackQuota,
 ) -> Result<()> {
-    let mut layer = HashingReader { inner: decompress(blob)?, hash: Sha256::new() };
+    let inner = decompress(blob).context("cannot read a layer")?;
+    let mut layer = HashingReader { inner, hash: Sha256::new() };
     let applied = apply_entries(&mut layer, rootfs, quota);
     if applied.as_ref().is_err_and(|error| error.is::<ImageTooLarge>()) {
         return applied;

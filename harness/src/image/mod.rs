@@ -2,7 +2,7 @@
 //! into a cache.
 //!
 //! ```text
-//!  name ─► source (file, directory, `docker save`) ─► archive ─► manifest ─► layers ─► rootfs ─► cache
+//!  name ─► source (file, directory, `docker save`) ─► archive ─► listing ─► layers ─► rootfs ─► cache
 //! ```
 //!
 //! Squall unpacks images itself and uses an engine only to export them, so neither an image file
@@ -14,7 +14,10 @@
 
 mod archive;
 pub(crate) mod cache;
+mod compression;
+pub(crate) mod id_map;
 mod layer;
+mod listing;
 mod manifest;
 pub(crate) mod rootfs;
 mod source;
@@ -55,6 +58,9 @@ pub(crate) struct ImageInfo {
     pub(crate) bytes: u64,
     /// Settings for starting a container from the image.
     pub(crate) config: ImageConfig,
+    /// The owners on disk for those IDs of the image that the user cannot use.
+    #[serde(default)]
+    pub(crate) id_substitutes: id_map::IdSubstitutes,
 }
 
 /// The settings in an image that describe how to start its container.
@@ -77,6 +83,18 @@ pub(crate) struct ImageConfig {
 }
 
 impl ImageConfig {
+    /// Returns the program and arguments that start the container. As in Docker, `ENTRYPOINT [""]`
+    /// means that there is no entry point.
+    pub(crate) fn argv(&self) -> impl Iterator<Item = &String> {
+        let entry_point = if self.entry_point == [""] { &[] } else { &self.entry_point[..] };
+        entry_point.iter().chain(&self.command)
+    }
+
+    /// Returns the name and value of each environment variable.
+    pub(crate) fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.environment.iter().filter_map(|line| line.split_once('='))
+    }
+
     /// Returns true if the container's first process runs as root.
     pub(crate) fn starts_as_root(&self) -> bool {
         matches!(self.user.split(':').next(), None | Some("" | "0" | "root"))

@@ -3,7 +3,7 @@
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,13 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-/// Number of user IDs mapped in a sandbox. Files with a higher ID are given to `nobody`.
-const N_MAPPED_IDS: u64 = 65_536;
+use super::id_map::{IdSubstitutes, ImageIdAllocator};
+
+/// Owner of the files whose ID is invalid or has no substitute.
 const NOBODY: u32 = 65_534;
+
+/// Size limit for reading `/etc/passwd` and `/etc/group`.
+const ACCOUNT_FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Handle to the root file system of an image.
 pub(crate) struct ImageRootfs {
@@ -24,6 +28,7 @@ pub(crate) struct ImageRootfs {
     /// Whether unpacked files get the owners that the image specifies. Setting owners requires root
     /// privileges.
     keeps_owners: bool,
+    ids: ImageIdAllocator,
     /// Cached descriptor of the directory in which the previous file was created.
     last_parent: Option<(PathBuf, OwnedFd)>,
 }
@@ -41,7 +46,31 @@ impl ImageRootfs {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(root, flags, Mode::empty())
             .with_context(|| format!("cannot open {}", root.display()))?;
-        Ok(ImageRootfs { root, keeps_owners, last_parent: None })
+        let ids = ImageIdAllocator::for_this_process();
+        Ok(ImageRootfs { root, keeps_owners, ids, last_parent: None })
+    }
+
+    /// Returns the substitutes for the owners of the unpacked files, for the image's accounts and
+    /// for its `user` setting.
+    pub(super) fn into_id_substitutes(mut self, user: &str) -> IdSubstitutes {
+        if self.keeps_owners {
+            let [passwd, group] = ["etc/passwd", "etc/group"].map(|it| self.read_account_file(it));
+            self.ids.add_accounts(user, &passwd, &group);
+        }
+        self.ids.into_substitutes()
+    }
+
+    /// Returns the text of the image's file `path`; empty if it cannot be read.
+    fn read_account_file(&self, path: &str) -> String {
+        // Do not block if the file is a named pipe.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let opened =
+            rustix::fs::openat2(&self.root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT);
+        let mut bytes = Vec::new();
+        if let Ok(file) = opened {
+            let _ = File::from(file).take(ACCOUNT_FILE_BYTES_MAX).read_to_end(&mut bytes);
+        }
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// Opens the parent directory of `path`, creating it if necessary, and returns it with the file
@@ -249,7 +278,7 @@ impl ImageRootfs {
 
     /// Sets owner, mode and mtime. The owner comes first, because `chown` clears set-ID bits.
     fn set_attributes(
-        &self,
+        &mut self,
         parent: &OwnedFd,
         name: &OsStr,
         attributes: &LayerFileAttributes,
@@ -272,7 +301,7 @@ impl ImageRootfs {
     }
 
     fn set_owner(
-        &self,
+        &mut self,
         parent: &OwnedFd,
         name: &OsStr,
         attributes: &LayerFileAttributes,
@@ -280,7 +309,7 @@ impl ImageRootfs {
         if !self.keeps_owners {
             return Ok(());
         }
-        let id = |id: u64| u32::try_from(id).ok().filter(|_| id < N_MAPPED_IDS).unwrap_or(NOBODY);
+        let mut id = |id: u64| self.ids.id_on_disk(id).unwrap_or(NOBODY);
         let (uid, gid) = (Uid::from_raw(id(attributes.uid)), Gid::from_raw(id(attributes.gid)));
         rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
             .context("cannot set the file owner")

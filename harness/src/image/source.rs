@@ -12,7 +12,8 @@ use sha2::{Digest, Sha256};
 
 use super::archive::ImageArchive;
 use super::cache::ArtifactCache;
-use super::layer::{self, UnpackQuota, decompress};
+use super::compression::{BlobCompression, decompress};
+use super::layer::{self, UnpackQuota};
 use super::manifest::{ImageManifest, to_hex};
 use super::rootfs::ImageRootfs;
 use super::{CachedImage, ImageInfo, cache, is_root_with_multiple_uids, report_progress, users};
@@ -28,7 +29,7 @@ const TEMP_ARCHIVE: &str = "saved";
 /// a cached image, or a name with a tag.
 pub(crate) fn is_image_reference(reference: &Path) -> bool {
     if reference.is_dir() {
-        return reference.join("index.json").is_file()
+        return ["index.json", "manifest.json"].iter().any(|name| reference.join(name).is_file())
             || CachedImage::from_dir(reference).is_some();
     }
     if reference.is_file() {
@@ -47,7 +48,9 @@ pub(crate) fn open_image(reference: &str, base_dir: &Path) -> Result<CachedImage
     if let Some(unpacked) = CachedImage::from_dir(&base_dir.join(reference)) {
         return Ok(unpacked);
     }
-    let mut unpacked = resolve_image(&ArtifactCache::open("images")?, reference, base_dir)?;
+    // Earlier releases gave all files with large IDs to `nobody`.
+    let cache = ArtifactCache::open("images")?.rebuild_old_entries_if(|_| true);
+    let mut unpacked = resolve_image(&cache, reference, base_dir)?;
     // The same image may have been unpacked under another name.
     reference.clone_into(&mut unpacked.image.name);
     Ok(unpacked)
@@ -81,15 +84,13 @@ fn is_image_name(reference: &str) -> bool {
         && reference.chars().all(is_allowed)
 }
 
-/// Returns true if the file starts with the magic number of tar, gzip or zstd.
+/// Returns true if the file starts with the magic number of tar or of a compression format.
 fn is_archive(path: &Path) -> bool {
     let mut head = Vec::new();
     let read = File::open(path).and_then(|file| file.take(512).read_to_end(&mut head));
     let is_tar = head.get(257..262) == Some(b"ustar");
-    read.is_ok() && (is_tar || head.starts_with(&[0x1f, 0x8b]) || head.starts_with(&ZSTD_MAGIC))
+    read.is_ok() && (is_tar || BlobCompression::detect(&head).is_some())
 }
-
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 fn load_from_path(cache: &ArtifactCache, name: &str, path: &Path) -> Result<CachedImage> {
     if path.is_dir() || !is_compressed(path)? {
@@ -235,16 +236,16 @@ fn unpack_layers(
         layer::apply_layer(archive.open_blob(&layer.blob)?.0, &layer.sha256, &mut rootfs, quota)?;
     }
     let ImageManifest { id, config, .. } = manifest;
-    Ok(ImageInfo { name: name.to_owned(), id, bytes: before - quota.bytes, config })
+    let id_substitutes = rootfs.into_id_substitutes(&config.user);
+    Ok(ImageInfo { name: name.to_owned(), id, bytes: before - quota.bytes, config, id_substitutes })
 }
 
 fn is_compressed(path: &Path) -> Result<bool> {
-    let mut head = [0; 4];
+    let mut head = [0; 16];
     let count = File::open(path)
         .and_then(|mut file| file.read(&mut head))
         .context("cannot read the archive")?;
-    let head = &head[..count];
-    Ok(head.starts_with(&[0x1f, 0x8b]) || head == ZSTD_MAGIC)
+    Ok(BlobCompression::detect(&head[..count]).is_some())
 }
 
 /// Estimates the unpacked size of an archive or an OCI directory, in bytes.

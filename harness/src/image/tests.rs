@@ -80,7 +80,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 /// Wraps `bytes` in a Zstandard frame of uncompressed blocks (RFC 8878).
 fn zstd(bytes: &[u8]) -> Vec<u8> {
-    let mut packed = ZSTD_MAGIC.to_vec();
+    let mut packed = vec![0x28, 0xb5, 0x2f, 0xfd];
     // Frame header: no content size, and a window of 128 KiB.
     packed.extend([0x00, 0x38]);
     let blocks = bytes.chunks(100_000);
@@ -91,6 +91,19 @@ fn zstd(bytes: &[u8]) -> Vec<u8> {
         packed.extend(block);
     }
     packed
+}
+
+/// Compresses `bytes` as `zstd:chunked` does: in many frames, some empty and some skippable.
+fn chunked_zstd(bytes: &[u8]) -> Vec<u8> {
+    let skippable = [0x50, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, b't', b'o', b'c'];
+    let empty = [0x28, 0xb5, 0x2f, 0xfd, 0x00, 0x38, 1, 0, 0];
+    let frames =
+        bytes.chunks(700).flat_map(|chunk| [&skippable, &empty[..], &zstd(chunk)].concat());
+    frames.chain(skippable).collect()
+}
+
+fn multi_member_gzip(bytes: &[u8]) -> Vec<u8> {
+    bytes.chunks(700).flat_map(gzip).collect()
 }
 
 fn sample_layers() -> [Vec<u8>; 2] {
@@ -181,8 +194,13 @@ fn list_files(root: &Path) -> BTreeMap<String, String> {
 #[test]
 fn every_layout_and_compression_gives_the_same_files() {
     let fixture = ImageFixture::new();
-    let compressors: [(&str, CompressFn); 3] =
-        [("plain", <[u8]>::to_vec), ("gz", gzip), ("zstd", zstd)];
+    let compressors: [(&str, CompressFn); 5] = [
+        ("plain", <[u8]>::to_vec),
+        ("gz", gzip),
+        ("members", multi_member_gzip),
+        ("zstd", zstd),
+        ("chunked", chunked_zstd),
+    ];
     let mut names = Vec::new();
     for (name, compress) in compressors {
         let (file, dir) = (format!("{name}.tar"), format!("{name}-oci"));
@@ -204,7 +222,7 @@ fn every_layout_and_compression_gives_the_same_files() {
     }
     let archive = std::fs::read(fixture.path("plain.tar")).unwrap();
     std::fs::write(fixture.path("whole.tar.gz"), gzip(&archive)).unwrap();
-    std::fs::write(fixture.path("whole.tar.zst"), zstd(&archive)).unwrap();
+    std::fs::write(fixture.path("whole.tar.zst"), chunked_zstd(&archive)).unwrap();
     names.extend(["whole.tar.gz".into(), "whole.tar.zst".into()]);
     for name in names {
         assert!(is_image_reference(&fixture.path(&name)), "{name}");
@@ -290,7 +308,9 @@ fn a_file_that_is_not_an_image_for_this_machine_is_refused_with_the_cause() {
         .unwrap();
     let archive = std::fs::read(fixture.path("other.tar")).unwrap();
     std::fs::write(fixture.path("cut.tar"), &archive[..700]).unwrap();
+    std::fs::write(fixture.path("it.tar.xz"), b"\xfd7zXZ\0\0\x04").unwrap();
     for (name, cause) in [
+        ("it.tar.xz", "compressed with xz"),
         ("damaged.tar", "does not match its hash"),
         ("other.tar", "is built for riscv64"),
         ("other", "--platform linux/"),

@@ -4,29 +4,19 @@
 //! The administrator assigns ID ranges in `/etc/subuid` and `/etc/subgid`, and `newuidmap` and
 //! `newgidmap` map them into a user namespace (user_namespaces(7), subuid(5)). The user is root in
 //! that namespace, so Squall re-executes itself there and then proceeds as it does for root.
-//!
-//! [`reclaim_ownership`] afterwards makes the user the owner of all files in a run directory.
 
 use std::fs;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use nix::sched::CloneFlags;
 use nix::unistd::{Uid, User, getegid, geteuid, getpid};
 
-/// Number of IDs that a sandbox maps in addition to root.
-const N_SUBORDINATE_IDS: u64 = 65_535;
-
 /// Directories of system programs, which are searched even if PATH omits them.
 const SYSTEM_DIRS: [&str; 3] = ["/usr/bin", "/usr/sbin", "/usr/local/bin"];
-
-/// Environment variable that Squall sets when it re-executes itself in a user namespace. It shows
-/// that the process, although root in that namespace, was started by an unprivileged user.
-const ROOTLESS_VARIABLE: &str = "SQUALL_ORDINARY_USER";
 
 /// Name of the `squall doctor` probe that tests [`enter_user_namespace`].
 pub(crate) const PROBE_NAME: &str = "other-users";
@@ -76,7 +66,6 @@ pub(super) fn reexec_with_subordinate_ids() {
             Ok(()) => {
                 let error = Command::new("/proc/self/exe")
                     .args(std::env::args_os().skip(1))
-                    .env(ROOTLESS_VARIABLE, "1")
                     // Make Podman use the unprivileged user's images, as `podman unshare` does.
                     .env("_CONTAINERS_USERNS_CONFIGURED", "done")
                     .env("_CONTAINERS_ROOTLESS_UID", host_uid().to_string())
@@ -188,13 +177,13 @@ fn user_identifiers(uid: Uid) -> Vec<String> {
     name.into_iter().chain([uid.to_string()]).collect()
 }
 
-/// Returns the start and length of the user's first ID range, capped at what a sandbox needs.
+/// Returns the start and length of the user's first ID range.
 fn parse_subid_range(text: &str, names: &[String]) -> Option<(u32, u64)> {
     text.lines().find_map(|line| {
         let mut fields = line.trim().split(':');
         fields.next().filter(|name| names.iter().any(|known| known == name))?;
         let (first, count) = (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().ok()?);
-        (count > 0).then_some((first, count.min(N_SUBORDINATE_IDS)))
+        (count > 0).then_some((first, count))
     })
 }
 
@@ -205,39 +194,15 @@ pub(crate) fn find_system_program(program: &str) -> Option<PathBuf> {
     dirs.map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
-/// Recursively gives the files under `dir` to the unprivileged user who started the run, who could
-/// not otherwise delete those owned by subordinate IDs.
-///
-/// # Errors
-/// If a file's owner cannot be changed.
-pub(crate) fn reclaim_ownership(dir: &Path) -> std::io::Result<()> {
-    if std::env::var_os(ROOTLESS_VARIABLE).is_none() || !is_root_with_multiple_uids() {
-        return Ok(());
-    }
-    let metadata = match dir.symlink_metadata() {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        metadata => metadata?,
-    };
-    if metadata.uid() != 0 || metadata.gid() != 0 {
-        lchown(dir, Some(0), Some(0))?;
-    }
-    if metadata.is_dir() {
-        for entry in fs::read_dir(dir)? {
-            reclaim_ownership(&entry?.path())?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_found_by_name_or_number_and_is_no_longer_than_needed() {
+    fn a_range_is_found_by_name_or_number() {
         let text = "other:1:5\nann:100000:65536\n1001:7:3\nbad\nnone:5:0\n";
         let of = |name: &str| parse_subid_range(text, &[name.to_owned()]);
-        assert_eq!(of("ann"), Some((100_000, 65_535)));
+        assert_eq!(of("ann"), Some((100_000, 65_536)));
         assert_eq!(of("1001"), Some((7, 3)));
         assert_eq!((of("bad"), of("none"), of("missing")), (None, None, None));
     }

@@ -41,6 +41,11 @@ impl ProgramArgs {
             named => Ok(named),
         }?;
         let image = program.as_ref().and_then(|program| CachedImage::from_dir(&program.path));
+        if let (Some(CachedImage { image, .. }), SystemPlan::ClusterFile(file)) = (&image, system)
+            && let Some(warning) = file.cluster.overwritten_variables_warning(image)
+        {
+            stdout::print_note(&warning);
+        }
         if let Some(CachedImage { image, .. }) = image
             && image.config.starts_as_root()
             && let Some(why) = users::id_mapping_failure()

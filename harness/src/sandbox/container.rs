@@ -4,7 +4,8 @@
 //!  /            overlay: the cached image, below a writable layer in the run directory
 //!  /DATA        bind mount of the node's data directory, which disk faults affect
 //!  /run         a fresh tmpfs at each start, filled from the image
-//!  /dev, /proc, /sys, /etc/hosts, /etc/resolv.conf   as for any other node
+//!  /dev, /proc, /sys                             as for any other node
+//!  /etc/hostname, /etc/hosts, /etc/resolv.conf   written for the node at each start
 //! ```
 //!
 //! Only data directories are on the FUSE disk. The kernel does not accept FUSE as an overlay's
@@ -32,10 +33,12 @@ use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
 use super::account::ContainerUser;
+use super::id_namespace;
 use super::launch::NodeCommandLine;
 use super::mounts::LAUNCHER_PATH;
 use super::user::{self, sync_tree};
 use crate::codec;
+use crate::image::id_map::IdSubstitutes;
 use crate::image::rootfs::ImageRootfs;
 
 /// The `squall` subcommand that executes the image's program.
@@ -43,6 +46,9 @@ const SUBCOMMAND: &str = "__container";
 
 /// Staging directory for the container's mounts, on the node's private tmpfs.
 const STAGING_DIR: &str = "/run/squall/image";
+
+/// Mount point of the container's own user namespace, if it needs one.
+const ID_NAMESPACE_PATH: &str = "/run/squall/image/ids";
 
 /// Directory in the container under which host directories, such as the cluster file's, appear.
 pub(crate) const SHARED_DIR: &str = "/run/squall";
@@ -88,6 +94,8 @@ pub(crate) struct ContainerSpec {
     pub(crate) begun: PathBuf,
     /// Host directories to mount, by their name under [`SHARED_DIR`].
     pub(crate) shared: BTreeMap<String, PathBuf>,
+    /// The owners on disk for those IDs of the image that the user cannot use.
+    pub(crate) id_substitutes: IdSubstitutes,
     /// Environment variables that the image specifies.
     pub(crate) environment: BTreeMap<String, String>,
     /// The image's `user[:group]` setting.
@@ -121,7 +129,7 @@ impl ContainerSpec {
 
     /// Mounts the container's root file system in the node's mount namespace. `clock_file` is made
     /// visible at its own path.
-    pub(super) fn mount_rootfs(&self, clock_file: Option<&Path>) -> Result<()> {
+    pub(super) fn mount_rootfs(&self, host_name: &str, clock_file: Option<&Path>) -> Result<()> {
         let staging_path = |name: &str| Path::new(STAGING_DIR).join(name);
         let [files, layer, root] = ["files", "above", "root"].map(staging_path);
         for dir in [&files, &layer, &root] {
@@ -138,6 +146,13 @@ impl ContainerSpec {
             let dir = self.written.join(name);
             fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
+        if is_new {
+            // This is the mode of the container's `/`, which must not depend on the user's umask.
+            fs::set_permissions(upper_dir(&self.written), fs::Permissions::from_mode(0o755))
+                .context("cannot set the mode of the container's root directory")?;
+        }
+        // The same goes for the mount points, and for the files that the container creates.
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         // Use bind mounts, because host paths may contain characters that are special in overlay
         // options.
         mount_bind(&self.files, &files).context("cannot bind-mount the image's files")?;
@@ -161,12 +176,7 @@ impl ContainerSpec {
             mount_bind_recursive(path, fd_path(&tree.create_dir_all(relative_to_root(path))?))
                 .with_context(|| format!("cannot bind-mount {path}"))?;
         }
-        for path in ["/etc/hosts", "/etc/resolv.conf"] {
-            if Path::new(path).exists() {
-                mount_bind(path, fd_path(&tree.open_or_create_file(relative_to_root(path))?))
-                    .with_context(|| format!("cannot bind-mount {path}"))?;
-            }
-        }
+        bind_host_name_files(&tree, host_name)?;
         tree.create_dir_all(Path::new("tmp"))?;
         self.mount_tmpfs_on_run(&tree, &files)?;
         if let Some(clock_file) = clock_file {
@@ -180,6 +190,10 @@ impl ContainerSpec {
             let to = tree.create_dir_all(&relative_to_root(SHARED_DIR).join(name))?;
             mount_bind(from, fd_path(&to))
                 .with_context(|| format!("cannot bind-mount {}", from.display()))?;
+        }
+        if !self.id_substitutes.is_empty() {
+            id_namespace::create_at(Path::new(ID_NAMESPACE_PATH), &self.id_substitutes)
+                .context("cannot map the image's user and group IDs")?;
         }
         if is_new {
             fs::write(&self.begun, "")
@@ -230,7 +244,15 @@ impl ContainerSpec {
 
     /// Executes the image's program. Returns only on error.
     fn exec(self) -> Result<i32> {
+        let id_namespace =
+            (!self.id_substitutes.is_empty()).then(|| fs::File::open(ID_NAMESPACE_PATH));
+        let id_namespace =
+            id_namespace.transpose().context("cannot open the container's user namespace")?;
         pivot_into_rootfs()?;
+        if let Some(namespace) = id_namespace {
+            nix::sched::setns(namespace, CloneFlags::CLONE_NEWUSER)
+                .context("cannot join the container's user namespace")?;
+        }
         let account = ContainerUser::resolve(&self.user)?;
         fs::create_dir_all(&self.folder).with_context(|| {
             format!("cannot create the working directory {}", self.folder.display())
@@ -268,6 +290,22 @@ pub(crate) fn exec_container(spec: &str) -> Result<i32> {
     codec::from_json::<ContainerSpec>(spec)
         .context("cannot parse the container's launch settings")?
         .exec()
+}
+
+/// Mounts the files that name the node and its peers. As in Docker, the container may change them,
+/// and the changes last until it restarts.
+fn bind_host_name_files(rootfs: &ImageRootfs, host_name: &str) -> Result<()> {
+    let of_sandbox = |name: &'static str| (name, fs::read(Path::new("/etc").join(name)).ok());
+    let own = ("hostname", Some(format!("{host_name}\n").into_bytes()));
+    for (name, contents) in [own, of_sandbox("hosts"), of_sandbox("resolv.conf")] {
+        let Some(contents) = contents else { continue };
+        let copy = Path::new(STAGING_DIR).join(name);
+        fs::write(&copy, contents).with_context(|| format!("cannot write {}", copy.display()))?;
+        let mount_point = rootfs.open_or_create_file(&Path::new("etc").join(name))?;
+        mount_bind(&copy, fd_path(&mount_point))
+            .with_context(|| format!("cannot bind-mount /etc/{name}"))?;
+    }
+    Ok(())
 }
 
 /// Makes the container's file system the root of this process and detaches the old root.

@@ -18,12 +18,10 @@ use anyhow::{Context, Result, bail};
 use nix::sched::CloneFlags;
 use nix::unistd::{getegid, geteuid};
 
+use super::id_namespace::write_id_maps;
 use super::mounts::{self, MountTreeSpec};
+use crate::image::id_map::IdSubstitutes;
 use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
-
-/// Number of IDs mapped when running as root; enough for all system accounts, including those of
-/// databases that require their own user.
-const MAPPED_IDS: u64 = 65_536;
 
 /// Prefix of the line with which the sandbox reports frozen nodes.
 const HELD_PREFIX: &str = "held ";
@@ -175,7 +173,7 @@ fn spawn_sandbox_setup_process(
     match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
         ("unshared", _) => {
             if use_user_namespace && root {
-                map_root_ids(child.id())?;
+                write_id_maps(child.id(), &IdSubstitutes::new())?;
             }
             lifeline.write_all(b"go\n").context("cannot resume the sandbox process")?;
             Ok(EnterOutcome::Entered(SandboxSetupProcess { child, lifeline, output }))
@@ -198,30 +196,6 @@ impl SandboxArgs {
         let examine = self.examine.then(|| "--examine".to_owned());
         hold.into_iter().chain(provided).chain(examine)
     }
-}
-
-/// Identity-maps IDs 0–65535 in the child's user namespace. Only a process outside the namespace
-/// may map more than its own ID.
-fn map_root_ids(pid: u32) -> Result<()> {
-    for map in ["uid_map", "gid_map"] {
-        let own = fs::read_to_string(format!("/proc/self/{map}"))
-            .with_context(|| format!("cannot read this process's {map}"))?;
-        fs::write(format!("/proc/{pid}/{map}"), identity_id_map(&own))
-            .with_context(|| format!("cannot write the sandbox's {map}"))?;
-    }
-    Ok(())
-}
-
-/// Builds the contents of a `uid_map` or `gid_map` file that maps each ID to itself. It covers the
-/// IDs in `own_map`, this process's own map, with one line per range as the kernel requires.
-fn identity_id_map(own_map: &str) -> String {
-    let ranges = own_map.lines().filter_map(|line| {
-        let mut fields = line.split_whitespace().map(str::parse::<u64>);
-        let (first, count) = (fields.next()?.ok()?, fields.nth(1)?.ok()?);
-        let count = count.min(MAPPED_IDS.saturating_sub(first));
-        (count > 0).then(|| format!("{first} {first} {count}\n"))
-    });
-    ranges.collect()
 }
 
 /// Runs `squall __enter`: unshares the namespaces, waits for the ID mapping, starts PID 1 and
@@ -342,15 +316,3 @@ pub use self::{
     SandboxArgs as Orders, SandboxExit as Left, SandboxHandle as Guardian, init_sandbox as settle,
     report_fatal_error as say_last_words, report_frozen_nodes as say_held,
 };
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ids_are_mapped_to_themselves_range_by_range() {
-        assert_eq!(identity_id_map("         0          0 4294967295\n"), "0 0 65536\n");
-        assert_eq!(identity_id_map("0 1001 1\n1 100000 65535\n"), "0 0 1\n1 1 65535\n");
-        assert_eq!(identity_id_map("0 1001 1\n70000 1 9\n"), "0 0 1\n");
-    }
-}

@@ -209,10 +209,13 @@ pub fn run_node_init(spec_json: &str) -> Result<i32> {
         // The store also runs without interception; its log then has a warning.
         None => drop(squall_nemeses::syscalls::start_intercepting_syscalls(clock, false)),
     }
+    // Let every user listen on ports below 1024, as Docker does. The setting belongs to the node's
+    // network namespace. If it cannot be changed, a server that needs it reports the refusal.
+    let _ = std::fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
     mounts::protect_sysctls()?;
     if let Some(container) = ContainerSpec::from_command(&launch.command)? {
         container
-            .mount_rootfs(clock)
+            .mount_rootfs(&launch.node, clock)
             .context("cannot build the container's file system from the image")?;
     }
     // Blocks until the launcher has reported this process's PID.

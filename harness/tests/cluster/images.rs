@@ -2,7 +2,8 @@
 //! starts as root, hands its data to another user, and switches to that user.
 
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -10,8 +11,8 @@ use serde_json::{Value, json};
 use crate::common::images::TestLayerEntry::{Directory, File};
 use crate::common::images::{build_layer, host_architecture, save_docker_archive};
 use crate::common::{
-    CapturedOutput, Squall, check_installed, disks_or_skip, exit_code, report_missing_package,
-    wait_for_output,
+    CapturedOutput, Squall, check_installed, disks_or_skip, exit_code, interrupt,
+    report_missing_package, wait_for_output,
 };
 use crate::exact::exact_or_skip;
 
@@ -161,4 +162,150 @@ fn a_mistake_about_an_image_is_named_before_anything_starts() {
         assert!(output.stderr.contains(cause), "{}", output.text());
     }
     assert!(!squall.dir().join("results").exists());
+}
+
+/// Replaces `store.tar` by an image with large IDs, an empty entry point, port 80 and variables
+/// that Squall also has, and writes `store.toml` for it with `squall init`.
+fn write_demanding_image(squall: &Squall) {
+    let owner = 1_000_660_000;
+    let files = build_layer(&[
+        ("store", 0o755, 0, File(&fs::read(squall.dir().join("store")).expect("it is built"))),
+        ("data", 0o700, owner, Directory),
+        ("home", 0o700, owner, Directory),
+        ("home/owned", 0o600, owner, File(b"mine\n")),
+        ("home/deleted", 0o600, owner, File(b"x")),
+        ("etc/hostname", 0o644, 0, File(b"builder\n")),
+    ]);
+    let config = json!({
+        "Entrypoint": [""], "Cmd": ["/store", "/data"], "User": format!("{owner}:100001"),
+        "Env": ["INSPECT=1", "PORT=80", "STATE=/data/state", "ID=abc", "N=7", "PEERS=own"],
+        "Volumes": { "/data": {} }, "ExposedPorts": { "80/tcp": {} },
+    });
+    let archive = squall.dir().join("store.tar");
+    save_docker_archive(&archive, &[files], host_architecture(), &config, <[u8]>::to_vec);
+    fs::remove_file(squall.dir().join("store.toml")).expect("the setup wrote it");
+    let written = run_with_cache(squall, &["init", "store.tar"]);
+    assert_eq!(exit_code(&written), 0, "{}", written.text());
+}
+
+const SHORT_RUN: [&str; 6] =
+    ["run", "store.toml", "--nodes=1", "--time=2s", "--rate=100", "--faults=none"];
+
+/// Asserts that the log of `n1` in the latest run has each of `lines`.
+fn assert_logged(squall: &Squall, lines: &[&str]) {
+    let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a log");
+    for line in lines {
+        assert!(log.lines().any(|logged| logged.ends_with(line)), "`{line}` is missing: {log}");
+    }
+}
+
+/// What the node of [`write_demanding_image`] would log under Docker.
+const LOGGED_UNDER_DOCKER: [&str; 11] = [
+    "ids 1000660000:100001",
+    "owner 1000660000",
+    "/home/owned: mine",
+    "host n1",
+    "HOSTNAME=n1",
+    "/etc/hostname: n1",
+    "10.77.0.11 n1",
+    "STATE=/data/state",
+    "ID=abc",
+    "N=7",
+    "PEERS=own",
+];
+
+/// Returns the paths below `path` that the user `uid` could not copy or delete.
+fn inaccessible_files(path: &Path, uid: u32) -> Vec<PathBuf> {
+    let Ok(metadata) = path.symlink_metadata() else { return vec![path.to_owned()] };
+    let needed = if metadata.is_dir() { 0o700 } else { 0o400 };
+    let is_plain = metadata.is_dir() || metadata.is_file() || metadata.is_symlink();
+    if !is_plain || metadata.uid() != uid || metadata.mode() & needed != needed {
+        return vec![path.to_owned()];
+    }
+    let entries = metadata.is_dir().then(|| fs::read_dir(path)).into_iter().flatten().flatten();
+    entries.flatten().flat_map(|entry| inaccessible_files(&entry.path(), uid)).collect()
+}
+
+fn inaccessible_run_files(squall: &Squall) -> Vec<PathBuf> {
+    inaccessible_files(&squall.dir().join("results"), nix::unistd::geteuid().as_raw())
+}
+
+#[test]
+#[ignore = "needs a C compiler with a static libc"]
+fn a_node_finds_what_it_would_find_under_docker() {
+    let Some(squall) = setup_or_skip() else { return };
+    write_demanding_image(&squall);
+    let output = run_with_cache(&squall, &SHORT_RUN);
+    assert!([0, 3].contains(&exit_code(&output)), "{}", output.text());
+    assert!(!output.text().contains("overwrites"), "{}", output.text());
+    assert_logged(&squall, &LOGGED_UNDER_DOCKER);
+    assert_logged(&squall, &["SQUALL_ID=1", "SQUALL_STATE=new"]);
+    assert_eq!(inaccessible_run_files(&squall), [] as [PathBuf; 0]);
+
+    let file = squall.dir().join("store.toml");
+    let text = fs::read_to_string(&file).expect("a cluster file");
+    fs::write(&file, text.replace("keep_image_env = true", "")).expect("a file");
+    let output = run_with_cache(&squall, &SHORT_RUN);
+    let warning = "overwrites `ID`, `N`, `PEERS`, `STATE`";
+    assert!(output.stderr.contains(warning), "{}", output.text());
+    assert!(
+        !fs::read_to_string(squall.latest().join("nodes/n1/log.txt"))
+            .expect("a log")
+            .contains("abc")
+    );
+}
+
+#[test]
+#[ignore = "needs a C compiler with a static libc"]
+fn the_files_of_an_interrupted_or_killed_run_are_accessible() {
+    let Some(squall) = setup_or_skip() else { return };
+    write_demanding_image(&squall);
+    let cache = squall.dir().join("cache").display().to_string();
+    for is_killed in [false, true] {
+        let args = ["run", "store.toml", "--nodes=1", "--time=60s", "--rate=20", "--faults=none"];
+        let mut child = squall.spawn_with_env(&args, &[("SQUALL_CACHE", &cache)]);
+        let log = squall.dir().join("results/latest/nodes/n1/log.txt");
+        squall.wait_for("the node to serve", || {
+            fs::read_to_string(&log).is_ok_and(|log| log.contains("serves /data"))
+        });
+        assert!(!inaccessible_run_files(&squall).is_empty());
+        if is_killed {
+            child.kill().expect("it runs");
+        } else {
+            interrupt(&child);
+        }
+        wait_for_output(child);
+        if is_killed {
+            squall.wait_for("the cleanup to end", || squall.processes().is_empty());
+        }
+        assert_eq!(inaccessible_run_files(&squall), [] as [PathBuf; 0]);
+        fs::remove_dir_all(squall.dir().join("results")).expect("the run can be deleted");
+    }
+}
+
+#[test]
+#[ignore = "needs root, `newuidmap` and a C compiler with a static libc"]
+fn an_ordinary_user_runs_an_image_with_large_ids() {
+    let Some(squall) = setup_or_skip() else { return };
+    // For an ordinary user, the other tests already cover this.
+    if !nix::unistd::geteuid().is_root() || !check_installed("newuidmap", "uidmap") {
+        return;
+    }
+    write_demanding_image(&squall);
+    let program = squall.copy_program("squall");
+    fs::set_permissions(squall.dir(), fs::Permissions::from_mode(0o777)).expect("a directory");
+    // With and without subordinate IDs. The files in `/etc` change only in a private namespace.
+    for (index, ranges) in ["65534:200000:65536\n", ""].into_iter().enumerate() {
+        fs::write(squall.dir().join("subids"), ranges).expect("a file");
+        let script = "mount --bind subids /etc/subuid && mount --bind subids /etc/subgid && \
+                      exec setpriv --reuid 65534 --regid 65534 --clear-groups \"$@\"";
+        let program = program.to_str().expect("a UTF-8 path");
+        let args = [&["--mount", "sh", "-c", script, "sh", program][..], &SHORT_RUN].concat();
+        let cache = squall.dir().join(format!("cache-{index}")).display().to_string();
+        let env = [("SQUALL_CACHE", &*cache)];
+        let output = wait_for_output(squall.spawn_program(Path::new("unshare"), &args, &env));
+        assert!([0, 3].contains(&exit_code(&output)), "{}", output.text());
+        assert_logged(&squall, &LOGGED_UNDER_DOCKER);
+        assert_eq!(inaccessible_files(&squall.dir().join("results"), 65_534), [] as [PathBuf; 0]);
+    }
 }

@@ -7,8 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use crate::common::{CapturedOutput, Squall, exit_code, wait_for_output};
 
 /// A mock `micromamba` that installs a release and logs the call. Its last two arguments are the
-/// target directory and the package.
+/// target directory and the package. Like micromamba 2.0, it refuses a directory that exists.
 const WORKING_INSTALLER: &str = r#"
+[ ! -e "$7" ] || { echo 'critical libmamba Non-conda folder exists at prefix'; exit 1; }
 mkdir -p "$7/bin" && cd "$7/bin"
 printf '#!/bin/sh\necho etcd Version: %s\n' "${8#*=}" > etcd && chmod +x etcd
 echo "$8" >> "$CALLS"
@@ -66,6 +67,10 @@ fn a_failed_download_is_reported_with_its_cause() {
         ),
         ("echo 'write: No space left on device'; exit 1", "is full"),
         ("echo 'out of luck'; exit 1", "`micromamba` failed: out of luck"),
+        (
+            "seq 9; echo 'error libmamba Bad prefix'; echo 'critical libmamba Aborting.'; exit 1",
+            "failed: error libmamba Bad prefix; critical libmamba Aborting.",
+        ),
         ("mkdir -p $7/bin; touch $7/bin/other; chmod +x $7/bin/other", "does not contain `etcd`"),
     ] {
         let output = run_with_installer(&squall, script, &FETCH_ARGS);
@@ -74,6 +79,55 @@ fn a_failed_download_is_reported_with_its_cause() {
         assert!(output.stderr.contains("hint: ") || cause.contains("failed"), "{}", output.text());
         let _ = fs::remove_dir_all(squall.dir().join("cache"));
     }
+}
+
+/// Mocks of Debian's programs. `etcd-server` has only a link to a binary in `etcd-tools`.
+const DEBIAN_MOCKS: [(&str, &str); 3] = [
+    ("apt-cache", r#"echo "$2 | 5:3.4.3-1 | http://mirror stable/main amd64 Packages""#),
+    (
+        "apt-get",
+        r#"[ -z "$STALE" ] || { echo 'E: Failed to fetch http://mirror/x.deb  404  Not Found'; exit 100; }
+        [ "${2#*=}" = 5:3.4.3-1 ] || { echo "E: Version '${2#*=}' was not found"; exit 100; }
+        touch "${2%=*}.deb""#,
+    ),
+    (
+        "dpkg",
+        r#"case "$1 ${2##*/} $3" in
+        -f*Version) echo 5:3.4.3-1 ;;
+        -f*server*Depends) echo 'libc6 (>= 2), etcd-tools (= 5:3.4.3-1)' ;;
+        "-x etcd-server"*) mkdir -p "$3/usr/bin"; ln -s tool "$3/usr/bin/etcd" ;;
+        "-x etcd-tools"*) cd "$3/usr/bin"; printf '#!/bin/sh\necho etcd Version: 3.4.3' > tool; chmod +x tool ;;
+        esac"#,
+    ),
+];
+
+#[test]
+fn a_debian_package_is_fetched_by_its_upstream_version_with_its_companions() {
+    let squall = Squall::new();
+    let programs = squall.dir().join("programs");
+    fs::create_dir_all(&programs).expect("a folder");
+    for (name, script) in DEBIAN_MOCKS {
+        fs::write(programs.join(name), format!("#!/bin/sh\n{script}")).expect("a script");
+        fs::set_permissions(programs.join(name), fs::Permissions::from_mode(0o755))
+            .expect("a mode");
+    }
+    let fetch = |version: &str, stale: &str| {
+        let program = format!("--program=debian:etcd-server={version}");
+        // The cluster is too large to start, so the command ends after the download.
+        let args = ["run", "etcd", "--nodes=99", &program];
+        wait_for_output(spawn_with_installer(&squall, "", &args, &[("STALE", stale)]))
+    };
+    for (version, stale, hint) in [
+        ("3.4.3", "1", "hint: run `apt-get update`"),
+        ("3.5", "", "hint: available versions: 5:3.4.3-1"),
+    ] {
+        let output = fetch(version, stale);
+        assert_eq!(exit_code(&output), 254, "{}", output.text());
+        assert!(output.stderr.contains(hint), "{}", output.text());
+    }
+    let output = fetch("3.4.3", "");
+    assert!(output.stderr.contains("download etcd-tools=5:3.4.3-1"), "{}", output.text());
+    assert!(!output.stderr.contains("does not contain"), "{}", output.text());
 }
 
 #[test]

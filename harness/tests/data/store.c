@@ -1,6 +1,7 @@
 // A store of one node for the tests of container images: GET /KEY and PUT /KEY over HTTP, one file a key.
 // store FOLDER [forget]: starts as root, gives FOLDER to the user 999, and goes on as that user. With
-// `forget` it never syncs.
+// `forget` it never syncs. It listens on $PORT, or else on 8080. If $INSPECT is set, it first logs what it
+// finds in its container, and leaves files that are hard to copy.
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <grp.h>
@@ -51,6 +52,26 @@ static void serve(FILE *in, int out) {
     }
 }
 
+static void print_file(const char *path) {
+    char line[256];
+    FILE *file = fopen(path, "r");
+    if (!file) fail(path);
+    while (fgets(line, sizeof line, file)) fprintf(stderr, "%s: %s", path, line);
+}
+
+static void inspect(void) {
+    extern char **environ;
+    char host[64];
+    struct stat owned;
+    for (char **variable = environ; *variable; variable++) fprintf(stderr, "%s\n", *variable);
+    if (gethostname(host, sizeof host) || stat("/home/owned", &owned)) fail("inspect");
+    fprintf(stderr, "host %s\nids %u:%u\nowner %u\n", host, getuid(), getgid(), owned.st_uid);
+    print_file("/etc/hostname"), print_file("/etc/hosts"), print_file("/home/owned");
+    if (unlink("/home/deleted") || mkfifo("/home/pipe", 0600) || mkdir("/home/locked", 0700) ||
+        creat("/home/locked/file", 0) < 0 || chmod("/home/locked", 0) || creat("secret", 0) < 0)
+        fail("leave files");
+}
+
 int main(int count, char **words) {
     const char *folder = count > 1 ? words[1] : "/data";
     syncs = count < 3;
@@ -60,8 +81,9 @@ int main(int count, char **words) {
         if (setgroups(0, 0) || setgid(999) || setuid(999)) fail("become another user");
     }
     if (chdir(folder)) fail("chdir");
+    if (getenv("INSPECT")) inspect();
     signal(SIGCHLD, SIG_IGN);
-    struct sockaddr_in at = {.sin_family = AF_INET, .sin_port = htons(8080)};
+    struct sockaddr_in at = {.sin_family = AF_INET, .sin_port = htons(getenv("PORT") ? atoi(getenv("PORT")) : 8080)};
     inet_pton(AF_INET, getenv("IP"), &at.sin_addr);
     int door = socket(AF_INET, SOCK_STREAM, 0), on = 1;
     setsockopt(door, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use crate::command_line::shell_quote;
 use crate::image::{self, ImageConfig};
+use crate::systems::cluster_file::conflicting_image_variables;
 
 /// Returns the name and contents of the cluster file to be written to `out` for an image.
 ///
@@ -57,20 +59,34 @@ fn render_cluster_file(source: &str, config: &ImageConfig) -> String {
             ));
         }
     }
-    let argv: Vec<&str> =
-        config.entry_point.iter().chain(&config.command).map(String::as_str).collect();
+    let conflicts = conflicting_image_variables(config, false);
+    let variable = |name: &str| match conflicts.contains(&name) {
+        true => format!("$SQUALL_{name}"),
+        false => format!("${name}"),
+    };
+    let [node, ip, peers] = ["NODE", "IP", "PEERS"].map(variable);
+    put(String::new());
+    put("# The image's environment variables take precedence over Squall's variables of the same name.".into());
+    for name in &conflicts {
+        put(format!("# The image sets ${name}; in `run`, Squall's value is {}.", variable(name)));
+    }
+    put("keep_image_env = true".into());
+    let argv: Vec<_> = config.argv().map(|word| shell_quote(word)).collect();
     let user = if config.user.is_empty() { "root" } else { &config.user };
     put(String::new());
     if argv.is_empty() {
         put("# The image has no entry point. Specify the command that starts a node:".into());
-        put("run = \"PROGRAM --listen $IP --peers $PEERS\"".into());
+        put(format!("run = \"PROGRAM --listen {ip} --peers {peers}\""));
     } else {
-        let line = argv.join(" ").replace(['\n', '\r'], " ");
-        put(format!("# Each node runs this command as the user {user:?}: {line}"));
-        put("# To pass each node its name, address or peers, override the command using $NODE, \
-             $IP or $PEERS:"
-            .into());
-        put(format!("# run = {}", quoted(&format!("{line} --peers $PEERS"))));
+        let line = argv.join(" ");
+        let shown = line.replace(char::is_control, " ");
+        put(format!("# Each node runs this command as the user {user:?}: {shown}"));
+        put(format!(
+            "# To pass each node its name, address or peers, override the command using {node}, \
+             {ip} or {peers}:"
+        ));
+        let example = format!("run = {}", quoted(&format!("{line} --peers {peers}")));
+        example.lines().for_each(|line| put(format!("# {line}")));
     }
     put(String::new());
     if config.volumes.is_empty() {
@@ -116,6 +132,21 @@ mod tests {
         let empty =
             ClusterFile::from_toml(&render_cluster_file("store:dev", &ImageConfig::default()));
         assert!(empty.expect("it can be read").run.contains("$PEERS"));
+    }
+
+    #[test]
+    fn the_file_keeps_the_images_variables_and_names_squalls_by_their_aliases() {
+        let config = ImageConfig {
+            environment: vec!["PEERS=own".into(), "IPS=x".into()],
+            entry_point: vec![String::new()],
+            command: vec!["sh".into(), "-c".into(), "a b".into()],
+            ..ImageConfig::default()
+        };
+        let written = render_cluster_file("store.tar", &config).replace("# run =", "run =");
+        let file = ClusterFile::from_toml(&written).expect("it can be read");
+        assert_eq!(file.extensions().keep_image_env, Some(true));
+        assert_eq!(file.run, "sh -c 'a b' --peers $SQUALL_PEERS");
+        assert!(!written.contains("$SQUALL_IP"), "{written}");
     }
 
     #[test]

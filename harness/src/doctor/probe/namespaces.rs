@@ -1,4 +1,4 @@
-//! Enters namespaces the way a run does. The user namespace comes first: root maps IDs 0-65535,
+//! Enters namespaces the way a run does. The user namespace comes first: root maps many IDs,
 //! other users map a single ID. If that is refused, root continues without a user namespace
 //! (architecture.md section 3).
 //!
@@ -116,7 +116,7 @@ fn enter_user_namespace() -> Result<&'static str, ProbeFailure> {
     let mapped = mapper.join();
     entered?;
     match mapped {
-        Ok(_) => Ok("IDs 0-65535 are mapped"),
+        Ok(_) => Ok("multiple IDs are mapped"),
         // In a container or nested namespace, root may own fewer IDs, but can still map its own.
         Err(_) => map_user_to_root(uid.as_raw(), gid.as_raw()),
     }

@@ -11,7 +11,7 @@ use super::argv::{self, ArgvTemplate};
 use super::format::CommandVariables;
 use super::{ClusterFile, ClusterFileAdapter, ClusterFileSettings};
 use crate::exit::usage;
-use crate::image::{self, CachedImage, ImageInfo};
+use crate::image::{self, CachedImage, ImageConfig, ImageInfo};
 use crate::sandbox::container::{ContainerSpec, SHARED_DIR, WRITABLE_LAYER_DIR};
 use crate::sandbox::launch::NodeCommandLine;
 use crate::systems::NodeFiles;
@@ -26,6 +26,21 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// Directories that the sandbox provides, which therefore cannot hold data.
 const RESERVED_DIRS: [&str; 4] = ["/proc", "/sys", "/dev", "/run"];
 
+/// The variables that Squall sets for every node in a container.
+const NODE_VARIABLES: [&str; 8] = ["FILES", "ID", "IP", "N", "NODE", "PEERS", "PROMISES", "STATE"];
+
+/// Prefix of a second name for each of Squall's variables, which an image is unlikely to use.
+const ALIAS_PREFIX: &str = "SQUALL_";
+
+/// Returns the names of the image's environment variables that Squall also sets.
+pub(crate) fn conflicting_image_variables(
+    config: &ImageConfig,
+    has_tls: bool,
+) -> Vec<&'static str> {
+    let names = NODE_VARIABLES.into_iter().chain(has_tls.then_some("TLS"));
+    names.filter(|name| config.variables().any(|(own, _)| own == *name)).collect()
+}
+
 /// The unpacked image that nodes run from, and their start command.
 #[derive(Debug, Clone)]
 pub(super) struct NodeImage {
@@ -36,9 +51,28 @@ pub(super) struct NodeImage {
 }
 
 impl ClusterFile {
-    /// Validates the `image` and `data` fields.
+    /// Returns a warning if Squall overwrites variables of `image` and the file does not say
+    /// whether it should.
+    pub(crate) fn overwritten_variables_warning(&self, image: &ImageInfo) -> Option<String> {
+        let names = conflicting_image_variables(&image.config, self.tls);
+        let example = names.first().filter(|_| self.extensions().keep_image_env.is_none())?;
+        Some(format!(
+            "Squall overwrites `{}` in the environment of the image {}; to keep the image's \
+             values, add `keep_image_env = true` to the cluster file (`run` can still use \
+             Squall's, as in `${ALIAS_PREFIX}{example}`), or set it to `false` to hide this warning",
+            names.join("`, `"),
+            image.name
+        ))
+    }
+
+    /// Validates the fields that concern a container image.
     pub(super) fn validate_image_settings(&self) -> Result<(), String> {
         let Some(image) = &self.image else {
+            if self.extensions().keep_image_env.is_some() {
+                return Err(
+                    "`keep_image_env` applies to a container image, but `image` is not set".into(),
+                );
+            }
             return match self.data.is_empty() {
                 true => Ok(()),
                 false => {
@@ -106,7 +140,7 @@ impl ClusterFileSettings {
     fn node_argv(&self, image: &CachedImage) -> Result<Option<ArgvTemplate>, (String, String)> {
         let (run, config) = (&self.cluster.run, &image.image.config);
         let argv = if run.trim().is_empty() {
-            ArgvTemplate::from_literals(config.entry_point.iter().chain(&config.command).cloned())
+            ArgvTemplate::from_literals(config.argv().cloned())
         } else if image.contains(Path::new(SHELL)) {
             return Ok(None);
         } else {
@@ -161,7 +195,7 @@ fn image_search_path(unpacked: &CachedImage) -> String {
 }
 
 fn image_environment(unpacked: &CachedImage) -> BTreeMap<String, String> {
-    let named = unpacked.image.config.environment.iter().filter_map(|line| line.split_once('='));
+    let named = unpacked.image.config.variables();
     let named = named.map(|(name, value)| (name.to_owned(), value.to_owned()));
     std::iter::once(("PATH".to_owned(), DEFAULT_PATH.to_owned())).chain(named).collect()
 }
@@ -208,7 +242,19 @@ impl ClusterFileAdapter {
                 variables = variables.with(variable, format!("{SHARED_DIR}/{name}"));
             }
         }
-        let environment = image_environment(&image.unpacked);
+        for (name, value) in variables.clone().iter() {
+            variables = variables.with(&format!("{ALIAS_PREFIX}{name}"), value.clone());
+        }
+        let mut environment = image_environment(&image.unpacked);
+        // As in Docker, an image may set this variable itself.
+        environment.entry("HOSTNAME".into()).or_insert_with(|| variables.expand("$NODE"));
+        let mut overrides = variables.environment("");
+        if self.settings.cluster.extensions().keep_image_env == Some(true) {
+            for name in environment.keys() {
+                variables.remove(name);
+                overrides.remove(name);
+            }
+        }
         let run = match &image.argv {
             None => vec![SHELL.into(), "-c".into(), self.settings.cluster.run.clone()],
             Some(argv) => {
@@ -231,11 +277,12 @@ impl ClusterFileAdapter {
             volumes,
             begun: init_marker,
             shared,
+            id_substitutes: image.unpacked.image.id_substitutes.clone(),
             environment,
             user: config.user.clone(),
             folder: config.folder.clone(),
             run,
         };
-        container.to_command(variables.environment(""))
+        container.to_command(overrides)
     }
 }

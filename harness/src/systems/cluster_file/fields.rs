@@ -207,6 +207,11 @@ cluster_file_fields! { released {
     /// for good then violates liveness.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     every_node_serves: bool,
+    /// Whether an environment variable of the `image` keeps its value if Squall has a variable of
+    /// the same name, such as `ID` or `PEERS`. Squall's values remain available to `run` as
+    /// `$SQUALL_ID`, `$SQUALL_PEERS` and so on. If omitted, Squall's values win, with a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keep_image_env: Option<bool>,
 } }
 
 impl ClusterFile {

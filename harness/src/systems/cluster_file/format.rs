@@ -234,6 +234,11 @@ impl CommandVariables {
         self
     }
 
+    /// Returns the names and values of Squall's own variables.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.own.iter()
+    }
+
     pub(super) fn contains(&self, name: &str) -> bool {
         self.own.contains_key(name)
     }

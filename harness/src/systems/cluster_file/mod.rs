@@ -48,6 +48,7 @@ use self::certificates::CertificateAuthority;
 pub use self::certificates::CertificateStatus;
 pub(crate) use self::claims::{CONCURRENT_KILLS, OptionalOperation};
 use self::client_processes::ClientProcessPool;
+pub(crate) use self::container::conflicting_image_variables;
 pub use self::custom_faults::CustomFault;
 pub(crate) use self::custom_faults::{CustomFaultRunner, CustomFaultStep};
 pub(crate) use self::defaults::RunDefaults;
