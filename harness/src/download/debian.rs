@@ -124,8 +124,8 @@ mod tests {
 
     #[test]
     fn companions_are_the_dependencies_on_the_same_version() {
-        let depends = "adduser, libc6 (>= 2.34), db-core (>= 1:2-3), db-tools:any (= 1:2-3) | other, \
-                       db-old (<= 1:2-3)\n";
+        let depends = "adduser, libc6 (>= 2.34), db-core (>= 1:2-3), db-tools:any (= 1:2-3) \
+                       | other, db-old (<= 1:2-3)\n";
         assert_eq!(dependencies_on_version(depends, "1:2-3"), ["db-core", "db-tools"]);
     }
 }

@@ -112,13 +112,16 @@ impl ImageRootfs {
             done.push(name);
             dir = match self.open_dir(&done) {
                 Err(Errno::NOENT) => {
-                    match rustix::fs::mkdirat(&dir, name, Mode::from_raw_mode(0o755)) {
+                    let mode = Mode::from_raw_mode(0o755);
+                    match rustix::fs::mkdirat(&dir, name, mode) {
                         Err(Errno::EXIST) => {
                             let why = format!("/{} is a dangling symbolic link", done.display());
                             return Err(io::Error::new(io::ErrorKind::NotFound, why));
                         }
                         made => made?,
                     }
+                    // The user's umask must not lock the image's users out.
+                    rustix::fs::chmodat(&dir, name, mode, AtFlags::empty())?;
                     self.open_dir(&done)?
                 }
                 found => found?,

@@ -151,7 +151,7 @@ impl ContainerSpec {
             fs::set_permissions(upper_dir(&self.written), fs::Permissions::from_mode(0o755))
                 .context("cannot set the mode of the container's root directory")?;
         }
-        // The same goes for the mount points, and for the files that the container creates.
+        // The same goes for the files that the container creates.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         // Use bind mounts, because host paths may contain characters that are special in overlay
         // options.

@@ -169,7 +169,7 @@ fn a_mistake_about_an_image_is_named_before_anything_starts() {
 fn write_demanding_image(squall: &Squall) {
     let owner = 1_000_660_000;
     let files = build_layer(&[
-        ("store", 0o755, 0, File(&fs::read(squall.dir().join("store")).expect("it is built"))),
+        ("bin/store", 0o755, 0, File(&fs::read(squall.dir().join("store")).expect("it is built"))),
         ("data", 0o700, owner, Directory),
         ("home", 0o700, owner, Directory),
         ("home/owned", 0o600, owner, File(b"mine\n")),
@@ -177,7 +177,7 @@ fn write_demanding_image(squall: &Squall) {
         ("etc/hostname", 0o644, 0, File(b"builder\n")),
     ]);
     let config = json!({
-        "Entrypoint": [""], "Cmd": ["/store", "/data"], "User": format!("{owner}:100001"),
+        "Entrypoint": [""], "Cmd": ["store", "/data"], "User": format!("{owner}:100001"),
         "Env": ["INSPECT=1", "PORT=80", "STATE=/data/state", "ID=abc", "N=7", "PEERS=own"],
         "Volumes": { "/data": {} }, "ExposedPorts": { "80/tcp": {} },
     });
@@ -207,7 +207,7 @@ const LOGGED_UNDER_DOCKER: [&str; 11] = [
     "host n1",
     "HOSTNAME=n1",
     "/etc/hostname: n1",
-    "10.77.0.11 n1",
+    "10.77.0.2 n1",
     "STATE=/data/state",
     "ID=abc",
     "N=7",
@@ -297,8 +297,9 @@ fn an_ordinary_user_runs_an_image_with_large_ids() {
     // With and without subordinate IDs. The files in `/etc` change only in a private namespace.
     for (index, ranges) in ["65534:200000:65536\n", ""].into_iter().enumerate() {
         fs::write(squall.dir().join("subids"), ranges).expect("a file");
-        let script = "mount --bind subids /etc/subuid && mount --bind subids /etc/subgid && \
-                      exec setpriv --reuid 65534 --regid 65534 --clear-groups \"$@\"";
+        let script = "umask 077 && mount --bind subids /etc/subuid && mount --bind subids \
+                      /etc/subgid && exec setpriv --reuid 65534 --regid 65534 \
+                      --clear-groups \"$@\"";
         let program = program.to_str().expect("a UTF-8 path");
         let args = [&["--mount", "sh", "-c", script, "sh", program][..], &SHORT_RUN].concat();
         let cache = squall.dir().join(format!("cache-{index}")).display().to_string();

@@ -86,7 +86,7 @@ const DEBIAN_MOCKS: [(&str, &str); 3] = [
     ("apt-cache", r#"echo "$2 | 5:3.4.3-1 | http://mirror stable/main amd64 Packages""#),
     (
         "apt-get",
-        r#"[ -z "$STALE" ] || { echo 'E: Failed to fetch http://mirror/x.deb  404  Not Found'; exit 100; }
+        r#"[ -z "$STALE" ] || { echo 'E: Failed to fetch x.deb  404  Not Found'; exit 100; }
         [ "${2#*=}" = 5:3.4.3-1 ] || { echo "E: Version '${2#*=}' was not found"; exit 100; }
         touch "${2%=*}.deb""#,
     ),
@@ -96,7 +96,8 @@ const DEBIAN_MOCKS: [(&str, &str); 3] = [
         -f*Version) echo 5:3.4.3-1 ;;
         -f*server*Depends) echo 'libc6 (>= 2), etcd-tools (= 5:3.4.3-1)' ;;
         "-x etcd-server"*) mkdir -p "$3/usr/bin"; ln -s tool "$3/usr/bin/etcd" ;;
-        "-x etcd-tools"*) cd "$3/usr/bin"; printf '#!/bin/sh\necho etcd Version: 3.4.3' > tool; chmod +x tool ;;
+        "-x etcd-tools"*) cd "$3/usr/bin"
+            printf '#!/bin/sh\necho etcd Version: 3.4.3' > tool; chmod +x tool ;;
         esac"#,
     ),
 ];
@@ -113,8 +114,8 @@ fn a_debian_package_is_fetched_by_its_upstream_version_with_its_companions() {
     }
     let fetch = |version: &str, stale: &str| {
         let program = format!("--program=debian:etcd-server={version}");
-        // The cluster is too large to start, so the command ends after the download.
-        let args = ["run", "etcd", "--nodes=99", &program];
+        // The missing second program ends the command after the download.
+        let args = ["run", "etcd", "--upgrade-from=/missing", &program];
         wait_for_output(spawn_with_installer(&squall, "", &args, &[("STALE", stale)]))
     };
     for (version, stale, hint) in [

@@ -110,9 +110,10 @@ fn watches_without_the_fields_that_etcd_omits_when_empty_are_read() {
             json!({ "Type": "put-operation", "Key": "a", "Value": value, "Revision": revision });
         json!({ "Events": [event], "Revision": revision, "Time": 9_000 })
     };
+    // A report in which no watch delivered an event is vacuous.
     for (watch, code) in [
-        (json!({ "Request": request }), 0),
-        (json!({ "Request": request, "Responses": [refusal] }), 0),
+        (json!({ "Request": request }), 3),
+        (json!({ "Request": request, "Responses": [refusal] }), 3),
         (json!({ "Request": request, "Responses": [{}, response(2), response(3), refusal] }), 0),
         (json!({ "Request": request, "Responses": [response(2), response(4), refusal] }), 1),
     ] {

@@ -66,7 +66,7 @@ fn render_cluster_file(source: &str, config: &ImageConfig) -> String {
     };
     let [node, ip, peers] = ["NODE", "IP", "PEERS"].map(variable);
     put(String::new());
-    put("# The image's environment variables take precedence over Squall's variables of the same name.".into());
+    put("# The image's environment variables win over Squall's of the same name.".into());
     for name in &conflicts {
         put(format!("# The image sets ${name}; in `run`, Squall's value is {}.", variable(name)));
     }

@@ -59,7 +59,8 @@ impl ClusterFile {
         Some(format!(
             "Squall overwrites `{}` in the environment of the image {}; to keep the image's \
              values, add `keep_image_env = true` to the cluster file (`run` can still use \
-             Squall's, as in `${ALIAS_PREFIX}{example}`), or set it to `false` to hide this warning",
+             Squall's, as in `${ALIAS_PREFIX}{example}`), or set it to `false` to hide this \
+             warning",
             names.join("`, `"),
             image.name
         ))
