@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::crash::node_never_became_ready;
+use super::ending;
 use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
@@ -75,8 +76,13 @@ fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<Ru
                     && !became_ready_between(timeline, &node, (at_ns, exit.time_ns))
             })
         };
-        // The message is excused if a fault caused the node to exit.
-        let is_explained = may_end && ended();
+        let was_about_to_end = || {
+            (timeline.end.is_none() || ending::was_interrupted(timeline))
+                && !timeline.exits.iter().any(|exit| exit.node == node && exit.time_ns >= at_ns)
+                && !became_ready_between(timeline, &node, (at_ns, u64::MAX))
+        };
+        // The message is excused if a fault caused the node to exit, or might have in a longer run.
+        let is_explained = may_end && (ended() || was_about_to_end());
         if !is_explained && !node_never_became_ready(&node, timeline) {
             logged.push((node, at_ns, line));
         }

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::interval::interval;
+use crate::history::mark::{EndReason, HarnessObservation};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::ModelValue;
@@ -80,6 +81,26 @@ impl<'a> ObjectHistory<'a> {
             .into_iter()
             .chain(marked.map(|it| (it, "which is marked as final")))
             .collect()
+    }
+
+    /// Returns whether operation `index` precedes the final reads of a run that Squall did not
+    /// finish. It does not show the object's final state, even if it is the last one.
+    pub(super) fn precedes_unfinished_final_reads(&self, index: usize) -> bool {
+        let (mut has_phases, mut final_reads_ns) = (false, u64::MAX);
+        let marks = self.history.marks.iter();
+        for mark in marks.filter(|mark| mark.event.f == "phase" || mark.event.f == "end") {
+            match mark.finding() {
+                Some(HarnessObservation::End { reason: EndReason::Complete, .. }) => return false,
+                Some(HarnessObservation::Phase { name }) => {
+                    has_phases = true;
+                    if name == "final" {
+                        final_reads_ns = mark.event.time;
+                    }
+                }
+                _ => {}
+            }
+        }
+        has_phases && self.history.operations[index].invoked_ns < final_reads_ns
     }
 }
 

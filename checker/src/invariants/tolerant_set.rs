@@ -159,12 +159,17 @@ fn check_final_read(
         result.members().ok_or_else(|| read.describe_invalid_value())?.into_iter().collect();
     let lost: Vec<TimedOperation<'_>> =
         adds().filter(|add| is_acknowledged(add) && !members.contains(&add.argument())).collect();
-    if let Some(first) = lost.iter().min_by_key(|add| (add.end_ns, add.index)) {
+    let may_be_stale = !lost.is_empty() && object.precedes_unfinished_final_reads(read.index);
+    let first_lost = lost.iter().min_by_key(|add| (add.end_ns, add.index));
+    if let Some(first) = first_lost.filter(|_| !may_be_stale) {
         return Ok(Some(lost_add_violation(object, (&read, why_final), first, lost.len() - 1)));
     }
     let invoked: FxHashSet<ModelValue> =
         adds().filter(|add| add.start_ns <= read.end_ns).map(|add| add.argument()).collect();
     let unexpected = members.into_iter().filter(|member| !invoked.contains(member)).min();
+    if may_be_stale && unexpected.is_none() {
+        return Err("the run ended before the final read of the set".into());
+    }
     Ok(unexpected.map(|element| {
         unexpected_element_violation(object, &read, &format!(", {why_final},"), &element)
     }))

@@ -34,6 +34,11 @@ fn a_line_that_no_node_may_log_is_invalid_with_node_time_and_line() {
     // A fault that may crash a node excuses only a message that the node logs as it exits.
     let runs_on = valid_run_with(|run| log_forbidden_line(run, 1_500, true));
     assert_finding(&runs_on, Invalid, Some(ViolationClass::Safety), "node n2 logged");
+    let cut_off = valid_run_with(|run| {
+        log_forbidden_line(run, 1_500, true);
+        run.end = Some("interrupted");
+    });
+    assert_eq!(check_run(&cut_off).verdict, Valid, "the node may have been about to exit");
     let gave_up = valid_run_with(|run| {
         log_forbidden_line(run, 1_500, true);
         run.add_exit("n2", 1_510, true);

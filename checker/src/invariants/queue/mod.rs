@@ -93,6 +93,11 @@ fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> Invaria
     if queue.has_unknown_drain || missing.len() <= queue.n_unknown_dequeues {
         return Ok(None);
     }
+    if queue.last_drain.is_none()
+        && queue.last_dequeue.is_some_and(|last| object.precedes_unfinished_final_reads(last.index))
+    {
+        return Err("the run ended before the queue was drained".into());
+    }
     if let Some(line) = queue.unlisted_drain_line {
         return Err(format!(
             "`drain` on line {line} does not list the elements that it removed, so it is unknown \

@@ -17,6 +17,7 @@ mod queue_oracle;
 mod queues;
 mod records;
 mod sets;
+mod unfinished_runs;
 
 use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_history_with};
 use crate::formats::{ReadOptions, read};
