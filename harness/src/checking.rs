@@ -4,6 +4,7 @@ use std::io::BufReader;
 use std::panic::resume_unwind;
 use std::path::Path;
 use std::thread;
+use std::time::Instant;
 
 use anyhow::Result;
 
@@ -76,10 +77,14 @@ pub(crate) fn check_and_store(run_dir: &RunDirectory) -> Result<()> {
     check_run_then(run_dir, |report, page_inputs| write_results(run_dir, report, page_inputs))
 }
 
-/// Checks a run and writes the result files only if it is invalid. Returns whether it is.
-pub(crate) fn check_and_save_if_invalid(run_dir: &RunDirectory) -> Result<bool> {
+/// Checks a run and writes the result files only if it is invalid. Returns whether it is. At
+/// `until`, the check gives up on what is still undecided.
+pub(crate) fn check_and_save_if_invalid(
+    run_dir: &RunDirectory,
+    until: Option<Instant>,
+) -> Result<bool> {
     let mut is_invalid = false;
-    check_run_then(run_dir, |report, page_inputs| {
+    check_run_until(run_dir, until, |report, page_inputs| {
         is_invalid = report.judgement.verdict == Verdict::Invalid;
         if is_invalid { write_results(run_dir, report, page_inputs) } else { Ok(()) }
     })?;
@@ -125,13 +130,21 @@ pub(crate) fn check_run_then(
     run_dir: &RunDirectory,
     use_report: impl FnOnce(&Report, &HtmlReportInputs<'_>) -> Result<()>,
 ) -> Result<()> {
+    check_run_until(run_dir, None, use_report)
+}
+
+fn check_run_until(
+    run_dir: &RunDirectory,
+    until: Option<Instant>,
+    use_report: impl FnOnce(&Report, &HtmlReportInputs<'_>) -> Result<()>,
+) -> Result<()> {
     let interpretations =
         history_file::read_history_interpretations(&run_dir.history(), &HistoryArgs::default())?;
     let history = &interpretations.main.history;
     let traces = read_traces(run_dir, history);
     let options = CheckerArgs::default();
     let deadline = options.start_timer();
-    let stop = || deadline.has_passed();
+    let stop = || deadline.has_passed() || until.is_some_and(|until| Instant::now() >= until);
     let options = options.to_check_options(&stop);
     let mut report = Report::from_check(history, ReportSections::ALL, || {
         check_interpretations(&interpretations, NodeTraceAvailability::AtHand(&traces), &options)

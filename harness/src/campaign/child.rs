@@ -103,12 +103,6 @@ impl ChildRun {
         send_sigterm(&self.0);
     }
 
-    /// Sends SIGTERM to the child and waits for it to exit.
-    pub(crate) fn terminate(&mut self) {
-        send_sigterm(&self.0);
-        let _ = self.0.wait();
-    }
-
     /// Kills the child with SIGKILL, which also ends the processes that it started, and reaps it.
     pub(crate) fn kill(&mut self) {
         // The child may have just exited.

@@ -65,9 +65,10 @@ impl ChildRunDeadline {
 
     /// Checks the incomplete history of a run that was killed, and returns whether it has a
     /// violation. Only then are a verdict and reports written, because an incomplete history cannot
-    /// prove a run valid.
-    pub(super) fn save_verdict_if_invalid(&self) -> bool {
-        self.run_dir().is_some_and(|dir| checking::check_and_save_if_invalid(&dir).unwrap_or(false))
+    /// prove a run valid. The check gives up at `until`.
+    pub(super) fn save_verdict_if_invalid(&self, until: Option<Instant>) -> bool {
+        let dir = self.run_dir().filter(|_| until.is_none_or(|until| Instant::now() < until));
+        dir.is_some_and(|dir| checking::check_and_save_if_invalid(&dir, until).unwrap_or(false))
     }
 
     /// Returns the run's directory, or `None` if it does not exist yet.
@@ -125,7 +126,7 @@ mod tests {
                 line(4, "ok", "read", seen),
             ];
             fs::write(dir.history(), lines.join("\n") + "\n").expect("a history");
-            assert_eq!(deadline.save_verdict_if_invalid(), expected.is_some());
+            assert_eq!(deadline.save_verdict_if_invalid(None), expected.is_some());
             assert_eq!(SavedVerdict::from_run_dir(&dir).map(|left| left.verdict), expected);
         }
     }

@@ -27,6 +27,8 @@ pub(crate) struct RunPool<T> {
     /// Time at which the user asked the runs to stop.
     stop_requested_at: Option<Instant>,
     longest_limit: Duration,
+    /// Time at which the pool gives up checking the histories of killed runs.
+    check_until: Option<Instant>,
 }
 
 struct ActiveRun<T> {
@@ -67,6 +69,7 @@ impl<T> RunPool<T> {
             planning_timeout: PLANNING_TIMEOUT,
             stop_requested_at: None,
             longest_limit: PLANNING_TIMEOUT,
+            check_until: None,
         })
     }
 
@@ -158,9 +161,9 @@ impl<T> RunPool<T> {
     pub(crate) fn try_next(&mut self) -> Result<Option<ExitedRun<T>>> {
         for place in 0..self.running.len() {
             if let Some(status) = self.running[place].child.try_wait()? {
-                return Ok(Some(
-                    self.running.remove(place).finish(status, self.stop_requested_at.is_some()),
-                ));
+                let interrupted = self.stop_requested_at.is_some();
+                let run = self.running.remove(place);
+                return Ok(Some(run.finish(status, interrupted, self.check_until)));
             }
         }
         Ok(None)
@@ -183,12 +186,18 @@ impl<T> RunPool<T> {
     /// Sends SIGTERM to all children and starts the grace period.
     pub(crate) fn interrupt(&mut self) {
         self.stop_requested_at = Some(Instant::now());
+        self.request_stop();
+    }
+
+    /// Sends SIGTERM to all children. At the first, a run stops its cluster in an orderly way, and
+    /// at the second it kills its sandbox. Either way it then checks its history.
+    pub(crate) fn request_stop(&self) {
         self.running.iter().for_each(|run| run.child.request_stop());
     }
 
-    /// Sends SIGTERM to each child in turn, waits for it to exit, and discards its result.
-    pub(crate) fn shut_down(mut self) {
-        self.running.iter_mut().for_each(|run| run.child.terminate());
+    /// Makes the pool give up checking the histories of killed runs once `time` has passed.
+    pub(crate) fn limit_checks_to(&mut self, time: Duration) {
+        self.check_until = Instant::now().checked_add(time);
     }
 
     /// Kills every child for which `predicate` returns `true`. It is given the child's tag and how
@@ -224,13 +233,18 @@ impl<T> ActiveRun<T> {
         ActiveRun { tag, out, started: Instant::now(), deadline, child, missed_limit: None }
     }
 
-    fn finish(self, status: ExitStatus, interrupted: bool) -> ExitedRun<T> {
+    fn finish(
+        self,
+        status: ExitStatus,
+        interrupted: bool,
+        check_until: Option<Instant>,
+    ) -> ExitedRun<T> {
         let ActiveRun { tag: what, out, started: began, deadline, missed_limit, .. } = self;
         let took = began.elapsed();
         // Skip the check after Ctrl-C, since the user does not want to wait for it.
         let was_cut_off_with_violation = status.code().is_none()
             && !interrupted
-            && deadline.is_some_and(|deadline| deadline.save_verdict_if_invalid());
+            && deadline.is_some_and(|deadline| deadline.save_verdict_if_invalid(check_until));
         ExitedRun {
             tag: what,
             out,

@@ -3,7 +3,7 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
@@ -13,6 +13,7 @@ use crate::campaign::fuzz::{
 use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::PriorFailures;
 use crate::codec;
+use crate::command_line::SquallCommand;
 use crate::exit::{self, usage};
 use crate::options::checking::parse_byte_size;
 use crate::options::plan::is_cluster_file;
@@ -20,7 +21,6 @@ use crate::options::program::{self, ProgramArgs};
 use crate::parse::database;
 use crate::parse::duration::parse_time_ms;
 use crate::report::formatting::{escape_text, wrap_text};
-use crate::report::hints::shell_quote_path;
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::SYSTEMS;
@@ -32,8 +32,9 @@ pub(super) struct FuzzArgs {
     #[arg(value_name = "SYSTEM")]
     systems: Vec<String>,
 
-    /// Time to spend searching for failures. The campaign can take longer, because Squall then
-    /// finishes rerunning the failures that it found [default: 1h, unless `--runs` is given]
+    /// Deadline for the campaign, including its reruns, shrinking and report. A run that the
+    /// deadline cuts off counts only if it has recorded a violation [default: 1h, unless `--runs`
+    /// is given]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     budget: Option<u64>,
 
@@ -107,6 +108,7 @@ pub(super) struct MergeArgs {
 /// Runs a fuzzing campaign and returns the exit code for its verdict. With `--shard`, returns 0
 /// once this machine has finished its share, even if it found violations.
 pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
+    let began = Instant::now();
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));
     let shard = args.shard.as_deref().map(|text| parse_shard(text, non_empty_env)).transpose()?;
@@ -132,7 +134,7 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     let mut tuning = AdvancedFuzzOptions::default();
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
-    let mut campaign = fuzz::run_campaign_tuned(&options, &tuning)?;
+    let mut campaign = fuzz::run_campaign_since(began, &options, &tuning)?;
     if shard.is_some() {
         stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
         return Ok(if campaign.interrupted { exit::INTERRUPTED } else { exit::VALID });
@@ -144,11 +146,9 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     }
     report_campaign_result(&campaign.result, Some(&options.out))?;
     if let Some(archive_dir) = options.out.parent().filter(|_| has_earlier_campaigns) {
-        let archive_dir =
-            if archive_dir.as_os_str().is_empty() { Path::new(".") } else { archive_dir };
-        let command = format!("`squall report {}`", shell_quote_path(archive_dir));
+        let command = SquallCommand::new("report").path(archive_dir);
         stdout::print(&wrap_text(
-            &format!("to see when each failure first appeared: {command}"),
+            &format!("to see when each failure first appeared: `{command}`"),
             "",
             "  ",
         ));

@@ -2,10 +2,11 @@
 //! evaluates the result.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use super::budget::CampaignBudget;
 use super::corpus::Corpus;
 use super::evaluation::CampaignResult;
 use super::executor::CampaignExecutor;
@@ -24,7 +25,8 @@ pub struct FuzzOptions {
     pub systems: Vec<String>,
     /// Additional `squall run` arguments for every run.
     pub with: Vec<String>,
-    /// Time budget of the campaign. After it, no new randomly generated run is started.
+    /// The time within which the campaign ends. Runs that are still in progress shortly before are
+    /// stopped, and count only if they have recorded a violation.
     pub budget: Option<Duration>,
     /// Number of randomly generated runs, summed over all shards. Replays and reruns do not count.
     pub runs: Option<u64>,
@@ -107,6 +109,16 @@ pub fn run_campaign_tuned(
     options: &FuzzOptions,
     tuning: &AdvancedFuzzOptions,
 ) -> Result<CampaignOutcome> {
+    run_campaign_since(Instant::now(), options, tuning)
+}
+
+/// Runs or resumes a fuzzing campaign whose budget counts from `began`.
+pub(crate) fn run_campaign_since(
+    began: Instant,
+    options: &FuzzOptions,
+    tuning: &AdvancedFuzzOptions,
+) -> Result<CampaignOutcome> {
+    let budget = CampaignBudget::new(began, options.budget);
     let corpus = tuning.corpus.as_deref();
     let corpus = corpus.map(|dir| Corpus::open(dir, &options.systems)).transpose()?;
     let mut scheduler = JobScheduler::new(options, tuning, corpus.as_ref());
@@ -138,7 +150,10 @@ pub fn run_campaign_tuned(
         began: CampaignStartInfo::capture(),
         complete: false,
     };
-    let store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
+    let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
+    store.compress_until = budget.compress_until();
+    store.manifest.began.budget_ms =
+        options.budget.and_then(|budget| budget.as_millis().try_into().ok());
     if let Some(corpus) = &corpus {
         let known = corpus.known.read()?;
         for lost in corpus.unreplayable_failures(&known) {
@@ -152,7 +167,7 @@ pub fn run_campaign_tuned(
         }
         store.save_known_failures(&known)?;
     }
-    let mut executor = CampaignExecutor::new(scheduler, store);
+    let mut executor = CampaignExecutor::new(scheduler, store, budget);
     let interrupted = executor.run()?;
     let mut store = executor.into_store();
     store.remove_scratch_dirs();

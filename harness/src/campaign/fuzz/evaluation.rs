@@ -7,6 +7,8 @@ use squall_checker::sorting::{self, LightSort as _};
 use squall_checker::verdict::Verdict;
 
 use super::batch::{BatchPurpose, BatchRecord};
+use super::budget::explain_short_budget;
+use super::canary::attempts_until_canary_caught;
 use super::groups::{FailureGroup, group_failures};
 use super::known::KnownFailure;
 use super::repeats::{RepeatedRuns, StoppedServingRuns, group_repeated_runs};
@@ -89,7 +91,12 @@ impl CampaignResult {
         let inconclusive = count_inconclusive(&records, &batches);
         let stopped = stopped_serving.as_ref().filter(|_| missing_shards.is_empty());
         let reason = stopped.and_then(StoppedServingRuns::reason_for_unknown).or_else(|| {
-            inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive)
+            let too_short = explain_short_budget(manifests, &records, &batches);
+            let other =
+                inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive);
+            // A missing shard or a store that does not start explains more than the budget does.
+            let is_budget_first = missing_shards.is_empty() && inconclusive.is_empty();
+            if is_budget_first { too_short.or(other) } else { other.or(too_short) }
         });
         let verdict = match (&reason, groups.is_empty()) {
             (_, false) => Verdict::Invalid,
@@ -233,19 +240,6 @@ fn count_inconclusive(records: &[&RunRecord], batches: &[&BatchRecord]) -> BTree
         }
     }
     undecided
-}
-
-/// Returns the attempt, from 1, on which the campaign first caught its canary: a known-broken setup
-/// that it runs as a self-test.
-fn attempts_until_canary_caught(records: &[&RunRecord], batches: &[&BatchRecord]) -> Option<u32> {
-    let real = records.iter().filter(|record| {
-        record.why == RunPurpose::Canary && record.verdict == Some(Verdict::Invalid)
-    });
-    let real = real.map(|record| record.number);
-    let simulated = batches.iter().filter(|batch| batch.task == BatchPurpose::Canary);
-    let simulated = simulated
-        .flat_map(|batch| batch.hits.iter().map(|hit| hit.number % super::batch::BATCH_SIZE));
-    real.chain(simulated).min().and_then(|number| u32::try_from(number + 1).ok())
 }
 
 fn find_missing_shards(manifests: &[CampaignManifest], expected: Option<u32>) -> Vec<u32> {

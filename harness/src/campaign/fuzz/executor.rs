@@ -1,22 +1,26 @@
 //! Executes a campaign's jobs as concurrent child processes until the time or run budget is spent.
 
 use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use squall_checker::check::serving::SERVING_RULE;
 
-use super::batch::{BatchId, BatchRecord};
+use super::batch::{BatchId, BatchPurpose, BatchRecord};
+use super::budget::CampaignBudget;
 use super::corpus::Corpus;
 use super::generate::OVERLAP_FLAG;
 use super::pairs::kinds_to_pair;
 use super::record::{RunId, RunPurpose, RunRecord};
 use super::run_facts::{read_history_facts, read_run_summary};
-use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler};
+use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
 use crate::campaign::{ChildRun, ChildRunSpec, ExitedRun, RunPool, read_batch_outcomes};
+use crate::exit;
 use crate::options::plan::is_cluster_file;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::group;
 use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
@@ -46,6 +50,9 @@ const START_FAILURE_PREFIX: &str = "the program did not start: ";
 /// A run that ends without a verdict in less than this time counts as an early exit.
 const EARLY_EXIT_MS: u64 = 5_000;
 
+/// Least time for checking the histories of runs that had to be killed.
+const CHECK_TIME_MIN: Duration = Duration::from_secs(2);
+
 /// Interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -53,21 +60,28 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct CampaignExecutor<'a> {
     scheduler: JobScheduler<'a>,
     store: CampaignStore,
-    began: Instant,
+    budget: CampaignBudget,
     next_progress_at: Duration,
     /// Whether all runs on real processes have finished. The campaign then ends, because it would
     /// otherwise keep starting simulated runs for ever.
     only_simulations_remain: bool,
+    /// Whether the rest of the budget is reserved for reruns.
+    is_search_over: bool,
 }
 
 impl<'a> CampaignExecutor<'a> {
-    pub(super) fn new(scheduler: JobScheduler<'a>, store: CampaignStore) -> CampaignExecutor<'a> {
+    pub(super) fn new(
+        scheduler: JobScheduler<'a>,
+        store: CampaignStore,
+        budget: CampaignBudget,
+    ) -> CampaignExecutor<'a> {
         CampaignExecutor {
             scheduler,
             store,
-            began: Instant::now(),
+            budget,
             next_progress_at: PROGRESS_INTERVAL,
             only_simulations_remain: false,
+            is_search_over: false,
         }
     }
 
@@ -78,18 +92,21 @@ impl<'a> CampaignExecutor<'a> {
     /// Runs the campaign to its end. Returns whether the user interrupted it.
     pub(super) fn run(&mut self) -> Result<bool> {
         let mut pool = RunPool::new()?;
+        let jobs = self.scheduler.options.jobs;
         loop {
-            while pool.len() < self.scheduler.options.jobs
+            self.is_search_over |= self.budget.is_search_over(mean_run_duration(&self.store), jobs);
+            while pool.len() < jobs
+                && !self.budget.is_spent()
                 && let Some(job) = self.next_job(&pool)?
             {
                 self.start_job(&mut pool, job)?;
             }
-            if pool.len() == 0 {
-                return Ok(false);
+            if pool.len() == 0 || self.budget.is_spent() {
+                return self.cut_off_jobs(&mut pool);
             }
             // A free slot means that the scheduler has no other job to start.
             self.only_simulations_remain = !self.scheduler.tuning.simulated
-                && pool.len() < self.scheduler.options.jobs
+                && pool.len() < jobs
                 && pool.running_tags().all(FuzzJob::is_exploration_batch);
             if pool.signals().wait()? > 0 {
                 self.stop_all(&mut pool)?;
@@ -100,8 +117,7 @@ impl<'a> CampaignExecutor<'a> {
                 stdout::print_note(&format!(
                     "stopping the campaign, because none of its first runs could start: {reason}"
                 ));
-                pool.shut_down();
-                return Ok(false);
+                return self.cut_off_jobs(&mut pool);
             }
             self.report_progress();
         }
@@ -109,8 +125,7 @@ impl<'a> CampaignExecutor<'a> {
 
     /// Returns whether the campaign has stopped starting new search runs.
     fn is_winding_down(&self) -> bool {
-        let budget = self.scheduler.options.budget;
-        self.only_simulations_remain || budget.is_some_and(|budget| self.began.elapsed() >= budget)
+        self.only_simulations_remain || self.is_search_over
     }
 
     fn next_job(&self, pool: &RunPool<FuzzJob>) -> Result<Option<FuzzJob>> {
@@ -122,8 +137,7 @@ impl<'a> CampaignExecutor<'a> {
                 FuzzJob::Shrink { .. } => active.is_shrinking = true,
             }
         }
-        let budget = self.scheduler.options.budget;
-        active.time_left = budget.map(|budget| budget.saturating_sub(self.began.elapsed()));
+        active.time_left = self.budget.time_left();
         self.scheduler.next_job(&self.store, &active, self.is_winding_down())
     }
 
@@ -142,13 +156,52 @@ impl<'a> CampaignExecutor<'a> {
                 }
             }
             FuzzJob::Batch { run_args: args, .. } => ChildRun::spawn_simulator(&out, args)?,
-            FuzzJob::Run { args, .. } => {
-                let args = args.iter().map(Into::into).collect();
+            FuzzJob::Run { id, args, .. } => {
+                // The canary has done its job at the first violation, and the budget may be short.
+                let stop_early = (id.0 == RunPurpose::Canary).then_some("--stop-on-violation");
+                let args = args.iter().map(String::as_str).chain(stop_early);
+                let args = args.map(Into::into).collect();
                 return pool.spawn(job, out, ChildRunSpec { args, ..ChildRunSpec::default() });
             }
         };
         pool.add_without_time_limit(job, out, child);
         Ok(())
+    }
+
+    /// Stops the jobs in progress within a bounded time, and records what they found. Returns
+    /// whether the user interrupted meanwhile.
+    fn cut_off_jobs(&mut self, pool: &mut RunPool<FuzzJob>) -> Result<bool> {
+        let began = Instant::now();
+        let (mut has_asked_twice, mut n_uncounted) = (false, 0);
+        pool.request_stop();
+        while pool.len() > 0 {
+            if pool.signals().wait()? > 0 {
+                self.stop_all(pool)?;
+                return Ok(true);
+            }
+            if began.elapsed() >= self.budget.shutdown_time() {
+                pool.kill_if(|_, _| true);
+            } else if began.elapsed() >= self.budget.stop_time() && !has_asked_twice {
+                has_asked_twice = true;
+                pool.request_stop();
+            }
+            pool.limit_checks_to(CHECK_TIME_MIN);
+            while let Some(run) = pool.try_next()? {
+                let is_run = matches!(run.tag, FuzzJob::Run { .. });
+                if is_run && !has_result(&run) {
+                    n_uncounted += 1;
+                } else {
+                    self.record_job(run, true)?;
+                }
+            }
+        }
+        if n_uncounted > 0 {
+            stdout::print_note(&format!(
+                "not counted: {} that had found no violation when the campaign ended",
+                plural(n_uncounted, "unfinished run")
+            ));
+        }
+        Ok(false)
     }
 
     /// Sends SIGTERM to all children and waits for them; a second signal or a timeout kills them.
@@ -199,31 +252,40 @@ impl<'a> CampaignExecutor<'a> {
         pool.kill_if(|job, elapsed| {
             self.is_hung(job, elapsed, longest_run) || self.should_stop_batch(job, elapsed)
         });
+        if let Some(time_left) = self.budget.time_left() {
+            pool.limit_checks_to(time_left.max(CHECK_TIME_MIN));
+        }
         while let Some(run) = pool.try_next()? {
-            // A batch that is cut short still counts with the runs that it finished.
-            let is_expired = self.should_stop_batch(&run.tag, run.elapsed);
-            let took_ms = u64::try_from(run.elapsed.as_millis()).unwrap_or(u64::MAX);
-            match run.tag {
-                FuzzJob::Shrink { shrink, .. } => {
-                    self.record_shrink(*shrink, run.elapsed, false)?
-                }
-                FuzzJob::Run { id, args, system } => {
-                    let missed_limit = run.missed_limit.filter(|_| !run.was_cut_off_with_violation);
-                    let mut record = self.build_run_record(id, args, system, missed_limit);
-                    record.took_ms = took_ms;
-                    self.record_run(record)?;
-                }
-                FuzzJob::Batch { id, run_args: args } => {
-                    let mut batch =
-                        BatchRecord::from_outcomes(id, &args, read_batch_outcomes(&run.out));
-                    batch.took_ms = took_ms;
-                    batch.died_in = batch.died_in.filter(|_| !is_expired);
-                    self.report_batch(&batch);
-                    self.store.record_batch(batch)?;
-                }
-            }
+            self.record_job(run, false)?;
         }
         Ok(())
+    }
+
+    fn record_job(&mut self, run: ExitedRun<FuzzJob>, was_cut_off: bool) -> Result<()> {
+        // A batch that is cut short still counts with the runs that it finished.
+        let is_expired = was_cut_off || self.should_stop_batch(&run.tag, run.elapsed);
+        let took_ms = u64::try_from(run.elapsed.as_millis()).unwrap_or(u64::MAX);
+        match run.tag {
+            FuzzJob::Shrink { shrink, .. } => self.record_shrink(*shrink, run.elapsed, was_cut_off),
+            FuzzJob::Run { id, args, system } => {
+                let missed_limit = run.missed_limit.filter(|_| !has_violation(&run.out));
+                let mut record = self.build_run_record(id, args, system, missed_limit);
+                record.took_ms = took_ms;
+                self.record_run(record)
+            }
+            FuzzJob::Batch { id, run_args: args } => {
+                let mut batch =
+                    BatchRecord::from_outcomes(id, &args, read_batch_outcomes(&run.out));
+                // Without a record, a resumed campaign runs the canary or the trial again.
+                if was_cut_off && id.0 != BatchPurpose::Search && batch.hits.is_empty() {
+                    return Ok(());
+                }
+                batch.took_ms = took_ms;
+                batch.died_in = batch.died_in.filter(|_| !is_expired);
+                self.report_batch(&batch);
+                self.store.record_batch(batch)
+            }
+        }
     }
 
     /// Returns the reason if no run can start on this machine, such as a missing sandbox or a
@@ -385,7 +447,7 @@ impl<'a> CampaignExecutor<'a> {
     }
 
     fn report_batch(&self, batch: &BatchRecord) {
-        if batch.task != super::batch::BatchPurpose::Search {
+        if batch.task != BatchPurpose::Search {
             return;
         }
         if let Some(hit) = batch.hits.iter().find(|hit| !self.store.has_similar_failure(&hit.group))
@@ -401,7 +463,7 @@ impl<'a> CampaignExecutor<'a> {
     }
 
     fn report_progress(&mut self) {
-        let elapsed = self.began.elapsed();
+        let elapsed = self.budget.elapsed();
         if elapsed < self.next_progress_at {
             return;
         }
@@ -425,6 +487,17 @@ impl<'a> CampaignExecutor<'a> {
              simulated runs"
         ));
     }
+}
+
+/// Returns whether a run that was asked to stop counts: either it had already finished, or it
+/// recorded a violation.
+fn has_result(run: &ExitedRun<FuzzJob>) -> bool {
+    let finished = [exit::VALID, exit::UNKNOWN, exit::VACUOUS].map(|code| Some(i32::from(code)));
+    finished.contains(&run.status.code()) || has_violation(&run.out)
+}
+
+fn has_violation(out: &Path) -> bool {
+    SavedVerdict::from_latest_run(out).is_some_and(|saved| saved.violations().next().is_some())
 }
 
 /// Returns the name under which a system's failures are grouped. For a cluster file, different

@@ -13,6 +13,8 @@
 //! canary is not caught, the campaign proves nothing.
 
 mod batch;
+mod budget;
+mod canary;
 mod compress;
 mod corpus;
 mod driver;
@@ -37,6 +39,7 @@ mod store;
 mod systems;
 
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
+pub(crate) use self::driver::run_campaign_since;
 pub use self::driver::{
     AdvancedFuzzOptions, CampaignOutcome, CampaignShard, FuzzOptions, run_campaign,
     run_campaign_tuned,

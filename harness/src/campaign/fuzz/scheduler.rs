@@ -76,7 +76,7 @@ pub(super) struct ActiveJobs {
     pub(super) runs: Vec<RunId>,
     pub(super) batches: Vec<BatchId>,
     pub(super) is_shrinking: bool,
-    /// Time left in the campaign's budget; `None` if the campaign has no time limit.
+    /// Time until the campaign stops its jobs; `None` if the campaign has no time limit.
     pub(super) time_left: Option<Duration>,
 }
 
@@ -190,7 +190,11 @@ impl<'a> JobScheduler<'a> {
         })
     }
 
-    /// Returns a rerun of a real or simulated failure on real processes, if one is due.
+    /// Returns a rerun of a real or simulated failure on real processes, if one is due. Failures
+    /// take turns, so that each is rerun even if time is short.
+    ///
+    /// A rerun is not started unless it has time to finish. One that is cut off counts only if it
+    /// fails, which would overstate the reproduction rate.
     fn next_failure_rerun_job(
         &self,
         store: &CampaignStore,
@@ -208,6 +212,8 @@ impl<'a> JobScheduler<'a> {
             let later = later.map(|(_, hit)| (*hit, REPEAT_FAILURE_RERUNS));
             first.chain(later).collect::<Vec<_>>()
         });
+        let fits = |duration: Duration| active.time_left.is_none_or(|left| duration < left);
+        let real = real.filter(|(hit, _)| fits(Duration::from_millis(hit.took_ms)));
         let real = real.flat_map(|(hit, times)| {
             (1..=times).map(move |attempt| {
                 ((RunPurpose::Again, hit.number, attempt), &hit.words, hit.system())
@@ -218,14 +224,15 @@ impl<'a> JobScheduler<'a> {
         for hit in searches.flat_map(|batch| &batch.hits) {
             first_simulated.entry(&hit.group).or_insert(hit);
         }
-        let simulated = first_simulated.into_values().take(GROUPS_MAX).flat_map(|hit| {
+        let simulated = first_simulated.into_values().take(GROUPS_MAX);
+        let simulated = simulated.filter(|_| fits(mean_run_duration(store))).flat_map(|hit| {
             let system = hit.words.first().map_or("", String::as_str);
             (1..=FIRST_FAILURE_RERUNS).map(move |attempt| {
                 ((RunPurpose::FromSimulator, hit.number, attempt), &hit.words, system)
             })
         });
-        let (id, args, system) =
-            real.chain(simulated).find(|(id, ..)| is_run_not_started(store, active, id))?;
+        let due = real.chain(simulated).filter(|(id, ..)| is_run_not_started(store, active, id));
+        let (id, args, system) = due.min_by_key(|((_, _, attempt), ..)| *attempt)?;
         Some(FuzzJob::Run { id, args: args.clone(), system: system.to_owned() })
     }
 
@@ -354,6 +361,13 @@ impl<'a> JobScheduler<'a> {
     }
 }
 
+/// Returns the mean duration of the finished runs, other than the canary; zero if there are none.
+pub(super) fn mean_run_duration(store: &CampaignStore) -> Duration {
+    let runs = || store.records.values().filter(|record| record.why != RunPurpose::Canary);
+    let total_ms: u64 = runs().map(|record| record.took_ms).sum();
+    Duration::from_millis(total_ms.checked_div(runs().count() as u64).unwrap_or(0))
+}
+
 /// Doubles the duration in an argument such as `--time=8s`. Other arguments are unchanged.
 fn double_duration_in_arg(arg: &str) -> String {
     let seconds = arg.strip_prefix("--time=").and_then(|time| time.strip_suffix('s')?.parse().ok());
@@ -470,6 +484,30 @@ mod tests {
         let are_disjoint: Vec<bool> =
             (1..4).map(|index| hits[index].shares_no_fault_with(hits[..index].iter())).collect();
         assert_eq!(are_disjoint, [true, false, false]);
+    }
+
+    #[test]
+    fn failures_take_turns_at_the_reruns_that_can_still_finish() {
+        let (root, options) = (tempfile::tempdir().unwrap(), options());
+        let tuning = AdvancedFuzzOptions::default();
+        let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        for (number, group) in [(0, "one"), (1, "other")] {
+            let hit = sample_record(number, Verdict::Invalid);
+            store.record_run(RunRecord { group: Some(group.into()), ..hit }).unwrap();
+        }
+        let next = |seconds_left| {
+            let active = ActiveJobs {
+                runs: vec![(RunPurpose::Again, 0, 1)],
+                time_left: Some(Duration::from_secs(seconds_left)),
+                ..ActiveJobs::default()
+            };
+            let scheduler = JobScheduler::new(&options, &tuning, None);
+            match scheduler.next_failure_rerun_job(&store, &active) {
+                Some(FuzzJob::Run { id, .. }) => Some(id),
+                _ => None,
+            }
+        };
+        assert_eq!((next(9), next(7)), (Some((RunPurpose::Again, 1, 1)), None));
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl ShrinkRecord {
         let hit = hits.into_iter().find(|hit| hit.number == self.number && hit.group == self.group);
         let hit = hit.context("cannot find the simulated run to shrink")?;
         checking::simulate_and_check(run, &plan_from_args(&hit.words)?)
-            .map(|dir| compress_run(&dir))
+            .map(|dir| compress_run(&dir, store.compress_until))
     }
 
     /// Spawns `squall shrink` to start or resume shrinking.
@@ -196,7 +196,7 @@ impl ShrinkRecord {
         let examples = self.small.iter().filter_map(|small| small.example.as_ref());
         let others = self.others.iter().filter_map(|other| other.folder.as_ref());
         for name in examples.chain(others) {
-            compress_run(&RunDirectory::from_path(store.root().join(name)));
+            compress_run(&RunDirectory::from_path(store.root().join(name)), store.compress_until);
         }
         self
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,9 @@ pub(crate) struct CampaignStartInfo {
     pub(crate) began_s: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) commit: Option<String>,
+    /// The shard's `--budget`, if it had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) budget_ms: Option<u64>,
 }
 
 /// Treats any two values as equal, so that the manifests of a campaign's shards match although the
@@ -96,6 +100,7 @@ impl CampaignStartInfo {
         CampaignStartInfo {
             began_s: u64::try_from(chrono::Utc::now().timestamp()).ok(),
             commit: commits.into_iter().flatten().find(|commit| !commit.is_empty()),
+            budget_ms: None,
         }
     }
 }
@@ -111,6 +116,8 @@ pub(crate) struct CampaignStore {
     records_file: File,
     /// Limit on the total size of the campaign directory.
     bytes_max: u64,
+    /// Time after which run directories are kept uncompressed, to meet the campaign's deadline.
+    pub(super) compress_until: Option<Instant>,
 }
 
 impl CampaignStore {
@@ -168,6 +175,7 @@ impl CampaignStore {
             rarity,
             records_file: lines,
             bytes_max,
+            compress_until: None,
         };
         store.write_manifest()?;
         Ok(store)
@@ -259,7 +267,7 @@ impl CampaignStore {
         // Keep one extra directory for a run that is going to be shrunk.
         let examples_max = EXAMPLES_MAX + usize::from(self.may_be_new_bug(&record));
         if is_example && self.records.values().filter(same).count() < examples_max {
-            compress::compress_latest_run(&scratch);
+            compress::compress_latest_run(&scratch, self.compress_until);
             let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
             record.folder = self.move_to_failures(&scratch, &name).then_some(name);
         }

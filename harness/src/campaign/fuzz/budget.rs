@@ -1,0 +1,175 @@
+//! Divides a campaign's `--budget`, so that the report is written before the budget ends.
+//!
+//! ```text
+//! start              end of the search          cut-off                         deadline
+//!   | new runs, reruns, shrinking | reruns, canary | stop and check runs, report |
+//! ```
+
+use std::time::{Duration, Instant};
+
+use super::batch::{BatchPurpose, BatchRecord};
+use super::scheduler::FIRST_FAILURE_RERUNS;
+use super::store::CampaignManifest;
+use super::{RunPurpose, RunRecord};
+use crate::parse::duration::format_time_ms;
+
+/// The time after the cut-off is the budget divided by this number, up to [`WRAP_UP_MAX`].
+const WRAP_UP_DIVISOR: u32 = 10;
+
+const WRAP_UP_MAX: Duration = Duration::from_secs(60);
+
+/// The time reserved for reruns is at most the budget divided by this number.
+const RERUN_RESERVE_DIVISOR: u32 = 4;
+
+/// Least time that a run gets to stop its cluster in an orderly way.
+const STOP_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// Least time that a run gets to stop its cluster and check its history. Only with a short budget
+/// does this extend beyond the deadline.
+const SHUTDOWN_TIME_MIN: Duration = Duration::from_secs(8);
+
+/// The deadline of a campaign, and the earlier times that follow from it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CampaignBudget {
+    began: Instant,
+    /// `None` if only the number of runs limits the campaign.
+    total: Option<Duration>,
+}
+
+impl CampaignBudget {
+    pub(super) fn new(began: Instant, total: Option<Duration>) -> CampaignBudget {
+        CampaignBudget { began, total }
+    }
+
+    pub(super) fn elapsed(self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// Returns the time until the cut-off, at which all jobs are stopped.
+    pub(super) fn time_left(self) -> Option<Duration> {
+        self.total.map(|total| (total - self.wrap_up_time()).saturating_sub(self.elapsed()))
+    }
+
+    /// Returns whether the cut-off has come.
+    pub(super) fn is_spent(self) -> bool {
+        self.time_left().is_some_and(|left| left.is_zero())
+    }
+
+    /// Returns whether the remaining time is needed for the runs in progress and their reruns.
+    pub(super) fn is_search_over(self, run_duration: Duration, jobs: usize) -> bool {
+        self.time_left().is_some_and(|left| left <= self.rerun_reserve(run_duration, jobs))
+    }
+
+    /// Returns how long a run that is asked to stop may take before its sandbox is killed.
+    pub(super) fn stop_time(self) -> Duration {
+        (self.wrap_up_time() / 4).max(STOP_TIME_MIN)
+    }
+
+    /// Returns how long a run that is asked to stop may take before it is killed.
+    pub(super) fn shutdown_time(self) -> Duration {
+        (self.wrap_up_time() * 2 / 3).max(SHUTDOWN_TIME_MIN)
+    }
+
+    /// Returns the time after which run directories are kept uncompressed.
+    pub(super) fn compress_until(self) -> Option<Instant> {
+        self.began.checked_add(self.total? - self.wrap_up_time() / 3)
+    }
+
+    fn wrap_up_time(self) -> Duration {
+        self.total.map_or(WRAP_UP_MAX, |total| (total / WRAP_UP_DIVISOR).min(WRAP_UP_MAX))
+    }
+
+    /// Returns the time that one more run and the reruns of its failure would take.
+    fn rerun_reserve(self, run_duration: Duration, jobs: usize) -> Duration {
+        let jobs = u32::try_from(jobs).unwrap_or(u32::MAX).max(1);
+        let needed = run_duration.saturating_mul(1 + FIRST_FAILURE_RERUNS.div_ceil(jobs));
+        needed.min(self.total.unwrap_or_default() / RERUN_RESERVE_DIVISOR)
+    }
+}
+
+/// Returns why a campaign's budget was too short for a valid verdict: a system, or the canary, has
+/// no finished run. Runs that the deadline cut off have no record, so nothing else would show it.
+pub(super) fn explain_short_budget(
+    manifests: &[CampaignManifest],
+    records: &[&RunRecord],
+    batches: &[&BatchRecord],
+) -> Option<String> {
+    let budget = format_time_ms(manifests.iter().filter_map(|it| it.began.budget_ms).max()?);
+    let manifest = manifests.first()?;
+    let runs = |purpose| records.iter().filter(move |record| record.why == purpose);
+    let batches = |purpose| batches.iter().filter(move |batch| batch.task == purpose);
+    let is_tested = |system: &String| match manifest.simulated {
+        true => batches(BatchPurpose::Search).any(|batch| batch.systems.contains_key(system)),
+        false => runs(RunPurpose::Search).any(|record| record.words.first() == Some(system)),
+    };
+    let untested: Vec<&str> =
+        manifest.systems.iter().filter(|system| !is_tested(system)).map(String::as_str).collect();
+    if !untested.is_empty() {
+        let systems = untested.join(" or ");
+        return Some(format!(
+            "no new run of {systems} finished within the budget of {budget}, so nothing was proved"
+        ));
+    }
+    let has_canary =
+        runs(RunPurpose::Canary).next().is_some() || batches(BatchPurpose::Canary).next().is_some();
+    (!has_canary).then(|| {
+        format!(
+            "the canary (a deliberately broken configuration) did not finish within the budget \
+             of {budget}"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_checker::verdict::Verdict;
+
+    use super::super::CampaignResult;
+    use super::super::store::tests::{sample_manifest, sample_record};
+    use super::*;
+
+    fn budget(seconds: u64) -> CampaignBudget {
+        CampaignBudget::new(Instant::now(), Some(Duration::from_secs(seconds)))
+    }
+
+    #[test]
+    fn a_shutdown_fits_into_any_budget_of_two_minutes_or_more() {
+        for seconds in [120, 121, 600, 3_600, u64::MAX] {
+            let budget = budget(seconds);
+            assert!(budget.stop_time() < budget.shutdown_time());
+            assert!(budget.shutdown_time() + Duration::from_secs(4) <= budget.wrap_up_time());
+            assert!(!budget.is_spent());
+        }
+        assert!(budget(0).is_spent());
+        let unlimited = CampaignBudget::new(Instant::now(), None);
+        assert!(!unlimited.is_spent() && !unlimited.is_search_over(Duration::MAX, 1));
+    }
+
+    #[test]
+    fn reruns_get_the_time_that_they_need_but_leave_most_for_the_search() {
+        let reserve = |total, run, jobs| {
+            budget(total).rerun_reserve(Duration::from_secs(run), jobs).as_secs()
+        };
+        assert_eq!([1, 2, 8].map(|jobs| reserve(3_600, 10, jobs)), [60, 40, 20]);
+        assert_eq!((reserve(40, 10, 2), reserve(3_600, 900, 2)), (10, 900));
+    }
+
+    #[test]
+    fn a_system_or_a_canary_without_a_finished_run_rules_out_a_valid_verdict() {
+        let evaluate = |systems: &[&str], runs: &[RunRecord]| {
+            let mut manifest = sample_manifest(0, 1);
+            manifest.systems = systems.iter().map(ToString::to_string).collect();
+            (manifest.complete, manifest.began.budget_ms) = (true, Some(25_000));
+            let result = CampaignResult::from_records(&[manifest], (runs, &[]), None);
+            (result.verdict, result.reason.unwrap_or_default())
+        };
+        let canary = RunRecord { why: RunPurpose::Canary, ..sample_record(0, Verdict::Invalid) };
+        let runs = [sample_record(0, Verdict::Valid), canary];
+        assert_eq!(evaluate(&["raft"], &runs).0, Verdict::Valid);
+        let reason = "no new run of slow.toml finished within the budget of 25s, so nothing was \
+                      proved";
+        assert_eq!(evaluate(&["raft", "slow.toml"], &runs), (Verdict::Unknown, reason.into()));
+        let (verdict, reason) = evaluate(&["raft"], &runs[..1]);
+        assert!(verdict == Verdict::Unknown && reason.contains("did not finish"), "{reason}");
+    }
+}
