@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use crate::report::hints::shell_quote_path;
+use crate::command_line::SquallCommand;
 use crate::results::coverage::RunCoverage;
 
 /// The purpose of a run in a campaign.
@@ -109,9 +109,7 @@ impl RunRecord {
 
     /// Returns the command that repeats this run.
     pub(crate) fn rerun_command(&self) -> String {
-        let words: Vec<String> =
-            self.words.iter().map(|it| shell_quote_path(it.as_ref())).collect();
-        format!("squall run {}", words.join(" "))
+        SquallCommand::new("run").args(&self.words).to_string()
     }
 
     /// Returns the plan file that the run replayed, or `None` if its plan was generated.
