@@ -330,12 +330,12 @@ impl<'a> JobScheduler<'a> {
         {
             return Some(job);
         }
-        let shard_plans = corpus.plans.iter().skip(index as usize).step_by(n_shards as usize);
-        let is_new = |entry: &&CorpusEntry| {
-            is_run_not_started(store, active, &(RunPurpose::Corpus, entry.number, 0))
-        };
-        match shard_plans.into_iter().find(is_new) {
-            Some(entry) => Some(self.replay_job((RunPurpose::Corpus, entry.number, 0), entry)),
+        // Shards that share a corpus start with different plans. Each goes on to the other plans,
+        // because it may have a corpus of its own.
+        let own = corpus.plans.iter().skip(index as usize).step_by(n_shards as usize);
+        let id = |entry: &CorpusEntry| (RunPurpose::Corpus, entry.number, index);
+        match own.chain(&corpus.plans).find(|entry| is_run_not_started(store, active, &id(entry))) {
+            Some(entry) => Some(self.replay_job(id(entry), entry)),
             None => replay_unresolved(),
         }
     }
@@ -391,128 +391,4 @@ fn failing_runs_by_group(store: &CampaignStore) -> BTreeMap<&str, Vec<&RunRecord
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::store::tests::{sample_manifest, sample_record};
-    use super::*;
-
-    fn options() -> FuzzOptions {
-        FuzzOptions {
-            systems: vec!["raft".into()],
-            with: Vec::new(),
-            budget: None,
-            runs: Some(100),
-            jobs: 1,
-            seed: 7,
-            share: CampaignShard::ALL,
-            out: "unused".into(),
-        }
-    }
-
-    /// Drives the scheduler for `steps` jobs and returns the run ids. `fails` selects the search
-    /// runs that have a violation.
-    fn run_scheduler(
-        tuning: &AdvancedFuzzOptions,
-        steps: usize,
-        fails: impl Fn(u64) -> bool,
-    ) -> Vec<(RunPurpose, u64, u32)> {
-        let (root, options) = (tempfile::tempdir().unwrap(), options());
-        let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
-        let scheduler = JobScheduler::new(&options, tuning, None);
-        let mut order = Vec::new();
-        for _ in 0..steps {
-            let Some(next) = scheduler.next_job(&store, &ActiveJobs::default(), false).unwrap()
-            else {
-                break;
-            };
-            match next {
-                FuzzJob::Run { id, args, .. } => {
-                    order.push(id);
-                    let fails =
-                        id.0 == RunPurpose::Canary || (id.0 != RunPurpose::Again && fails(id.1));
-                    let verdict = if fails { Verdict::Invalid } else { Verdict::Valid };
-                    let run = RunRecord {
-                        why: id.0,
-                        attempt: id.2,
-                        words: args,
-                        ..sample_record(id.1, verdict)
-                    };
-                    store.record_run(run).unwrap();
-                }
-                FuzzJob::Batch { id, run_args: args } => {
-                    let mut batch = super::super::batch::BatchRecord::from_outcomes(
-                        id,
-                        &args,
-                        std::iter::empty(),
-                    );
-                    batch.took_ms = 8_000;
-                    store.record_batch(batch).unwrap();
-                }
-                FuzzJob::Shrink { .. } => unreachable!("no run has a folder"),
-            }
-        }
-        assert!(
-            tuning.simulated || store.batches.len() >= order.len() / 6,
-            "the simulator has its share"
-        );
-        order
-    }
-
-    #[test]
-    fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
-        let order = run_scheduler(&AdvancedFuzzOptions::default(), 80, |_| true);
-        assert_eq!(
-            order[..3],
-            [(RunPurpose::Canary, 0, 0), (RunPurpose::Search, 0, 0), (RunPurpose::Again, 0, 1)]
-        );
-        let again =
-            |number| order.iter().filter(|id| id.0 == RunPurpose::Again && id.1 == number).count();
-        assert_eq!((again(0), again(1), again(9), again(19)), (5, 0, 2, 2));
-    }
-
-    #[test]
-    fn a_hit_under_other_faults_than_all_before_is_repeated_as_well() {
-        let fault_sets =
-            [&["kill of the leader"][..], &["pause of a follower"], &[], &["kill of the leader"]];
-        let hits: Vec<RunRecord> = (0..)
-            .zip(fault_sets)
-            .map(|(number, faults)| {
-                let mut hit = sample_record(number, Verdict::Invalid);
-                hit.coverage.scene = faults.iter().map(|fault| (*fault).to_owned()).collect();
-                hit
-            })
-            .collect();
-        let are_disjoint: Vec<bool> =
-            (1..4).map(|index| hits[index].shares_no_fault_with(hits[..index].iter())).collect();
-        assert_eq!(are_disjoint, [true, false, false]);
-    }
-
-    #[test]
-    fn failures_take_turns_at_the_reruns_that_can_still_finish() {
-        let (root, options) = (tempfile::tempdir().unwrap(), options());
-        let tuning = AdvancedFuzzOptions::default();
-        let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
-        for (number, group) in [(0, "one"), (1, "other")] {
-            let hit = sample_record(number, Verdict::Invalid);
-            store.record_run(RunRecord { group: Some(group.into()), ..hit }).unwrap();
-        }
-        let next = |seconds_left| {
-            let active = ActiveJobs {
-                runs: vec![(RunPurpose::Again, 0, 1)],
-                time_left: Some(Duration::from_secs(seconds_left)),
-                ..ActiveJobs::default()
-            };
-            let scheduler = JobScheduler::new(&options, &tuning, None);
-            match scheduler.next_failure_rerun_job(&store, &active) {
-                Some(FuzzJob::Run { id, .. }) => Some(id),
-                _ => None,
-            }
-        };
-        assert_eq!((next(9), next(7)), (Some((RunPurpose::Again, 1, 1)), None));
-    }
-
-    #[test]
-    fn a_simulated_campaign_starts_no_real_process() {
-        let tuning = AdvancedFuzzOptions { simulated: true, ..AdvancedFuzzOptions::default() };
-        assert!(run_scheduler(&tuning, 3, |_| false).is_empty());
-    }
-}
+mod tests;
