@@ -13,9 +13,9 @@ use super::store::CampaignManifest;
 use super::{RunPurpose, RunRecord};
 use crate::parse::duration::format_time_ms;
 
-/// The time after the cut-off is the budget divided by this number, up to [`WRAP_UP_MAX`].
-const WRAP_UP_DIVISOR: u32 = 10;
-
+/// The time after the cut-off is a tenth of the budget, within these limits. It never exceeds a
+/// fifth of the budget.
+const WRAP_UP_MIN: Duration = Duration::from_secs(5);
 const WRAP_UP_MAX: Duration = Duration::from_secs(60);
 
 /// The time reserved for reruns is at most the budget divided by this number.
@@ -76,7 +76,9 @@ impl CampaignBudget {
     }
 
     fn wrap_up_time(self) -> Duration {
-        self.total.map_or(WRAP_UP_MAX, |total| (total / WRAP_UP_DIVISOR).min(WRAP_UP_MAX))
+        self.total.map_or(WRAP_UP_MAX, |total| {
+            (total / 10).clamp(WRAP_UP_MIN, WRAP_UP_MAX).min(total / 5)
+        })
     }
 
     /// Returns the time that one more run and the reruns of its failure would take.
