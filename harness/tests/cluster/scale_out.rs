@@ -40,9 +40,9 @@ fn run_shell(squall: &Squall, args: &[&str], env: &[(&str, &str)]) -> CapturedOu
 
 /// Calls `run_night` on a broken store and, a day later, on the fixed one, and checks the verdicts.
 fn check_two_nights(squall: &Squall, run_night: impl Fn() -> CapturedOutput) {
-    // Four short runs stand in for the five hours.
-    let shorten =
-        r#"[ "$1" != fuzz ] || set -- "$@" --runs 4 -- --time 2s --faults none --rate 100"#;
+    // Four short runs replace the budget, which also leaves nothing for shrinking.
+    let shorten = r#"[ "$1" != fuzz ] ||
+        set -- $(echo "$@" | sed 's/--budget 5h/--runs 4/') -- --time 2s --faults none --rate 100"#;
     let program = env!("CARGO_BIN_EXE_squall");
     install_program(squall, "squall", &format!("{shorten}\nexec '{program}' \"$@\""));
     let night = |date: u32, quirks: &str, code: i32| -> Value {

@@ -26,7 +26,7 @@ const STOP_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// Least time that a run gets to stop its cluster and check its history. Only with a short budget
 /// does this extend beyond the deadline.
-const SHUTDOWN_TIME_MIN: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIME_MIN: Duration = Duration::from_secs(13);
 
 /// The deadline of a campaign, and the earlier times that follow from it.
 #[derive(Debug, Clone, Copy)]
@@ -135,8 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_fits_into_any_budget_of_two_minutes_or_more() {
-        for seconds in [120, 121, 600, 3_600, u64::MAX] {
+    fn a_shutdown_fits_into_any_budget_of_three_minutes_or_more() {
+        for seconds in [180, 181, 600, 3_600, u64::MAX] {
             let budget = budget(seconds);
             assert!(budget.stop_time() < budget.shutdown_time());
             assert!(budget.shutdown_time() + Duration::from_secs(4) <= budget.wrap_up_time());

@@ -172,14 +172,15 @@ impl<'a> CampaignExecutor<'a> {
     /// whether the user interrupted meanwhile.
     fn cut_off_jobs(&mut self, pool: &mut RunPool<FuzzJob>) -> Result<bool> {
         let began = Instant::now();
-        let (mut has_asked_twice, mut n_uncounted) = (false, 0);
+        let (mut has_asked_twice, mut n_uncounted, mut n_killed) = (false, 0, 0);
         pool.request_stop();
         while pool.len() > 0 {
             if pool.signals().wait()? > 0 {
                 self.stop_all(pool)?;
                 return Ok(true);
             }
-            if began.elapsed() >= self.budget.shutdown_time() {
+            let is_late = began.elapsed() >= self.budget.shutdown_time();
+            if is_late {
                 pool.kill_if(|_, _| true);
             } else if began.elapsed() >= self.budget.stop_time() && !has_asked_twice {
                 has_asked_twice = true;
@@ -190,16 +191,21 @@ impl<'a> CampaignExecutor<'a> {
                 let is_run = matches!(run.tag, FuzzJob::Run { .. });
                 if is_run && !has_result(&run) {
                     n_uncounted += 1;
+                    n_killed += u64::from(is_late);
                 } else {
                     self.record_job(run, true)?;
                 }
             }
         }
         if n_uncounted > 0 {
+            let runs = plural(n_uncounted, "run");
             stdout::print_note(&format!(
-                "not counted: {} that had found no violation when the campaign ended",
-                plural(n_uncounted, "unfinished run")
+                "not counted: {runs} that the end of the campaign cut off"
             ));
+        }
+        if n_killed > 0 {
+            let runs = plural(n_killed, "run");
+            stdout::print_note(&format!("{runs} did not stop in time, and may be unchecked"));
         }
         Ok(false)
     }
