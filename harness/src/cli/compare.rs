@@ -201,7 +201,8 @@ fn describe_expected_duration(options: &CompareOptions) -> String {
     let n_scenarios = options.faults.len() + options.client_counts.len();
     let runs = (options.variants.len() * n_scenarios) as u64 * u64::from(options.repetitions);
     let time = expected_duration(runs, runs * options.time_ms);
-    format!("{runs} runs, which will take about {time}; adjust with `--time` and `--repetitions`")
+    let runs = plural(runs, "run");
+    format!("{runs}, which will take about {time}; adjust with `--time` and `--repetitions`")
 }
 
 /// Returns one configuration for each pair of variant and program under test. The program's name is
@@ -267,7 +268,10 @@ fn variants_from_args(args: &CompareArgs) -> Result<Vec<ComparedConfiguration>> 
     let mut variants = Vec::new();
     for (r, w) in (r_from..=r_to).flat_map(|r| (w_from..=w_to).map(move |w| (r, w))) {
         if r > n || w > n {
-            stdout::print_note(&format!("skipped R={r} W={w}: each key has only {n} replicas"));
+            stdout::print_note(&format!(
+                "skipped R={r} W={w}: each key has only {}",
+                plural(n.into(), "replica")
+            ));
             continue;
         }
         for versions in &args.versions {

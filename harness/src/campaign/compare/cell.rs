@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::load::RequestRate;
 use super::measurements::{RunMeasurements, SavedWitnessSummary};
 use super::theory::PredictedGuarantees;
 use crate::statistics::wilson_interval;
@@ -108,6 +109,15 @@ impl ComparisonCell {
         metric: impl Fn(&RunMeasurements) -> Option<f64>,
     ) -> Option<MetricRange> {
         MetricRange::from_values(self.runs.iter().filter_map(metric).collect())
+    }
+
+    /// Returns the requested and the median actual rate, if the clients fell well short of the
+    /// requested one even without faults.
+    pub(crate) fn unreached_rate(&self) -> Option<RequestRate> {
+        const SHARE_MIN: f64 = 0.8;
+        let requested = self.runs.iter().find_map(|run| run.rate_without_faults)?.requested;
+        let sent = self.metric_range(|run| Some(run.rate_without_faults?.sent))?.median;
+        (sent < SHARE_MIN * requested as f64).then_some(RequestRate { requested, sent })
     }
 
     /// Returns whether a run found a violation in a configuration that should be linearizable.

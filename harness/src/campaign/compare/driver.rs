@@ -95,7 +95,10 @@ pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResul
     let total = jobs.len() * options.repetitions as usize;
     for repetition in 0..options.repetitions {
         let mut order = jobs.clone();
-        shuffle(&mut order, &mut generator(options.seed + u64::from(repetition), "compare"));
+        shuffle(
+            &mut order,
+            &mut generator(options.seed.wrapping_add(repetition.into()), "compare"),
+        );
         for (index, job) in order.into_iter().enumerate() {
             let number = repetition as usize * jobs.len() + index + 1;
             let out = options.out.join(format!("run-{number}"));

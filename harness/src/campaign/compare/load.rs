@@ -5,6 +5,9 @@
 //! when the store is slow. The run's rate gives each client an interval per operation. Each
 //! operation is weighted by the number of intervals until the client's next one, and a slow
 //! operation also adds latency samples for those that would have queued behind it.
+//!
+//! In a run without faults, every operation has weight 1: operations that were not sent only mean
+//! that the rate was too high, which is reported separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +42,13 @@ pub(crate) struct OpSuccessCounts {
     pub(crate) of: String,
     pub(crate) ok: u64,
     pub(crate) due: f64,
+}
+
+/// The operations per second that a run asked for, and that its clients were able to send.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub(crate) struct RequestRate {
+    pub(crate) requested: u64,
+    pub(crate) sent: f64,
 }
 
 /// The success rates of reads and writes during one time slice of the fault phase.
@@ -77,6 +87,8 @@ pub(super) struct WeightedOperations<'a> {
     nodes: Vec<String>,
     /// Scheduled interval between one client's operations; `None` if the rate is unlimited.
     interval_ns: Option<u64>,
+    /// The requested operations per second of all clients together.
+    rate: Option<u64>,
     operations: Vec<(&'a Operation, f64)>,
     fault_phase_ns: (u64, u64),
 }
@@ -118,17 +130,27 @@ impl<'a> WeightedOperations<'a> {
         let end_ns = phase_start("final").or(ends.max()).unwrap_or(0);
         let fault_phase_ns =
             (phase_start("storm").unwrap_or(0), phase_start("recovery").unwrap_or(end_ns));
+        let has_faults = timeline.injections.iter().any(|fault| fault.applied_ns.is_some());
+        let due_every_ns = interval_ns.filter(|_| has_faults);
         let mut operations = Vec::new();
         for mut client_ops in by_client.into_values() {
             client_ops.light_sort_by_key(|operation| operation.invoked_ns);
             let next = client_ops.iter().skip(1).map(|it| it.invoked_ns).chain([end_ns]);
             for (operation, next_ns) in client_ops.iter().zip(next) {
                 let gap_ns = next_ns.saturating_sub(operation.invoked_ns);
-                let due = interval_ns.map_or(1.0, |interval_ns| gap_ns as f64 / interval_ns as f64);
+                let due = due_every_ns.map_or(1.0, |every_ns| gap_ns as f64 / every_ns as f64);
                 operations.push((*operation, due));
             }
         }
-        WeightedOperations { history, timeline, nodes, interval_ns, operations, fault_phase_ns }
+        WeightedOperations {
+            history,
+            timeline,
+            nodes,
+            interval_ns,
+            rate,
+            operations,
+            fault_phase_ns,
+        }
     }
 
     fn fault_phase_operations(&self) -> impl Iterator<Item = &(&'a Operation, f64)> {
@@ -169,6 +191,18 @@ impl<'a> WeightedOperations<'a> {
         let ok = self.fault_phase_operations().filter(|(it, _)| it.outcome == Outcome::Ok).count();
         let (from_ns, to_ns) = self.fault_phase_ns;
         (to_ns > from_ns).then(|| ok as f64 * 1e3 / ns_to_ms(to_ns - from_ns))
+    }
+
+    /// Returns the requested and the actual rate up to the first fault. Returns `None` if the rate
+    /// is unlimited, or if that time is too short to tell.
+    pub(super) fn rate_without_faults(&self) -> Option<RequestRate> {
+        const WINDOW_NS_MIN: u64 = 300_000_000;
+        let from_ns = self.operations.iter().map(|(it, _)| it.invoked_ns).min()?;
+        let first_fault_ns = self.timeline.injections.iter().filter_map(|it| it.began_ns()).min();
+        let to_ns = first_fault_ns.unwrap_or(self.fault_phase_ns.1);
+        let window_ns = to_ns.checked_sub(from_ns).filter(|ns| *ns >= WINDOW_NS_MIN)?;
+        let n_sent = self.operations.iter().filter(|(it, _)| it.invoked_ns < to_ns).count();
+        Some(RequestRate { requested: self.rate?, sent: n_sent as f64 * 1e3 / ns_to_ms(window_ns) })
     }
 
     /// Returns the fraction of requests that succeeded in the fault phase, out of all that the
@@ -381,6 +415,15 @@ mod tests {
         let uptime = load.uptime().unwrap();
         assert!((uptime.coordinator - (1.0 - 0.55 / 0.8 / 3.0)).abs() < 0.01, "{uptime:?}");
         assert!((uptime.mtbf_ms / (uptime.mtbf_ms + uptime.mttr_ms) - uptime.replica).abs() < 1e-9);
+    }
+
+    #[test]
+    fn a_rate_that_is_too_high_is_not_an_outage() {
+        let calm: Vec<&str> = HISTORY.lines().filter(|line| !line.contains("nemesis")).collect();
+        let history = History::read(calm.join("\n").as_bytes()).unwrap();
+        let load = WeightedOperations::from_history(&history);
+        assert_eq!(load.success_ratio(None), Some(1.0));
+        assert_eq!(load.rate_without_faults(), Some(RequestRate { requested: 10, sent: 5.0 }));
     }
 
     #[test]

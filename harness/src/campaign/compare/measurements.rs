@@ -11,7 +11,10 @@ use squall_checker::staleness::{
 };
 use squall_checker::verdict::Verdict;
 
-use super::load::{AvailabilityWindow, NodeUptime, OpSuccessCounts, WeightedOperations};
+use super::load::{
+    AvailabilityWindow, NodeUptime, OpSuccessCounts, RequestRate, WeightedOperations,
+};
+use super::lost_writes::count_lost_writes;
 use super::trace_metrics::TraceMetrics;
 use crate::campaign::compare::load::LatencySummary;
 use crate::codec;
@@ -50,10 +53,14 @@ pub(crate) struct RunMeasurements {
     pub(crate) write: Option<LatencySummary>,
     /// Successful operations per second in the fault phase.
     pub(crate) per_second: Option<f64>,
-    /// Success rate during the fault phase: successful operations divided by scheduled operations.
+    /// Success rate during the fault phase: successful operations divided by scheduled operations,
+    /// or by sent operations if the run had no faults.
     pub(crate) served: Option<f64>,
     pub(crate) served_reads: Option<f64>,
     pub(crate) served_writes: Option<f64>,
+    /// The requested and the actual rate of operations while no fault had been injected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rate_without_faults: Option<RequestRate>,
     /// Counts of successful and scheduled operations per category. A category is either a phase of
     /// the run, or the side of a fault that the contacted node was on.
     pub(crate) shares: Vec<OpSuccessCounts>,
@@ -69,7 +76,7 @@ pub(crate) struct RunMeasurements {
     pub(crate) write_availability: Option<f64>,
     /// Number of faults that the plan scheduled but the nemesis skipped.
     pub(crate) skipped: u64,
-    /// Peak number of nodes that were down simultaneously during the run.
+    /// Peak number of nodes that faults held down at the same time.
     pub(crate) crashed: u64,
     /// Time from the last heal until all replicas held every earlier write.
     pub(crate) converged_ms: Option<f64>,
@@ -102,7 +109,7 @@ pub(crate) struct SavedWitnessSummary {
 /// Metrics of how far a run's registers were from linearizable.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub(crate) struct StalenessMetrics {
-    /// Number of linearizability anomalies: ordering conflicts between values, lost writes, and
+    /// Number of linearizability anomalies: ordering conflicts between values, unseen writes, and
     /// reads of values that had not been written yet.
     pub(crate) violations: u64,
     pub(crate) reads: u64,
@@ -112,9 +119,11 @@ pub(crate) struct StalenessMetrics {
     /// Numbers of reads and of stale reads, grouped by how long after the latest acknowledged write
     /// the read began.
     pub(crate) visibility: Vec<StaleReadBucket>,
-    /// Number of lost writes. An acknowledged write is lost if no read ever returned it, and a
-    /// later read returned an older value.
+    /// Number of acknowledged writes that every final read of their key still missed.
     pub(crate) lost_writes: u64,
+    /// Number of acknowledged writes that no read returned, although a later read returned an older
+    /// value. Stale reads cause this too.
+    pub(crate) unseen_writes: u64,
     /// Number of reads of a value that had not been written yet.
     pub(crate) impossible_reads: u64,
     /// The smallest k for which every read returned one of the k latest writes (k-atomicity). One
@@ -144,7 +153,7 @@ pub(crate) struct StaleReadBucket {
 }
 
 impl StalenessMetrics {
-    fn from_history(history: &History) -> StalenessMetrics {
+    fn from_history(history: &History, timeline: &Timeline) -> StalenessMetrics {
         let registers = RegistersByKey::new(history);
         let (reads, gaps) = (stale_reads(&registers), delta_gamma(&registers));
         let sessions = session_violations(&registers, client_of(history));
@@ -161,7 +170,8 @@ impl StalenessMetrics {
             stale_reads: reads.stale,
             missed: reads.missed,
             visibility: buckets.collect(),
-            lost_writes: gaps.lost_writes,
+            lost_writes: count_lost_writes(history, timeline),
+            unseen_writes: gaps.lost_writes,
             impossible_reads,
             k: match atomicity(&registers) {
                 KAtomicity::One => "1",
@@ -212,9 +222,17 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         _ => None,
     };
     let trace_metrics = TraceMetrics::from_run(dir, &history);
-    let unstarted = file.findings.iter().find_map(SavedFinding::startup_failure).map(str::to_owned);
-    let mut reasons = file.findings.into_iter().filter(|it| it.verdict == file.verdict);
-    let reason = reasons.next().map(|it| it.message).filter(|_| violated.is_none());
+    let startup = file.findings.iter().find(|it| it.startup_failure().is_some());
+    let unstarted = startup.and_then(SavedFinding::startup_failure).map(str::to_owned);
+    let decisive = file.findings.iter().find(|it| it.verdict == file.verdict);
+    let reason = startup.or(decisive).filter(|_| violated.is_none()).map(|finding| {
+        // A node that never listens often logs nothing, so the last probe is all there is to say.
+        let probe = finding.evidence.first().filter(|it| it.starts_with("last readiness check"));
+        match probe.and_then(|line| line.split_once(": ")) {
+            Some((_, response)) => format!("{} ({response})", finding.message),
+            None => finding.message.clone(),
+        }
+    });
     let witness = file.witness;
     Some(RunMeasurements {
         violated,
@@ -228,8 +246,8 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
 fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasurements {
     let numbers = RunStats::from_history(history, false);
     let load = WeightedOperations::from_history(history);
-    let Outages { reads, writes } =
-        Outages::from_history(history, &Timeline::from_history(history));
+    let timeline = Timeline::from_history(history);
+    let Outages { reads, writes } = Outages::from_history(history, &timeline);
     let operations = numbers.outcomes.total();
     let impacts = || numbers.faults.iter().filter_map(|fault| fault.felt.as_ref());
     let per_operation = |count: Option<f64>| count.map(|count| count / operations.max(1) as f64);
@@ -241,13 +259,14 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         witness: None,
         operations,
         debug_build: debug_build::is_from_debug_build(history.header.as_ref()),
-        staleness: StalenessMetrics::from_history(history),
+        staleness: StalenessMetrics::from_history(history, &timeline),
         read: load.latency_summary("read"),
         write: load.latency_summary("write"),
         per_second: load.throughput(),
         served: load.success_ratio(None),
         served_reads: load.success_ratio(Some("read")),
         served_writes: load.success_ratio(Some("write")),
+        rate_without_faults: load.rate_without_faults(),
         shares: load.success_counts_by_category(),
         outage_ms: max_time_to_success_ms(impacts().map(|impacts| impacts.first_success)),
         after_heal_ms: max_time_to_success_ms(

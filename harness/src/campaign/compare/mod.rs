@@ -11,6 +11,7 @@
 mod cell;
 mod driver;
 mod load;
+mod lost_writes;
 mod measurements;
 mod predictions;
 mod recommendation;

@@ -105,6 +105,9 @@ fn confidence_interval(hits: u64, total: u64) -> (f64, f64) {
 /// value that theory predicts. Metrics without a prediction are omitted.
 pub(crate) fn compare_with_theory(cell: &ComparisonCell) -> Vec<MetricComparison> {
     let mut comparisons = Vec::new();
+    if !cell.theory.has_model() {
+        return comparisons;
+    }
     let (n_violations, runs) = cell.count_violating_and_conclusive_runs();
     if cell.theory.linearizable == Some(true) && runs > 0 {
         let measured = f64::from(n_violations) / f64::from(runs);

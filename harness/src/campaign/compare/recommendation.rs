@@ -50,7 +50,7 @@ impl RequiredGuarantee {
     /// Returns whether a run in `cell` violated the guarantee.
     fn was_violated_in(self, cell: &ComparisonCell) -> bool {
         let missed =
-            |run: &super::RunMeasurements| run.staleness.stale_reads + run.staleness.lost_writes;
+            |run: &super::RunMeasurements| run.staleness.stale_reads + run.staleness.unseen_writes;
         match self {
             RequiredGuarantee::Linearizable => cell.count_violating_and_conclusive_runs().0 > 0,
             RequiredGuarantee::FreshReads => cell.sum_over_runs(missed) > 0,

@@ -229,7 +229,7 @@ pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDra
             @for (index, window) in windows.iter().enumerate() {
                 @let x = NAMES + index as f64 * width;
                 @if window.is_faulty {
-                    (rect(x, middle - ROW / 2.0 + 2.0, width + 0.2, ROW - 4.0, "fault"))
+                    (rect(x, middle - ROW / 2.0 + 2.0, width + 0.2, ROW - 4.0, "faulty"))
                 }
                 (bar(window.reads, x, width - 1.0, middle, true))
                 (bar(window.writes, x, width - 1.0, middle, false))

@@ -20,8 +20,8 @@ fn format_median(
 }
 
 const COLUMNS: [CsvColumn; 48] = [
-    ("setting", |cell| quote_field(&cell.setting)),
-    ("faults", |cell| quote_field(&cell.faults)),
+    ("setting", |cell| cell.setting.clone()),
+    ("faults", |cell| cell.faults.clone()),
     ("runs", |cell| cell.count_violating_and_conclusive_runs().1.to_string()),
     ("violations", |cell| cell.count_violating_and_conclusive_runs().0.to_string()),
     ("rate_from", |cell| format_float(Some(cell.violation_rate_interval().0))),
@@ -75,7 +75,7 @@ const COLUMNS: [CsvColumn; 48] = [
     ("crashed", |cell| cell.runs.iter().map(|run| run.crashed).max().unwrap_or(0).to_string()),
     ("messages_per_operation", |cell| format_median(cell, |run| run.messages_per_operation)),
     ("fsyncs_per_operation", |cell| format_median(cell, |run| run.fsyncs_per_operation)),
-    ("example", |cell| quote_field(cell.example.as_deref().unwrap_or_default())),
+    ("example", |cell| cell.example.clone().unwrap_or_default()),
     ("read_outage_ms", |cell| format_median(cell, |run| run.read_outage_ms)),
     ("write_outage_ms", |cell| format_median(cell, |run| run.write_outage_ms)),
     ("read_availability", |cell| format_median(cell, |run| run.read_availability)),
@@ -103,26 +103,59 @@ fn parse_n_r_or_w(cell: &ComparisonCell, letter: char) -> String {
 /// Renders the comparison as CSV. Each row has all metrics, the names of the metrics that deviate
 /// from their prediction, and the quorum parameters N, R and W.
 pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
-    let names: Vec<&str> =
-        COLUMNS.iter().map(|(name, _)| *name).chain(["parts", "n", "r", "w"]).collect();
+    let names: Vec<&str> = COLUMNS
+        .iter()
+        .map(|(name, _)| *name)
+        .chain(["parts", "n", "r", "w", "unseen_writes"])
+        .collect();
     let mut text = names.join(",") + "\n";
     for (cell, comparisons) in report.results.cells.iter().zip(report.comparisons) {
         let deviating: Vec<&str> =
             comparisons.iter().filter(|it| it.parts).map(|it| it.what).collect();
         let fields = COLUMNS.iter().map(|(_, value)| value(cell));
         let numbers = ['N', 'R', 'W'].map(|name| parse_n_r_or_w(cell, name));
-        let fields = fields.chain([quote_field(&deviating.join("; "))]).chain(numbers);
-        let fields: Vec<String> = fields.collect();
+        let unseen = cell.sum_over_runs(|run| run.staleness.unseen_writes).to_string();
+        let fields = fields.chain([deviating.join("; ")]).chain(numbers).chain([unseen]);
+        let fields: Vec<String> = fields.map(|field| encode_field(&field)).collect();
         let _ = writeln!(text, "{}", fields.join(","));
     }
     text
 }
 
-/// Quotes a field as RFC 4180 requires.
-fn quote_field(text: &str) -> String {
-    if text.contains([',', '"', '\n']) {
+/// Quotes a field as RFC 4180 requires. Text that a spreadsheet would evaluate as a formula gets a
+/// leading apostrophe; numbers stay as they are.
+fn encode_field(text: &str) -> String {
+    let is_number = !text.starts_with('+') && text.parse().is_ok_and(f64::is_finite);
+    let is_formula =
+        text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    let text = if is_formula && !is_number { format!("'{text}") } else { text.to_owned() };
+    // Some spreadsheets also split at semicolons and tabs.
+    if text.contains([',', '"', '\n', '\r', ';', '\t']) {
         format!("\"{}\"", text.replace('"', "\"\""))
     } else {
-        text.to_owned()
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formulas_stay_text_and_numbers_stay_numbers() {
+        for (text, field) in [
+            ("=1+1.toml", "'=1+1.toml"),
+            ("+a", "'+a"),
+            ("-1+2", "'-1+2"),
+            ("-inf", "'-inf"),
+            (" @SUM(1,2)", "\"' @SUM(1,2)\""),
+            ("\t1", "\"'\t1\""),
+            ("\r1", "\"'\r1\""),
+            ("a;=1", "\"a;=1\""),
+            ("-0.500000", "-0.500000"),
+            ("N=3", "N=3"),
+        ] {
+            assert_eq!(encode_field(text), field);
+        }
     }
 }

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 
 use super::{format_median_ms, format_number, format_percent};
 use crate::campaign::compare::{ComparisonCell, MetricRange};
+use crate::report::formatting::plural;
 use crate::report::svg::{SvgDrawing, coord, line, text};
 
 const WIDTH: f64 = 170.0;
@@ -107,7 +108,7 @@ fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Markup {
         p99(|run| run.write.map(|it| it.p99_ms))
     );
     let middle = x + WIDTH / 2.0;
-    let runs = format!("{n_violations} of {n_runs} runs");
+    let runs = format!("{n_violations} of {}", plural(n_runs.into(), "run"));
     html! {
         rect x=(coord(x + 2.0)) y=(coord(y + 2.0)) width=(coord(WIDTH - 4.0))
             height=(coord(HEIGHT - 4.0)) class="heat"

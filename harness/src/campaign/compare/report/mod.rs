@@ -84,9 +84,11 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     text.push_str(
         "  failed: runs that were not linearizable; theory: is linearizability expected?\n  \
          stale: share of reads that definitely missed a newer write\n  read, write, p99: p50 and \
-         p99 latency in ms (median over all runs)\n  served: share of the scheduled operations \
-         that succeeded\n",
+         p99 latency in ms (median over all runs)\n  served: share of the operations that \
+         succeeded; under faults, those that\n    blocked clients could not send count as not \
+         served\n",
     );
+    text.extend(unreached_rate_notes(cells).iter().map(|note| wrap_text(note, "  ", "    ")));
     if cells.iter().any(|cell| cell.sum_over_runs(|run| run.staleness.violations) > 0) {
         let has_violations =
             |_, cell: &ComparisonCell| cell.sum_over_runs(|run| run.staleness.violations) > 0;
@@ -98,8 +100,9 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
             "  per 10k: values whose reads fit no order of the writes, per 10 000 operations\n",
         );
         text.push_str(
-            "  k: reads return one of the last k values; Δ: staleness in ms\n  lost: lost writes; \
-             example: size of the smallest counterexample\n",
+            "  k: reads return one of the last k values; Δ: staleness in ms\n  lost: acknowledged \
+             writes that the final reads still missed\n  example: size of the smallest \
+             counterexample\n",
         );
         text.push_str("  own: read-your-writes violations; back: monotonic-reads violations\n");
     }
@@ -116,12 +119,30 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
          from the end of a fault to the next successful operation\n",
     );
     text.push_str("  in sync: ms from the end of the last fault until all replicas converged\n");
+    text.push_str("  killed: most nodes that the injected faults held down at the same time\n");
     report.results.scaling.iter().for_each(|scaling| append_scalability_table(&mut text, scaling));
     append_notes(&mut text, report);
     text.extend(
         report.debug_build_warning().map(|warning| format!("\n{}", wrap_text(warning, "", ""))),
     );
     text
+}
+
+/// Explains the `*` in the column `served`, once for each setting that has it.
+fn unreached_rate_notes(cells: &[ComparisonCell]) -> Vec<String> {
+    let note = |of_setting: &[ComparisonCell]| {
+        let rate = of_setting.iter().find_map(ComparisonCell::unreached_rate)?;
+        Some(format!(
+            "* {}: the rate is too high. Even without faults, the clients sent only {:.0} of the \
+             requested {} operations per second, which raises the latencies and lowers served \
+             under faults. Use `--rate {:.0}` in the configuration.",
+            escape_text(&of_setting[0].setting),
+            rate.sent,
+            rate.requested,
+            (rate.sent / 2.0).max(1.0)
+        ))
+    };
+    cells.chunk_by(|one, other| one.setting == other.setting).filter_map(note).collect()
 }
 
 /// Returns the recommendation as a sentence without a full stop.
@@ -153,7 +174,8 @@ const MAIN_COLUMNS: [TextColumn; 8] = [
     ("write", |cell| format_median_ms(cell.metric_range(|run| run.write.map(|it| it.p50_ms)))),
     ("p99", |cell| format_median_ms(cell.metric_range(|run| run.write.map(|it| it.p99_ms)))),
     ("served", |cell| {
-        format_percent(cell.metric_range(|run| run.served).map(|span| span.median), 0)
+        let mark = if cell.unreached_rate().is_some() { "*" } else { "" };
+        mark.to_owned() + &format_percent(median_metric(cell, |run| run.served), 0)
     }),
 ];
 
@@ -168,7 +190,7 @@ const VIOLATION_COLUMNS: [TextColumn; 7] = [
     ("own", |cell| cell.sum_over_runs(|run| run.staleness.read_your_writes).to_string()),
     ("back", |cell| cell.sum_over_runs(|run| run.staleness.monotonic_reads).to_string()),
     ("example", |cell| {
-        cell.smallest_witness().map_or_else(|| "-".into(), |it| format!("{} ops", it.operations))
+        cell.smallest_witness().map_or_else(|| "-".into(), |it| plural(it.operations, "op"))
     }),
 ];
 
@@ -183,7 +205,7 @@ const OVERHEAD_COLUMNS: [TextColumn; 6] = [
     ("first ok", |cell| format_median_ms(cell.metric_range(|run| run.outage_ms))),
     ("healed", |cell| format_median_ms(cell.metric_range(|run| run.after_heal_ms))),
     ("in sync", |cell| format_median_ms(cell.metric_range(|run| run.converged_ms))),
-    ("crashed", |cell| cell.runs.iter().map(|run| run.crashed).max().unwrap_or(0).to_string()),
+    ("killed", |cell| cell.runs.iter().map(|run| run.crashed).max().unwrap_or(0).to_string()),
     ("messages/op", |cell| format_number(median_metric(cell, |run| run.messages_per_operation))),
     ("fsyncs/op", |cell| format_number(median_metric(cell, |run| run.fsyncs_per_operation))),
 ];
@@ -298,7 +320,9 @@ fn describe_scaling_fit(scaling: &ClientScalingSeries) -> String {
         );
     };
     let best = match fits.best_clients {
-        Some(clients) => format!("throughput peaks at {clients:.0} clients"),
+        Some(clients) => {
+            format!("throughput peaks at {}", plural(clients.round() as u64, "client"))
+        }
         None => "adding clients never reduces throughput".into(),
     };
     format!(

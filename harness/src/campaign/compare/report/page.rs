@@ -8,6 +8,7 @@ use squall_checker::sorting::LightSort as _;
 use super::{
     ComparisonReport, MAIN_COLUMNS, OUTAGE_COLUMNS, describe_key_movement, describe_scaling_fit,
     display_name, format_measured_and_predicted, format_percent, recommendation_sentence,
+    unreached_rate_notes,
 };
 use super::{charts, heat_map};
 use crate::campaign::compare::{
@@ -89,7 +90,7 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
         .setting
         .as_deref()
         .map_or("No setting can be recommended".into(), escape_text);
-    let css_class = if recommendation.setting.is_some() { "good" } else { "bad" };
+    let css_class = if recommendation.setting.is_some() { "good" } else { "unknown" };
     html! {
         h1 {
             span class=(css_class) { (title) } b { (recommendation_sentence(recommendation)) "." }
@@ -148,8 +149,10 @@ fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
              definitely missed a newer write. "
             "read, write: p50 latency in ms. p99: p99 latency in ms of the reads or writes in the \
              column to its left. Each latency is the median over all runs. served: the share of \
-             scheduled operations that succeeded."
+             operations that succeeded; under faults, those that blocked clients could not send \
+             count as not served."
         }
+        @for note in unreached_rate_notes(&report.results.cells) { p.note { (note) } }
         (outage_table(report))
         @for cell in &report.results.cells {
             @if let Some(witness) = cell.smallest_witness() {
@@ -266,7 +269,7 @@ fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
                  acknowledged. The solid line is the measurement, and the band is its 95 % \
                  confidence interval. The dashed line is the upper bound predicted from the \
                  measured delays."
-                @if rest > 0 { " " (rest) " more settings had stale reads." }
+                @if rest > 0 { " " (plural(rest as u64, "more setting")) " had stale reads." }
             }
         }
     }
@@ -328,22 +331,20 @@ fn theory_section(report: &ComparisonReport<'_>) -> Markup {
         .flat_map(|(cell, comparisons)| comparisons.iter().map(move |it| (cell, it)))
         .collect();
     let marked: Vec<_> = rows.iter().filter(|(_, comparison)| comparison.parts).copied().collect();
+    if rows.is_empty() {
+        return html! {};
+    }
     html! {
         @if marked.is_empty() {
-            p {
-                "All " (rows.len())
-                " measurements match their predictions, allowing for random variation."
-            }
+            p { "Every measurement matches its prediction, allowing for random variation." }
         } @else {
             (comparison_table(&marked))
             p.note { "≠ marks a difference that is too large to be random: the store or a fault does \
                  not behave as the theory assumes, or the theory is wrong." }
         }
-        @if !rows.is_empty() {
-            details {
-                summary { "All " (rows.len()) " measurements with their predictions" }
-                (comparison_table(&rows))
-            }
+        details {
+            summary { "All measurements with their predictions" }
+            (comparison_table(&rows))
         }
     }
 }
@@ -370,8 +371,12 @@ fn comparison_table(rows: &[(&ComparisonCell, &MetricComparison)]) -> Markup {
 }
 
 fn tradeoffs_section(all_cells: &[ComparisonCell]) -> Markup {
-    let mut settings: Vec<&ComparisonCell> = all_cells.iter().collect();
+    let mut settings: Vec<&ComparisonCell> =
+        all_cells.iter().filter(|cell| cell.theory.has_model()).collect();
     settings.dedup_by(|one, other| one.setting == other.setting);
+    if settings.is_empty() {
+        return html! {};
+    }
     let row = |cell: &&ComparisonCell| {
         let theory = &cell.theory;
         let (partition, otherwise) = theory.pacelc_tradeoff().unwrap_or(("unknown", "unknown"));

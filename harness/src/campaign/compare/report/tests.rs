@@ -1,6 +1,7 @@
 //! Tests of the comparison report's text, CSV and HTML output, using hand-built cells.
 
 use super::*;
+use crate::campaign::compare::load::RequestRate;
 use crate::campaign::compare::samples::{sample_cell, sample_run};
 use crate::campaign::compare::{RequiredGuarantee, compare_with_theory, measure_key_movement};
 
@@ -59,6 +60,19 @@ fn the_csv_has_as_many_fields_as_titles_and_quotes_what_has_commas() {
     let (titles, row) = text.trim_end().split_once('\n').expect("two lines");
     let row = row.strip_prefix("\"raft, 3 nodes\",").expect("the name is quoted");
     assert_eq!(row.split(',').count() + 1, titles.split(',').count(), "{text}");
+}
+
+#[test]
+fn a_rate_that_the_store_cannot_reach_is_named_on_the_page_and_in_the_text() {
+    let mut cells = sample_cells();
+    cells[0].runs[0].rate_without_faults = Some(RequestRate { requested: 1_000, sent: 260.0 });
+    cells[1].runs[0].rate_without_faults = Some(RequestRate { requested: 1_000, sent: 990.0 });
+    for text in
+        [render_report(cells.clone(), super::render_text), render_report(cells, render_html)]
+    {
+        assert_eq!(text.matches("the rate is too high").count(), 1, "{text}");
+        assert!(text.contains("*97 %") && text.contains("--rate 130"), "{text}");
+    }
 }
 
 #[test]

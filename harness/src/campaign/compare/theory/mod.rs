@@ -133,6 +133,12 @@ fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> Predict
 }
 
 impl PredictedGuarantees {
+    /// Returns whether Squall knows the store's protocol. For a cluster file it does not, and the
+    /// quorum sizes are only those of a typical store.
+    pub(crate) fn has_model(&self) -> bool {
+        self.linearizable.is_some() || self.write_back.is_some()
+    }
+
     /// Returns the PACELC trade-off (Abadi 2012): the property given up during a partition, and the
     /// one given up in normal operation.
     pub(crate) fn pacelc_tradeoff(&self) -> Option<(&'static str, &'static str)> {
