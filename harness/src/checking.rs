@@ -156,6 +156,16 @@ fn check_run_until(
     use_report(&report, &page_inputs)
 }
 
+/// Checks a history file with the default options.
+pub(crate) fn check_history_file(path: &Path) -> Result<Report> {
+    let interpretations =
+        history_file::read_history_interpretations(path, &HistoryArgs::default())?;
+    Ok(Report::from_check(&interpretations.main.history, ReportSections::ALL, || {
+        let options = CheckOptions::default();
+        check_interpretations(&interpretations, NodeTraceAvailability::Missing, &options)
+    }))
+}
+
 /// Reads the traces of the run's nodes; the checker reports any defects. Call this after reading
 /// the history: if the history is complete, the nodes have exited and the traces are complete too.
 pub(crate) fn read_traces(run_dir: &RunDirectory, history: &History) -> NodeTraces {

@@ -5,24 +5,21 @@
 //! demo and an explanation of the finding.
 
 mod built_in;
+mod output;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
 use self::built_in::DEMOS;
-use super::check::{self, CheckOutputArgs};
 use crate::campaign::gate::{
-    BugDemoInfo, ExpectedVerdict, GateCheckResult, GateFile, GateOutcome, run_checks,
+    BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, run_checks,
 };
+use crate::codec;
+use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::exit::{self, UsageError, usage};
-use crate::options::checking::CheckerArgs;
-use crate::options::history_file::HistoryArgs;
-use crate::parse::typo;
-use crate::report::formatting::{escape_text, plural};
-use crate::report::hints::ReportingSubcommand;
+use crate::report::formatting::{escape_text, wrap_text};
 use crate::report::stdout;
-use crate::results::{self, CheckInput, LATEST};
 use crate::seed::random_seed;
 
 /// Name of the file in each demo directory that lists the checks to run.
@@ -49,6 +46,25 @@ pub(super) struct DemoArgs {
     out: Option<PathBuf>,
 }
 
+/// Where a demo is, for the paths and commands that it prints. The demo runs in its own directory,
+/// but they must work in the user's.
+struct DemoLocation {
+    /// The directory in which the user started Squall.
+    start_dir: PathBuf,
+    /// The demo's directory, as an absolute path.
+    dir: PathBuf,
+    /// The command that runs the demo on a real cluster.
+    command: SquallCommand,
+}
+
+impl DemoLocation {
+    /// Returns `path`, which is absolute or in the demo's directory, as the user would type it.
+    fn display_path(&self, path: &Path) -> PathBuf {
+        let path = self.dir.join(path);
+        path.strip_prefix(&self.start_dir).map_or_else(|_| path.clone(), Path::to_owned)
+    }
+}
+
 /// Lists the demos, or runs one. Returns 0 if the bug was found in the affected release only.
 pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
     let Some(named) = &args.name else {
@@ -57,10 +73,11 @@ pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
     };
     let stem = named.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let out = args.out.clone().unwrap_or_else(|| format!("results/demo-{stem}").into());
-    let out = std::path::absolute(out).context("cannot determine the current directory")?;
+    let start_dir = std::env::current_dir().context("cannot determine the current directory")?;
+    let out = std::path::absolute(out).context("cannot resolve the output directory")?;
     let dir = match built_in::demo_files(named) {
         Some(files) => {
-            write_demo_files(files, &out)?;
+            write_demo_files(&stem, files, &out)?;
             out.clone()
         }
         None if named.is_dir() => {
@@ -83,13 +100,20 @@ pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
         return Err(usage(
             format!("{GATE_FILE}: the `[demo]` table, which describes the demo, is missing"),
             format!(
-                "add the table (see docs/demos.md), or run the checks with `squall gate {GATE_FILE}`"
+                "add the table (see docs/demos.md), or run the checks with `cd {} && {}`",
+                shell_quote_path(named),
+                SquallCommand::new("gate").arg(GATE_FILE)
             ),
         ));
     };
+    let mut command = SquallCommand::new("demo").path(named);
+    if let Some(out) = &args.out {
+        command = command.path_option("--out", out);
+    }
+    let location = DemoLocation { start_dir, dir, command };
     stdout::print(&format!("{}\n", escape_text(&demo.about)));
     if args.recorded {
-        return check_bundled_history(&demo, None);
+        return check_bundled_history(&demo, &location, None);
     }
     let (mut fetch_error, n_checks) = (None, gate.checks.len());
     gate.checks.retain(|check| match check.fetch_releases() {
@@ -108,9 +132,9 @@ pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
         }
     });
     match fetch_error {
-        Some(error) => check_bundled_history(&demo, Some(error)),
+        Some(error) => check_bundled_history(&demo, &location, Some(error)),
         None => {
-            let code = run_demo_checks(&gate, &demo, args.seed, &out)?;
+            let code = run_demo_checks(&gate, &demo, &location, args.seed, &out)?;
             // Finding the bug proves little if the check of the fixed release was skipped.
             let ran_all_checks = gate.checks.len() == n_checks;
             Ok(if code == exit::VALID && !ran_all_checks { exit::UNKNOWN } else { code })
@@ -129,19 +153,42 @@ fn list_demos() -> String {
             demo.about, demo.takes, demo.source
         )
     });
-    format!("{}\nto run a demo: `squall demo {}`\n", lines.collect::<String>(), DEMOS[0].0)
+    let first = SquallCommand::new("demo").arg(DEMOS[0].0);
+    format!("{}\nto run a demo: `{first}`\n", lines.collect::<String>())
 }
 
 fn unknown_demo_error(named: &Path) -> anyhow::Error {
-    let message =
-        format!("unknown demo `{}`: it is neither built in nor a directory", named.display());
-    let names = DEMOS.iter().map(|(name, _)| *name);
-    usage(typo::with_suggestion(&message, names), "run `squall demo` to list the demos")
+    let typed = named.to_string_lossy();
+    let message = match near_demo_names(&typed)[..] {
+        [] => format!("unknown demo `{typed}`: it is neither built in nor a directory"),
+        ref near => format!("unknown demo `{typed}`; did you mean `{}`?", near.join("` or `")),
+    };
+    usage(message, format!("run `{}` to list the demos", SquallCommand::new("demo")))
 }
 
-fn write_demo_files(files: &[built_in::DemoFile], out: &Path) -> Result<()> {
+/// Returns the built-in demos that `typed` may mean: those that begin with it, else the nearest
+/// misspellings, else those of the same database.
+fn near_demo_names(typed: &str) -> Vec<&'static str> {
+    let typed = typed.to_lowercase();
+    let database =
+        |name: &str| name.chars().take_while(char::is_ascii_alphabetic).collect::<String>();
+    let rank = |name: &str| match strsim::osa_distance(&typed, name) {
+        _ if typed.len() > 1 && name.starts_with(&typed) => Some(0),
+        edits @ ..=2 => Some(edits),
+        _ => (strsim::osa_distance(&database(&typed), &database(name)) <= database(name).len() / 4)
+            .then_some(usize::MAX),
+    };
+    let names = DEMOS.iter().map(|(name, _)| *name);
+    let best = names.clone().filter_map(rank).min();
+    names.filter(|name| best.is_some() && rank(name) == best).collect()
+}
+
+fn write_demo_files(name: &str, files: &[built_in::DemoFile], out: &Path) -> Result<()> {
+    // A recorded history names the directory of its cluster file, which a replay needs.
+    let (recorded_dir, dir) = (codec::to_json(&format!("/demos/{name}")), out.to_string_lossy());
+    let relocate = |text: &str| text.replace(&recorded_dir, &codec::to_json(&dir));
     let written = std::fs::create_dir_all(out).and_then(|()| {
-        files.iter().try_for_each(|(name, text)| std::fs::write(out.join(name), text))
+        files.iter().try_for_each(|(name, text)| std::fs::write(out.join(name), relocate(text)))
     });
     written.map_err(|error| {
         usage(
@@ -153,7 +200,11 @@ fn write_demo_files(files: &[built_in::DemoFile], out: &Path) -> Result<()> {
 
 /// Checks the history that was recorded when the demo's bug was found. `live_run_error` is the
 /// error that prevented a live run, if any.
-fn check_bundled_history(demo: &BugDemoInfo, live_run_error: Option<anyhow::Error>) -> Result<u8> {
+fn check_bundled_history(
+    demo: &BugDemoInfo,
+    location: &DemoLocation,
+    live_run_error: Option<anyhow::Error>,
+) -> Result<u8> {
     let Some(history) = &demo.recorded else {
         let live_run_error =
             live_run_error.unwrap_or_else(|| usage("this demo has no recorded history", ""));
@@ -168,14 +219,7 @@ fn check_bundled_history(demo: &BugDemoInfo, live_run_error: Option<anyhow::Erro
     stdout::print_note(
         "not starting a cluster: checking the history that was recorded when the bug was found",
     );
-    let code = check::check_and_print_verdict(
-        &CheckInput::File(history.clone()),
-        history,
-        &HistoryArgs::default(),
-        &CheckerArgs::default(),
-        &CheckOutputArgs::default(),
-        ReportingSubcommand::Check { numbers: false },
-    )?;
+    let code = output::print_recorded_history(history, location, live_run_error.is_none())?;
     stdout::print(&format!("\n{}", explain_bug(demo)));
     Ok(match code {
         exit::INVALID => exit::VALID,
@@ -188,24 +232,30 @@ fn check_bundled_history(demo: &BugDemoInfo, live_run_error: Option<anyhow::Erro
 /// Explains what the finding means and where the bug was published.
 fn explain_bug(demo: &BugDemoInfo) -> String {
     let meaning =
-        demo.meaning.as_ref().map(|it| format!("{}\n", escape_text(it))).unwrap_or_default();
+        demo.meaning.as_ref().map(|it| wrap_text(&escape_text(it), "", "")).unwrap_or_default();
     format!("{meaning}published: {}\n", escape_text(&demo.source))
 }
 
 fn run_demo_checks(
     check_list: &GateFile,
     demo: &BugDemoInfo,
+    location: &DemoLocation,
     seed: Option<u64>,
     out: &Path,
 ) -> Result<u8> {
+    let has_only_plans = check_list.checks.iter().all(|check| check.plan.is_some());
+    if has_only_plans && seed.is_some() {
+        stdout::print_note("`--seed` has no effect: this demo runs a plan with a fixed seed");
+    }
     let seed = seed.map_or_else(random_seed, Ok)?;
-    stdout::print_note(&format!("seed {seed}; this demo takes about {}", escape_text(&demo.takes)));
-    let (checks, interrupted) = run_checks(check_list, seed, out)?;
-    for (index, check) in checks.iter().enumerate() {
-        stdout::print(&format!(
-            "\n{}\n",
-            describe_check_result(check, &out.join((index + 1).to_string()))
-        ));
+    let first_seed = check_list.checks.first().map_or(seed, |check| check.seed_of_run(seed, 0));
+    stdout::print_note(&format!("seed {first_seed}; this demo takes about {}", demo.takes));
+    let (checks, interrupted) = run_checks(check_list, seed, out, GatePurpose::Demo)?;
+    for (check, result) in check_list.checks.iter().zip(&checks) {
+        output::print_check_result(check, result, location)?;
+    }
+    if check_list.checks.iter().all(|check| check.expect == ExpectedVerdict::Invalid) {
+        stdout::print("\ncontrol: none; no release without the bug was run\n");
     }
     stdout::print(&format!("\n{}", explain_bug(demo)));
     let worst = checks.iter().map(|check| check.outcome).max();
@@ -217,25 +267,17 @@ fn run_demo_checks(
     })
 }
 
-/// Describes the violation that a check found, with its witness, or why it found none.
-fn describe_check_result(check: &GateCheckResult, out: &Path) -> String {
-    let name = escape_text(&check.name);
-    let found = check.runs.iter().position(|run| run.violated == Some(true));
-    let Some(found) = found else {
-        let reasons: Vec<String> = check.reasons.iter().map(|reason| escape_text(reason)).collect();
-        return format!("{name}: {}", reasons.join("; "));
-    };
-    let runs = plural(found as u64 + 1, "run");
-    let folder = out.join(format!("{}-new", found + 1));
-    let run = results::open(Path::new(LATEST), &folder);
-    let run = run.ok().and_then(|input| input.run_dir().cloned());
-    let Some(run) = run else { return format!("{name}: found in {runs}") };
-    let text = std::fs::read_to_string(run.root().join("report.txt")).unwrap_or_default();
-    let verdict = text.lines().skip_while(|line| !line.starts_with("INVALID"));
-    let verdict: Vec<&str> = verdict.take_while(|line| !line.is_empty()).collect();
-    format!(
-        "{name}: found in {runs}\n{}\nreport: {}#why",
-        verdict.join("\n"),
-        run.root().join("report.html").display()
-    )
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_name_gets_all_the_demos_that_it_may_mean() {
+        for typed in ["postgres", "PostgreSQL", "postgers", "postgres-9.6.1"] {
+            assert_eq!(near_demo_names(typed), ["postgres-12.3", "postgres-14.3"], "{typed}");
+        }
+        assert_eq!(near_demo_names("etcd-3.4"), ["etcd-3.4.3", "etcd-3.4.23"]);
+        assert_eq!(near_demo_names("postgres12.3"), ["postgres-12.3"]);
+        assert_eq!(near_demo_names("redis"), [""; 0]);
+    }
 }

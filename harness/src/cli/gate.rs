@@ -7,7 +7,8 @@ use anyhow::{Context, Result};
 use crate::campaign::expected_duration;
 use crate::campaign::gate::report;
 use crate::campaign::gate::{
-    GateCheck, GateCheckResult, GateFile, GateOutcome, TestedVersion, run_checks,
+    GateCheck, GateCheckResult, GateFile, GateOutcome, GatePurpose, TestedVersion, needs_download,
+    run_checks,
 };
 use crate::codec;
 use crate::exit::{self, usage};
@@ -49,44 +50,66 @@ pub(super) fn run_release_gate(args: &GateArgs) -> Result<u8> {
         .map_err(|error| usage(format!("{named}: {error}"), ""))?;
     let mut gate = GateFile::from_toml(&text)
         .map_err(|error| usage(format!("{named}: {error}"), "see docs/release.md"))?;
-    // `--program` does not apply to saved plans, which name their system, or to other Squall
-    // builds.
-    let is_generated = |check: &&mut GateCheck| check.plan.is_none() && check.squall.is_none();
-    let mut generated: Vec<&mut GateCheck> = gate.checks.iter_mut().filter(is_generated).collect();
-    let runs: Vec<_> =
-        generated.iter().map(|check| check.run_args(1, TestedVersion::New)).collect();
-    for (check, program) in generated.iter_mut().zip(args.program.programs_for_runs(&runs)?) {
-        check.program = program.or(check.program.take());
-    }
-    if !args.dry_run {
-        gate.checks.iter().try_for_each(GateCheck::fetch_releases)?;
-    }
+    assign_programs(&mut gate, args)?;
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     if args.dry_run {
-        for check in &gate.checks {
-            let versions = [TestedVersion::New]
-                .into_iter()
-                .chain(check.old_version_program().map(|_| TestedVersion::Old));
-            for version in versions {
-                let command = format!("squall run {}", check.run_args(seed, version).join(" "));
-                stdout::print(&format!("{:>4} x {}\n", check.n_runs(), escape_text(&command)));
-            }
-        }
+        gate.checks.iter().for_each(|check| print_runs(check, seed));
         return Ok(exit::VALID);
     }
-    stdout::print_note(&format!("seed {seed}"));
+    gate.checks.iter().try_for_each(GateCheck::fetch_releases)?;
+    // Saved plans have their own seeds.
+    if gate.checks.iter().any(|check| check.plan.is_none()) {
+        stdout::print_note(&format!("seed {seed}"));
+    }
     stdout::print_note(&describe_expected_duration(&gate, seed));
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
-    let (checks, interrupted) = run_checks(&gate, seed, &out)?;
+    let (checks, interrupted) = run_checks(&gate, seed, &out, GatePurpose::Release)?;
     let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
     write_gate_reports(&checks, &out, &format!("{named}, seed {seed}, {today} UTC"))?;
     stdout::print(&report::render_text(&checks));
+    stdout::print_note(&format!("report: {}", out.join("gate.html").display()));
     Ok(match checks.iter().map(|check| check.outcome).max() {
         Some(GateOutcome::Failed) => exit::INVALID,
         _ if interrupted => exit::INTERRUPTED,
         Some(GateOutcome::Passed) => exit::VALID,
         Some(GateOutcome::Unknown) | None => exit::UNKNOWN,
     })
+}
+
+/// Validates the programs of the checks, and gives `--program` to the checks that can test it. A
+/// dry run takes releases and images on trust, because validating them would download them.
+fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
+    // `--program` does not apply to saved plans, which name their system, or to other Squall
+    // builds.
+    let is_generated = |check: &&mut GateCheck| check.plan.is_none() && check.squall.is_none();
+    let mut generated: Vec<&mut GateCheck> = gate.checks.iter_mut().filter(is_generated).collect();
+    let run_args = |check: &&mut GateCheck| match args.dry_run {
+        true => check.run_args_without_downloads(1),
+        false => check.run_args(1, TestedVersion::New),
+    };
+    let runs: Vec<_> = generated.iter().map(run_args).collect();
+    let programs = match &args.program.program {
+        Some(program) if args.dry_run && needs_download(program) => {
+            ProgramArgs::default().programs_for_runs(&runs)?;
+            vec![Some(program.clone()); runs.len()]
+        }
+        _ => args.program.programs_for_runs(&runs)?,
+    };
+    for (check, program) in generated.iter_mut().zip(programs) {
+        if !check.names_program() {
+            check.program = program;
+        }
+    }
+    Ok(())
+}
+
+/// Prints the number of runs of `check`, and the command of the first one, for each version.
+fn print_runs(check: &GateCheck, seed: u64) {
+    let old = check.old_version_program().map(|_| TestedVersion::Old);
+    for version in std::iter::once(TestedVersion::New).chain(old) {
+        let command = escape_text(&check.command_line(seed, version));
+        stdout::print(&format!("{:>4} x {command}\n", check.n_runs()));
+    }
 }
 
 /// Describes how long the release gate's checks will take. If the plan for a run cannot be

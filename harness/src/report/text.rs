@@ -318,8 +318,13 @@ fn witness_lines(
 /// Formats all findings except the first, which decided the verdict, most severe first. Their
 /// evidence is included only in the full report.
 fn other_finding_lines(findings: &[RuleFinding], limits: &TextReportLimits) -> Vec<String> {
-    let others = findings.iter().skip(1);
-    let n_others = others.len();
+    // A violation is a proof by itself, so what a valid verdict would have needed is beside the
+    // point. Only the full report lists it.
+    let is_proved = findings.first().is_some_and(|first| first.verdict == Verdict::Invalid);
+    let hides_vacuous = is_proved && *limits != TextReportLimits::FULL;
+    let others =
+        findings.iter().skip(1).filter(|it| !(hides_vacuous && it.verdict == Verdict::Vacuous));
+    let n_others = others.clone().count();
     let mut lines = Vec::new();
     for finding in others.take(limits.findings) {
         lines.push(format!("  {}: {}", finding.verdict, format_finding(finding, limits)));

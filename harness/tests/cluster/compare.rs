@@ -48,9 +48,14 @@ fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
     let output = squall.run(&["gate", "gate.toml", "--seed", "3", "--out", "g"]);
     assert_eq!(exit_code(&output), 1, "{}", output.text());
     assert_eq!(output.stdout.contains("debug build"), cfg!(debug_assertions), "{}", output.text());
-    assert!(output.stdout.contains("1 of 1 run had a violation"), "{}", output.text());
+    assert!(output.stderr.contains("run 1 of 1"), "progress: {}", output.text());
+    for file in ["gate.txt", "gate.md", "junit.xml"] {
+        let text = std::fs::read_to_string(squall.dir().join("g").join(file)).expect("a report");
+        assert!(text.contains("expected no violation, found one in 1 of 1 run"), "{text}");
+        assert!(text.contains(&format!("version {}", env!("CARGO_PKG_VERSION"))), "{text}");
+    }
     assert!(
-        output.stdout.contains("control runs with only the old version: no violation in 1 run"),
+        output.stdout.contains("no violation with only the old version, found none in 1 run"),
         "{}",
         output.text()
     );
@@ -64,4 +69,56 @@ fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
     // The control run names this file twice, as the old and the new build, and must leave it
     // intact.
     assert_eq!(std::fs::metadata(&old).expect("it stays").len(), length);
+}
+
+#[test]
+fn a_gate_names_the_version_and_keeps_the_log_of_a_program_that_does_not_start() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let dir = squall.dir().join("store");
+    std::fs::create_dir(&dir).expect("a folder");
+    let store = "port = 8080\nrun = 'sh -c \"echo no licence; exit 1\"'\nversion = 'echo Store 1.2'\n\
+                 client = 'cat'\n";
+    std::fs::write(dir.join("store.toml"), store).expect("a file");
+    let gate = "squall_gate = 1\n[[check]]\nname = 'x'\nrun = 'store/store.toml --faults none'\n";
+    std::fs::write(squall.dir().join("gate.toml"), gate).expect("a file");
+    let output = squall.run(&["gate", "gate.toml", "--out", "g"]);
+    assert_eq!(exit_code(&output), 1, "{}", output.text());
+    let check = &read_json(&squall, "g/gate.json")[0];
+    let reason = check["reasons"][0].as_str().expect("a reason");
+    let start = "expected no violation, found that the program did not start in 2 of 2 runs";
+    assert!(reason.starts_with(start) && reason.ends_with("no licence"), "{reason}");
+    assert!(output.stdout.contains("Store 1.2"), "{}", output.text());
+    let kept = check["examples"][0]["run"].as_str().expect("a kept run");
+    assert!(squall.dir().join(kept).join("nodes/n1/log.txt").is_file(), "{kept}");
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_demo_shows_its_control_as_fully_as_its_find() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    std::fs::create_dir(squall.dir().join("own")).expect("a folder");
+    let gate = r#"
+        squall_gate = 1
+        demo = { about = "Stale reads", source = "here", takes = "10 s" }
+        [[check]]
+        name = "Broken"
+        run = "quorum --bug Q07 --workload register --faults none --time 2s"
+        expect = "invalid"
+        [[check]]
+        name = "Sound"
+        run = "quorum --workload register --faults none --time 2s"
+        runs = 1
+    "#;
+    std::fs::write(squall.dir().join("own/gate.toml"), gate).expect("a file");
+    let output = squall.run(&["demo", "own", "--seed", "3"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    assert!(!output.text().contains("passed"), "{}", output.text());
+    let (find, control) = output.stdout.split_once("control: Sound").expect("a control");
+    for (part, verdict) in [(find, "\nINVALID"), (control, "\nVALID")] {
+        for expected in [verdict, "release: ", "duration: ", " operations"] {
+            assert!(part.contains(expected), "{expected}: {}", output.text());
+        }
+        let folder = part.lines().find_map(|line| line.strip_prefix("  folder: "));
+        assert!(squall.dir().join(folder.expect("a folder")).join("report.html").is_file());
+    }
 }

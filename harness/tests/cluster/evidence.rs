@@ -39,7 +39,7 @@ fn the_recovery_waits_for_a_write_and_a_gate_sees_the_outage_of_writes() {
     );
     fs::write(squall.dir().join("gate.toml"), gate).unwrap();
     let output = expect_exit_code(&squall.run(&["gate", "gate.toml"]), 1);
-    assert!(output.contains("outage at most 7000 ms"), "{output}");
+    assert!(output.contains("outage of at most 7000 ms"), "{output}");
 }
 
 #[test]

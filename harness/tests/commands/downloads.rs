@@ -169,6 +169,26 @@ fn a_release_that_does_not_fit_is_stopped() {
 }
 
 #[test]
+fn a_dry_run_of_a_gate_downloads_nothing() {
+    let squall = Squall::new();
+    let checks = [
+        "run = 'etcd'",
+        "run = 'etcd --program conda:etcd=3.4.1'",
+        "run = 'etcd'\nprogram = 'conda:etcd=3.4.2'\nagainst = 'conda:etcd=3.4.4'",
+        "run = 'etcd --upgrade-from conda:etcd=3.4.5'\nmax_outage_ms = 900",
+    ];
+    let checks = checks.map(|check| format!("[[check]]\nname = 'x'\n{check}\n")).concat();
+    fs::write(squall.dir().join("gate.toml"), format!("squall_gate = 1\n{checks}"))
+        .expect("a file");
+    let args = ["gate", "gate.toml", "--dry-run", "--program", "conda:etcd=3.4.3"];
+    let output = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    assert_eq!((exit_code(&output), count_installer_calls(&squall)), (0, 0), "{}", output.text());
+    let programs = output.stdout.lines().filter_map(|line| line.rsplit_once("conda:etcd=3.4."));
+    let patches: String = programs.map(|(_, rest)| &rest[..1]).collect();
+    assert_eq!(patches, "312435", "{}", output.text());
+}
+
+#[test]
 fn each_demo_shows_its_violation_without_a_network() {
     let squall = Squall::new();
     let listed = squall.run(&["demo"]);
@@ -186,6 +206,17 @@ fn each_demo_shows_its_violation_without_a_network() {
         assert_eq!(exit_code(&output), 0, "{name}: {}", output.text());
         for expected in ["INVALID", "not starting a cluster", "published: https://", "known bugs"] {
             assert!(output.text().contains(expected), "{name}: `{expected}`: {}", output.text());
+        }
+        assert!(!output.stdout.contains("vacuous:"), "{name}: {}", output.text());
+        let version = name.rsplit('-').next().expect("a name ends with a version");
+        let recorded_system = output.stdout.lines().nth(1).expect("the system's line");
+        assert!(recorded_system.contains(version), "{name}: {}", output.text());
+        let commands = output.stdout.split('`').filter_map(|it| it.strip_prefix("squall check "));
+        let commands: Vec<&str> = commands.collect();
+        assert_eq!(commands.len(), 2, "{name}: {}", output.text());
+        for command in commands {
+            let args: Vec<&str> = ["check"].into_iter().chain(command.split(' ')).collect();
+            assert_eq!(exit_code(&squall.run(&args)), 1, "{command}");
         }
     }
 }

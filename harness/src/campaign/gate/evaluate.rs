@@ -28,7 +28,9 @@ pub(crate) enum GateOutcome {
 /// One requirement of a gate check, with its measurement and outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct RequirementResult {
+    /// What was expected, as a phrase that follows "expected".
     pub(crate) asked: String,
+    /// What the runs showed, as a phrase that follows "found".
     pub(crate) measured: String,
     pub(crate) outcome: GateOutcome,
 }
@@ -44,7 +46,7 @@ impl RequirementResult {
 
     /// Formats the requirement and its measurement as one sentence.
     pub(crate) fn reason(&self) -> String {
-        format!("{}: {}", self.asked, self.measured)
+        format!("expected {}, found {}", self.asked, self.measured)
     }
 }
 
@@ -53,18 +55,21 @@ impl RequirementResult {
 pub(super) struct GateCheckMeasurements {
     pub(super) new: Vec<RunMeasurements>,
     pub(super) old: Vec<RunMeasurements>,
-    /// Directory of the first run with a violation, for each version.
+    /// Directories of the runs that are kept: for each version, the first run with a violation and
+    /// the first that did not start.
     pub(super) examples: Vec<PathBuf>,
     /// The executables tested as the new version. There is more than one only if the file was
     /// replaced between runs.
     pub(super) programs: BTreeSet<TestedProgram>,
+    /// The system under test, as the first run of the new version describes it.
+    pub(super) system: Option<String>,
     /// Number of runs completed when the time budget ran out, if it did.
     pub(super) timed_out_after: Option<u32>,
 }
 
 impl GateCheckMeasurements {
-    /// Records the measurements of a run. For each version, the first run with a violation is kept
-    /// as an example.
+    /// Records the measurements of a run. For each version, the first run with a violation and the
+    /// first that did not start are kept as examples.
     pub(super) fn record_run(
         &mut self,
         version: TestedVersion,
@@ -72,8 +77,8 @@ impl GateCheckMeasurements {
         dir: &Path,
     ) {
         let runs = if version == TestedVersion::New { &mut self.new } else { &mut self.old };
-        let is_first = runs.iter().all(|run| run.violated != Some(true));
-        if measured.violated == Some(true) && is_first {
+        let is_first = |has: fn(&RunMeasurements) -> bool| has(&measured) && !runs.iter().any(has);
+        if is_first(|run| run.violated == Some(true)) || is_first(|run| run.unstarted.is_some()) {
             self.examples.push(dir.to_owned());
         }
         runs.push(measured);
@@ -104,25 +109,31 @@ const PAIRS_MIN: u32 = 6;
 
 /// Returns the last run's startup error if the system failed to start in every run. Needs at least
 /// two runs.
-fn start_error_if_all_runs_failed(runs: &[RunMeasurements]) -> Option<&str> {
-    let [.., before, last] = runs else { return None };
-    before.unstarted.as_ref()?;
-    runs.iter().all(|run| run.unstarted.is_some()).then_some(last.unstarted.as_deref())?
+fn start_error_if_all_runs_failed(runs: &[RunMeasurements]) -> Option<String> {
+    let [.., _, last] = runs else { return None };
+    let output = last.unstarted.as_ref()?;
+    let reason = last.reason.as_ref().map(|reason| format!("{reason}; ")).unwrap_or_default();
+    runs.iter().all(|run| run.unstarted.is_some()).then(|| format!("{reason}{output}"))
+}
+
+/// Formats a share of a check's runs, such as `2 of 5 runs`.
+fn share_of_runs(part: usize, all: usize) -> String {
+    format!("{part} of {}", plural(all as u64, "run"))
 }
 
 /// Extracts one metric from a run, if it was measured.
 type MetricGetter = fn(&RunMeasurements) -> Option<f64>;
 
 const METRICS: [(&str, MetricGetter); 3] = [
-    ("outage", RunMeasurements::worst_outage_ms),
-    ("read p99", |run| run.read.map(|it| it.p99_ms)),
-    ("write p99", |run| run.write.map(|it| it.p99_ms)),
+    ("an outage", RunMeasurements::worst_outage_ms),
+    ("a read p99", |run| run.read.map(|it| it.p99_ms)),
+    ("a write p99", |run| run.write.map(|it| it.p99_ms)),
 ];
 
 /// The metrics on which the new version is compared with the old one. An outage shorter than
 /// `SLOW_ANSWER_MS` counts as that long, because it cannot be told from a slow response.
 const RATIO_METRICS: [(&str, MetricGetter); 3] = [
-    ("outage", |run| Some(run.worst_outage_ms()?.max(SLOW_ANSWER_MS as f64))),
+    ("an outage", |run| Some(run.worst_outage_ms()?.max(SLOW_ANSWER_MS as f64))),
     METRICS[1],
     METRICS[2],
 ];
@@ -149,15 +160,13 @@ pub(super) fn evaluate_check(
     }
     let ratios = [check.max_outage_ratio, check.max_read_p99_ratio, check.max_write_p99_ratio];
     let no_old = start_error_if_all_runs_failed(&runs.old);
-    let why = no_old.map(|message| {
-        format!(
-            "failed to start in {} runs, so the versions cannot be compared: {message}",
-            runs.old.len()
-        )
-    });
-    results.extend(
-        why.map(|why| RequirementResult::new(GateOutcome::Unknown, "the old version", why)),
-    );
+    results.extend(no_old.as_ref().map(|message| {
+        let runs = share_of_runs(runs.old.len(), runs.old.len());
+        let found = format!(
+            "that it did not start in {runs}, so the versions cannot be compared: {message}"
+        );
+        RequirementResult::new(GateOutcome::Unknown, "the old version to start", found)
+    }));
     for ((name, metric), limit) in
         RATIO_METRICS.into_iter().zip(ratios).filter(|_| no_old.is_none())
     {
@@ -167,12 +176,13 @@ pub(super) fn evaluate_check(
     }
     if runs.programs.len() > 1 {
         let names: Vec<String> = runs.programs.iter().map(TestedProgram::describe).collect();
-        let why = format!("the program changed between runs: {}", names.join("; "));
-        results.push(RequirementResult::new(GateOutcome::Unknown, "same program in all runs", why));
+        let found = format!("{}: {}", plural(names.len() as u64, "program"), names.join("; "));
+        let expected = "the same program in all runs";
+        results.push(RequirementResult::new(GateOutcome::Unknown, expected, found));
     }
     if let Some(done) = runs.timed_out_after {
         let requirement = plural(check.n_runs().into(), "run");
-        let why = format!("the time budget ran out after {done} of these runs");
+        let why = format!("that the time budget ran out after {done}");
         results.push(RequirementResult::new(GateOutcome::Unknown, requirement, why));
     }
     let worst = results.iter().map(|result| result.outcome).max().unwrap_or(GateOutcome::Unknown);
@@ -182,7 +192,7 @@ pub(super) fn evaluate_check(
 fn check_safety(check: &GateCheck, runs: &GateCheckMeasurements) -> RequirementResult {
     let requirement = match check.expect {
         ExpectedVerdict::Valid => "no violation",
-        ExpectedVerdict::Invalid => "the known bug is detected",
+        ExpectedVerdict::Invalid => "a violation",
     };
     let (outcome, measured) = safety_outcome(check, runs);
     RequirementResult::new(outcome, requirement, measured)
@@ -195,34 +205,32 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
     // The first reason that a run gave for its verdict.
     let why = runs.new.iter().find_map(|run| run.reason.as_deref());
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+    let share = |part| share_of_runs(part, n_runs);
     if let Some(message) = start_error_if_all_runs_failed(&runs.new) {
-        return (
-            GateOutcome::Failed,
-            format!("the program did not start in {n_runs} runs: {message}"),
-        );
+        let found = format!("that the program did not start in {}: {message}", share(n_runs));
+        return (GateOutcome::Failed, found);
     }
+    let inconclusive =
+        || (GateOutcome::Unknown, format!("no verdict in {}{why}", share(undecided)));
+    let none = || {
+        let others = (undecided > 0).then(|| format!(" ({undecided} more had no verdict)"));
+        format!("none in {}{}", plural(valid as u64, "run"), others.unwrap_or_default())
+    };
     match (check.expect, broken, valid) {
-        (_, 0, 0) => (GateOutcome::Unknown, format!("all {undecided} runs were inconclusive{why}")),
-        (ExpectedVerdict::Invalid, 0, _) => {
-            (GateOutcome::Failed, format!("not found in {n_runs} runs"))
-        }
-        (ExpectedVerdict::Invalid, ..) => (GateOutcome::Passed, format!("found in run {n_runs}")),
-        (ExpectedVerdict::Valid, 0, _) if undecided > valid => {
-            (GateOutcome::Unknown, format!("{undecided} of {n_runs} runs were inconclusive{why}"))
-        }
+        _ if n_runs == 0 => (GateOutcome::Unknown, "that no run was made".to_owned()),
+        (_, 0, 0) => inconclusive(),
+        (ExpectedVerdict::Invalid, 0, _) => (GateOutcome::Failed, none()),
+        (ExpectedVerdict::Invalid, ..) => (GateOutcome::Passed, format!("one in run {n_runs}")),
+        (ExpectedVerdict::Valid, 0, _) if undecided > valid => inconclusive(),
         (ExpectedVerdict::Valid, 0, _) => {
             let most = rate_upper_bound(0, valid as u32) * 100.0;
             // With only a few runs, the bound is too weak to report.
             let bound = (most < 50.0).then(|| {
                 format!("; with 95 % confidence, fewer than {most:.0} % of runs have a violation")
             });
-            let runs = plural(valid as u64, "run");
-            (GateOutcome::Passed, format!("none in {runs}{}", bound.unwrap_or_default()))
+            (GateOutcome::Passed, none() + &bound.unwrap_or_default())
         }
-        (ExpectedVerdict::Valid, ..) => {
-            let n_runs = plural(n_runs as u64, "run");
-            (GateOutcome::Failed, format!("{broken} of {n_runs} had a violation"))
-        }
+        (ExpectedVerdict::Valid, ..) => (GateOutcome::Failed, format!("one in {}", share(broken))),
     }
 }
 
@@ -230,17 +238,13 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
 /// a control run has a violation, the result is inconclusive: the upgrade may not be to blame.
 fn check_upgrade_control_runs(runs: &GateCheckMeasurements) -> RequirementResult {
     let count = |wanted| runs.old.iter().filter(|run| run.violated == Some(wanted)).count();
+    let share = |part| share_of_runs(part, runs.old.len());
     let (outcome, measured) = match (count(true), count(false)) {
-        (0, 0) => (GateOutcome::Unknown, "the runs were inconclusive".to_owned()),
-        (0, valid) => {
-            (GateOutcome::Passed, format!("no violation in {}", plural(valid as u64, "run")))
-        }
-        (broken, _) => {
-            let runs = plural(runs.old.len() as u64, "run");
-            (GateOutcome::Unknown, format!("{broken} of {runs} had a violation"))
-        }
+        (0, 0) => (GateOutcome::Unknown, format!("no verdict in {}", share(runs.old.len()))),
+        (0, valid) => (GateOutcome::Passed, format!("none in {}", plural(valid as u64, "run"))),
+        (broken, _) => (GateOutcome::Unknown, format!("one in {}", share(broken))),
     };
-    RequirementResult::new(outcome, "control runs with only the old version", measured)
+    RequirementResult::new(outcome, "no violation with only the old version", measured)
 }
 
 /// Reports an inconclusive result if the rolling upgrade did not reach all nodes in any run.
@@ -248,32 +252,31 @@ fn check_upgrade_control_runs(runs: &GateCheckMeasurements) -> RequirementResult
 fn check_upgrade_completed(runs: &GateCheckMeasurements) -> Option<RequirementResult> {
     let is_partial = |run: &RunMeasurements| run.skipped > 0 && run.violated != Some(true);
     let is_conclusive = |run: &RunMeasurements| run.skipped == 0 || run.violated == Some(true);
-    let why =
-        "some restarts were scheduled after the end of the fault phase; use a longer `--time`";
+    let why = "restarts scheduled after the end of the fault phase; use a longer `--time`";
     let all = &runs.new;
     (all.iter().any(is_partial) && !all.iter().any(is_conclusive))
-        .then(|| RequirementResult::new(GateOutcome::Unknown, "all nodes upgraded", why))
+        .then(|| RequirementResult::new(GateOutcome::Unknown, "an upgrade of all nodes", why))
 }
 
 /// Checks an absolute limit: passes if all runs meet it, and fails if all runs exceed it.
 fn check_absolute_limit(name: &str, limit_ms: f64, values: Vec<f64>) -> RequirementResult {
-    let requirement = format!("{name} at most {limit_ms:.0} ms");
+    let requirement = format!("{name} of at most {limit_ms} ms");
     let (all, kept) = (values.len(), values.iter().filter(|&&it| it <= limit_ms).count());
     let Some(MetricRange { least, most, .. }) = MetricRange::from_values(values) else {
-        return RequirementResult::new(
-            GateOutcome::Unknown,
-            requirement,
-            "no run produced a measurement",
-        );
+        return RequirementResult::new(GateOutcome::Unknown, requirement, "no measurement");
     };
-    let mut measured = format!("{least:.0} to {most:.0} ms");
+    // Round up, so that a value above the limit never reads as the limit itself.
+    let format_ms = |ms: f64| if ms < 10.0 { (ms * 100.0).ceil() / 100.0 } else { ms.ceil() };
+    let (from, to) = (format_ms(least), format_ms(most));
+    let range = if from < to { format!("{from} to {to}") } else { to.to_string() };
+    let mut measured = format!("{range} ms in {}", plural(all as u64, "run"));
     let outcome = compare_interval_to_limit((least, most), limit_ms);
     if outcome == GateOutcome::Unknown {
-        let passes = format!("a limit of {:.0} ms would pass", most.ceil());
         measured += &format!(
-            "; {kept} of {all} runs met the limit and {} exceeded it. Passing requires every run \
-             to meet the limit, so adding runs will not help. Either raise the limit ({passes}) \
+            "; {} met the limit and {} exceeded it. Passing requires every run to meet the limit, \
+             so adding runs will not help. Either raise the limit (a limit of {to} ms would pass) \
              or set `against` to compare with the old version",
+            share_of_runs(kept, all),
             all - kept
         );
     }
@@ -298,7 +301,7 @@ fn check_ratio_limit(
     runs: &GateCheckMeasurements,
     n_planned_runs: u32,
 ) -> RequirementResult {
-    let requirement = format!("{name} at most {limit:.2} times that of the old version");
+    let requirement = format!("{name} of at most {limit:.2} times that of the old version");
     let pairs = runs.new.iter().zip(&runs.old);
     let ratio =
         |(new, old): (&RunMeasurements, &RunMeasurements)| Some(metric(new)? / metric(old)?);
@@ -316,9 +319,10 @@ fn check_ratio_limit(
             // Some runs may have produced no measurement.
             let n_missing = PAIRS_MIN.saturating_sub(ratios.len() as u32);
             let measured = format!(
-                "only {} of {n_planned_runs} pairs of runs produced a measurement, too few for a ratio; \
-                 set `runs` to {} or more",
+                "a measurement in only {} of {} of runs, too few for a ratio; set `runs` to {} or \
+                 more",
                 ratios.len(),
+                plural(n_planned_runs.into(), "pair"),
                 n_planned_runs + n_missing
             );
             RequirementResult::new(GateOutcome::Unknown, requirement, measured)
@@ -360,6 +364,30 @@ mod tests {
         assert_eq!(outcome("valid", &[measured_run(None, 100.0)]), GateOutcome::Unknown);
         assert_eq!(outcome("invalid", &[good(), good()]), GateOutcome::Failed, "nothing is found");
         assert_eq!(outcome("invalid", &[good(), bad()]), GateOutcome::Passed);
+    }
+
+    #[test]
+    fn every_reason_says_what_was_expected_and_what_was_found() {
+        let reasons = |toml: &str, verdicts: &[Option<bool>]| {
+            let new = verdicts.iter().map(|verdict| measured_run(*verdict, 500.2)).collect();
+            let runs = GateCheckMeasurements { new, ..GateCheckMeasurements::default() };
+            let results = evaluate_check(&parse_check(toml), &runs).1;
+            results.iter().map(RequirementResult::reason).collect::<Vec<_>>().join("\n")
+        };
+        let (bad, good) = (Some(true), Some(false));
+        assert_eq!(reasons("", &[bad, bad]), "expected no violation, found one in 2 of 2 runs");
+        assert_eq!(reasons("", &[None]), "expected no violation, found no verdict in 1 of 1 run");
+        let canary = "expect = 'invalid'";
+        assert_eq!(reasons(canary, &[good, bad]), "expected a violation, found one in run 2");
+        assert_eq!(
+            reasons(canary, &[good, None]),
+            "expected a violation, found none in 1 run (1 more had no verdict)"
+        );
+        assert_eq!(
+            reasons("max_outage_ms = 500", &[good]),
+            "expected no violation, found none in 1 run\n\
+             expected an outage of at most 500 ms, found 501 ms in 1 run"
+        );
     }
 
     #[test]
@@ -419,7 +447,7 @@ mod tests {
     #[test]
     fn an_inconclusive_limit_suggests_one_that_would_pass() {
         let RequirementResult { outcome, measured, .. } =
-            check_absolute_limit("outage", 500.0, vec![300.0, 501.2, 400.0]);
+            check_absolute_limit("an outage", 500.0, vec![300.0, 501.2, 400.0]);
         assert_eq!(outcome, GateOutcome::Unknown);
         assert!(measured.contains("2 of 3 runs met the limit and 1 exceeded it"), "{measured}");
         assert!(measured.contains("a limit of 502 ms would pass"), "{measured}");
@@ -436,7 +464,7 @@ mod tests {
                 old: runs(|_| 100.0),
                 ..GateCheckMeasurements::default()
             };
-            check_ratio_limit("outage", limit, METRICS[0].1, &runs, 6).outcome
+            check_ratio_limit("an outage", limit, METRICS[0].1, &runs, 6).outcome
         };
         let slower = [1.3, 1.4, 1.5, 1.3, 1.6, 1.4];
         assert_eq!(limit(&slower, 1.2), GateOutcome::Failed);

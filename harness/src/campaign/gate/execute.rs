@@ -1,19 +1,22 @@
 //! Runs the checks of a release gate one after another and collects their results.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use serde::Serialize;
+use squall_checker::history::mark::HistoryHeader;
 
 use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
 use super::file::{ExpectedVerdict, GateCheck, GateFile, TestedVersion};
+use super::progress;
 use crate::campaign::compare::{RunMeasurements, measure_latest_run};
 use crate::campaign::{ChildRunSpec, RunPool};
+use crate::codec;
 use crate::report::{RunListEntry, stdout};
-use crate::results::{self, LATEST, RunDirectory};
-use crate::seed::seed_for_run;
+use crate::results::{LATEST, RunDirectory};
 use crate::systems::program::TestedProgram;
 
 /// The result of one gate check, with the measurements of its runs.
@@ -21,6 +24,11 @@ use crate::systems::program::TestedProgram;
 pub(crate) struct GateCheckResult {
     pub(crate) name: String,
     pub(crate) run: String,
+    /// The shell command that repeats the check's first run.
+    pub(crate) command: String,
+    /// The system under test with its settings, such as `etcd 3.5.1, linearizable reads, 3 nodes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) system: Option<String>,
     /// The program under test.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) program: Option<TestedProgram>,
@@ -29,53 +37,75 @@ pub(crate) struct GateCheckResult {
     pub(crate) reasons: Vec<String>,
     /// The outcome and measurement of each of the check's requirements.
     pub(crate) answers: Vec<RequirementResult>,
-    /// Example runs that had a violation.
+    /// The runs whose directories were kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) examples: Vec<ViolatingRun>,
+    pub(crate) examples: Vec<GateExampleRun>,
     pub(crate) runs: Vec<RunMeasurements>,
     /// The corresponding runs of the old version, if the check uses one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) old: Vec<RunMeasurements>,
 }
 
-/// An example run that had a violation.
+/// A run whose directory was kept: it had a violation, did not start, or is a demo's control.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct ViolatingRun {
+pub(crate) struct GateExampleRun {
     /// Path of the run directory.
     pub(crate) run: PathBuf,
-    /// Summary of the run's violation, in one sentence.
+    /// The run's result, in one sentence.
     pub(crate) sentence: String,
 }
 
-impl ViolatingRun {
-    fn from_dir(run: &Path) -> ViolatingRun {
+impl GateExampleRun {
+    fn from_dir(run: &Path) -> GateExampleRun {
         let dir = RunDirectory::from_path(run);
         // Use the real path, since `latest` changes when the run is repeated.
         let run = dir.display_path();
         let sentence =
             RunListEntry::from_run_dir(&dir).map(|card| card.sentence).unwrap_or_default();
-        ViolatingRun { run, sentence }
+        GateExampleRun { run, sentence }
     }
 }
 
 impl GateCheckResult {
     /// Creates the result of a check that the user interrupted before it finished.
-    fn interrupted(check: &GateCheck) -> GateCheckResult {
+    pub(super) fn interrupted(check: &GateCheck, seed: u64) -> GateCheckResult {
         GateCheckResult {
             name: check.name.clone(),
             run: match &check.plan {
                 Some(plan) => format!("--plan {}", plan.display()),
                 None => check.run.clone(),
             },
+            command: check.command_line(seed, TestedVersion::New),
+            system: None,
             program: None,
             outcome: GateOutcome::Unknown,
-            reasons: vec!["the release gate was interrupted before this check finished".into()],
+            reasons: vec!["interrupted before this check finished".into()],
             answers: Vec::new(),
             examples: Vec::new(),
             runs: Vec::new(),
             old: Vec::new(),
         }
     }
+}
+
+/// What a gate's checks are run for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GatePurpose {
+    /// To decide whether a version may ship.
+    Release,
+    /// To show a published bug. Every check keeps a run, and none is announced as passed.
+    Demo,
+}
+
+/// The state that the runs of all checks share.
+struct GateExecutor {
+    pool: RunPool<()>,
+    seed: u64,
+    purpose: GatePurpose,
+    /// The time after which no run starts.
+    deadline: Option<Instant>,
+    /// The largest number of runs of a check, which sets the width of the progress labels.
+    runs_max: u32,
 }
 
 /// Runs the checks of a release gate. Returns one result per check, and `true` if the user
@@ -87,108 +117,164 @@ pub(crate) fn run_checks(
     gate: &GateFile,
     seed: u64,
     out: &Path,
+    purpose: GatePurpose,
 ) -> Result<(Vec<GateCheckResult>, bool)> {
-    let mut pool = RunPool::new()?;
-    let started = Instant::now();
     // A budget too long for a `Duration` counts as unlimited.
     let budget = gate
         .budget_minutes
         .and_then(|minutes| Duration::try_from_secs_f64(minutes.max(0.0) * 60.0).ok());
-    let is_out_of_time = || budget.is_some_and(|budget| started.elapsed() >= budget);
+    let mut executor = GateExecutor {
+        pool: RunPool::new()?,
+        seed,
+        purpose,
+        deadline: budget.and_then(|budget| Instant::now().checked_add(budget)),
+        runs_max: gate.checks.iter().map(GateCheck::n_runs).max().unwrap_or(0),
+    };
+    let interrupted = |check| GateCheckResult::interrupted(check, seed);
     let mut results = Vec::new();
     for (index, check) in gate.checks.iter().enumerate() {
-        let dir = out.join((index + 1).to_string());
-        let Some(runs) = execute_runs_of_check(check, seed, &dir, &mut pool, &is_out_of_time)?
-        else {
-            results.extend(gate.checks[index..].iter().map(GateCheckResult::interrupted));
+        let position = format!("check {} of {}", index + 1, gate.checks.len());
+        stdout::print_note(&format!("{position}: {}", check.name));
+        let Some(runs) = executor.execute_runs(check, &out.join((index + 1).to_string()))? else {
+            results.extend(gate.checks[index..].iter().map(interrupted));
             return Ok((results, true));
         };
         let (outcome, answers) = evaluate_check(check, &runs);
-        let reasons = answers.iter().map(RequirementResult::reason).collect();
-        stdout::print_note(&format!("{outcome:?}: {}", check.name).to_lowercase());
-        let GateCheckMeasurements { new, old, programs, examples, .. } = runs;
-        let examples = examples.iter().map(|run| ViolatingRun::from_dir(run)).collect();
-        let program = programs.into_iter().next();
-        let base = GateCheckResult::interrupted(check);
-        let (runs, base) = (new, GateCheckResult { program, outcome, reasons, answers, ..base });
-        results.push(GateCheckResult { examples, runs, old, ..base });
+        if purpose == GatePurpose::Release {
+            stdout::print_note(&format!(
+                "{}: {}",
+                format!("{outcome:?}").to_lowercase(),
+                check.name
+            ));
+        }
+        results.push(GateCheckResult {
+            program: runs
+                .programs
+                .into_iter()
+                .next()
+                .map(|it| with_version(it, runs.system.as_deref())),
+            system: runs.system,
+            outcome,
+            reasons: answers.iter().map(RequirementResult::reason).collect(),
+            answers,
+            examples: runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect(),
+            runs: runs.new,
+            old: runs.old,
+            ..interrupted(check)
+        });
     }
     Ok((results, false))
 }
 
-/// Executes the runs of one check. Returns `None` if the user interrupted them.
-fn execute_runs_of_check(
-    check: &GateCheck,
-    seed: u64,
-    out_dir: &Path,
-    pool: &mut RunPool<()>,
-    is_out_of_time: &impl Fn() -> bool,
-) -> Result<Option<GateCheckMeasurements>> {
-    let mut runs = GateCheckMeasurements::default();
-    // A version that fails to start gets a second attempt.
-    for number in 0..check.n_runs().max(2) {
-        if number == check.n_runs() && runs.new.iter().any(|run| run.unstarted.is_none()) {
-            break;
-        }
-        if is_out_of_time() {
-            runs.timed_out_after = Some(number);
-            break;
-        }
-        // Interleave the versions and alternate their order, to cancel drift in machine speed.
-        let mut versions = vec![TestedVersion::New];
-        versions.extend(check.old_version_program().map(|_| TestedVersion::Old));
-        if number % 2 == 1 {
-            versions.reverse();
-        }
-        for version in versions {
-            let dir = out_dir.join(format!("{}-{version:?}", number + 1).to_lowercase());
-            let Some(measured) =
-                execute_and_measure_run(check, (seed, number), version, &dir, pool)?
-            else {
-                return Ok(None);
-            };
-            runs.programs.extend(tested_program(&dir).filter(|_| version == TestedVersion::New));
-            runs.record_run(version, measured, &dir.join(LATEST));
-            if !runs.examples.iter().any(|example| example.starts_with(&dir)) {
-                let _ = fs::remove_dir_all(&dir);
+impl GateExecutor {
+    /// Executes the runs of one check. Returns `None` if the user interrupted them.
+    fn execute_runs(
+        &mut self,
+        check: &GateCheck,
+        out_dir: &Path,
+    ) -> Result<Option<GateCheckMeasurements>> {
+        let mut runs = GateCheckMeasurements::default();
+        // A version that fails to start gets a second attempt.
+        for number in 0..check.n_runs().max(2) {
+            if number == check.n_runs() && runs.new.iter().any(|run| run.unstarted.is_none()) {
+                break;
+            }
+            if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                runs.timed_out_after = Some(number);
+                break;
+            }
+            // Interleave the versions and alternate their order, to cancel drift in machine speed.
+            let mut versions = vec![TestedVersion::New];
+            versions.extend(check.old_version_program().map(|_| TestedVersion::Old));
+            if number % 2 == 1 {
+                versions.reverse();
+            }
+            for version in versions {
+                let dir = out_dir.join(format!("{}-{version:?}", number + 1).to_lowercase());
+                let Some(measured) = self.execute_run(check, number, version, &dir)? else {
+                    return Ok(None);
+                };
+                let latest = dir.join(LATEST);
+                if version == TestedVersion::New {
+                    let run = RunDirectory::from_path(&latest);
+                    runs.programs.extend(TestedProgram::from_run_directory(&run));
+                    runs.system = runs.system.take().or_else(|| read_system_description(&run));
+                }
+                runs.record_run(version, measured, &latest);
+                let is_shown_by_demo = self.purpose == GatePurpose::Demo
+                    && (number + 1, version) == (check.n_runs(), TestedVersion::New);
+                if is_shown_by_demo && runs.examples.is_empty() && latest.exists() {
+                    runs.examples.push(latest.clone());
+                }
+                if !runs.examples.contains(&latest) {
+                    let _ = fs::remove_dir_all(&dir);
+                }
+            }
+            // One detection of an expected bug is enough.
+            let is_found = check.expect == ExpectedVerdict::Invalid && runs.has_violation();
+            if is_found || runs.has_repeated_start_failure() {
+                break;
             }
         }
-        // One detection of an expected bug is enough.
-        let is_found = check.expect == ExpectedVerdict::Invalid && runs.has_violation();
-        if is_found || runs.has_repeated_start_failure() {
-            break;
+        // This only succeeds if no example run was kept in the directory.
+        let _ = fs::remove_dir(out_dir);
+        Ok(Some(runs))
+    }
+
+    /// Executes and measures the run with this 0-based `number`. Returns `None` if the user
+    /// interrupted it.
+    fn execute_run(
+        &mut self,
+        check: &GateCheck,
+        number: u32,
+        version: TestedVersion,
+        dir: &Path,
+    ) -> Result<Option<RunMeasurements>> {
+        let seed = check.seed_of_run(self.seed, number);
+        let mut args = check.run_args(seed, version);
+        // Continuing after the violation wastes time, unless the check has limits to measure.
+        if check.expect == ExpectedVerdict::Invalid && !check.has_limits() {
+            args.push("--stop-on-violation".into());
         }
+        let spec = ChildRunSpec {
+            args: args.into_iter().map(Into::into).collect(),
+            programs_dir: check.programs.clone().filter(|_| version == TestedVersion::New),
+            squall: check.squall.clone(),
+            ..ChildRunSpec::default()
+        };
+        let width = self.runs_max.to_string().len();
+        let n_runs = check.n_runs().max(number + 1);
+        let label = format!("run {:>width$} of {n_runs:<width$}", number + 1);
+        let of_version = if version == TestedVersion::Old { "old version, " } else { "" };
+        progress::print_line(&label, Duration::ZERO, &format!("started: {of_version}seed {seed}"));
+        // A run that fails early must not be mistaken for the last one of an earlier gate.
+        let _ = fs::remove_file(dir.join(LATEST));
+        self.pool.spawn((), dir.to_owned(), spec)?;
+        let exited = progress::while_reporting(&label, dir, || self.pool.wait_next())?;
+        Ok(exited.filter(|exited| !exited.interrupted).map(|exited| {
+            let measured = measure_latest_run(dir);
+            progress::print_verdict(&label, exited.elapsed, &measured);
+            measured
+        }))
     }
-    // This only succeeds if no example run was kept in the directory.
-    let _ = fs::remove_dir(out_dir);
-    Ok(Some(runs))
 }
 
-/// Returns the program that the nodes of the latest run in `out` were started from.
-fn tested_program(out: &Path) -> Option<TestedProgram> {
-    TestedProgram::from_run_directory(results::open(Path::new(LATEST), out).ok()?.run_dir()?)
+/// Gives a program without a version the one in the description of its system.
+fn with_version(program: TestedProgram, system: Option<&str>) -> TestedProgram {
+    match system.and_then(version_in_description).filter(|_| program.version.is_empty()) {
+        Some(version) => TestedProgram { version: version.to_owned(), ..program },
+        None => program,
+    }
 }
 
-/// Executes and measures one run. Returns `None` if the user interrupted it.
-fn execute_and_measure_run(
-    check: &GateCheck,
-    (seed, run_number): (u64, u32),
-    version: TestedVersion,
-    dir: &Path,
-    pool: &mut RunPool<()>,
-) -> Result<Option<RunMeasurements>> {
-    let mut args = check.run_args(seed_for_run(seed, run_number.into()), version);
-    // Continuing after the violation wastes time, unless the check has limits to measure.
-    if check.expect == ExpectedVerdict::Invalid && !check.has_limits() {
-        args.push("--stop-on-violation".into());
-    }
-    let order = ChildRunSpec {
-        args: args.into_iter().map(Into::into).collect(),
-        programs_dir: check.programs.clone().filter(|_| version == TestedVersion::New),
-        squall: check.squall.clone(),
-        ..ChildRunSpec::default()
-    };
-    pool.spawn((), dir.to_owned(), order)?;
-    let is_complete = pool.wait_next()?.is_some_and(|done| !done.interrupted);
-    Ok(is_complete.then(|| measure_latest_run(dir)))
+fn read_system_description(dir: &RunDirectory) -> Option<String> {
+    let line = BufReader::new(File::open(dir.history()).ok()?).lines().next()?.ok()?;
+    codec::from_json::<HistoryHeader>(&line).ok().map(|header| header.system)
+}
+
+/// Returns the output of a cluster file's `version` command, from a description such as
+/// `store (Store 1.2), 3 nodes`.
+fn version_in_description(system: &str) -> Option<&str> {
+    let (name, rest) = system.split_once(" (")?;
+    rest.rsplit_once("), ").map(|(version, _)| version).filter(|_| !name.contains(", "))
 }

@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::run_args::strip_bug_flags;
 use crate::codec::SourceDocument;
 use crate::download;
 use crate::image::is_image_reference;
-use crate::options::plan::{cluster_file_path, plan_from_args, read_plan, read_text};
-use crate::options::program;
+use crate::options::plan::{plan_from_args, read_plan, read_text};
 use crate::parse::typo;
-use crate::plan::schedule::profiles::DEFAULT;
 use crate::statistics::runs_to_detect_bug;
 
 /// Format version of the gate file.
@@ -68,7 +67,7 @@ pub(crate) struct GateCheck {
     pub(crate) rate: Option<f64>,
     /// Number of runs, each with a different seed.
     #[serde(default)]
-    runs: Option<u32>,
+    pub(super) runs: Option<u32>,
     #[serde(default)]
     pub(crate) expect: ExpectedVerdict,
     /// Directory of the version under test, searched first for programs.
@@ -190,7 +189,8 @@ impl GateCheck {
     /// # Errors
     /// Fails if [`download::open_release`] does.
     pub(crate) fn fetch_releases(&self) -> anyhow::Result<()> {
-        let named = self.program.iter().chain(&self.against);
+        let upgraded = self.upgrade_from_program();
+        let named = self.program.iter().chain(&self.against).chain(&upgraded);
         for program in named.filter(|program| download::is_release_spec(program)) {
             download::open_release(&program.to_string_lossy())?;
         }
@@ -220,55 +220,6 @@ impl GateCheck {
             self.max_write_p99_ratio,
         ];
         limits.iter().any(Option::is_some)
-    }
-
-    /// Returns the program that the nodes run before a rolling upgrade.
-    pub(crate) fn upgrade_from_program(&self) -> Option<PathBuf> {
-        let mut args = self.run.split_whitespace();
-        let arg = args.find(|arg| arg.starts_with("--upgrade-from"))?;
-        arg.split_once('=').map(|(_, path)| path).or_else(|| args.next()).map(PathBuf::from)
-    }
-
-    /// Returns the arguments of `squall run` for one run.
-    pub(crate) fn run_args(&self, seed: u64, version: TestedVersion) -> Vec<String> {
-        let mut args: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
-        if let Some(plan) = self.plan_file() {
-            // Start the new version from the current cluster file, not the copy in the plan.
-            args.extend(read_plan(&plan).ok().as_ref().and_then(cluster_file_path));
-            args.push(format!("--plan={}", plan.display()));
-        } else {
-            args.push(format!("--seed={seed}"));
-            args.extend(self.needs_single_faults(&args).then(|| format!("--faults={DEFAULT}")));
-        }
-        let old = self.old_version_program().filter(|_| version == TestedVersion::Old);
-        if old.is_some() {
-            args = strip_bug_flags(args);
-        }
-        args.extend(old.or(self.program.clone()).as_deref().map(program::program_arg));
-        args
-    }
-
-    /// Returns whether the check limits outages or latency, and `args` would get episodes only by
-    /// default. Overlapping faults may leave no majority, which no such limit allows for.
-    fn needs_single_faults(&self, args: &[String]) -> bool {
-        let limits = [self.max_outage_ms, self.max_read_p99_ms, self.max_write_p99_ms];
-        let ratios = [self.max_outage_ratio, self.max_read_p99_ratio, self.max_write_p99_ratio];
-        let names_faults =
-            |arg: &String| arg.starts_with("--faults") || arg.starts_with("--overlap");
-        limits.iter().chain(&ratios).any(Option::is_some)
-            && !args.iter().any(names_faults)
-            && plan_from_args(args).is_ok_and(|plan| plan.has_episodes())
-    }
-
-    /// Returns the plan file to repeat. If `plan` is a run directory, that is the plan saved in it.
-    fn plan_file(&self) -> Option<PathBuf> {
-        let plan = self.plan.as_ref()?;
-        let mut kept = ["replay.json", "plan.json"].map(|name| plan.join(name));
-        // Episodes follow the leaders of the new run, which their recorded times would miss.
-        if read_plan(&kept[1]).is_ok_and(|plan| plan.has_episodes()) {
-            kept.reverse();
-        }
-        Some(kept.into_iter().find(|kept| kept.exists()).unwrap_or_else(|| plan.clone()))
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -313,7 +264,7 @@ impl GateCheck {
                     .into())
             }
             None => {
-                let args = self.run_args(1, TestedVersion::New);
+                let args = self.run_args_without_downloads(1);
                 // The planted bug may exist only in the other Squall build.
                 let args = if self.squall.is_some() { strip_bug_flags(args) } else { args };
                 plan_from_args(&args).map(|_| ()).map_err(|error| {
@@ -331,20 +282,6 @@ fn require_file(path: &Path) -> Result<(), String> {
     } else {
         Err(format!("the file `{}` does not exist", path.display()))
     }
-}
-
-/// Removes the arguments that plant a bug.
-fn strip_bug_flags(args: Vec<String>) -> Vec<String> {
-    let mut kept = Vec::new();
-    let mut args = args.into_iter();
-    while let Some(arg) = args.next() {
-        if arg == "--bug" {
-            args.next();
-        } else if arg != "--schema-bug" && !arg.starts_with("--bug=") {
-            kept.push(arg);
-        }
-    }
-    kept
 }
 
 #[cfg(test)]
@@ -396,14 +333,5 @@ expect = "invalid"
     fn a_rare_bug_is_looked_for_often_enough() {
         let check = |rate| GateCheck { rate: Some(rate), ..GateCheck::default() };
         assert_eq!((check(1.0).n_runs(), check(0.5).n_runs(), check(0.1).n_runs()), (1, 5, 29));
-    }
-
-    #[test]
-    fn the_old_version_runs_without_the_bugs_of_the_new_one() {
-        let run = "quorum --upgrade-from /old/squall --schema-bug --bug Q01".to_owned();
-        let check = GateCheck { run, ..GateCheck::default() };
-        assert_eq!(check.upgrade_from_program(), Some("/old/squall".into()));
-        let old = check.run_args(7, TestedVersion::Old).join(" ");
-        assert_eq!(old, "quorum --upgrade-from /old/squall --seed=7 --program=/old/squall");
     }
 }

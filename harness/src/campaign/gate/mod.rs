@@ -8,8 +8,11 @@
 mod evaluate;
 mod execute;
 mod file;
+mod progress;
 pub(crate) mod report;
+mod run_args;
 
 pub(crate) use self::evaluate::{GateOutcome, RequirementResult};
-pub(crate) use self::execute::{GateCheckResult, run_checks};
+pub(crate) use self::execute::{GateCheckResult, GatePurpose, run_checks};
 pub(crate) use self::file::{BugDemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};
+pub(crate) use self::run_args::needs_download;

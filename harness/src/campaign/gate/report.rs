@@ -11,6 +11,7 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use maud::{Markup, html};
 use squall_checker::sorting;
 
+use crate::build;
 use crate::campaign::compare::RunMeasurements;
 use crate::campaign::gate::{GateCheckResult, GateOutcome, RequirementResult};
 use crate::report::debug_build;
@@ -60,6 +61,22 @@ fn describe_programs(checks: &[GateCheckResult]) -> Vec<String> {
     all.into_iter().map(describe).collect()
 }
 
+/// Describes the system that a check tested, with the version of its program.
+fn describe_system(check: &GateCheckResult) -> Option<String> {
+    let system = check.system.as_deref()?;
+    let version = match check.program.as_ref().map(|program| program.version.as_str()) {
+        Some("") => "; version unknown (set `version` in the cluster file)".to_owned(),
+        Some(version) if !system.contains(version) => format!("; version {version}"),
+        _ => String::new(),
+    };
+    Some(format!("tested {system}{version}"))
+}
+
+/// Returns the lines that explain a check's outcome: its reasons, then what it tested.
+fn detail_lines(check: &GateCheckResult) -> impl Iterator<Item = String> {
+    check.reasons.iter().cloned().chain(describe_system(check))
+}
+
 /// Returns the warning to show if a debug build executed any of the runs.
 fn debug_build_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
     let mut runs = checks.iter().flat_map(|check| &check.runs);
@@ -76,8 +93,8 @@ pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
     text.push('\n');
     for check in checks {
         let _ = writeln!(text, "{:<8} {}", outcome_label(check.outcome), escape_text(&check.name));
-        for reason in &check.reasons {
-            text.push_str(&wrap_text(&escape_text(reason), "         ", "         "));
+        for line in detail_lines(check) {
+            text.push_str(&wrap_text(&escape_text(&line), "         ", "         "));
         }
         for example in &check.examples {
             text.push_str(&wrap_text(&escape_text(&example.sentence), "         ", "         "));
@@ -98,17 +115,19 @@ pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
         headline(checks)
     );
     // Escape `|`, which would end the table cell, and `<`, which would start an HTML tag.
-    let cell = |text: &str| escape_text(text).replace('|', "\\|").replace('<', "&lt;");
+    let code = |text: &str| escape_text(text).replace('|', "\\|");
+    let cell = |text: &str| code(text).replace('<', "&lt;");
     for check in checks {
         let examples = check
             .examples
             .iter()
-            .map(|it| format!("{} `{}`", cell(&it.sentence), it.run.display()));
-        let reasons = check.reasons.iter().map(|reason| cell(reason));
+            .map(|it| format!("{} `{}`", cell(&it.sentence), code(&it.run.to_string_lossy())));
+        let reasons = detail_lines(check).map(|line| cell(&line));
         let reasons: Vec<String> = reasons.chain(examples).collect();
         let (name, word) = (cell(&check.name), outcome_label(check.outcome));
         let _ = writeln!(text, "| {name} | {word} | {} |", reasons.join("<br>"));
     }
+    let _ = writeln!(text, "\nChecked with Squall {}.", build::ID);
     text.extend(debug_build_warning(checks).map(|warning| format!("\n{warning}\n")));
     text
 }
@@ -124,16 +143,16 @@ pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &
     };
     let main = html! {
         main {
-            p.crumb { b { "squall" } span { "gate" } span { (title) } }
+            p.crumb { b { "squall" } span { "gate" } span { (title) } span { "Squall " (build::ID) } }
             h1 { span class=(token) { (sign) " " (verdict) } b { (headline(checks)) "." } }
             @for program in describe_programs(checks) {
                 p { "Program under test: " code { (program) } }
             }
-            section {
+            section.checks {
                 h2 { "Checks" }
                 @for check in checks { (render_requirements(check, report_dir)) }
             }
-            section {
+            section.aligned {
                 h2 { "Runs" }
                 @for check in checks {
                     h3 { (escape_text(&check.name)) } (render_runs_table(check))
@@ -167,12 +186,13 @@ fn render_requirements(check: &GateCheckResult, out: &Path) -> Markup {
         @if check.answers.is_empty() {
             @for reason in &check.reasons { p { (to_sentence(&escape_text(reason))) } }
         } @else {
-            (html_table(["requirement", "measured", "result"], check.answers.iter().map(row)))
+            (html_table(["expected", "found", "result"], check.answers.iter().map(row)))
         }
         @for example in &check.examples {
             p.links { (escape_text(&example.sentence)) (run_links(out, &example.run)) }
         }
-        p.note { code { "squall run " (escape_text(&check.run)) } }
+        @if let Some(system) = describe_system(check) { p.note { (to_sentence(&escape_text(&system))) } }
+        p.note { "First run: " code { (escape_text(&check.command)) } }
     }
 }
 
@@ -189,6 +209,7 @@ fn render_runs_table(check: &GateCheckResult) -> Markup {
             Some(true) if is_expected => "violation, as expected",
             Some(true) => "violation",
             Some(false) => "valid",
+            None if run.unstarted.is_some() => "did not start",
             None => "inconclusive",
         };
         let texts = [
@@ -221,13 +242,27 @@ pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
             GateOutcome::Unknown => TestCaseStatus::non_success(NonSuccessKind::Error),
             GateOutcome::Failed => TestCaseStatus::non_success(NonSuccessKind::Failure),
         };
+        let examples =
+            check.examples.iter().map(|it| format!("{} {}", it.sentence, it.run.display()));
+        let details: Vec<String> =
+            detail_lines(check).chain(examples).map(|line| escape_text(&line)).collect();
         if check.outcome != GateOutcome::Passed {
-            let examples =
-                check.examples.iter().map(|it| format!("{} {}", it.sentence, it.run.display()));
-            let messages: Vec<String> = check.reasons.iter().cloned().chain(examples).collect();
+            // CI shows only the start of a message, so requirements that were met are left out.
+            let unmet = check.answers.iter().filter(|it| it.outcome != GateOutcome::Passed);
+            let mut messages: Vec<String> = unmet.map(RequirementResult::reason).collect();
+            if messages.is_empty() {
+                messages.clone_from(&check.reasons);
+            }
             status.set_message(escape_text(&messages.join("; ")));
+            status.set_description(details.join("\n"));
         }
-        suite.add_test_case(TestCase::new(escape_text(&check.name), status));
+        let mut case = TestCase::new(escape_text(&check.name), status);
+        case.set_system_out(details.join("\n"));
+        suite.add_test_case(case);
+    }
+    suite.add_property(("squall", build::ID));
+    for program in describe_programs(checks) {
+        suite.add_property(("program", program.as_str()));
     }
     let mut report = Report::new("squall");
     report.add_test_suite(suite);
@@ -243,6 +278,8 @@ mod tests {
         let check = |name: &str, outcome| GateCheckResult {
             name: name.into(),
             run: "raft".into(),
+            command: "squall run raft".into(),
+            system: None,
             program: None,
             outcome,
             reasons: vec!["the reason".into()],
