@@ -163,6 +163,7 @@ pub(super) fn replay_recording(
 
 /// Converts a time from the report to the clock of the emulated machine.
 fn to_vm_time_ms(dir: &RunDirectory, report_time_ms: u64) -> Result<u64> {
+    super::show::ensure_time_is_within_run(dir, report_time_ms)?;
     let path = dir.history();
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut line = String::new();

@@ -4,14 +4,16 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
 
 use super::exact;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
-use crate::report::formatting::{escape_text, format_count};
+use crate::report::formatting::{escape_text, format_count, ns_as_seconds};
 use crate::report::{operation_at, stdout};
+use crate::results::RunDirectory;
 
 /// Arguments of `squall show`.
 #[derive(Debug, clap::Args)]
@@ -64,6 +66,21 @@ pub(super) fn run_show(args: &ShowArgs) -> Result<u8> {
     };
     stdout::print(&describe_operation(&history, number, operation));
     Ok(exit::VALID)
+}
+
+/// Refuses a time on the report's timeline that is after the end of the run.
+pub(super) fn ensure_time_is_within_run(dir: &RunDirectory, at_ms: u64) -> Result<()> {
+    let history = history_file::read_history(&dir.history(), &HistoryArgs::default())?;
+    // A run without an end record was cut off, and its recording may go on after the last event.
+    let Some(end) = Timeline::from_history(&history).end else { return Ok(()) };
+    if at_ms <= end.time_ns / 1_000_000 {
+        return Ok(());
+    }
+    let (at, end) = (ns_as_seconds(at_ms.saturating_mul(1_000_000)), ns_as_seconds(end.time_ns));
+    Err(usage(
+        format!("the run ended at {end} s, so it has no state at {at} s"),
+        format!("choose a time up to {end}s"),
+    ))
 }
 
 fn describe_operation(history: &History, number: u32, operation: &Operation) -> String {
