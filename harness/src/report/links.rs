@@ -26,6 +26,12 @@ pub(crate) fn relative_url(from: &Path, to: &Path) -> Option<String> {
     Some(up.chain(down).collect::<Vec<_>>().join("/"))
 }
 
+/// Returns the URL path at which `squall serve` shows the directory `name`, such as `/nights/7/`.
+pub(super) fn served_dir_url(name: &str) -> String {
+    let parts = Path::new(name).iter().map(|part| percent_encode(part) + "/");
+    format!("/{}", parts.collect::<String>())
+}
+
 fn percent_encode(name: &std::ffi::OsStr) -> String {
     let mut url = String::new();
     for byte in name.as_encoded_bytes() {

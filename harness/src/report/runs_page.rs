@@ -8,6 +8,7 @@ use squall_checker::history::History;
 use super::axis::{AxisSources, TimeAxis};
 use super::evidence::collect_fault_rejection_messages;
 use super::formatting::{format_count, plural, truncate_chars};
+use super::links::served_dir_url;
 use super::page::{PageKind, breadcrumb, html_table, render_document};
 use super::run_page::verdict_badge;
 use super::stats::RunStats;
@@ -21,8 +22,9 @@ pub(crate) struct RunListing<'a> {
     /// The results directory.
     pub(crate) dir: &'a str,
     pub(crate) rows: Vec<RunListRow<'a>>,
-    /// URL of the page of failures across fuzzing campaigns, if there are any campaigns.
-    pub(crate) trends_url: Option<String>,
+    /// The directories that have a page of failures across fuzzing campaigns, with its URL. The
+    /// results directory itself has the empty name.
+    pub(crate) trend_pages: Vec<(&'a str, String)>,
     /// Number of matching rows, and the total number of rows.
     pub(crate) counts: (usize, usize),
     /// The text in the search box.
@@ -65,9 +67,12 @@ impl RunListing<'_> {
                         a.this[*is_active] href=(url) { (name) }
                     }
                 }
-                @if let Some(trends_url) = &self.trends_url {
+                @for (dir, url) in &self.trend_pages {
                     p.note {
-                        a href=(trends_url) { "Failures across all fuzzing campaigns" }
+                        a href=(url) {
+                            "Failures across all fuzzing campaigns"
+                            @if !dir.is_empty() { " in " (dir) }
+                        }
                         ": new, recurring and fixed"
                     }
                 }
@@ -96,7 +101,7 @@ impl RunListing<'_> {
                 let faults: Vec<&str> = card.faults.iter().map(String::as_str).collect();
                 let cells = [
                     html! {
-                        a href=(format!("/{}/", card.name)) { (card.name) } br;
+                        a href=(served_dir_url(&card.name)) { (card.name) } br;
                         span.when { (at.format("%Y-%m-%d %H:%M")) }
                     },
                     verdict,

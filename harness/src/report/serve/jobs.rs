@@ -1,6 +1,7 @@
 //! Lists the multi-run jobs in a results directory: fuzzing campaigns, comparisons and release
 //! gates. Each has its own page.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use squall_checker::verdict::Verdict;
 use super::runs::{RunIndexEntry, empty_list_entry};
 use crate::codec;
 use crate::report::RunListEntry;
-use crate::report::formatting::truncate_chars;
+use crate::report::formatting::{COLUMNS, truncate_chars};
 
 /// A kind of job that consists of many runs, such as a fuzzing campaign, and the names of its
 /// output files.
@@ -104,29 +105,64 @@ pub(super) fn read_multi_run_job_entry(
     }
     let text = fs::read_to_string(dir.join(job.text_file)).unwrap_or_default();
     let paragraph = text.lines().take_while(|line| !line.trim().is_empty());
-    // A comparison's summary spans several lines.
-    let n_lines = if job.kind == "comparison" { usize::MAX } else { 1 };
-    let first = paragraph.take(n_lines).collect::<Vec<_>>().join(" ");
+    let lines: Vec<&str> = paragraph.collect();
+    // A comparison's summary is the whole paragraph. The others' is one line, which may be wrapped.
+    let is_wrapped = |pair: &[&str]| {
+        let next_word = pair[1].split_whitespace().next().unwrap_or_default();
+        job.kind == "comparison" || pair[0].chars().count() + 1 + next_word.len() > COLUMNS
+    };
+    let n_lines = 1 + lines.windows(2).take_while(|pair| is_wrapped(pair)).count();
+    let first = lines.iter().take(n_lines).map(|line| line.trim()).collect::<Vec<_>>().join(" ");
     let verdict = read_job_verdict(job, dir);
     // A campaign's summary starts with its verdict, which has its own column.
     let word = verdict.map(|verdict| verdict.label().to_uppercase()).unwrap_or_default();
     let sentence = first.strip_prefix(&word).unwrap_or(&first).trim();
     let sentence = truncate_chars(sentence, SENTENCE_MAX);
-    let card = RunListEntry { verdict, sentence, ..partial_list_entry(dir, name) };
+    let mut card = RunListEntry { verdict, sentence, ..partial_list_entry(dir, name) };
+    if job.kind == "release check" {
+        card.system =
+            describe_gate_systems(&read_json(&dir.join(job.json_file)).unwrap_or_default());
+    }
     Some(RunIndexEntry { modified_at: changed, started_at: changed, card, job: Some(job) })
 }
 
 /// Returns the run list's row for a job such as a fuzzing campaign. Only the name, systems and seed
 /// are filled in.
 fn partial_list_entry(dir: &Path, name: &str) -> RunListEntry {
-    let campaign = read_json(&dir.join("night.json")).unwrap_or_default();
-    let systems = campaign["systems"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let campaign = read_json(&dir.join("night.json"));
+    // A merged campaign may have only its summary.
+    let campaign = campaign.or_else(|| read_json(&dir.join("summary.json"))).unwrap_or_default();
+    let systems = campaign["systems"].as_array().into_iter().flatten();
+    let mut systems: Vec<&str> =
+        systems.filter_map(|system| system.as_str().or(system["system"].as_str())).collect();
+    systems.dedup();
     RunListEntry {
         name: name.to_owned(),
-        system: systems.collect::<Vec<_>>().join(", "),
+        system: systems.join(", "),
         seed: campaign["seed"].as_u64().unwrap_or(0),
         ..empty_list_entry()
     }
+}
+
+/// Names each system that the checks in `gate.json` tested, with its program and version, such as
+/// `store (mystore 1.2)`.
+fn describe_gate_systems(checks: &Value) -> String {
+    let describe = |check: &Value| {
+        // Results of earlier releases have only the arguments of `squall run`.
+        let system = check["system"].as_str().or(check["run"].as_str()).unwrap_or_default();
+        let system = system.split([' ', ',']).next().filter(|name| !name.starts_with('-'));
+        let program = &check["program"];
+        let file = program["path"].as_str().and_then(|path| path.rsplit('/').next());
+        let program = file.map(|file| match program["version"].as_str().unwrap_or_default() {
+            version if version.contains(file) => format!("({version})"),
+            "" => format!("({file})"),
+            version => format!("({file} {version})"),
+        });
+        system.map(str::to_owned).into_iter().chain(program).collect::<Vec<_>>().join(" ")
+    };
+    let checks = checks.as_array().into_iter().flatten();
+    let systems: BTreeSet<String> = checks.map(describe).filter(|it| !it.is_empty()).collect();
+    truncate_chars(&Vec::from_iter(systems).join(", "), SENTENCE_MAX)
 }
 
 /// Reads the verdict of a fuzzing campaign or release gate from its result file. Returns `None` for

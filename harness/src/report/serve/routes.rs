@@ -1,5 +1,6 @@
 //! Routes the HTTP requests of `squall serve` to pages and files.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,15 +16,16 @@ use serde_json::json;
 use squall_checker::history::History;
 
 use super::jobs::{self, JOB_KINDS};
-use super::query::{ListQuery, ROWS_PER_PAGE, SortColumn, VERDICTS, url_decode, url_encode};
-use super::runs::{RunIndex, is_in_progress};
+use super::query::{ListQuery, ROWS_PER_PAGE, SortColumn, VERDICTS, url_decode};
+use super::runs::{RunIndex, RunIndexEntry, is_in_progress};
 use super::{TrendsPageFn, download};
+use crate::report::links::served_dir_url;
 use crate::report::runs_page::{RunListRow, RunListing, render_live_page};
 use crate::results::RunDirectory;
 use crate::tasks;
 
-/// URL path of the page that shows failure trends across fuzzing campaigns. The links on that page
-/// are relative to the results directory.
+/// File name of the page that shows failure trends across the fuzzing campaigns in a directory.
+/// The links on that page are relative to that directory.
 const TRENDS_PATH: &str = "nights.html";
 
 pub(super) type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
@@ -80,7 +82,8 @@ impl ResultsSite {
             return error_response(StatusCode::MISDIRECTED_REQUEST, "unknown host name");
         }
         let query = ListQuery::parse(request.uri().query().unwrap_or_default());
-        let path = url_decode(request.uri().path().trim_start_matches('/'));
+        // In a path, unlike in a query, `+` is not a space.
+        let path = url_decode(&request.uri().path().trim_start_matches('/').replace('+', "%2B"));
         let (runs, trends_page) = (self.runs.clone(), self.trends_page);
         // Routing reads files, so it runs on a blocking thread.
         let answer = tasks::run_blocking(move || route(&runs, trends_page, &path, &query)).await;
@@ -128,9 +131,13 @@ fn route(
         let query = ListQuery { kind: kind.to_owned(), ..query.clone() };
         return ok_response(JSON, render_listing(runs, &query, to_json).into_bytes());
     }
-    if path == TRENDS_PATH {
-        return match trends_page(runs.dir()) {
-            Ok(Some(page)) => ok_response(HTML, add_back_links(page.into_bytes(), "")),
+    let trends_dir = match path.rsplit_once('/') {
+        Some((name, TRENDS_PATH)) => runs.resolve_subdir(name),
+        _ => (path == TRENDS_PATH).then(|| runs.dir().to_owned()),
+    };
+    if let Some(dir) = trends_dir {
+        return match trends_page(&dir) {
+            Ok(Some(page)) => ok_response(HTML, add_back_links(page.into_bytes(), None)),
             Ok(None) => not_found(),
             Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
         };
@@ -160,22 +167,39 @@ fn route(
         return not_found();
     };
     match std::fs::read(dir.join(file)) {
-        Ok(bytes) if kind == HTML => ok_response(kind, add_back_links(bytes, name)),
+        Ok(bytes) if kind == HTML => {
+            ok_response(kind, add_back_links(bytes, enclosing_job(runs, name)))
+        }
         Ok(bytes) => ok_response(kind, bytes),
         Err(_) => not_found(),
     }
 }
 
+/// Returns the name of the nearest directory above `name` that has the page of a job.
+fn enclosing_job<'a>(runs: &RunIndex, name: &'a str) -> Option<&'a str> {
+    let mut above = name.rmatch_indices('/').map(|(end, _)| &name[..end]);
+    above.find(|dir| JOB_KINDS.iter().any(|job| runs.dir().join(dir).join(job.page).is_file()))
+}
+
+/// Returns the directories whose trend pages cover all campaigns among `entries`, with the URLs of
+/// these pages. A trend page looks two levels down.
+fn trend_pages(entries: &[RunIndexEntry]) -> Vec<(&str, String)> {
+    let campaigns = entries.iter().filter(|entry| entry.kind() == JOB_KINDS[0].kind);
+    let dirs: BTreeSet<&str> =
+        campaigns.map(|entry| entry.card.name.rsplitn(3, '/').nth(2).unwrap_or_default()).collect();
+    dirs.into_iter().map(|dir| (dir, served_dir_url(dir) + TRENDS_PATH)).collect()
+}
+
 /// Adds navigation links to a page: to the list of runs, and to the job that the run belongs to.
 /// They are added when serving, because they do not work in a saved file.
-fn add_back_links(page: Vec<u8>, name: &str) -> Vec<u8> {
+fn add_back_links(page: Vec<u8>, job: Option<&str>) -> Vec<u8> {
     let page = match String::from_utf8(page) {
         Ok(page) => page,
         Err(error) => return error.into_bytes(),
     };
     let mut links = "<a href=\"/\">all runs</a>".to_owned();
-    if let Some((job, _)) = name.split_once('/') {
-        links += &format!(" <a href=\"/{}/\">back</a>", url_encode(job));
+    if let Some(job) = job {
+        links += &format!(" <a href=\"{}\">back</a>", served_dir_url(job));
     }
     // Comparison and gate pages written before 0.2 include the subcommand in the breadcrumb.
     for marker in ["<b>squall</b>", "<b>squall compare</b>", "<b>squall gate</b>"] {
@@ -194,7 +218,8 @@ fn render_listing(
 ) -> String {
     let entries = runs.entries();
     let chosen = query.select(&entries);
-    let page = chosen.iter().skip(query.page * ROWS_PER_PAGE).take(ROWS_PER_PAGE);
+    let n_skipped = query.page.saturating_mul(ROWS_PER_PAGE);
+    let page = chosen.iter().skip(n_skipped).take(ROWS_PER_PAGE);
     let rows = page.map(|entry| {
         let card = &entry.card;
         let is_unchecked = entry.job.is_none() && card.verdict.is_none();
@@ -231,13 +256,13 @@ fn render_listing(
         )
     });
     let views = views.chain(kinds);
-    let has_more = chosen.len() > (query.page + 1) * ROWS_PER_PAGE;
+    let has_more = chosen.len().saturating_sub(n_skipped) > ROWS_PER_PAGE;
     let dir = runs.dir().display().to_string();
     render(&RunListing {
         dir: &dir,
         rows: rows.collect(),
         counts: (chosen.len(), entries.len()),
-        trends_url: has(JOB_KINDS[0].kind).then(|| format!("/{TRENDS_PATH}")),
+        trend_pages: trend_pages(&entries),
         search: &query.search,
         views: views.collect(),
         sort_links: SortColumn::ALL

@@ -27,6 +27,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of threads that read uncached entries.
 const N_READER_THREADS: usize = 4;
 
+/// Number of directory levels in which runs and jobs are looked for, as in `team/nights/7/part-1`.
+const DEPTH_MAX: usize = 4;
+
 /// Cached index of the runs and jobs in a results directory.
 #[derive(Debug)]
 pub(super) struct RunIndex {
@@ -52,7 +55,7 @@ impl RunIndexEntry {
         name: &str,
         row: RunListEntry,
     ) -> RunIndexEntry {
-        let begin = name.get(..16).unwrap_or_default();
+        let begin = name.rsplit('/').next().and_then(|name| name.get(..16)).unwrap_or_default();
         let begin = NaiveDateTime::parse_from_str(begin, "%Y%m%dT%H%M%SZ").ok();
         let at = begin.map_or(modified_at, |begin| begin.and_utc().into());
         // Use the directory's name, which may have changed since the report was written.
@@ -79,9 +82,10 @@ impl RunIndex {
         &self.dir
     }
 
-    /// Returns the run whose directory has exactly this name.
+    /// Returns the run with this name. Below the top level, the directory must have a history.
     pub(super) fn find(&self, name: &str) -> Option<RunDirectory> {
-        self.dir_names().into_iter().find(|other| other == name).map(|name| self.run_dir(&name))
+        let run = RunDirectory::from_path(self.resolve_subdir(name)?);
+        (!name.contains('/') || run.history().is_file()).then_some(run)
     }
 
     /// Resolves a URL path to a subdirectory by matching each component against a directory
@@ -102,21 +106,40 @@ impl RunIndex {
         RunDirectory::from_path(self.dir.join(name))
     }
 
-    fn dir_names(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+    /// Returns the names of the directories in `parent`, which is empty or ends with a slash.
+    fn dir_names(&self, parent: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.dir.join(parent)).into_iter().flatten().flatten();
         let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
         let names = dirs.filter_map(|entry| entry.file_name().into_string().ok());
-        names.filter(|name| name != LATEST && !name.starts_with('.')).collect()
+        let names = names.filter(|name| name != LATEST && !name.starts_with('.'));
+        names.map(|name| format!("{parent}{name}")).collect()
+    }
+
+    /// Returns the entry of the directory `name`. If that is neither a run nor a job, returns the
+    /// entries below it.
+    fn entries_at(
+        &self,
+        name: &str,
+        cached: &HashMap<String, RunIndexEntry>,
+    ) -> Vec<RunIndexEntry> {
+        match self.read_entry(name, cached.get(name)) {
+            Some(entry) => vec![entry],
+            None if name.split('/').count() >= DEPTH_MAX => Vec::new(),
+            None => {
+                let below = self.dir_names(&format!("{name}/"));
+                below.iter().flat_map(|name| self.entries_at(name, cached)).collect()
+            }
+        }
     }
 
     /// Returns the entries of all runs and jobs, newest first, and refreshes the cache.
     pub(super) fn entries(&self) -> Vec<RunIndexEntry> {
-        let names = self.dir_names();
+        let names = self.dir_names("");
         // Poisoning is harmless: the cache is only ever replaced as a whole.
         let cached = self.cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let chunk = names.len().div_ceil(N_READER_THREADS).max(1);
         let read = |names: &[String]| -> Vec<RunIndexEntry> {
-            names.iter().filter_map(|name| self.read_entry(name, cached.get(name))).collect()
+            names.iter().flat_map(|name| self.entries_at(name, &cached)).collect()
         };
         let mut read: Vec<RunIndexEntry> = std::thread::scope(|scope| {
             let parts: Vec<_> =

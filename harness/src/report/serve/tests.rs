@@ -168,6 +168,40 @@ fn campaigns_comparisons_and_gates_are_listed_and_link_back() {
 }
 
 #[test]
+fn results_in_subdirectories_are_listed_and_gates_name_their_programs() {
+    let dir = results_dir(&[]);
+    let write = |path: &str, text: &str| {
+        let path = dir.path().join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    };
+    for night in ["nights/a+b #1", "team/nights/2"] {
+        write(&format!("{night}/summary.json"), r#"{"verdict": "valid"}"#);
+        write(&format!("{night}/summary.txt"), &format!("VALID  {}\n  wrapped\n", "x".repeat(70)));
+        write(&format!("{night}/fuzz.html"), "<main>a night</main>");
+        write(&format!("{night}/failures/1/report.html"), "<main>a run</main>");
+    }
+    let program = r#"{"path": "/opt/mystore", "version": "1.2"}"#;
+    write("gate/gate.json", &format!(r#"[{{"run": "kv.toml --time 3s", "program": {program}}}]"#));
+    let (_, html) = get(dir.path(), "/");
+    assert!(html.contains("3 of 3 results") && html.contains("kv.toml (mystore 1.2)"), "{html}");
+    assert!(html.contains("xx wrapped"), "{html}");
+    for url in ["/nights/a%2Bb%20%231/", "/team/nights/2/", "/nights.html", "/team/nights.html"] {
+        assert!(html.contains(&format!("href=\"{url}\"")), "{url}: {html}");
+        assert_eq!(get(dir.path(), url).0, StatusCode::OK, "{url}");
+    }
+    let (_, run) = get(dir.path(), "/team/nights/2/failures/1/");
+    assert!(run.contains("<a href=\"/team/nights/2/\">back</a>"), "{run}");
+}
+
+#[test]
+fn a_page_number_beyond_the_last_gives_an_empty_list() {
+    let dir = results_dir(&[sample_card("run", Verdict::Valid, 1)]);
+    let (status, html) = get(dir.path(), &format!("/?page={}", usize::MAX));
+    assert!(status == 200 && !html.contains("/run/") && !html.contains("Older runs"), "{html}");
+}
+
+#[test]
 fn a_request_path_cannot_reach_arbitrary_files() {
     let dir = results_dir(&[sample_card("run", Verdict::Valid, 1)]);
     for address in [
