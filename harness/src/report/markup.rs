@@ -67,7 +67,7 @@ pub(super) fn backticks_to_code(markup: &Markup) -> Markup {
     PreEscaped(out)
 }
 
-/// Returns `text` without the backticks around its quotations, for text that a script draws.
+/// Returns `text` without the backticks around its quotations, for attributes and for scripts.
 pub(super) fn strip_backticks(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     push_with_quotations(&mut out, text, ("", ""));

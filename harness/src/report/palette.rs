@@ -5,9 +5,8 @@
 //! than browsers do not support CSS variables. The dark rules apply only to `screen`, so printouts
 //! stay light.
 
-use squall_nemeses::{FAULTS, FaultMechanism};
-
-/// Each colour's name, light value and dark value.
+/// Each colour's name, light value and dark value. A colour has one meaning on all pages, so all
+/// kinds of faults share one and are told apart by their labels.
 const PALETTE: &[(&str, &str, &str)] = &[
     // A name must come before any other name that is its prefix.
     ("$ok-soft", "#e3eef8", "#12283d"),
@@ -27,26 +26,8 @@ const PALETTE: &[(&str, &str, &str)] = &[
     ("$panel", "#ffffff", "#161b22"),
     ("$sunk", "#f3f4f2", "#1d242d"),
     ("$ground", "#fafaf8", "#0f1318"),
-    ("$partition", "#6b3fc4", "#b79cf7"),
-    ("$kill", "#3c4550", "#8b96a2"),
-    ("$pause", "#917300", "#dcb93c"),
-    ("$clock", "#00708a", "#4cc4dd"),
-    ("$disk", "#a03a6e", "#ea93be"),
-    ("$link", "#2b5605", "#a4cf6c"),
+    ("$fault", "#6b3fc4", "#b79cf7"),
 ];
-
-/// Returns the name of the palette colour for a fault kind. Similar faults share a colour, which is
-/// enough because the fault's name is always shown too.
-pub(super) fn fault_color(kind: &str) -> &'static str {
-    match FAULTS.iter().find(|info| info.name == kind).map(|info| info.mechanism) {
-        Some(FaultMechanism::Cuts) => "partition",
-        Some(FaultMechanism::Life) => "kill",
-        Some(FaultMechanism::Motion | FaultMechanism::Limits) => "pause",
-        Some(FaultMechanism::Clocks) => "clock",
-        Some(FaultMechanism::Disks) => "disk",
-        _ => "link",
-    }
-}
 
 /// Style rules for diagrams, both stand-alone and embedded in a page.
 pub(super) const DIAGRAM_CSS: &str = include_str!("assets/picture.css");
@@ -84,12 +65,7 @@ mod tests {
         ("$ok", &["$panel", "$ground", "$ok-soft"]),
         ("$good", &["$panel", "$ground"]),
         ("$failed", &["$panel"]),
-        ("$partition", &["$panel"]),
-        ("$kill", &["$panel"]),
-        ("$pause", &["$panel"]),
-        ("$clock", &["$panel"]),
-        ("$disk", &["$panel"]),
-        ("$link", &["$panel"]),
+        ("$fault", &["$panel"]),
     ];
 
     /// Returns a function from a channel's offset in `#rrggbb` to its linear intensity.
@@ -170,28 +146,21 @@ mod tests {
 
     #[test]
     fn adjacent_colors_are_distinguishable_with_color_blindness() {
-        let sets: [&[&str]; 2] = [
-            &["$ok", "$failed", "$unknown", "$bad"],
-            &["$partition", "$kill", "$pause", "$clock", "$disk", "$link"],
-        ];
+        let set = ["$ok", "$failed", "$unknown", "$bad"];
         let lookup = |name: &str| PALETTE.iter().find(|(other, ..)| *other == name).unwrap();
         let mut near = Vec::new();
-        for set in sets {
-            for (index, one) in set.iter().enumerate() {
-                for other in &set[index + 1..] {
-                    for (kind, matrix) in &COLOR_BLINDNESS {
-                        for (scheme, a, b) in [
-                            ("light", lookup(one).1, lookup(other).1),
-                            ("dark", lookup(one).2, lookup(other).2),
-                        ] {
-                            let (a, b) = (simulated_lab(a, matrix), simulated_lab(b, matrix));
-                            let distance =
-                                a.iter().zip(b).map(|(a, b)| (a - b).powi(2)).sum::<f64>().sqrt();
-                            if distance < 9.0 {
-                                near.push(format!(
-                                    "{one} {other}, {kind}, {scheme}: {distance:.1}"
-                                ));
-                            }
+        for (index, one) in set.iter().enumerate() {
+            for other in &set[index + 1..] {
+                for (kind, matrix) in &COLOR_BLINDNESS {
+                    for (scheme, a, b) in [
+                        ("light", lookup(one).1, lookup(other).1),
+                        ("dark", lookup(one).2, lookup(other).2),
+                    ] {
+                        let (a, b) = (simulated_lab(a, matrix), simulated_lab(b, matrix));
+                        let distance =
+                            a.iter().zip(b).map(|(a, b)| (a - b).powi(2)).sum::<f64>().sqrt();
+                        if distance < 9.0 {
+                            near.push(format!("{one} {other}, {kind}, {scheme}: {distance:.1}"));
                         }
                     }
                 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::markup::{backticks_to_code, serialize_markup, style_element};
+use super::markup::{backticks_to_code, serialize_markup, strip_backticks, style_element};
 use super::palette::{DIAGRAM_CSS, expand_css};
 
 /// Width of one character of the 12.5 px monospaced font, so that layout needs no font file.
@@ -80,7 +80,8 @@ impl SvgDrawing {
         };
         html! {
             svg xmlns="http://www.w3.org/2000/svg" viewBox=(format!("0 0 {width} {height}"))
-                width=(width) height=(height) role="img" aria-label=(self.name) class=(class) {
+                width=(width) height=(height) role="img" aria-label=(strip_backticks(&self.name))
+                class=(class) {
                 title { (self.name) }
                 (rect(0.0, 0.0, width, height, "ground"))
                 (self.elements)

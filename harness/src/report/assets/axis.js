@@ -71,7 +71,7 @@ function fill(color, px, py, wide, high, alpha = 1) {
   pen.fillRect(px, py, wide, high);
   pen.globalAlpha = 1;
 }
-
+const shade = (ink, from, to, alpha) => fill(ink, from, STRIP + 24, to - from, axis.height, alpha);
 // Counts by outcome, for each column of some pixels and each row of a lane.
 function counted(lane, size, rows, [from, to]) {
   const columns = Math.ceil(plot() / size) + 1, sums = new Float64Array(columns * rows * 3);
@@ -123,7 +123,7 @@ const draws = {
   availability(lane, range) {
     heat(lane, 4, axis.n_nodes, range, (ok, failed, unknown) => {
       const share = (failed + unknown) / (ok + failed + unknown);
-      return share > 0.01 ? [2, 0.4 + 0.6 * share] : [0, 0.4];
+      return share > 0.01 ? [unknown ? 2 : 1, 0.4 + 0.6 * share] : [0, 0.4];
     });
   },
   clients(lane, range, few) {
@@ -141,7 +141,6 @@ function drawBar({ from, to, y, height, color, label = '' }) {
   if (to < view.from || from > view.to) return;
   const left = clip(from), wide = clip(to) - left, middle = y + height / 2;
   fill(color, left, y, Math.max(2, wide), height);
-  if (color === 'partition') fill(color, left, axis.lanes[0].top, wide, axis.height, 0.07);
   if (from === to) write(label, left + 7, middle, color, 'left', 600); // a moment has it beside
   const letters = Math.floor((wide - 8) / 6.6), inside = color === 'line' ? 'ink' : 'panel';
   if (letters < 2 || height < 11) return;
@@ -153,12 +152,13 @@ function drawTop() {
   const most = Math.max(1, ...axis.counts.map(([ok]) => ok));
   axis.counts.forEach(([ok, failed, unknown], i) => {
     fill('ok', LEFT + i * part, STRIP * (1 - ok / most), part, (STRIP * ok) / most, 0.5);
-    if (failed + unknown) fill('unknown', LEFT + i * part, STRIP - 3, part, 3);
+    if (failed + unknown) fill(OUTCOMES[unknown ? 2 : 1], LEFT + i * part, STRIP - 3, part, 3);
   });
   pen.strokeStyle = colors.ink;
   pen.strokeRect(at(view.from), 0.5, Math.max(3, at(view.to) - at(view.from)), STRIP);
-  const power = 10 ** Math.floor(Math.log10((view.to - view.from) / 8));
-  const step = power * [1, 2, 5, 10].find((factor) => factor * power * 10 >= view.to - view.from);
+  const gap = (view.to - view.from) / Math.min(10, plot() / 70); // labels must not touch
+  const power = 10 ** Math.floor(Math.log10(gap));
+  const step = power * [1, 2, 5, 10].find((factor) => factor * power >= gap);
   const digits = Math.min(6, Math.max(0, 6 - Math.floor(Math.log10(step))));
   for (let t = Math.ceil(view.from / step) * step; t <= view.to; t += step) {
     fill('line-2', x(t), STRIP + 24, 1, axis.height);
@@ -181,13 +181,14 @@ function draw() {
     if (lane.draws) draws[lane.draws](lane, range, inView < SINGLE);
   }
   for (const { y, text, color: name } of axis.labels) write(text, LEFT - 8, y, name, 'right');
+  axis.faults.forEach(([from, to]) => shade('fault', clip(from), clip(to), 0.05));
   axis.bars.forEach(drawBar);
   let end = 0, shaded = 0; // names that would touch are left out, and shades never add up
   for (const { from, to, label } of [...axis.flags].sort((a, b) => a.from - b.from)) {
     if (to < view.from || from > view.to) continue;
     const left = clip(from), begin = Math.max(left, shaded), text = `✕ ${label}`;
     shaded = Math.max(begin, left + 1.5, clip(to));
-    fill('bad', begin, STRIP + 24, shaded - begin, axis.height, 0.14);
+    shade('bad', begin, shaded, 0.14);
     if (left < end) continue;
     write(text, left + 4, STRIP + 32, 'bad', 'left', 600);
     end = left + 12 + text.length * 7;
@@ -209,10 +210,9 @@ function go(from, to) {
 const move = (part) => go(...[view.from, view.to].map((at) => at + (view.to - view.from) * part));
 const zoom = (factor, middle = (view.from + view.to) / 2) => (
   go(middle - (middle - view.from) * factor, middle + (view.to - middle) * factor));
-const did = (i) => (ops.told?.[i] || `, ${axis.functions[Math.floor(ops.kind[i] / 6)]}`);
-const describe = (i) => `operation ${ops.number[i]}: client ${axis.clients[ops.client[i]]}${
-  did(i)}, ${OUTCOMES[ops.outcome[i]]} after about ${lasted(took(i))}, invoked at ${
-  seconds(ops.at[i], 6)}`;
+const did = (i) => (ops.told?.[i] || axis.functions[Math.floor(ops.kind[i] / 6)]);
+const describe = (i) => `operation ${ops.number[i]}: ${did(i)}, ${OUTCOMES[ops.outcome[i]]
+} after about ${lasted(took(i))}, invoked at ${seconds(ops.at[i], 6)}`;
 function pick(i) {
   picked = i;
   const command = `squall show ${axis.run} --op ${ops.number[i]}`;

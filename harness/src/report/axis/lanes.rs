@@ -4,9 +4,10 @@ use serde_json::Value;
 use squall_checker::check::timeline::InjectionRecord;
 use squall_checker::seconds::seconds;
 
+use super::downtime::node_downtimes;
 use super::logs::{LogSeverity, NodeLogs};
 use super::{AxisBar, AxisSources, LaneChart, TimeAxis, display_text};
-use crate::report::palette::fault_color;
+use crate::report::markup::strip_backticks;
 use crate::report::stats_text::describe_fault_target;
 
 /// Maximum number of fault kinds that get a row.
@@ -79,7 +80,7 @@ fn add_fault_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
     axis.faults.sort_unstable();
     let top = axis.add_lane("Faults", 20 * kinds.len() as u32, None);
     for (kind, y) in kinds.into_iter().zip((top..).step_by(20)) {
-        let color = fault_color(kind);
+        let color = "fault";
         axis.add_label(y + 10, kind, color);
         for injection in injections.iter().filter(|fault| fault.kind == kind) {
             let Some((from, to)) = fault_interval_us(axis, injection) else { continue };
@@ -135,22 +136,8 @@ fn add_leader_lane(
     let top = axis.add_lane(name, height, None);
     label_rows(axis, top, 18, nodes);
     let y_of = |node: usize| top + 18 * node as u32 + 1;
-    for exit in exits {
+    for (exit, back_ns) in node_downtimes(sources.history, sources.timeline) {
         let Some(node) = nodes.iter().position(|node| *node == exit.node) else { continue };
-        // After an expected exit, the node is down until the fault is healed; otherwise until it is
-        // ready again.
-        let healed = sources.timeline.injected().filter_map(|fault| {
-            let ends_nodes =
-                fault_color(&fault.kind) == "kill" && describe_target(fault).contains(&exit.node);
-            let caused_exit = fault.began_ns()? <= exit.time_ns && ends_nodes;
-            fault.healed_ns.filter(|healed_ns| caused_exit && *healed_ns > exit.time_ns)
-        });
-        let ready = sources.timeline.readiness.iter().filter(|ready| ready.ok);
-        let ready = ready.filter(|ready| ready.node == exit.node && ready.time_ns > exit.time_ns);
-        let back_ns = match exit.expected {
-            true => healed.min(),
-            false => ready.map(|ready| ready.time_ns).min(),
-        };
         let to = back_ns.map_or(axis.length, |back_ns| axis.offset_us(back_ns));
         let tip = format!("{} was down: {}", display_text(&exit.node), display_text(&exit.status));
         let (from, color) =
@@ -213,7 +200,7 @@ fn add_clock_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
     for (y, text) in [(top + 5, "ahead"), (zero, "0"), (top + 2 * HALF_PX - 5, "behind")] {
         axis.add_label(y, text, "ink-2");
     }
-    axis.add_horizontal_line(zero, "clock");
+    axis.add_horizontal_line(zero, "line");
     for injection in clock_faults() {
         let Some((from, to)) = fault_interval_us(axis, injection) else { continue };
         let shape = injection.asked.as_ref().and_then(|request| request.pointer("/clock/shape"));
@@ -230,7 +217,7 @@ fn add_clock_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
         let nodes = target.split_once(' ').map_or(target.as_str(), |(_, nodes)| nodes);
         let label = format!("{} {description}", display_text(nodes));
         let tip = format!("clock of {label}");
-        axis.bars.push(AxisBar { from, to, y, height, color: "clock", label, tip });
+        axis.bars.push(AxisBar { from, to, y, height, color: "fault", label, tip });
     }
 }
 
@@ -259,10 +246,11 @@ fn add_log_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &NodeLogs,
     label_rows(axis, top, 12, nodes);
     axis.add_label(top + height + 9, "rules", "ink-2");
     for line in &logs.lines {
-        let (color, inset) = match line.level {
-            LogSeverity::Info => ("failed", 3),
-            LogSeverity::Warning => ("unknown", 1),
-            LogSeverity::Error => ("bad", 1),
+        // The colours belong to the outcomes of operations, so severity is shown by height.
+        let inset = match line.level {
+            LogSeverity::Info => 5,
+            LogSeverity::Warning => 3,
+            LogSeverity::Error => 0,
         };
         let at = axis.offset_us(line.time_ns);
         let tip =
@@ -272,7 +260,7 @@ fn add_log_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &NodeLogs,
             to: at,
             y: top + 12 * line.node as u32 + inset,
             height: 12 - 2 * inset,
-            color,
+            color: "ink",
             label: String::new(),
             tip: display_text(&tip),
         });
@@ -281,7 +269,7 @@ fn add_log_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &NodeLogs,
         let at = axis.offset_us(broken.from_ns);
         // A violation that clients observed is already labelled by its flag above the lanes.
         let name = if broken.operation_index.is_none() { broken.label.as_str() } else { "" };
-        let (label, tip) = (display_text(name), String::new());
+        let (label, tip) = (display_text(&strip_backticks(name)), String::new());
         let y = top + height + 2;
         axis.bars.push(AxisBar { from: at, to: at, y, height: 14, color: "bad", label, tip });
     }

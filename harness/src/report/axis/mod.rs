@@ -5,6 +5,7 @@
 //! [`lanes`] fills the lanes, and [`rows`] and [`columns`] encode the operations.
 
 mod columns;
+mod downtime;
 mod lanes;
 mod logs;
 pub(super) mod rows;
@@ -149,7 +150,7 @@ pub(super) struct TimeAxis {
     n_nodes: usize,
     #[serde(skip)]
     rows: OperationRows,
-    /// Text that describes each operation's node, key and effect, with one line per entry of
+    /// Text that describes each operation's process, node, key and effect, with one line per entry of
     /// `rows`. The line is empty if the operation has no description.
     #[serde(skip)]
     told: String,

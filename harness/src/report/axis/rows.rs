@@ -14,6 +14,7 @@ use squall_checker::sorting::LightSort as _;
 
 use super::{DESCRIPTION_CHARS_MAX, DESCRIPTIONS_MAX};
 use crate::report::witness::describe_operation;
+use crate::report::witness::short_text::process_name;
 
 /// Maximum number of operations drawn on a page.
 const DRAWN_MAX: usize = 2_000_000;
@@ -130,10 +131,9 @@ impl OperationRows {
             let node = history.node(operation).map(|node| format!(" at {node}"));
             let key = history.key(operation).map(|key| format!(", {key}"));
             let (node, key) = (node.unwrap_or_default(), key.unwrap_or_default());
-            printable(
-                &format!("{node}{key}: {}", describe_operation(history, operation)),
-                DESCRIPTION_CHARS_MAX,
-            )
+            let action = format!("{node}{key}: {}", describe_operation(history, operation));
+            let process = process_name(history, operation.process);
+            format!("process {process}{}", printable(&action, DESCRIPTION_CHARS_MAX))
         };
         self.rows.iter().map(line).collect::<Vec<_>>().join("\n")
     }
@@ -266,7 +266,7 @@ impl<'a> NameIndexer<'a> {
 }
 
 /// Returns the number of clients from the header of a Squall run, if it is recorded.
-pub(in crate::report) fn client_count_from_header(history: &History) -> Option<u64> {
+fn client_count_from_header(history: &History) -> Option<u64> {
     history.header.as_ref()?.extra.get("seats")?.as_u64().filter(|seats| *seats > 0)
 }
 

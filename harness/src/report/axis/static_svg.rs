@@ -16,6 +16,8 @@ use crate::report::witness::short_text::width_in_columns;
 const SPAN_PX: (f64, f64) = (104.0, 1_186.0);
 /// Height of the interactive chart's range selector, which the static chart omits.
 const SELECTOR_PX: f64 = 50.0;
+/// The CSS class of each [`Outcome`].
+const OUTCOME_CLASSES: [&str; 3] = ["fill-ok", "fill-failed", "fill-unknown"];
 
 /// Draws the whole run as a static chart.
 pub(super) fn draw_static_chart(axis: &TimeAxis) -> SvgDrawing {
@@ -131,8 +133,7 @@ fn draw_throughput(axis: &TimeAxis, lane: &AxisLane) -> Markup {
             }
         }
     }
-    let classes = ["fill-ok", "fill-failed", "fill-unknown"];
-    html! { @for (stack, class) in stacks.iter().zip(classes) { (path(stack, class)) } }
+    html! { @for (stack, class) in stacks.iter().zip(OUTCOME_CLASSES) { (path(stack, class)) } }
 }
 
 /// Draws the median and p99 latency of the successful operations in each time bucket.
@@ -164,20 +165,17 @@ fn draw_latency(axis: &TimeAxis, lane: &AxisLane) -> Markup {
     }
 }
 
-/// Draws one row per node, highlighting time buckets with failed or indeterminate operations.
+/// Draws one row per node, in which a time bucket has the colour of its least certain outcome.
 fn draw_availability(axis: &TimeAxis, lane: &AxisLane) -> Markup {
-    let mut counts = vec![[0_u32; 2]; N_BUCKETS * axis.n_nodes];
+    let mut counts = vec![[0_u32; 3]; N_BUCKETS * axis.n_nodes];
     for row in axis.rows.rows.iter().filter(|row| usize::from(row.node) < axis.n_nodes) {
         let index = axis.bucket_index(row.at_us) * axis.n_nodes + usize::from(row.node);
-        counts[index][usize::from(row.outcome != Outcome::Ok)] += 1;
+        counts[index][row.outcome as usize] += 1;
     }
-    let mut rows = [const { String::new() }; 2];
+    let mut rows = [const { String::new() }; 3];
     for node in 0..axis.n_nodes {
         let y = f64::from(lane.top) + 13.0 * node as f64 + 2.0;
-        let row_of = |part: usize| match counts[part * axis.n_nodes + node] {
-            [0, 0] => None,
-            [_, not_ok] => Some(usize::from(not_ok > 0)),
-        };
+        let row_of = |part: usize| counts[part * axis.n_nodes + node].iter().rposition(|n| *n > 0);
         let parts: Vec<_> = time_bucket_positions().collect();
         // Merge adjacent buckets of the same colour to keep the page small.
         for alike in parts.chunk_by(|one, other| row_of(one.2) == row_of(other.2)) {
@@ -195,7 +193,7 @@ fn draw_availability(axis: &TimeAxis, lane: &AxisLane) -> Markup {
             );
         }
     }
-    html! { (path(&rows[0], "fill-ok")) (path(&rows[1], "fill-unknown")) }
+    html! { @for (row, class) in rows.iter().zip(OUTCOME_CLASSES) { (path(row, class)) } }
 }
 
 fn draw_bar(axis: &TimeAxis, bar: &AxisBar) -> Markup {

@@ -95,12 +95,18 @@ pub(super) fn build_violation_section(report: &IsolationReport) -> Option<Violat
     let title = format!("{} is violated: {}", violation.level.title(), violation.anomaly);
     Some(ViolationFigure {
         heading: title.clone(),
-        explanation: violation.because.iter().map(|fact| to_sentence(fact)).collect(),
+        explanation: Vec::new(),
         drawing: draw::draw_violation(violation, title.clone()),
         title,
         legend: html! {
-            p.note { "Each arrow points from a transaction to one that must be ordered after it. Its \
-                 number refers to the list of reasons." }
+            p.note.push { "Scroll sideways to see the whole diagram." }
+            @if !violation.arrows.is_empty() {
+                p.note {
+                    "Each arrow points from a transaction to one that must be ordered after it. \
+                     Its number is that of its reason:"
+                }
+            }
+            ol.why { @for reason in &violation.because { li { (to_sentence(reason)) } } }
         },
         evidence: transaction_table(violation),
     })

@@ -7,7 +7,6 @@ use squall_checker::verdict::Verdict;
 use crate::report::isolation;
 use crate::report::page::to_sentence;
 use crate::report::summary::{ObjectViolation, ReportSummary};
-use crate::report::witness::short_text::replace_process_names_with_clients;
 use crate::report::witness::witness_figure;
 use crate::report::{HtmlReportInputs, Report};
 
@@ -55,7 +54,7 @@ fn render_witness(inputs: &HtmlReportInputs<'_>, violation: &ObjectViolation) ->
     html! {
         ol.why {
             @for fact in std::iter::once(&witness.sentence).chain(&witness.because) {
-                li { (to_sentence(&replace_process_names_with_clients(inputs.history, fact))) }
+                li { (to_sentence(fact)) }
             }
         }
         @if let Some(exhibit) = witness_figure(inputs.history, witness) { (exhibit.render_body()) }
@@ -119,10 +118,14 @@ fn collapsible_violation(violation: &ObjectViolation, proof: Markup) -> Markup {
 /// Renders the message and evidence of the finding that decided the verdict.
 fn verdict_reasons(report: &Report) -> Markup {
     let Some(finding) = report.judgement.most_severe_finding() else { return html! {} };
+    // The diagram of an isolation violation lists its own transactions and numbered reasons.
+    let drawn = report.judgement.levels.as_ref().and_then(|levels| levels.primary_violation());
+    let drawn = drawn.map(|it| [it.lines(), it.because.clone()].concat()).unwrap_or_default();
+    let evidence = finding.evidence.iter().filter(|line| !drawn.contains(line));
     html! {
-        ol.why {
+        ul.why {
             li { (to_sentence(&finding.message)) }
-            @for line in finding.evidence.iter().take(20) { li { (line) } }
+            @for line in evidence.take(20) { li { (line) } }
             @if finding.verdict == Verdict::Valid {
                 li { "The checker produced a proof for each result, and verified that proof \
                      against the history." }

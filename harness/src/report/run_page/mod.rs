@@ -28,7 +28,7 @@ use crate::systems::program::TestedProgram;
 const SCRIPT: &str = include_str!("../assets/axis.js");
 
 /// Base64 SHA-256 of [`SCRIPT`]. A test checks it and prints the correct value on a mismatch.
-const SCRIPT_HASH: &str = "6I/ko2XJIQ5ZZ9L9qWZ6KCruC0hNNKjEeIWNmdEXyZs=";
+const SCRIPT_HASH: &str = "SM0JpHF4UmSa2masXQaYajJa9EpQuGrI3H6BxC5swqw=";
 
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
@@ -203,10 +203,13 @@ fn headline_figures(
         Some(header) => header.system.split_once([',', ' ']).unwrap_or((&header.system, "")),
         None => ("unknown", "recorded by another tool"),
     };
-    let clients = inputs.history.header.as_ref().map_or_else(String::new, |header| {
-        format!("{}, {}", header.workload, plural(u64::from(header.clients), "client"))
-    });
-    let model = report.objects.model.to_owned();
+    let model =
+        if report.judgement.levels.is_some() { "transactions" } else { report.objects.model };
+    let header = inputs.history.header.as_ref().filter(|header| !header.workload.is_empty());
+    let (workload, clients) = match header {
+        Some(header) => (header.workload.clone(), plural(u64::from(header.clients), "client")),
+        None => (model.to_owned(), String::new()),
+    };
     let outcomes = format!(
         "{} ok, {} failed, {} unknown",
         format_count(summary.outcomes.ok),
@@ -223,7 +226,7 @@ fn headline_figures(
     };
     vec![
         ("System", system.to_owned(), settings.trim().to_owned()),
-        ("Workload", model, clients),
+        ("Workload", workload, clients),
         ("Operations", format_count(summary.outcomes.total()), outcomes),
         ("Faults", n_faults.to_owned(), faults.to_owned()),
         (
@@ -267,6 +270,9 @@ fn timeline_section(axis: &TimeAxis) -> Markup {
             li { "grey: failed, had no effect" }
             li { "amber: outcome unknown, may have taken effect" }
             li { "red: part of a violation" }
+            @if axis.has_faults() { li { "purple: a fault" } }
+            li { "log marks are taller for warnings and errors" }
+            li { "each client has one row, and continues as a new process after an unknown outcome" }
             li { "Drag the chart to pan, or drag in the overview strip to select a time range. \
                  Click an operation for details." }
         }

@@ -20,8 +20,7 @@ pub(super) fn describe_witness(
     conflict: Option<ConflictingOperations<'_>>,
     older: &str,
 ) -> String {
-    let checker_sentence =
-        || to_sentence(&names::replace_process_names_with_clients(history, &witness.sentence));
+    let checker_sentence = || to_sentence(&witness.sentence);
     // Only registers get a custom sentence; for other objects the checker's is already plain.
     match conflict.filter(|_| witness.heart.is_none()) {
         Some(conflict) => {
@@ -37,7 +36,7 @@ fn describe_register_anomaly(
     older: &str,
 ) -> Option<String> {
     let ConflictingOperations { impossible: read, contradicted: against, .. } = *conflict;
-    let reader = client_label(history, read);
+    let reader = process_label(history, read);
     let seen = read.observed().filter(|_| read.f == OpFunction::Read)?;
     let seen = abbreviate(&history.display_value(seen));
     let Some(newer) = against else {
@@ -59,7 +58,7 @@ fn describe_register_anomaly(
         };
     };
     let later = format_duration(read.invoked_ns.saturating_sub(newer.returned_ns()?));
-    let is_own = client_label(history, newer) == reader;
+    let is_own = process_label(history, newer) == reader;
     let what = match seen.as_str() {
         "null" => "found no value".to_owned(),
         seen => format!("read the {older} value {seen}"),
@@ -72,7 +71,7 @@ fn describe_register_anomaly(
         return Some(if is_own {
             format!("{reader} {newest}, and {later} later it {what}.")
         } else {
-            let other = client_label(history, newer).to_lowercase();
+            let other = process_label(history, newer).replacen('P', "p", 1);
             format!("{reader} {what}, {later} after {other} had {newest}.")
         });
     }
@@ -81,7 +80,7 @@ fn describe_register_anomaly(
     Some(if written == "null" {
         format!(
             "A deleted value came back: {} read {seen}, {later} after the delete was acknowledged.",
-            reader.replacen('C', "c", 1)
+            reader.replacen('P', "p", 1)
         )
     } else if is_own {
         format!("{reader} did not see its own write of {written}: {later} later it {what}.")
@@ -90,10 +89,9 @@ fn describe_register_anomaly(
     })
 }
 
-/// Returns a label such as `Client 3`. It names the client rather than the process, which changes
-/// after each unknown outcome.
-fn client_label(history: &History, operation: &Operation) -> String {
-    format!("Client {}", names::client_name(history, operation.process))
+/// Returns a label such as `Process 3`.
+fn process_label(history: &History, operation: &Operation) -> String {
+    format!("Process {}", names::process_name(history, operation.process))
 }
 
 /// Explains the report's verdict in plain language.

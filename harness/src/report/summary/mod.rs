@@ -288,7 +288,13 @@ fn describe_active_faults(timeline: &Timeline, violation: &ViolationInterval) ->
             continue;
         };
         if end_ns(fault) >= violation.from_ns {
-            active.push(format!("{} since {}", name(fault), seconds(from_ns)));
+            let span = match end_ns(fault) {
+                to_ns if to_ns < violation.to_ns => {
+                    format!("from {} to {}", seconds(from_ns), seconds(to_ns))
+                }
+                _ => format!("since {}", seconds(from_ns)),
+            };
+            active.push(format!("{} {span}", name(fault)));
         } else if last.is_none_or(|last| end_ns(last) < end_ns(fault)) {
             last = Some(fault);
         }

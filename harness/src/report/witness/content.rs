@@ -12,7 +12,7 @@ use squall_checker::sorting::LightSort as _;
 use super::conflict::{WitnessConflict, conflict_from_failing_operation, find_register_conflict};
 use super::labels::{generic_label, register_label, register_value, untruncated_value};
 use super::linearize::{DiagramRegisterOp, RegisterOpEffect, find_linearization};
-use super::short_text::{abbreviate, client_name, truncate_long};
+use super::short_text::{abbreviate, process_name, truncate_long};
 use crate::report::stats_text;
 
 /// Maximum number of nearby operations drawn in addition to those of the witness. More would be
@@ -55,8 +55,6 @@ pub(super) struct DiagramOperationBox<'a> {
 /// A fault that was active during the interval that the diagram shows.
 #[derive(Debug, Clone)]
 pub(super) struct FaultBar {
-    /// The fault kind, which determines the colour.
-    pub(super) kind: String,
     pub(super) label: String,
     pub(super) from_ns: u64,
     /// End time of the fault, or `None` if it lasted until the end of the history.
@@ -409,7 +407,7 @@ fn distance_ns(operation: &Operation, (from_ns, to_ns): (u64, u64)) -> u64 {
     from_ns.saturating_sub(end_ns).max(operation.invoked_ns.saturating_sub(to_ns))
 }
 
-/// Returns the label of a diagram row, such as `client 31 at n2`. The node is omitted unless all
+/// Returns the label of a diagram row, such as `process 31 at n2`. The node is omitted unless all
 /// operations in the row went to the same one.
 fn row_label(
     history: &History,
@@ -417,14 +415,14 @@ fn row_label(
     row: usize,
     shown: &[DiagramOperationBox<'_>],
 ) -> String {
-    let client = client_name(history, process);
+    let name = process_name(history, process);
     let mut nodes =
         shown.iter().filter(|shown| shown.row == row).map(|shown| history.node(shown.operation));
     match nodes.next().flatten() {
         Some(first) if nodes.all(|node| node == Some(first)) => {
-            format!("client {client} at {}", abbreviate(first))
+            format!("process {name} at {}", abbreviate(first))
         }
-        _ => format!("client {client}"),
+        _ => format!("process {name}"),
     }
 }
 
@@ -441,7 +439,6 @@ fn overlapping_faults(timeline: &Timeline, from_ns: u64, to_ns: u64) -> Vec<Faul
             injection.resolved.as_ref(),
         );
         overlaps.then(|| FaultBar {
-            kind: injection.kind.clone(),
             label: format!("{} {}", abbreviate(&injection.kind), truncate_long(&target)),
             from_ns: began_ns,
             to_ns: ended_ns,

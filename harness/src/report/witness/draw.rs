@@ -14,7 +14,6 @@ use super::layout::{
 };
 use super::short_text::{abbreviate, format_duration, truncate_long, width_in_columns};
 use crate::report::formatting::plural;
-use crate::report::palette::fault_color;
 use crate::report::svg::{
     CHAR_PX, SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, rounded_rect, text,
 };
@@ -62,11 +61,10 @@ impl WitnessCanvas<'_> {
                 Some(to_ns) if to_ns <= self.content.to_ns => self.layout.time_to_x(to_ns),
                 _ => right,
             };
-            let class = fault_color(&fault.kind);
             let y = FAULTS_TOP_PX + FAULT_LANE_PX * lane as f64;
             html! {
-                g.shade { (rect(x0, y, x1 - x0, self.layout.bottom - y, class)) }
-                g.bar { (rounded_rect([x0, y, x1 - x0, 4.0], 2.0, class)) }
+                g.shade { (rect(x0, y, x1 - x0, self.layout.bottom - y, "fault")) }
+                g.bar { (rounded_rect([x0, y, x1 - x0, 4.0], 2.0, "fault")) }
             }
         };
         html! { @for fault in self.content.faults.iter().enumerate() { (bar(fault)) } }
@@ -80,10 +78,9 @@ impl WitnessCanvas<'_> {
             let width = width_in_columns(&fault.label) * SMALL_CHAR_PX;
             // Place the label at the start of the bar, or further left if it would not fit.
             let x = (self.fault_start_x(fault) + 4.0).min(right - width).max(left);
-            let class = format!("tiny {}", fault_color(&fault.kind));
             html! {
                 (rect(x - 2.0, y - 9.5, width + 4.0, 12.0, "gap"))
-                (text(x, y, "start", &class, &fault.label))
+                (text(x, y, "start", "tiny fault", &fault.label))
             }
         };
         html! { @for fault in self.content.faults.iter().enumerate() { (name(fault)) } }

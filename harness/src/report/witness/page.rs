@@ -9,7 +9,7 @@ use squall_checker::seconds::digits_to_distinguish;
 
 use super::content::{DiagramContent, DiagramOperationBox, OperationRole};
 use super::layout::WitnessLayout;
-use super::short_text::{client_name, replace_process_names_with_clients, truncate_long};
+use super::short_text::{process_name, truncate_long};
 use crate::report::formatting::{format_count, plural};
 use crate::report::operation_number;
 use crate::report::page::{ViolationFigure, html_table, render_legend, text_cells, to_sentence};
@@ -28,9 +28,7 @@ pub(super) fn build_figure(
     ViolationFigure {
         heading: title.clone(),
         title,
-        explanation: facts
-            .map(|fact| to_sentence(&replace_process_names_with_clients(history, fact)))
-            .collect(),
+        explanation: facts.map(|fact| to_sentence(fact)).collect(),
         drawing,
         legend: html! {
             (diagram_legend(content))
@@ -59,17 +57,17 @@ fn diagram_legend(content: &DiagramContent<'_>) -> Markup {
     let has_gap = content.conflict.as_ref().is_some_and(|conflict| conflict.gap_ns.is_some());
     render_legend(&[
         (!content.order.is_empty(), "● linearization point"),
-        (has(OperationRole::Impossible), "✕ this operation cannot be linearized"),
+        (has(OperationRole::Impossible), "red ✕ this operation cannot be linearized"),
         (
             has_gap,
             "shaded: the gap between one operation's response and another's invocation, which \
              forces the order that causes the violation",
         ),
-        (has(OperationRole::Witness), "blue: part of the counterexample"),
-        (has(OperationRole::Context), "grey: other operations on the same object"),
-        (has_indeterminate, "dashed ▸ outcome unknown: may take effect at any later time"),
-        (has_failed, "dotted ■ failed: had no effect"),
-        (!content.faults.is_empty(), "tinted: an active fault"),
+        (has(OperationRole::Witness), "filled blue: ok, and part of the counterexample"),
+        (has(OperationRole::Context), "blue outline: ok, another operation on the same object"),
+        (has_indeterminate, "amber, dashed ▸ outcome unknown: may take effect at any later time"),
+        (has_failed, "grey, dotted ■ failed: had no effect"),
+        (!content.faults.is_empty(), "purple: an active fault"),
     ])
 }
 
@@ -118,7 +116,7 @@ fn operations_table(history: &History, content: &DiagramContent<'_>) -> Markup {
             format_count(operation_number(history, operation)),
             history.format_time(operation.invoked_ns, digits),
             returned,
-            client_name(history, operation.process),
+            process_name(history, operation.process),
             history.node(operation).map_or_else(|| "-".to_owned(), truncate_long),
             if op_box.role == OperationRole::Impossible {
                 format!("✕ {}", op_box.label)
@@ -131,6 +129,6 @@ fn operations_table(history: &History, content: &DiagramContent<'_>) -> Markup {
         (text_cells(texts), op_box.role == OperationRole::Impossible)
     });
     let titles =
-        ["number", "invoked", "returned", "client", "node", "operation", "value", "history lines"];
+        ["number", "invoked", "returned", "process", "node", "operation", "value", "history lines"];
     html_table(titles, rows)
 }

@@ -1,9 +1,7 @@
-//! Formats values, client names and durations compactly, for diagrams in which space is scarce.
+//! Formats values, process names and durations compactly, for diagrams in which space is scarce.
 
 use squall_checker::escape::printable;
 use squall_checker::history::History;
-
-use crate::report::axis::rows::client_count_from_header;
 
 /// Maximum length of a value in a diagram, in characters.
 const VALUE_CHARS_MAX: usize = 16;
@@ -34,55 +32,9 @@ pub(in crate::report) fn truncate_long(text: &str) -> String {
     }
 }
 
-/// Returns the name of the client behind `process`. In a Squall run, a client gets a new process
-/// number after each unknown outcome.
-pub(in crate::report) fn client_name(history: &History, process: u64) -> String {
-    let client = client_count_from_header(history).map_or(process, |n_clients| process % n_clients);
-    abbreviate(&history.process_name(client))
-}
-
-/// Rewrites each "process N" in a checker message as the corresponding "client M". Keys, which are
-/// in backticks, and string values are left as they are.
-pub(in crate::report) fn replace_process_names_with_clients(
-    history: &History,
-    text: &str,
-) -> String {
-    let mut output = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(first) = rest.chars().next() {
-        let is_word_start = !output.ends_with(char::is_alphanumeric);
-        let Some(after) = rest.strip_prefix("process ").filter(|_| is_word_start) else {
-            let (copied, after) = rest.split_at(quoted_len(rest).unwrap_or(first.len_utf8()));
-            output.push_str(copied);
-            rest = after;
-            continue;
-        };
-        let digits = after.bytes().take_while(u8::is_ascii_digit).count();
-        output.push_str("client ");
-        rest = &after[digits..];
-        match after[..digits].parse::<u64>() {
-            Ok(process) if client_count_from_header(history).is_some() => {
-                output.push_str(&client_name(history, process))
-            }
-            _ => output.push_str(&after[..digits]),
-        }
-    }
-    output
-}
-
-/// Returns the length in bytes of the quoted key or JSON string at the start of `text`, if there is
-/// one. A truncated string ends with an ellipsis instead of a quote.
-fn quoted_len(text: &str) -> Option<usize> {
-    if let Some(key) = text.strip_prefix('`') {
-        return Some(key.find('`')? + 2);
-    }
-    let mut is_escaped = false;
-    let (at, last) = text.strip_prefix('"')?.char_indices().find(|&(_, character)| {
-        let is_end = character == '…' || character == '"' && !is_escaped;
-        is_escaped = character == '\\' && !is_escaped;
-        is_end
-    })?;
-    Some(1 + at + last.len_utf8())
+/// Returns the name of `process`: the one in the history file, the terminal and `witness.txt`.
+pub(in crate::report) fn process_name(history: &History, process: u64) -> String {
+    abbreviate(&history.process_name(process))
 }
 
 /// Formats a duration with about three significant digits, such as `273 ms` or `1.24 s`.
@@ -124,16 +76,6 @@ mod tests {
             .map(format_duration)
             .into();
         assert_eq!(shown, ["7 ns", "1.23 µs", "45.6 µs", "273 ms", "2.78 s", "61.0 s"]);
-    }
-
-    #[test]
-    fn the_word_process_stays_in_keys_and_values() {
-        let text =
-            r#"process 1 wrote "a \" process 2" and "process 3… to `process 4`, as process 5 saw"#;
-        assert_eq!(
-            replace_process_names_with_clients(&History::default(), text),
-            text.replace("process 1", "client 1").replace("process 5", "client 5")
-        );
     }
 
     #[test]

@@ -87,7 +87,7 @@ fn the_report_can_be_navigated_by_keyboard_and_by_links() {
         let first = browser.evaluate("document.querySelector('h1').innerText");
         let first = first.as_str().expect("a heading has text");
         assert!(
-            first.contains("INVALID") && first.contains("Client 2 read the stale value"),
+            first.contains("INVALID") && first.contains("Process 2 read the stale value"),
             "{first}"
         );
     }
@@ -103,6 +103,41 @@ fn the_report_can_be_navigated_by_keyboard_and_by_links() {
     browser.evaluate("location.hash = '#op=1'");
     browser.wait_for("/^operation 1:/.test(said.textContent) || null");
     assert_eq!(browser.console_messages, Vec::<String>::new(), "the console is empty");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_cycle_of_transactions_is_readable_on_a_phone() {
+    if !check_installed("chromium", "chromium") {
+        return;
+    }
+    let squall = Squall::new();
+    let page =
+        render_report(&squall, "skew", include_str!("../../../demos/postgres-12.3/found.jsonl"));
+    let mut browser = HeadlessChromium::start(squall.dir());
+    browser.load(&page, 390, "light");
+    browser.wait_for(READY_JS);
+    let arrows = "[...document.querySelectorAll('#why svg .mark')].map((arrow) => \
+                  arrow.getBoundingClientRect()).map((box) => box.left >= 0 && box.right <= 390)";
+    assert_eq!(browser.evaluate(arrows), json!([true, true]));
+    let reasons =
+        "[...document.querySelectorAll('#why ol li')].map((it) => it.innerText.slice(0, 18))";
+    assert_eq!(browser.evaluate(reasons), json!(["T1 must precede T2", "T2 must precede T1"]));
+    let text = browser.evaluate("document.body.innerText");
+    let text = text.as_str().expect("a page has text");
+    assert!(text.contains("Workload\nlist-append") && !text.contains("kv"), "{text}");
+}
+
+#[test]
+fn a_report_numbers_processes_as_the_terminal_does_and_has_no_backticks() {
+    let squall = Squall::new();
+    // The header has three clients, so process 62 is the third one after many timeouts.
+    let history = stale_read_history("k3").replace("\"process\":2,", "\"process\":62,");
+    let page = std::fs::read_to_string(render_report(&squall, "late", &history)).expect("a page");
+    let page = page.split("<script").next().expect("the text before the scripts");
+    assert!(squall.run(&["check", "late.jsonl"]).stdout.contains("62"));
+    assert!(page.contains("Process 62 read") && page.contains("process 62 at k3"), "{page}");
+    assert!(!page.to_lowercase().contains("client 2") && !page.contains('`'), "{page}");
 }
 
 #[test]
