@@ -1,16 +1,4 @@
-//! Adds "did you mean" suggestions and source positions to error messages about a misspelt word.
-
-use crate::spelling::{did_you_mean, near_miss};
-
-/// Replaces all after the first quoted word of `error` with a "did you mean" suggestion, if that
-/// word is a near miss of one of `names`. These must be valid in its place.
-pub(crate) fn with_suggestion<'a>(error: &str, names: impl IntoIterator<Item = &'a str>) -> String {
-    let suggest = |(start, word): (usize, &str)| {
-        let said = error.get(..=start + word.len())?;
-        Some(format!("{said}{}", did_you_mean(near_miss(word, names)?)))
-    };
-    first_quoted_word(error).and_then(suggest).unwrap_or_else(|| error.to_owned())
-}
+//! Adds source positions to error messages about a misspelt word.
 
 /// Adds a line and column to an error in the `[[check]]` table named `check_name` of the gate file
 /// `text`. The position is that of the first word that `error` quotes.
@@ -34,17 +22,6 @@ fn first_quoted_word(text: &str) -> Option<(usize, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_given_names_are_proposed() {
-        assert_eq!(
-            with_suggestion("unknown system `rafd`; choose", ["quorum", "raft"]),
-            "unknown system `rafd`; did you mean `raft`?"
-        );
-        for error in ["unknown system `postgres`; choose", "unknown demo `kil`", "no word"] {
-            assert_eq!(with_suggestion(error, ["raft"]), error);
-        }
-    }
 
     #[test]
     fn the_position_is_that_of_the_mistake_and_not_of_the_suggestion() {
