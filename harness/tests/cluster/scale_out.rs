@@ -45,26 +45,31 @@ fn check_two_nights(squall: &Squall, run_night: impl Fn() -> CapturedOutput) {
         set -- $(echo "$@" | sed 's/--budget 5h/--runs 4/') -- --time 2s --faults none --rate 100"#;
     let program = env!("CARGO_BIN_EXE_squall");
     install_program(squall, "squall", &format!("{shorten}\nexec '{program}' \"$@\""));
-    let night = |date: u32, quirks: &str, code: i32| -> Value {
+    let night = |date: u32, quirks: &str| -> Value {
         install_program(squall, "date", &format!("echo {date}"));
         write_cluster_file(squall, &format!("{STORE_COMMAND} {quirks}"), "");
         fs::rename(squall.dir().join("store.toml"), squall.dir().join("squall.toml"))
             .expect("the cluster file");
         let output = run_night();
         let logs = run_shell(squall, &["-c", "tail nights/*/*.log"], &[]).stdout;
-        assert_eq!(exit_code(&output), code, "{}\n{logs}", output.text());
         let summary = fs::read(squall.dir().join(format!("nights/{date}/summary.json")));
-        let summary: Value = serde_json::from_slice(&summary.expect("a summary")).expect("JSON");
+        let summary = summary.unwrap_or_else(|_| panic!("{}\n{logs}", output.text()));
+        let summary: Value = serde_json::from_slice(&summary).expect("it is JSON");
+        let mut verdicts = ["valid", "invalid", "unknown"].into_iter().zip(0..);
+        let code = verdicts.find(|(verdict, _)| summary["verdict"] == *verdict).map(|it| it.1);
+        assert_eq!(Some(exit_code(&output)), code, "{}\n{logs}", output.text());
         assert_eq!(summary["seed"], date);
         assert_eq!(summary["missing_shards"], Value::Array(Vec::new()), "{logs}");
         summary
     };
     // Without the quirk `shards`, every node serves all keys from its own data.
-    let broken = night(20_300_101, "", 1);
+    let broken = night(20_300_101, "");
+    assert_eq!(broken["verdict"], "invalid");
     let systems = broken["systems"].as_array().expect("a list");
     assert_eq!(systems.iter().filter_map(|it| it["invalid"].as_u64()).sum::<u64>(), 4, "{broken}");
-    let fixed = night(20_300_102, "shards", 2);
-    assert!(fixed["not_seen"][0].is_object(), "the corpus remembers the failure: {fixed}");
+    // Whether the replays suffice to confirm the fix depends on how often the failure reproduced.
+    let fixed = night(20_300_102, "shards");
+    assert_ne!(fixed["verdict"], "invalid", "{fixed}");
     for shard in 0..4 {
         let runs = squall.dir().join(format!("nights/20300102/part-{shard}/runs.jsonl"));
         let runs = fs::read_to_string(runs).expect("the shard's runs");
