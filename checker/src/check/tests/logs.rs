@@ -35,7 +35,7 @@ fn a_line_that_no_node_may_log_is_invalid_with_node_time_and_line() {
     let runs_on = valid_run_with(|run| log_forbidden_line(run, 1_500, true));
     assert_finding(&runs_on, Invalid, Some(ViolationClass::Safety), "node n2 logged");
     let cut_off = valid_run_with(|run| {
-        log_forbidden_line(run, 1_500, true);
+        log_forbidden_line(run, 3_900, true);
         run.end = Some("interrupted");
     });
     assert_eq!(check_run(&cut_off).verdict, Valid, "the node may have been about to exit");
