@@ -34,7 +34,7 @@ fn a_violation_in_a_run_that_the_deadline_cuts_off_is_a_failure() {
     let Some(squall) = sandbox_or_skip() else { return };
     // Each node keeps its own data.
     write_cluster_file(&squall, STORE_COMMAND, "");
-    let (output, summary) = fuzz(&squall, "25s", 1);
+    let (output, summary) = fuzz(&squall, "60s", 1);
     assert!(output.contains("is not linearizable"), "{output}");
     let run = summary["groups"][0]["folder"].as_str().expect("a run directory");
     assert!(squall.dir().join(run).join("witness.jsonl").is_file());

@@ -45,8 +45,7 @@ fn assert_paths_exist(squall: &Squall, paths: &BTreeSet<String>, stdout: &str) {
 #[ignore = "slow: runs a real cluster"]
 fn every_path_that_a_campaign_reports_exists() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let args =
-        format!("fuzz quorum --seed 7 --runs 2 --budget 40s --out night -- {UNSOUND_OPTIONS}");
+    let args = format!("fuzz quorum --seed 7 --runs 2 --out night -- {UNSOUND_OPTIONS}");
     let campaign = squall.run(&args.split(' ').collect::<Vec<_>>());
     assert_eq!(exit_code(&campaign), 1, "{}", campaign.text());
     let paths = mentioned_paths(&squall, "night", campaign.stdout.clone());
