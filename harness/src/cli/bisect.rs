@@ -6,9 +6,11 @@ use anyhow::Result;
 
 use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
 use crate::campaign::replay::levels;
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
-use crate::exit;
+use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
+use crate::options::program::ProgramArgs;
 use crate::report::formatting::escape_text;
 use crate::report::stdout;
 
@@ -37,6 +39,9 @@ pub(super) struct BisectArgs {
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
 
+    #[command(flatten)]
+    cluster_dir: ClusterDirArgs,
+
     /// Git repository of the store
     #[arg(long, value_name = "DIR", default_value = ".")]
     repository: PathBuf,
@@ -59,6 +64,16 @@ pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
     let mut original = RunToReplay::load(&input, &args.history, &[])?;
+    if original.plan.system.settings().is_existing_cluster() {
+        return Err(usage(
+            "this run tested an already running cluster, whose program Squall cannot replace",
+            "bisect a run of a cluster file that starts its nodes",
+        ));
+    }
+    let needs = ClusterDirNeeds { has_own_program: true, ..ClusterDirNeeds::default() };
+    original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
+    original.show_commands(&input, &ProgramArgs::default());
+    super::network::adapt_replay_to_host(&mut original.plan);
     if let Some(episodes) = levels::episode_plan(&original.plan, &input, &args.history) {
         original.plan = episodes;
     }

@@ -11,6 +11,7 @@ use squall_checker::verdict::Verdict;
 
 use crate::checking;
 use crate::codec;
+use crate::command_line::SquallCommand;
 use crate::exact::{self, GuestJob, VmInterrupted, VmRecording};
 use crate::exit::{self, UsageError, usage};
 use crate::options::plan::read_plan;
@@ -36,6 +37,12 @@ pub(super) fn parse_moment_ms(text: &str) -> Result<u64, String> {
     let ms = ms.filter(|ms| (1.0..=86_400_000.0).contains(ms));
     ms.map(|ms| ms as u64)
         .ok_or_else(|| "expected a time since the start of the workload, such as 12.4s".into())
+}
+
+/// Returns the command that replays `run` exactly, or records it if it has no recording.
+pub(super) fn exact_replay_command(run: &Path, out: &Path) -> SquallCommand {
+    let command = SquallCommand::new("replay").path(run).arg("--exact");
+    if out == Path::new("results") { command } else { command.path_option("--out", out) }
 }
 
 /// Maximum number of nodes that the single emulated CPU can run.
@@ -239,7 +246,7 @@ pub(super) fn extract_node_files_at(run: &RunDirectory, out: &Path, at_ms: u64) 
     let Some(recording) = VmRecording::load(run)? else {
         return Err(usage(
             "`--at` requires a run that was recorded with `--exact`",
-            "record the run with `squall replay RUN --exact`",
+            format!("record the run with `{}`", exact_replay_command(&run.display_path(), out)),
         ));
     };
     let files = match exact::replay_and_collect_files_at(
@@ -315,9 +322,9 @@ pub(super) fn record_until_violation(
             let code = super::run::check_run_and_print_verdict(dir)?;
             stdout::print(&format!(
                 "reproduced the violation in attempt {}, after {took_s} s; replay it \
-                 deterministically with `squall replay {} --exact`\n",
+                 deterministically with `{}`\n",
                 number + 1,
-                run.display()
+                exact_replay_command(&run, request.out)
             ));
             return Ok(code);
         }

@@ -78,6 +78,29 @@ pub(super) fn select_network(plan: &mut RunPlan) -> Result<BTreeMap<String, Stri
     Ok(unsupported)
 }
 
+/// Lets a replay choose its back end again if the original run's is unavailable to this user.
+pub(super) fn adapt_replay_to_host(plan: &mut RunPlan) {
+    let has_switch = || squall_nemeses::switch::check_access().is_ok();
+    let lacks_shaping = || {
+        let abilities = doctor::probe_shaping_capabilities(&doctor::Options::default());
+        !abilities.is_ok_and(|abilities| plan.unsupported_link_faults(&abilities).is_empty())
+    };
+    let name = match plan.network {
+        Some(NetworkKind::Switch) if !has_switch() => "switch",
+        Some(NetworkKind::Kernel) if plan.has_link_faults() && has_switch() && lacks_shaping() => {
+            "kernel"
+        }
+        _ => return,
+    };
+    let adapted = RunPlan { network: None, ..plan.clone() };
+    if adapted.validate().is_ok() {
+        stdout::print_note(&format!(
+            "the original run's network back end `{name}` is unavailable here; choosing another"
+        ));
+        *plan = adapted;
+    }
+}
+
 /// Chooses the network back end for `plan`. Returns `None` to keep the default, which suffices if
 /// the only network faults are partitions.
 fn choose_network_back_end<A, S>(

@@ -2,28 +2,31 @@
 //! violation reproduces.
 
 use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use super::exact;
+use super::{exact, network};
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
+use crate::campaign::replay::tally::ReplayTally;
 use crate::campaign::{ChildRun, ChildRunSpec, Reproducer};
+use crate::command_line::SquallCommand;
 use crate::exact::VmRecording;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
-use crate::options::upgrade;
 use crate::plan::RunPlan;
-use crate::report::formatting::confidence_interval;
-use crate::report::hints::shell_quote_path;
 use crate::report::stdout;
-use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
-use crate::results::{CheckInput, RunDirectory, versioned_json};
+use crate::results::saved_verdict::SavedVerdict;
+use crate::results::{CheckInput, LATEST, RunDirectory, versioned_json};
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 use crate::supervise::SignalReceiver;
 
@@ -99,12 +102,20 @@ pub(super) struct ReplayArgs {
     ]
     gdb: Option<u16>,
 
+    /// Replay a run against the already running cluster that it tested: write keys that start with
+    /// `squall-`, and inject the faults of its cluster file
+    #[arg(long, conflicts_with_all = ["exact", "program"])]
+    live: bool,
+
     /// Print the plan instead of running it
     #[arg(long, conflicts_with_all = ["runs", "until_fail", "fixed"])]
     print_plan: bool,
 
     #[command(flatten)]
     program: ProgramArgs,
+
+    #[command(flatten)]
+    cluster_dir: ClusterDirArgs,
 
     /// Directory to save runs in
     #[arg(long, value_name = "DIR", default_value = "results")]
@@ -155,12 +166,18 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         && let Some(dir) = input.run_dir()
         && let Some(recording) = VmRecording::load(dir)?
     {
-        if !args.with.is_empty() || args.program.program.is_some() {
+        if !args.with.is_empty()
+            || args.program.program.is_some()
+            || args.cluster_dir.files.is_some()
+        {
             return Err(usage(
                 "an exact recording cannot be replayed with different options or a different \
                  program",
                 "remove `--exact` to start a new run with these options",
             ));
+        }
+        if let Ok(original) = RunToReplay::load(&input, &args.history, &[]) {
+            original.show_commands(&input, &args.program);
         }
         let out = &args.out;
         return match (args.at, args.branch, args.gdb) {
@@ -175,14 +192,14 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
             }
         };
     }
+    let record = exact::exact_replay_command(&args.input, &args.out);
     if args.at.is_some() {
         return Err(usage(
             "`--at` requires a run that was recorded with `--exact`",
-            "record the run with `squall replay RUN --exact`, then use `--at` on the new run",
+            format!("record the run with `{record}`, then use `--at` on the new run"),
         ));
     }
-    let mut original = RunToReplay::load(&input, &args.history, &args.with)?;
-    original.choose_cluster_file_version(args.fixed.is_some())?;
+    let (original, is_live) = load_original_run(args, &input)?;
     // A corpus plan belongs to a known failure from an earlier campaign.
     let known = KnownFailureList::find_for_plan(&input.history_path());
     let corpus_rate = || {
@@ -191,7 +208,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     };
     let before = match args.fixed {
         Some(None) if known.is_some() => corpus_rate(),
-        rate => rate.map(|rate| failure_rate_before_fix(rate, &input, &args.out)).transpose()?,
+        rate => rate.map(|rate| failure_rate_before_fix(rate, &input, args)).transpose()?,
     };
     let level = args.level.or(before.and_then(|rate| rate.level));
     let level = level.unwrap_or_else(|| {
@@ -217,7 +234,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
             if args.runs.is_some() {
                 return Err(usage(
                     "`--exact --runs` requires a run that was recorded with `--exact`",
-                    "record the run with `squall replay RUN --exact`, or add `--until-fail`",
+                    format!("record the run with `{record}`, or add `--until-fail`"),
                 ));
             }
             return exact::record_and_check(request);
@@ -228,8 +245,8 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         return exact::record_until_violation(request, target.as_deref(), max_runs);
     }
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
-    let upgrade = input.run_dir().map(upgrade::upgrade_args_for_replay).unwrap_or_default();
-    run_args.extend(upgrade.into_iter().map(OsString::from));
+    run_args.extend(original.upgrade_args());
+    run_args.extend(is_live.then(|| "--live".into()));
     let mut replay =
         ReplaySession { args, plan, run_args, level, target_rule: None, signals: None };
     if level == ReplayLevel::Best {
@@ -267,11 +284,39 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     replay.measure_reproduction_rate(&input, original.omissions.is_empty())
 }
 
+/// Loads the run and finds its files. Also returns whether it is replayed against a running cluster.
+fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToReplay, bool)> {
+    // `--live` is also an option of `squall run`, so it may come after `--`.
+    let with: Vec<String> = args.with.iter().filter(|arg| *arg != "--live").cloned().collect();
+    let is_live = args.live || with.len() < args.with.len();
+    let mut original = RunToReplay::load(input, &args.history, &with)?;
+    let runs_nothing = args.print_plan || args.level == Some(ReplayLevel::Simulator);
+    let needs = ClusterDirNeeds {
+        has_own_program: args.program.program.is_some(),
+        prefers_original: args.fixed.is_some(),
+        runs_nothing,
+    };
+    original.locate_cluster_dir(&args.cluster_dir, input, needs)?;
+    original.choose_cluster_file_version(args.fixed.is_some())?;
+    original.show_commands(input, &args.program);
+    if args.exact && original.plan.system.settings().is_existing_cluster() {
+        let message = "`--exact` cannot record a cluster that is already running";
+        return Err(usage(message, "use `--live` instead of `--exact`"));
+    }
+    if !runs_nothing {
+        original.check_live_flag(is_live)?;
+    }
+    if !runs_nothing && !args.exact {
+        network::adapt_replay_to_host(&mut original.plan);
+    }
+    Ok((original, is_live))
+}
+
 /// Returns the failure rate before a fix: the one given, or else the last one measured.
 fn failure_rate_before_fix(
     user_rate: Option<MeasuredRate>,
     input: &CheckInput,
-    results_dir: &Path,
+    args: &ReplayArgs,
 ) -> Result<MeasuredRate> {
     let saved_rate = |run: &RunDirectory| {
         versioned_json::read::<MeasuredRate>(&run.reproduction_rate_file(), RATE_FORMAT_FIELD)
@@ -281,17 +326,28 @@ fn failure_rate_before_fix(
     rate.filter(|rate| rate.hits > 0).ok_or_else(|| {
         // `latest` changes with every replay, so suggest the newest run that has a rate.
         let is_measured = |run: &RunDirectory| saved_rate(run).is_some_and(|rate| rate.hits > 0);
-        let hint = match RunDirectory::find_newest(results_dir, is_measured) {
-            Some(run) => format!(
-                "a failure rate was measured for a different run; if you meant that run, use \
-                 `squall replay {} --fixed`",
-                shell_quote_path(run.root())
-            ),
-            None => {
-                "measure the rate on the unfixed version with `squall replay RUN --runs 20`, or \
-                 specify it, such as `--fixed=9/20`"
-                    .into()
+        let replay = |run: &Path| {
+            let mut command = SquallCommand::new("replay").path(run).flag_if("--live", args.live);
+            if args.out != Path::new("results") {
+                command = command.path_option("--out", &args.out);
             }
+            args.cluster_dir.files.iter().fold(command, |it, dir| it.path_option("--files", dir))
+        };
+        let hint = match RunDirectory::find_newest(&args.out, is_measured) {
+            Some(run) => format!(
+                "a failure rate was measured for a different run; if you meant that run, use `{}`",
+                (args.program.program.iter())
+                    .fold(replay(run.root()).arg("--fixed"), |it, path| it
+                        .path_option("--program", path))
+            ),
+            None => format!(
+                "measure the rate on the unfixed version with `{}`, or specify it, such as \
+                 `--fixed=9/20`",
+                replay(
+                    &input.run_dir().map_or_else(|| args.input.clone(), RunDirectory::display_path)
+                )
+                .option("--runs", DEFAULT_RUNS)
+            ),
         };
         usage(
             "`--fixed` needs the failure rate before the fix, but none is known for this run",
@@ -331,17 +387,16 @@ impl ReplaySession<'_> {
         let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
         let max_runs = self.args.runs.unwrap_or(default_runs);
         let target_rule = self.target_rule.clone();
-        let (signals, null_output) =
-            (self.take_or_install_signal_receiver()?, self.create_results_dir_and_open_dev_null()?);
+        let signals = self.take_or_install_signal_receiver()?;
         let mut tally = ReplayTally::default();
         for number in 1..=max_runs {
-            if self.spawn_child_run(Some(&null_output))?.wait(&signals)?.interrupted {
+            let (is_interrupted, stored) = self.run_quietly(&signals)?;
+            if is_interrupted {
                 stdout::print(&tally.describe(target_rule.as_deref()));
                 let is_found = tally.hits + tally.n_other_violations > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
-            let is_hit = tally
-                .add_verdict(SavedVerdict::from_latest_run(&self.args.out), target_rule.as_deref());
+            let is_hit = tally.add_verdict(stored, target_rule.as_deref());
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
@@ -386,18 +441,17 @@ impl ReplaySession<'_> {
         rate_before_fix: MeasuredRate,
         n_runs_needed: u32,
     ) -> Result<u8> {
-        let (signals, null_output) =
-            (self.take_or_install_signal_receiver()?, self.create_results_dir_and_open_dev_null()?);
+        let signals = self.take_or_install_signal_receiver()?;
         let (mut valid, mut inconclusive) = (0, 0);
         while valid < n_runs_needed && inconclusive < n_runs_needed + 10 {
-            if self.spawn_child_run(Some(&null_output))?.wait(&signals)?.interrupted {
+            let (is_interrupted, stored) = self.run_quietly(&signals)?;
+            if is_interrupted {
                 stdout::print(&format!(
                     "interrupted: no violation in {valid} of the {n_runs_needed} runs needed to confirm \
                      the fix\n"
                 ));
                 return Ok(exit::INTERRUPTED);
             }
-            let stored = SavedVerdict::from_latest_run(&self.args.out);
             match stored.as_ref().map(|stored| stored.verdict) {
                 Some(Verdict::Invalid) => {
                     let violation = stored.iter().flat_map(SavedVerdict::violations).next();
@@ -428,11 +482,36 @@ impl ReplaySession<'_> {
         Ok(exit::VALID)
     }
 
-    fn spawn_child_run(&self, output: Option<&std::fs::File>) -> Result<ChildRun> {
-        let output = output
-            .map(std::fs::File::try_clone)
-            .transpose()
-            .context("cannot redirect the run's output")?;
+    /// Executes one run without printing its output. Returns whether the user interrupted it, and
+    /// its verdict.
+    ///
+    /// # Errors
+    /// A usage error if the run refused to start, as all others would.
+    fn run_quietly(&self, signals: &SignalReceiver) -> Result<(bool, Option<SavedVerdict>)> {
+        let out = &self.args.out;
+        fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
+        let cannot_redirect = "cannot redirect the run's output";
+        let mut log =
+            File::from(memfd_create("run", MemfdFlags::CLOEXEC).context(cannot_redirect)?);
+        let latest = || fs::read_link(out.join(LATEST)).ok();
+        let previous = latest();
+        let output = log.try_clone().context(cannot_redirect)?;
+        let ended = self.spawn_child_run(Some(output))?.wait(signals)?;
+        if ended.status.code() == Some(exit::USAGE.into()) && !ended.interrupted {
+            let mut text = String::new();
+            log.rewind()
+                .and_then(|()| log.read_to_string(&mut text))
+                .context("cannot read the run's output")?;
+            let error = text.split_once("error: ").map_or(&*text, |(_, error)| error);
+            let (message, hint) = error.split_once("\nhint: ").unwrap_or((error, ""));
+            return Err(usage(message.trim(), hint.trim().replace("\n  ", " ")));
+        }
+        // If the run made no directory, `latest` is an earlier run, perhaps the original one.
+        let stored = (latest() != previous).then(|| SavedVerdict::from_latest_run(out));
+        Ok((ended.interrupted, stored.flatten()))
+    }
+
+    fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {
         let (plan, run_args) = (Some(self.plan.to_json()), self.run_args.clone());
         ChildRun::spawn(
             &self.args.out,
@@ -443,84 +522,11 @@ impl ReplaySession<'_> {
     fn take_or_install_signal_receiver(&mut self) -> Result<SignalReceiver> {
         self.signals.take().map_or_else(SignalReceiver::install, Ok)
     }
-
-    /// Creates the results directory. Returns `/dev/null`, to which the runs' output is redirected.
-    fn create_results_dir_and_open_dev_null(&self) -> Result<std::fs::File> {
-        let out: &Path = &self.args.out;
-        std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
-        std::fs::File::options().write(true).open("/dev/null").context("cannot open /dev/null")
-    }
-}
-
-/// Counts the outcomes of the replayed runs.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct ReplayTally {
-    hits: u32,
-    /// Number of runs that found a violation, but not the one being reproduced.
-    n_other_violations: u32,
-    /// Number of runs whose verdict was `valid` or `invalid`, rather than `unknown` or missing.
-    n_conclusive: u32,
-    undecided: u32,
-}
-
-impl ReplayTally {
-    /// Counts one run's verdict. Returns whether the run violated `target_rule`; without a target
-    /// rule, any violation counts.
-    fn add_verdict(&mut self, saved: Option<SavedVerdict>, target_rule: Option<&str>) -> bool {
-        let rules: Vec<String> = saved
-            .iter()
-            .flat_map(SavedVerdict::violations)
-            .map(|finding: &SavedFinding| finding.rule.clone())
-            .collect();
-        let is_hit = match target_rule {
-            Some(target_rule) => rules.iter().any(|rule| rule == target_rule),
-            None => !rules.is_empty(),
-        };
-        let is_decided =
-            saved.is_some_and(|saved| matches!(saved.verdict, Verdict::Valid | Verdict::Invalid));
-        self.hits += u32::from(is_hit);
-        self.n_other_violations += u32::from(!is_hit && !rules.is_empty());
-        self.n_conclusive += u32::from(is_decided);
-        self.undecided += u32::from(!is_decided);
-        is_hit
-    }
-
-    fn describe(&self, target_rule: Option<&str>) -> String {
-        let interval = confidence_interval(wilson_interval(self.hits, self.n_conclusive));
-        let what = match target_rule {
-            Some(rule) => format!("the violation ({rule}) recurred"),
-            None => "a violation occurred".to_owned(),
-        };
-        let mut text =
-            format!("{what} in {} of {} runs ({interval})\n", self.hits, self.n_conclusive);
-        if self.n_other_violations > 0 {
-            text.push_str(&format!(
-                "{} other runs found a different violation\n",
-                self.n_other_violations
-            ));
-        }
-        if self.undecided > 0 {
-            text.push_str(&format!("{} more runs were inconclusive\n", self.undecided));
-        }
-        text
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn stored_verdict(verdict: Verdict, rule: &str) -> Option<SavedVerdict> {
-        let finding = SavedFinding {
-            rule: rule.into(),
-            verdict,
-            class: None,
-            message: "it is so".into(),
-            evidence: Vec::new(),
-            neighbourhood: None,
-        };
-        Some(SavedVerdict { verdict, findings: vec![finding], broke_ns: None })
-    }
 
     #[test]
     fn an_old_rate_has_hits() {
@@ -529,42 +535,5 @@ mod tests {
         for wrong in ["", "9", "0/20", "21/20", "a/b"] {
             assert!(rate(wrong).is_err(), "{wrong}");
         }
-    }
-
-    #[test]
-    fn another_violation_is_not_the_one_that_is_looked_for() {
-        let mut tally = ReplayTally::default();
-        assert!(tally.add_verdict(
-            stored_verdict(Verdict::Invalid, "linearizability"),
-            Some("linearizability")
-        ));
-        assert!(
-            !tally
-                .add_verdict(stored_verdict(Verdict::Invalid, "trace T8"), Some("linearizability"))
-        );
-        assert!(!tally.add_verdict(
-            stored_verdict(Verdict::Valid, "linearizability"),
-            Some("linearizability")
-        ));
-        assert!(
-            !tally
-                .add_verdict(stored_verdict(Verdict::Vacuous, "vacuity"), Some("linearizability"))
-        );
-        assert!(!tally.add_verdict(None, Some("linearizability")));
-        assert_eq!(
-            tally,
-            ReplayTally { hits: 1, n_other_violations: 1, n_conclusive: 3, undecided: 2 }
-        );
-        let text = tally.describe(Some("linearizability"));
-        assert!(
-            text.starts_with(
-                "the violation (linearizability) recurred in 1 of 3 runs (95 % confidence interval: 6 to 79 %)"
-            ),
-            "{text}"
-        );
-        assert!(
-            ReplayTally::default().add_verdict(stored_verdict(Verdict::Invalid, "trace T8"), None),
-            "any will do"
-        );
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::campaign::replay::levels;
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
 use crate::campaign::shrink::report;
 use crate::campaign::shrink::{self, Options, ShrinkHint};
@@ -44,6 +45,11 @@ pub(super) struct ShrinkArgs {
     #[arg(long, conflicts_with = "program")]
     simulator: bool,
 
+    /// Shrink a run against the already running cluster that it tested, one run at a time: write
+    /// keys that start with `squall-`, and inject the faults of its cluster file
+    #[arg(long, conflicts_with_all = ["simulator", "program", "jobs"])]
+    live: bool,
+
     /// Directory for the minimized plan and the intermediate steps; repeating the command resumes
     /// from there [default: results/shrink-RUN]
     #[arg(long, value_name = "DIR")]
@@ -51,6 +57,9 @@ pub(super) struct ShrinkArgs {
 
     #[command(flatten)]
     program: ProgramArgs,
+
+    #[command(flatten)]
+    cluster_dir: ClusterDirArgs,
 
     /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
@@ -80,6 +89,14 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let input = history_file::resolve_input(&args.input, &args.out)?;
     let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
     let mut original = RunToReplay::load(&input, &args.history, &args.with)?;
+    if !args.simulator {
+        let has_own_program = args.program.program.is_some();
+        let needs = ClusterDirNeeds { has_own_program, ..ClusterDirNeeds::default() };
+        original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
+        original.show_commands(&input, &args.program);
+        original.check_live_flag(args.live)?;
+        super::network::adapt_replay_to_host(&mut original.plan);
+    }
     original.omissions.iter().for_each(|what| {
         stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
@@ -101,14 +118,27 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let root_group =
         stored.and_then(|stored| group::classify_failure(original.plan.system.name(), &stored));
     let root_group = root_group.map_or_else(|| first_group.clone(), |(group, _)| group);
-    let mut triggered_variants = match args.simulator {
-        // The simulator does not support event-triggered faults.
+    let mut triggered_variants = match args.simulator || args.live {
+        // Neither the simulator nor a running cluster supports event-triggered faults.
         true => Vec::new(),
         false => levels::event_triggered_plans(&original.plan, &input, &args.history)?,
     };
     // Episodes reproduce a violation more often than their recorded times, so they are tried first.
     if let Some(episodes) = triggered_variants.iter_mut().find(|plan| plan.has_episodes()) {
         std::mem::swap(&mut original.plan, episodes);
+    }
+    let hint = match input.run_dir() {
+        Some(dir) => ShrinkHint::from_run(dir, &original.plan),
+        None => {
+            let history = history_file::read_history(&input.history_path(), &args.history)?;
+            ShrinkHint::from_history(&history, &original.plan)
+        }
+    };
+    let mut run_args = Vec::new();
+    if !args.simulator {
+        run_args = original.select_program_under_test(&args.program, &input)?;
+        run_args.extend(original.upgrade_args());
+        run_args.extend(args.live.then(|| "--live".into()));
     }
     let options = Options {
         // A shrink that began with the client-visible violation resumes with the same target.
@@ -118,18 +148,15 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
             root_group
         },
         triggered_variants,
-        hint: input.run_dir().map(ShrinkHint::from_run).unwrap_or_default(),
-        run_args: match args.simulator {
-            true => Vec::new(),
-            false => original.select_program_under_test(&args.program, &input)?,
-        },
+        hint,
+        run_args,
         simulated: args.simulator,
         plan: original.plan,
         out_dir: to,
         run,
         budget: Duration::from_millis(args.budget),
         runs: args.runs,
-        jobs: args.jobs.map_or(n_cpus, u32::from),
+        jobs: if args.live { 1 } else { args.jobs.map_or(n_cpus, u32::from) },
     };
     let result = shrink::shrink_run(&options)?;
     stdout::print(&report::render_text(&result, &options.out_dir));

@@ -9,7 +9,9 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use flate2::read::GzDecoder;
 
+use crate::command_line::shell_quote_path;
 use crate::exit::usage;
+use crate::image::cache::{cache_root, default_cache_root};
 
 /// Modules for networking, link faults and disk faults. Built-in or missing ones are skipped.
 const GUEST_MODULES: [&str; 24] = [
@@ -48,17 +50,14 @@ pub(crate) struct GuestKernel {
 }
 
 /// Returns the directory into which [`download_command`] unpacks a kernel.
-fn kernel_cache_dir() -> Option<PathBuf> {
-    let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
-    let xdg_cache = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
-    let cache = xdg_cache.map(PathBuf::from).or_else(home)?;
-    Some(cache.join("squall/kernel"))
+fn kernel_cache_dir() -> PathBuf {
+    cache_root().join("kernel")
 }
 
 /// Returns a shell command that downloads and unpacks a kernel without installing it.
 fn download_command() -> String {
-    let dir = kernel_cache_dir().unwrap_or_else(|| "/var/cache/squall/kernel".into());
-    let dir = dir.display();
+    let dir = kernel_cache_dir();
+    let dir = shell_quote_path(&std::path::absolute(&dir).unwrap_or(dir));
     let os_release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     // The metapackage only depends on the newest kernel. Ubuntu packages the modules separately.
     let (metapackage, awk_action) = if os_release.contains("ubuntu") {
@@ -78,8 +77,10 @@ impl GuestKernel {
     /// # Errors
     /// A usage error that explains how to obtain a kernel.
     pub(crate) fn find() -> Result<GuestKernel> {
-        let cache_dir = kernel_cache_dir().into_iter();
-        GuestKernel::find_in(&cache_dir.chain([PathBuf::from("/")]).collect::<Vec<_>>())
+        // A kernel that was downloaded before `SQUALL_CACHE` was set is still of use.
+        let default_dir = default_cache_root().map(|dir| dir.join("kernel"));
+        let roots = [Some(kernel_cache_dir()), default_dir, Some("/".into())];
+        GuestKernel::find_in(&roots.into_iter().flatten().collect::<Vec<_>>())
     }
 
     fn find_in(roots: &[PathBuf]) -> Result<GuestKernel> {
@@ -112,7 +113,10 @@ impl GuestKernel {
         Err(match unreadable {
             Some(image) => usage(
                 format!("the kernel image {} is readable only by root", image.display()),
-                format!("make the kernel image readable: `sudo chmod a+r {}`", image.display()),
+                format!(
+                    "make the kernel image readable: `sudo chmod a+r {}`",
+                    shell_quote_path(&image)
+                ),
             ),
             None => usage(
                 "`--exact` needs a Linux kernel image to boot its VM, but none was found",

@@ -19,6 +19,7 @@ mod kernel;
 mod machine;
 mod port;
 mod recording;
+mod replay_state;
 mod snapshot;
 mod snapshot_archive;
 mod watchdog;
@@ -76,7 +77,11 @@ pub(crate) fn record_divergent_run(
     new_run_dir: &RunDirectory,
 ) -> Result<()> {
     let signals = SignalReceiver::install()?;
+    // Refuse an unknown format before the replay up to `at_ms`, which takes long.
+    let base = VmSnapshot::find_for_recorded_run(recording, original_run, out_dir)?;
+    replay_state::check_format(&base.devices_file())?;
     let snapshot = VmSnapshot::at_time(recording, original_run, out_dir, at_ms, &signals)?;
+    replay_state::clear_pending_event(&snapshot.devices_file())?;
     record_from_snapshot(&snapshot, &recording.orders, divergence_seed, new_run_dir, &signals)
 }
 
@@ -141,26 +146,26 @@ pub(crate) fn replay_and_collect_files_at(
 
 /// Puts a copy of the run's VM snapshot into `run_dir`, calls `archive_run`, and removes the copy.
 /// The run's archive then has everything needed for a replay. If the run has no VM recording or its
-/// snapshot is missing, only calls `archive_run`.
+/// snapshot is missing, only calls `archive_run`. Its argument says whether the copy is there.
 ///
 /// # Errors
 /// If the snapshot cannot be archived, or `archive_run` fails.
 pub(crate) fn with_snapshot_in_run_dir<R>(
     run_dir: &RunDirectory,
     out_dir: &Path,
-    archive_run: impl FnOnce() -> Result<R>,
+    archive_run: impl FnOnce(bool) -> Result<R>,
 ) -> Result<R> {
-    let Some(recording) = VmRecording::load(run_dir)? else { return archive_run() };
+    let Some(recording) = VmRecording::load(run_dir)? else { return archive_run(false) };
     let snapshot = match VmSnapshot::find_for_recorded_run(&recording, run_dir, out_dir) {
         Ok(snapshot) => snapshot,
         Err(why) => {
             stdout::print_note(&format!("the archive will not support exact replay: {why:#}"));
-            return archive_run();
+            return archive_run(false);
         }
     };
     let snapshot_archive = snapshot::snapshot_archive_path(run_dir);
     let packed = snapshot_archive::pack_snapshot(&snapshot.dir, &snapshot_archive)
-        .and_then(|()| archive_run());
+        .and_then(|()| archive_run(true));
     // The snapshot is as large as the rest of the run, and the archive has a copy.
     let _ = fs::remove_file(&snapshot_archive);
     packed

@@ -61,6 +61,11 @@ impl VmSnapshot {
         Some(VmSnapshot { info, dir })
     }
 
+    /// Returns the path of the file in which QEMU saved the state of the CPU and the devices.
+    pub(super) fn devices_file(&self) -> PathBuf {
+        self.dir.join("devices")
+    }
+
     /// Finds the VM snapshot from which a recorded run started. Looks in the results directory
     /// `out`, then in the run's parent directory, and finally unpacks the archive that
     /// `squall pack` stored with the run.
@@ -81,8 +86,7 @@ impl VmSnapshot {
         if !packed.is_file() {
             return Err(usage(
                 format!("the VM snapshot {name} that this run needs is missing"),
-                "run `squall pack RUN` on the machine that recorded the run; the archive includes \
-                 the snapshot",
+                "pack the run on the machine that recorded it; the archive includes the snapshot",
             ));
         }
         let dir = out.join(SNAPSHOTS_DIR);
@@ -296,42 +300,8 @@ fn replay_and_snapshot(
     vm.load_state(SEEK_STATE)?;
     vm.save_state(START_STATE)?;
     vm.shut_down()?;
-    clear_pending_replay_event(&dir.join("devices"))
-        .context("cannot start a new replay log at the requested time")?;
     for name in ["log", "orders", "said", "console", "errors"] {
         fs::remove_file(dir.join(name)).with_context(|| format!("cannot remove {name}"))?;
     }
-    Ok(())
-}
-
-/// Edits a VM state that was saved during a replay, so that QEMU can start a new recording from it.
-///
-/// QEMU has a flag for "an event was read from the replay log but not yet processed", which must be
-/// cleared (qemu/replay/replay-snapshot.c, `vmstate_replay`).
-fn clear_pending_replay_event(device_state_file: &Path) -> Result<()> {
-    /// The bytes that start QEMU's `replay` section: the name's length, then the name. The
-    /// section's instance number and version follow.
-    const SECTION: &[u8] = b"\x06replay";
-    const VERSION_OFFSET: usize = SECTION.len() + 4;
-    /// Byte offset, within QEMU's `replay` section, of the flag that marks an unprocessed event.
-    /// The fields before it are two clocks, two instruction counts and the event kind.
-    const PENDING_FLAG_OFFSET: usize = VERSION_OFFSET + 4 + 16 + 8 + 4 + 4;
-    let mut bytes = fs::read(device_state_file)?;
-    let sections = bytes.windows(SECTION.len()).enumerate().filter(|(_, part)| *part == SECTION);
-    let flags = sections.filter_map(|(start, _)| {
-        let version = bytes.get(start + VERSION_OFFSET..start + VERSION_OFFSET + 4)?;
-        let from = start + PENDING_FLAG_OFFSET;
-        // The flag has four bytes before version 3, and one byte from then on.
-        let to = from + if version < &[0, 0, 0, 3][..] { 4 } else { 1 };
-        let offset = u64::from_be_bytes(bytes.get(to..to + 8)?.try_into().ok()?);
-        Some((offset, from..to))
-    });
-    // Pick the state with the lowest log offset; the other one is in the middle of the replayed
-    // log.
-    let (_, first) = flags
-        .min_by_key(|(offset, _)| *offset)
-        .context("cannot find the replay log offset in the VM snapshot")?;
-    bytes[first].fill(0);
-    fs::write(device_state_file, bytes)?;
     Ok(())
 }

@@ -49,6 +49,22 @@ const ENTRY_VERSION: u32 = 1;
 /// Locks on the cache entries that this process uses, held until it exits.
 static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
+fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// Returns the directory of all of Squall's caches.
+pub(crate) fn cache_root() -> PathBuf {
+    let chosen = variable(DIR_VARIABLE).map(PathBuf::from).or_else(default_cache_root);
+    chosen.unwrap_or_else(|| std::env::temp_dir().join("squall"))
+}
+
+/// Returns the cache directory in the user's home, which is used unless `SQUALL_CACHE` is set.
+pub(crate) fn default_cache_root() -> Option<PathBuf> {
+    let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
+    Some(variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(home)?.join("squall"))
+}
+
 /// The current user's cache of images or releases.
 pub(crate) struct ArtifactCache {
     dir: PathBuf,
@@ -65,11 +81,7 @@ impl ArtifactCache {
     /// # Errors
     /// A usage error if the directory is unusable or the size limit is invalid.
     pub(crate) fn open(category: &str) -> Result<ArtifactCache> {
-        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-        let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
-        let cache_home = || variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(home);
-        let default_dir = || cache_home().unwrap_or_else(std::env::temp_dir).join("squall");
-        let dir = variable(DIR_VARIABLE).map_or_else(default_dir, PathBuf::from).join(category);
+        let dir = cache_root().join(category);
         let size = match variable(SIZE_VARIABLE) {
             None => Some(DEFAULT_SIZE_GB),
             Some(text) => text.to_str().and_then(|text| text.parse().ok()).filter(|size| *size > 0),

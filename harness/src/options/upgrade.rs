@@ -7,7 +7,6 @@ use anyhow::Result;
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::plan::upgrade::{RollingUpgrade, add_rolling_restarts};
-use crate::results::RunDirectory;
 use crate::systems::SystemPlan;
 use crate::systems::program::TestedProgram;
 
@@ -81,10 +80,9 @@ fn format_upgrade_from_flag(program: &Path) -> String {
     format!("--upgrade-from={}", program.display())
 }
 
-/// Returns the `squall run` arguments that repeat a saved run's upgrade, if it had one.
-pub(crate) fn upgrade_args_for_replay(run_dir: &RunDirectory) -> Vec<String> {
-    let Ok(Some(upgrade)) = RollingUpgrade::from_run_dir(run_dir) else { return Vec::new() };
-    let args =
-        UpgradeArgs { upgrade_from: Some(upgrade.from.path), schema_bug: upgrade.schema_bug };
+/// Returns the `squall run` arguments that repeat a saved run's upgrade.
+pub(crate) fn upgrade_args_for_replay(upgrade: &RollingUpgrade) -> Vec<String> {
+    let RollingUpgrade { from, schema_bug } = upgrade;
+    let args = UpgradeArgs { upgrade_from: Some(from.path.clone()), schema_bug: *schema_bug };
     args.to_run_args()
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 use flate2::read::GzDecoder;
 use tar::Archive;
 
-use super::{FORMAT_VERSION, MANIFEST_FILE, PackManifest};
+use super::{CLUSTER_FILES_DIR, FORMAT_VERSION, MANIFEST_FILE, PackManifest};
 use crate::codec;
 use crate::exit::usage;
 use crate::results::RunDirectory;
@@ -71,6 +71,12 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<UnpackedRun> {
             "this file is not an archive written by `squall pack`{why}"
         )));
     };
+    // The manifest also marks the run as someone else's, and `squall serve` writes none.
+    let manifest = run_dir.root().join(MANIFEST_FILE);
+    if !manifest.exists() {
+        fs::write(&manifest, "{}\n")
+            .with_context(|| format!("cannot write {}", manifest.display()))?;
+    }
     if let Err(error) = extracted {
         extractor.problems.push(format!("the archive is truncated or corrupt: {error:#}"));
     }
@@ -132,10 +138,11 @@ impl RunExtractor {
                     return Ok(());
                 }
                 self.manifest = Some(manifest);
-                self.extract_file(out, &run, &name, &mut text.as_bytes())?;
+                self.extract_file(out, &run, &name, None, &mut text.as_bytes())?;
                 continue;
             }
-            self.extract_file(out, &run, &name, &mut entry)?;
+            let mode = entry.header().mode().ok().filter(|_| name.starts_with(CLUSTER_FILES_DIR));
+            self.extract_file(out, &run, &name, mode, &mut entry)?;
         }
         Ok(())
     }
@@ -146,6 +153,7 @@ impl RunExtractor {
         out: &Path,
         run: &str,
         name: &Path,
+        mode: Option<u32>,
         from: &mut dyn Read,
     ) -> Result<()> {
         if self.run_dir.is_none() {
@@ -160,6 +168,11 @@ impl RunExtractor {
             .with_context(|| format!("cannot create {}", parent.display()))?;
         let file = OpenOptions::new().write(true).create_new(true).open(&to);
         let mut file = file.with_context(|| format!("cannot write {}", to.display()))?;
+        if let Some(mode) = mode {
+            // No set-user-ID bit, and no write access for other users.
+            file.set_permissions(fs::Permissions::from_mode((mode & 0o775) | 0o400))
+                .with_context(|| format!("cannot set the mode of {}", to.display()))?;
+        }
         let remaining = BYTES_MAX - self.bytes;
         let copied = io::copy(&mut from.take(remaining), &mut file)
             .with_context(|| format!("cannot extract `{}`", name.display()))?;
@@ -224,7 +237,8 @@ fn split_entry_path(path: &Path) -> Option<(String, PathBuf)> {
 }
 
 /// Returns `dir` as a run directory if this archive was already unpacked there. Its manifest must
-/// equal `manifest`, and its plan and history files must have their full size.
+/// equal `manifest`, its plan and history files must have their full size, and the
+/// cluster's files must be unchanged.
 fn reuse_unpacked_run(dir: &Path, manifest: &str) -> Option<RunDirectory> {
     let existing = codec::read_file(dir.join(MANIFEST_FILE)).ok()?;
     let files: PackManifest = codec::from_json(manifest).ok()?;
@@ -234,6 +248,13 @@ fn reuse_unpacked_run(dir: &Path, manifest: &str) -> Option<RunDirectory> {
     let is_needed = |entry: &&super::PackedFile| {
         ["plan.json", "replay.json", "history.jsonl"].contains(&entry.name.as_str())
     };
-    let is_reusable = existing == manifest && files.files.iter().filter(is_needed).all(is_complete);
+    let is_unchanged = |entry: &super::PackedFile| {
+        !Path::new(&entry.name).starts_with(CLUSTER_FILES_DIR)
+            || (is_complete(entry)
+                && sha256(&dir.join(&entry.name)).is_ok_and(|it| it == entry.sha256))
+    };
+    let is_reusable = existing == manifest
+        && files.files.iter().filter(is_needed).all(is_complete)
+        && files.files.iter().all(is_unchanged);
     is_reusable.then(|| RunDirectory::from_path(dir))
 }

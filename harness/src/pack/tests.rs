@@ -34,7 +34,7 @@ fn packed_run() -> (TempDir, RunDirectory, PathBuf) {
     fs::write(node.trace(), "a trace").unwrap();
     fs::write(node.data().join("wal"), "much data").unwrap();
     let file = home.path().join("run.tar.gz");
-    let bytes = pack(&run, &file).unwrap();
+    let bytes = pack(&run, None, &file).unwrap().bytes;
     assert_eq!(bytes, fs::metadata(&file).unwrap().len());
     (home, run, file)
 }
@@ -147,4 +147,28 @@ fn altered_newer_and_unrelated_archives_are_reported() {
     assert_eq!(code_for_error(&unrelated), USAGE);
     assert!(unrelated.to_string().contains("neither a plan nor a history"), "{unrelated:#}");
     assert_eq!(fs::read_dir(&out).unwrap().count(), 1, "nothing else is left there");
+}
+
+#[test]
+fn unreadable_entries_are_skipped_unless_the_run_needs_them() {
+    use std::os::unix::fs::PermissionsExt;
+    let (_home, run, file) = packed_run();
+    let node = run.node("n1");
+    let locked = [node.root().join("written/work/work"), node.root().join("locked")];
+    locked.iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
+    let set_mode = |path: &PathBuf, mode| {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    };
+    locked.iter().for_each(|dir| set_mode(dir, 0));
+    // Drop root's ability to read any file. Capabilities are per thread.
+    let mut sets = rustix::thread::capabilities(None).unwrap();
+    sets.effective = rustix::thread::CapabilitySet::empty();
+    rustix::thread::set_capabilities(None, sets).unwrap();
+    let written = pack(&run, None, &file).unwrap();
+    let skipped: Vec<_> = written.unreadable.iter().map(|(name, _)| name).collect();
+    assert_eq!(skipped, [Path::new("nodes/n1/locked")]);
+    set_mode(&run.history(), 0);
+    let error = pack(&run, None, &file).unwrap_err();
+    assert!(format!("{error:#}").contains("history.jsonl"), "{error:#}");
+    locked.iter().for_each(|dir| set_mode(dir, 0o700));
 }

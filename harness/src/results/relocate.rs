@@ -36,10 +36,13 @@ impl RunDirectory {
         ];
         for path in texts {
             let Ok(text) = fs::read_to_string(&path) else { continue };
-            let mut renamed = text.replace(&old_path, &new_path);
-            for escape in [escape_html, escape_json] {
-                renamed = renamed.replace(&escape(&old_path), &escape(&new_path));
-            }
+            let own_escape = match path.extension().and_then(|extension| extension.to_str()) {
+                Some("html") => escape_html,
+                Some("json") => escape_json,
+                _ => str::to_owned,
+            };
+            let escapes = [own_escape, str::to_owned, escape_html, escape_json];
+            let renamed = replace_all(&text, &escapes.map(|it| (it(&old_path), it(&new_path))));
             if renamed != text
                 && let Err(error) = super::store::write_atomically(&path, &renamed)
             {
@@ -49,6 +52,13 @@ impl RunDirectory {
             }
         }
     }
+}
+
+/// Replaces the first string of each pair with the second, in one pass: a new path often contains
+/// the old one. Where several pairs match, the first one applies.
+fn replace_all(text: &str, pairs: &[(String, String)]) -> String {
+    let Some(((old, new), others)) = pairs.split_first() else { return text.to_owned() };
+    text.split(old.as_str()).map(|part| replace_all(part, others)).collect::<Vec<_>>().join(new)
 }
 
 fn escape_html(text: &str) -> String {
@@ -74,7 +84,8 @@ mod tests {
             fs::write(run.report(), format!("`squall replay '{here}'`")).unwrap();
             fs::write(run.report_page(), format!("<code>{}</code>", escape_html(&here))).unwrap();
             fs::write(run.report_data(), format!("{{\"at\":\"{}\"}}", escape_json(&here))).unwrap();
-            let to = out.path().join(format!("{name} kept"));
+            // The new path contains the old one, and needs escaping even if the old one does not.
+            let to = std::path::PathBuf::from(format!("{here}-<kept>"));
             let moved = run.move_to(&to).unwrap();
             let there = to.display().to_string();
             let read = |path| fs::read_to_string(path).unwrap();

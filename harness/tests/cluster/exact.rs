@@ -80,3 +80,18 @@ fn a_recorded_run_replays_byte_for_byte_or_is_rejected() {
     assert_eq!(exit_code(&other), 254, "{}", other.text());
     assert!(other.stderr.contains("missing or corrupt"), "{}", other.text());
 }
+
+#[test]
+#[ignore = "nightly: needs QEMU and a kernel image, and emulates five runs"]
+fn a_branch_of_a_recording_replays_byte_for_byte_from_its_pack() {
+    let Some(squall) = exact_or_skip() else { return };
+    let args = ["run", "quorum", "--exact", "--nodes=3", "--time=2s", "--rate=10", "--faults=none"];
+    let run = squall.run(&args);
+    assert!([0, 3].contains(&exit_code(&run)), "{}", run.text());
+    let branch = squall.run(&["replay", "latest", "--exact", "--at=1s", "--branch=1"]);
+    assert!(branch.stdout.contains("0 of 1 branches"), "{}", branch.text());
+    let packed = squall.run(&["pack", "latest", "--to=run.tar.gz"]);
+    assert!(packed.stderr.contains("`squall replay run.tar.gz --exact`"), "{}", packed.text());
+    let again = squall.run(&["replay", "run.tar.gz", "--exact", "--out=elsewhere"]);
+    assert!(again.stdout.contains("byte-identical to the recording"), "{}", again.text());
+}

@@ -176,10 +176,31 @@ fn a_correct_cluster_is_valid_under_its_own_faults_and_keeps_its_other_keys() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_stale_node_of_a_live_cluster_is_found() {
-    let (_cluster, squall) = setup(true);
+fn a_stale_node_of_a_live_cluster_is_found_and_replayed_only_with_the_flag() {
+    let (cluster, squall) = setup(true);
     let run = wait_for_output(spawn_live_run(&squall, &["--time", "4s", "--faults", "none"]));
     assert_eq!(exit_code(&run), 1, "{}", run.text());
+    let packed = squall.run(&["pack", "latest", "--to", "run.tar.gz"]);
+    assert!(packed.stderr.contains("`squall replay run.tar.gz --live`"), "{}", packed.text());
+    let values = || cluster.shared.values.lock().expect("no server panics").clone();
+    let before = values();
+    for args in [
+        &["replay", "latest", "--runs", "2"][..],
+        &["replay", "run.tar.gz"],
+        &["replay", "results/latest/history.jsonl", "--until-fail"],
+        &["shrink", "run.tar.gz"],
+    ] {
+        let refused = squall.run(args);
+        assert_eq!(exit_code(&refused), 254, "{}", refused.text());
+        let hint = format!("`squall {} --live`", args.join(" "));
+        assert!(refused.stderr.contains(&hint), "{}", refused.text());
+    }
+    assert_eq!(values(), before);
+    let state = squall.dir().join("state").display().to_string();
+    let args = ["replay", "run.tar.gz", "--until-fail", "--runs", "5", "--live"];
+    let again = wait_for_output(squall.spawn_with_env(&args, &[("XDG_STATE_HOME", &state)]));
+    assert!(again.stdout.contains("reproduced the violation"), "{}", again.text());
+    assert_ne!(values(), before);
 }
 
 fn send_signal(pid: i32, signal: Signal) {

@@ -28,6 +28,7 @@ mod mixed;
 mod old_kernel;
 mod online;
 mod operations;
+mod packs;
 mod planted_bugs;
 mod printed_commands;
 mod quirky_store;

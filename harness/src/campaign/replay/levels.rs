@@ -88,7 +88,13 @@ pub(crate) fn plan_for_replay_level(
         }
         ReplayLevel::Seed => {
             let generated = input.run_dir().map(|dir| dir.plan()).filter(|plan| plan.is_file());
-            read_plan(&generated.ok_or_else(|| refuse("this run has no plan.json"))?)
+            let mut plan =
+                read_plan(&generated.ok_or_else(|| refuse("this run has no plan.json"))?)?;
+            // Run the commands that the user was shown, from the directory that was chosen.
+            if [&plan, recorded_plan].iter().any(|it| it.system.settings().is_from_cluster_file()) {
+                plan.system = recorded_plan.system.clone();
+            }
+            Ok(RunPlan { network: recorded_plan.network, ..plan })
         }
         ReplayLevel::Events | ReplayLevel::Leader | ReplayLevel::Stall => {
             let trigger = match level {

@@ -2,7 +2,9 @@
 
 mod from_history;
 pub(crate) mod levels;
+pub(crate) mod location;
 pub(crate) mod original;
+pub(crate) mod tally;
 mod triggered;
 
 pub(crate) use self::triggered::LogAppendTrigger;

@@ -1,7 +1,7 @@
 //! Loads the plan, program and violation of the original run that is being replayed.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use squall_checker::check::{NodeTraceAvailability, check_history};
@@ -9,13 +9,16 @@ use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
 use crate::campaign::replay::from_history::reconstruct_plan;
+use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds, current_command_with};
 use crate::codec;
 use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::{read_plan, with_cluster_file};
 use crate::options::program::{self, ProgramArgs};
-use crate::pack::HostMachineInfo;
+use crate::options::upgrade::upgrade_args_for_replay;
+use crate::pack::{self, HostMachineInfo};
 use crate::plan::RunPlan;
+use crate::plan::upgrade::RollingUpgrade;
 use crate::report::stdout;
 use crate::results::group;
 use crate::results::saved_verdict::SavedVerdict;
@@ -31,6 +34,10 @@ pub(crate) struct RunToReplay {
     pub(crate) omissions: Vec<String>,
     /// The program that the original run tested.
     original_program: Option<TestedProgram>,
+    /// The rolling upgrade of the original run.
+    upgrade: Option<RollingUpgrade>,
+    /// The cluster file as it is now, if it still exists.
+    cluster_file: Option<PathBuf>,
 }
 
 /// The violation that the original run reported.
@@ -48,15 +55,21 @@ impl RunToReplay {
         history: &HistoryArgs,
         args: &[String],
     ) -> Result<RunToReplay> {
+        let upgrade = input.run_dir().and_then(|dir| RollingUpgrade::from_run_dir(dir).ok()?);
+        let new = |plan, omissions, original_program| RunToReplay {
+            plan,
+            omissions,
+            original_program,
+            upgrade: upgrade.clone(),
+            cluster_file: None,
+        };
         if let Some(dir) = input.run_dir().filter(|_| args.is_empty()) {
             let kept =
                 [dir.replay_plan_file(), dir.plan()].into_iter().filter(|plan| plan.exists());
             for plan in kept.map(|kept| read_plan(&kept)) {
                 let original_program = TestedProgram::from_run_directory(dir);
                 match plan {
-                    Ok(plan) => {
-                        return Ok(RunToReplay { plan, omissions: Vec::new(), original_program });
-                    }
+                    Ok(plan) => return Ok(new(plan, Vec::new(), original_program)),
                     Err(error) => stdout::print_note(&format!("{error:#}")),
                 }
             }
@@ -68,20 +81,127 @@ impl RunToReplay {
             && args.is_empty()
             && is_plan(path)
         {
-            return Ok(RunToReplay {
-                plan: read_plan(path)?,
-                omissions: Vec::new(),
-                original_program: None,
-            });
+            return Ok(new(read_plan(path)?, Vec::new(), None));
         }
         let history = history_file::read_history(&input.history_path(), history)?;
         let reconstructed = reconstruct_plan(&history, args)?;
         let original_program = history.header.as_ref().and_then(TestedProgram::from_header);
-        Ok(RunToReplay {
-            plan: reconstructed.plan,
-            omissions: reconstructed.omissions,
-            original_program,
-        })
+        Ok(new(reconstructed.plan, reconstructed.omissions, original_program))
+    }
+
+    /// Points the plan and the programs at the directory that has the cluster file's scripts now.
+    ///
+    /// # Errors
+    /// A usage error if there is no such directory.
+    pub(crate) fn locate_cluster_dir(
+        &mut self,
+        args: &ClusterDirArgs,
+        input: &CheckInput,
+        needs: ClusterDirNeeds,
+    ) -> Result<()> {
+        let SystemPlan::ClusterFile(settings) = &mut self.plan.system else {
+            return match args.files {
+                Some(_) => {
+                    Err(usage("`--files` requires a run of a cluster file", "remove `--files`"))
+                }
+                None => Ok(()),
+            };
+        };
+        let (old_dir, dir) = (settings.files.clone(), args.find_dir(settings, input, needs)?);
+        self.cluster_file = pack::find_cluster_file(settings, &dir).map(|(path, _)| path);
+        if dir == old_dir {
+            return Ok(());
+        }
+        let has_space = |dir: &Path| dir.to_string_lossy().contains(char::is_whitespace);
+        if has_space(&dir) && !has_space(&old_dir) && !needs.runs_nothing {
+            stdout::print_note(&format!(
+                "{} contains a space, so commands that do not quote `$FILES` will fail; choose \
+                 another place with `--out` or `--files`",
+                dir.display()
+            ));
+        }
+        pack::move_cluster_dir(settings, &dir);
+        let older = self.upgrade.iter_mut().map(|upgrade| &mut upgrade.from);
+        for program in self.original_program.iter_mut().chain(older) {
+            program.path = pack::rebase_path(&program.path, &old_dir, &dir);
+        }
+        Ok(())
+    }
+
+    /// Returns the paths of the programs that the original run got with `--program` and
+    /// `--upgrade-from`.
+    pub(crate) fn named_programs(&self) -> Vec<PathBuf> {
+        let named = self.original_program.iter().filter(|program| program.named);
+        let all = named.chain(self.upgrade.iter().map(|upgrade| &upgrade.from));
+        all.map(|program| program.path.clone()).collect()
+    }
+
+    /// Prints the commands that a replay runs, unless the input is one of the user's own runs. Call
+    /// this before anything is run, including a program's `--version`.
+    pub(crate) fn show_commands(&self, input: &CheckInput, program: &ProgramArgs) {
+        if input.run_dir().is_some_and(|dir| !pack::is_imported(dir)) {
+            return;
+        }
+        let mut rows: Vec<(String, String)> = Vec::new();
+        let mut add = |name: &str, value: String| rows.push((name.to_owned(), value));
+        let named = self.original_program.iter().filter(|it| it.named).map(|it| &it.path);
+        let named = program.program.iter().chain(named).next();
+        named.iter().for_each(|path| add("program", path.display().to_string()));
+        let older = self.upgrade.iter();
+        older.for_each(|upgrade| add("upgrade from", upgrade.from.path.display().to_string()));
+        if let SystemPlan::ClusterFile(settings) = &self.plan.system {
+            let cluster = &settings.cluster;
+            add("$FILES", settings.files.display().to_string());
+            cluster
+                .program
+                .iter()
+                .filter(|_| named.is_none())
+                .for_each(|it| add("program", it.clone()));
+            cluster.image.iter().for_each(|image| add("image", image.clone()));
+            cluster.nodes.iter().for_each(|node| add("running node", node.clone()));
+            rows.extend(pack::cluster_commands(cluster));
+        }
+        if rows.is_empty() {
+            return;
+        }
+        stdout::print_note("replaying this run executes the following with your permissions:");
+        let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+        for (name, value) in &rows {
+            for (number, line) in value.lines().enumerate() {
+                let name = if number == 0 { name } else { "" };
+                stdout::print_note(&format!("  {name:width$}  {line}"));
+            }
+        }
+    }
+
+    /// Checks that the user passed `--live` if, and only if, the run tested a running cluster.
+    ///
+    /// # Errors
+    /// A usage error otherwise.
+    pub(crate) fn check_live_flag(&self, is_live: bool) -> Result<()> {
+        let name = self.plan.system.name();
+        match (self.plan.system.settings().is_existing_cluster(), is_live) {
+            (true, false) => Err(usage(
+                format!(
+                    "{name} is an already running cluster, which Squall does not modify by default"
+                ),
+                format!(
+                    "to write keys that start with `squall-` to it, and to inject the run's faults \
+                     again, run `{}`",
+                    current_command_with(|command| command.arg("--live"))
+                ),
+            )),
+            (false, true) => Err(usage(
+                format!("--live needs an already running cluster, but Squall starts {name} itself"),
+                "remove `--live`",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the arguments of `squall run` that repeat the run's rolling upgrade, if it had one.
+    pub(crate) fn upgrade_args(&self) -> Vec<OsString> {
+        self.upgrade.iter().flat_map(upgrade_args_for_replay).map(OsString::from).collect()
     }
 
     /// Returns the program named in `args`, or else in the original run. `None` means the default.
@@ -96,7 +216,9 @@ impl RunToReplay {
         match original.identify_again(system) {
             Ok(program) => Ok(Some(program)),
             Err(why) => {
-                stdout::print_note(&format!("{why:#}; testing the default program instead"));
+                stdout::print_note(&format!(
+                    "{why:#}; testing the default program instead (choose another with `--program`)"
+                ));
                 Ok(None)
             }
         }
@@ -110,12 +232,16 @@ impl RunToReplay {
     /// Fails if `use_current_file` is set and the file is unreadable or incompatible with the run.
     pub(crate) fn choose_cluster_file_version(&mut self, use_current_file: bool) -> Result<()> {
         let SystemPlan::ClusterFile(original) = &self.plan.system else { return Ok(()) };
-        let Some(file) = original.cluster_file_path() else { return Ok(()) };
-        let current = match with_cluster_file(self.plan.clone(), &file) {
+        let Some(file) = self.cluster_file.clone() else { return Ok(()) };
+        let mut current = match with_cluster_file(self.plan.clone(), &file) {
             Ok(current) => current,
             Err(error) if use_current_file => return Err(error),
             Err(_) => return Ok(()),
         };
+        if let SystemPlan::ClusterFile(current) = &mut current.system {
+            // The system of a `squall.toml` is named after its directory, which may be another one.
+            current.name.clone_from(&original.name);
+        }
         let is_same = matches!(
             &current.system, SystemPlan::ClusterFile(current) if current.cluster == original.cluster
         );

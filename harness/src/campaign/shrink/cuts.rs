@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_workloads::Options;
 
+use super::ShrinkHint;
 use crate::codec;
 use crate::plan::{RunPlan, WorkloadPlan, node_names};
 use crate::systems::SystemPlan;
@@ -23,6 +23,9 @@ const TAIL_MS_MIN: u64 = 500;
 /// slightly later in the next run.
 const MARGIN_MS: u64 = 500;
 
+/// Duration of the recovery phase of a plan that has no faults left.
+const RECOVERY_MS_MIN: u64 = 1_000;
+
 /// Minimum duration to which a fault is shortened.
 const FAULT_MS_MIN: u64 = 200;
 
@@ -32,6 +35,10 @@ const FAULT_MS_MIN: u64 = 200;
 pub(crate) enum PlanReduction {
     /// Ends the fault phase early, at `at_ms`.
     EndFaultsAt { at_ms: u64 },
+    /// Removes every fault.
+    AllFaults,
+    /// Shortens the recovery phase.
+    Recovery,
     /// Removes one fault.
     Fault { kind: String, id: u64 },
     /// Removes one workload from a mix.
@@ -58,6 +65,8 @@ impl fmt::Display for PlanReduction {
             PlanReduction::EndFaultsAt { at_ms } => {
                 write!(formatter, "everything after {at_ms} ms")
             }
+            PlanReduction::AllFaults => formatter.write_str("all faults"),
+            PlanReduction::Recovery => formatter.write_str("most of the recovery phase"),
             PlanReduction::Fault { kind, id } => write!(formatter, "{kind} {id}"),
             PlanReduction::Workload(label) => write!(formatter, "the workload {label}"),
             PlanReduction::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
@@ -73,14 +82,22 @@ impl fmt::Display for PlanReduction {
     }
 }
 
-/// Information from a failing run that suggests which parts of its plan can be removed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShrinkHint {
-    /// Time of the last operation in the violation's witness, in milliseconds since the workload
-    /// started.
-    pub(crate) proved_ms: Option<u64>,
-    /// Key on which the violation occurred.
-    pub(crate) key: Option<String>,
+/// Returns the large steps to try before the search, best first. The faults after the witness
+/// cannot have caused it, and many violations need no fault at all.
+pub(crate) fn opening_reductions(plan: &RunPlan, hint: &ShrinkHint) -> Vec<Vec<PlanReduction>> {
+    let end = hint.proved_ms.and_then(|at_ms| end_at(plan, at_ms + MARGIN_MS));
+    let no_faults = (!plan.schedule.is_empty()).then_some(PlanReduction::AllFaults);
+    let mut steps = Vec::new();
+    if let Some(end) = &end {
+        // Without faults, there is nothing to recover from.
+        let recovery =
+            (plan.timing.recovery_ms > RECOVERY_MS_MIN).then_some(PlanReduction::Recovery);
+        steps
+            .push([Some(end.clone()), no_faults.clone(), recovery].into_iter().flatten().collect());
+    }
+    steps.extend([end, no_faults].into_iter().flatten().map(|reduction| vec![reduction]));
+    steps.dedup();
+    steps
 }
 
 /// Returns the reductions that leave a valid plan. Those that shorten a fault or the idle time
@@ -131,13 +148,17 @@ pub(crate) fn candidate_reductions(
 /// Returns a reduction that ends the fault phase after the violation or after the last fault,
 /// whichever is earlier.
 fn early_end_reduction(plan: &RunPlan, hint: &ShrinkHint) -> Option<PlanReduction> {
-    let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
     // A crash at a crash point waits for the recovery from the last, however long that takes.
     let are_ends_known = plan.schedule.iter().filter(|it| it.is_paced_crash()).count() <= 1;
     let last_ms = plan.schedule.iter().map(|it| it.at_ms + it.for_ms).max();
     let last_ms = last_ms.filter(|_| are_ends_known);
     let proved = hint.proved_ms.map(|at_ms| at_ms + MARGIN_MS);
-    let at_ms = [proved, last_ms].into_iter().flatten().min()?;
+    end_at(plan, [proved, last_ms].into_iter().flatten().min()?)
+}
+
+/// Returns a reduction that ends the fault phase at `at_ms`, if that saves enough time.
+fn end_at(plan: &RunPlan, at_ms: u64) -> Option<PlanReduction> {
+    let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
     let at_ms = at_ms.max(plan.timing.warm_up_ms + TAIL_MS_MIN);
     (at_ms + TAIL_MS_MIN <= end_ms).then_some(PlanReduction::EndFaultsAt { at_ms })
 }
@@ -146,6 +167,7 @@ fn node_count_reduction(plan: &RunPlan) -> Option<PlanReduction> {
     let nodes = plan.system.nodes();
     // A topology assigns each node a location, such as a rack, so its node count is fixed.
     let is_free = plan.topology.is_none() && plan.spares == 0;
+    let is_free = is_free && !plan.system.settings().is_existing_cluster();
     (is_free && nodes > NODES_MIN).then(|| PlanReduction::Nodes((nodes - 2).max(NODES_MIN)))
 }
 
@@ -176,6 +198,12 @@ fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan>
     let mut plan = plan.clone();
     match reduction {
         PlanReduction::EndFaultsAt { at_ms } => truncate_fault_phase(&mut plan, *at_ms),
+        PlanReduction::AllFaults => plan.retain_injections(|_| false),
+        PlanReduction::Recovery => {
+            plan.timing.recovery_ms = RECOVERY_MS_MIN;
+            let end_us = plan.timing.total_ms() * 1_000;
+            plan.script.retain(|scripted| scripted.at_us < end_us);
+        }
         PlanReduction::Fault { id, .. } => plan.retain_injections(|injection| injection.id != *id),
         PlanReduction::Workload(label) => {
             let WorkloadPlan::Mixed(mixed) = &plan.workload else { return None };

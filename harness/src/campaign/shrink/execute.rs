@@ -2,21 +2,20 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use serde_json::Value;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
 use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer};
-use crate::codec;
+use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::read_witness_summary;
+use crate::systems::SystemPlan;
 
 /// Number of times that the original plan should reproduce the violation before shrinking starts.
 /// That gives a rough estimate of its reproduction rate.
@@ -106,7 +105,13 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         interrupted: false,
     };
     let plan = match before {
-        Some(plan) if session.store.state.before.hits > 0 => {
+        Some(mut plan) if session.store.state.before.hits > 0 => {
+            // The cluster file's directory may have moved since the last session.
+            if let SystemPlan::ClusterFile(current) = &options.plan.system {
+                let mut current = current.clone();
+                current.nodes = plan.system.nodes();
+                plan.system = SystemPlan::ClusterFile(current);
+            }
             let steps = session.store.state.steps.len();
             stdout::print_note(&format!(
                 "resuming after {steps} steps in {}",
@@ -257,13 +262,21 @@ impl ShrinkSession {
             self.interrupted = true;
             return Ok(None);
         };
+        // If the first runs refuse to start, so will all others.
+        if self.runs == 0
+            && attempts.iter().all(|attempt| attempt.dir.is_none())
+            && let Some(why) = attempts.iter().find_map(|it| it.last_error.strip_prefix("error: "))
+        {
+            self.reproducer.remove_run_dirs();
+            return Err(usage(format!("the run cannot be replayed: {why}"), ""));
+        }
         self.store.state.runs += jobs;
         self.runs += jobs;
         self.recent_durations.push_front(began.elapsed() / jobs);
         self.recent_durations.truncate(5);
         let seen = attempts
             .into_iter()
-            .map(|attempt| self.record_finished_run(attempt))
+            .map(|attempt| self.record_finished_run(attempt, plan))
             .collect::<Result<_>>()?;
         self.report_progress();
         Ok(Some(seen))
@@ -274,9 +287,10 @@ impl ShrinkSession {
     fn record_finished_run(
         &mut self,
         attempt: FinishedAttempt,
+        plan: &RunPlan,
     ) -> Result<(AttemptOutcome, ShrinkHint)> {
         let FinishedAttempt { outcome: seen, dir, last_error: last_words } = attempt;
-        let hint = dir.as_ref().map(ShrinkHint::from_run).unwrap_or_default();
+        let hint = dir.as_ref().map(|dir| ShrinkHint::from_run(dir, plan)).unwrap_or_default();
         match (&seen, &dir) {
             (AttemptOutcome::Hit, Some(dir)) => {
                 self.store.count_violation_description(read_witness_summary(dir).as_deref());
@@ -337,30 +351,5 @@ impl ShrinkOracle for ShrinkSession {
             what.join(", ")
         ));
         self.store.save_smaller_plan(plan, left_out)
-    }
-}
-
-impl ShrinkHint {
-    /// Reads the time and key of the violation from a failed run's directory. The hint is empty if
-    /// the run's witness has no operations.
-    pub(crate) fn from_run(dir: &RunDirectory) -> ShrinkHint {
-        let lines = |path: PathBuf| {
-            let text = fs::read_to_string(path).unwrap_or_default();
-            let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            lines.collect::<Vec<_>>()
-        };
-        let times = lines(dir.witness_history());
-        let last_ns = times.iter().filter_map(|line| line["time"].as_u64()).max();
-        let is_begin = |line: &&Value| line["value"]["name"] == "warm-up";
-        let history = last_ns.map(|_| lines(dir.history())).unwrap_or_default();
-        let began_ns = history.iter().find(is_begin).and_then(|line| line["time"].as_u64());
-        let verdict = fs::read_to_string(dir.verdict()).unwrap_or_default();
-        let verdict: Value = codec::from_json(&verdict).unwrap_or_default();
-        ShrinkHint {
-            proved_ms: last_ns
-                .zip(began_ns)
-                .map(|(last, began)| last.saturating_sub(began).div_ceil(1_000_000)),
-            key: verdict["witness"]["key"].as_str().map(str::to_owned),
-        }
     }
 }

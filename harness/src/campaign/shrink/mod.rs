@@ -7,6 +7,7 @@
 
 mod cuts;
 mod execute;
+mod hint;
 pub(crate) mod report;
 mod search;
 mod store;
@@ -15,15 +16,19 @@ mod tests;
 
 use anyhow::Result;
 
-pub(crate) use self::cuts::{PlanReduction, ShrinkHint};
-use self::cuts::{apply_reductions, candidate_reductions};
+pub(crate) use self::cuts::PlanReduction;
+use self::cuts::{apply_reductions, candidate_reductions, opening_reductions};
 pub(crate) use self::execute::{Options, ShrinkResult, shrink_run};
+pub(crate) use self::hint::ShrinkHint;
 use self::search::BayesianShrinker;
 pub(crate) use self::store::{
     EXAMPLE, OTHERS, PLAN, ReproductionRate, read_progress, read_target_failure_group,
 };
 
 use crate::plan::RunPlan;
+
+/// Maximum number of runs that are spent on one opening step.
+const OPENING_RUNS_MAX: u32 = 6;
 
 /// Tests whether a candidate plan still reproduces the violation.
 pub(crate) trait ShrinkOracle {
@@ -62,6 +67,23 @@ pub(crate) fn shrink_plan(
     (n_failures, n_runs): (u32, u32),
     oracle: &mut impl ShrinkOracle,
 ) -> Result<(bool, RunPlan)> {
+    // Give each opening step as many runs as the original plan needs for one reproduction.
+    let runs_per_step = n_runs.div_ceil(n_failures.max(1)).clamp(1, OPENING_RUNS_MAX);
+    'opening: for wanted in opening_reductions(&plan, &hint) {
+        let (smaller, removed) = apply_reductions(&plan, &wanted);
+        let mut n_misses = 0;
+        while n_misses < runs_per_step && removed == wanted {
+            match oracle.test_plan(&smaller)? {
+                None => return Ok((false, plan)),
+                Some(CandidateResult::Miss(n_runs)) => n_misses += n_runs.max(1),
+                Some(CandidateResult::Hit(next)) => {
+                    oracle.save_smaller_plan(&smaller, &removed)?;
+                    (plan, hint) = (smaller, next);
+                    break 'opening;
+                }
+            }
+        }
+    }
     let mut search = BayesianShrinker::new(n_failures, n_runs);
     for with_lengths in [false, true] {
         search.set_removal_candidates(candidate_reductions(&plan, &hint, with_lengths));

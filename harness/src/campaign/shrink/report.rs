@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use crate::campaign::shrink::ShrinkResult;
+use crate::command_line::SquallCommand;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::report::formatting::{escape_text, plural};
 
@@ -58,13 +59,13 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
             "a smaller plan may exist; run the same command again to continue shrinking".into(),
         );
     }
-    let args = outcome.run_args.iter().map(|arg| format!(" {}", arg.display()));
-    let args: String = args.collect();
-    let file = outcome.file.display();
-    lines.push(match outcome.simulated {
-        true => format!("run the minimized plan: `squall sim {file} --runs 100`"),
-        false => format!("run the minimized plan: `squall run --plan {file}{args}`"),
-    });
+    let command = match outcome.simulated {
+        true => SquallCommand::new("sim").path(&outcome.file).option("--runs", 100),
+        false => SquallCommand::new("run")
+            .path_option("--plan", &outcome.file)
+            .args(outcome.run_args.iter().map(|arg| arg.display())),
+    };
+    lines.push(format!("run the minimized plan: `{command}`"));
     let example = outcome.example.iter();
     lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
     lines

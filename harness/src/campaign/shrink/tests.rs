@@ -85,3 +85,41 @@ fn faults_after_the_violation_are_cut_first() {
     assert!(short.schedule.iter().all(|it| it.at_ms + it.for_ms <= at_ms));
     assert!(short.schedule.len() < plan.schedule.len() && !short.schedule.is_empty());
 }
+
+/// A mock store that always fails if `fails` accepts the plan, and that allows only `runs_left` runs.
+struct BudgetedStore {
+    fails: fn(&RunPlan) -> bool,
+    runs_left: u32,
+}
+
+impl ShrinkOracle for BudgetedStore {
+    fn test_plan(&mut self, plan: &RunPlan) -> Result<Option<CandidateResult>> {
+        assert_eq!(plan.validate(), Ok(()));
+        let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
+        self.runs_left = runs_left;
+        let hit = (self.fails)(plan).then(ShrinkHint::default);
+        Ok(Some(hit.map_or(CandidateResult::Miss(1), CandidateResult::Hit)))
+    }
+
+    fn save_smaller_plan(&mut self, _plan: &RunPlan, _left_out: &[PlanReduction]) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn the_first_runs_end_the_plan_after_the_witness_and_drop_all_faults() {
+    let episodes = ["raft", "--time=30s", "--faults=episodes", "--seed=1"].map(str::to_owned);
+    for plan in [faulty_plan(1), plan_from_args(&episodes).expect("a plan")] {
+        let shrink = |proved_ms, fails, runs_left| {
+            let (hint, mut store) =
+                (ShrinkHint { proved_ms, key: None }, BudgetedStore { fails, runs_left });
+            let (_, small) = shrink_plan(plan.clone(), hint, (2, 2), &mut store).expect("runs");
+            (small.schedule.is_empty(), small.timing.warm_up_ms + small.timing.storm_ms)
+        };
+        let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
+        assert_eq!(shrink(Some(9_000), |_| true, 1), (true, 9_500));
+        assert_eq!(shrink(Some(9_000), |plan| !plan.schedule.is_empty(), 2), (false, 9_500));
+        assert_eq!(shrink(Some(9_000), |plan| plan.timing.storm_ms > 12_000, 3), (true, end_ms));
+        assert_eq!(shrink(None, |_| true, 1), (true, end_ms));
+    }
+}

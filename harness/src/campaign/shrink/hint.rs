@@ -1,0 +1,97 @@
+//! Reads from a failed run when and on which key its violation occurred.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use squall_checker::check::timeline::Timeline;
+use squall_checker::check::{NodeTraceAvailability, check_history};
+use squall_checker::history::History;
+
+use crate::codec;
+use crate::plan::RunPlan;
+use crate::results::RunDirectory;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// Information from a failing run that suggests which parts of its plan can be removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShrinkHint {
+    /// Time of the last operation in the violation's witness, in milliseconds on the clock of the
+    /// plan's schedule.
+    pub(crate) proved_ms: Option<u64>,
+    /// Key on which the violation occurred.
+    pub(crate) key: Option<String>,
+}
+
+impl ShrinkHint {
+    /// Reads the hint from the directory of a failed run of `plan`. It is empty if the run's
+    /// witness has no operations.
+    pub(crate) fn from_run(dir: &RunDirectory, plan: &RunPlan) -> ShrinkHint {
+        let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
+        let proved_ms = last_operation_ns(&read(dir.witness_history())).and_then(|last_ns| {
+            let history = read(dir.history());
+            let phases: Vec<&str> = history.lines().filter(|it| it.contains("\"phase\"")).collect();
+            schedule_time_ms(last_ns, &History::read(phases.join("\n").as_bytes()).ok()?, plan)
+        });
+        let verdict: Value = codec::from_json(&read(dir.verdict())).unwrap_or_default();
+        ShrinkHint { proved_ms, key: verdict["witness"]["key"].as_str().map(str::to_owned) }
+    }
+
+    /// Checks a history that has no run directory, to find its witness.
+    pub(crate) fn from_history(history: &History, plan: &RunPlan) -> ShrinkHint {
+        let result = check_history(history, NodeTraceAvailability::Missing);
+        let operations = result.witness.as_ref().map(|witness| witness.history_lines());
+        let operations = operations.map(|lines| String::from_utf8_lossy(&lines).into_owned());
+        let transactions = || Some(result.levels.as_ref()?.primary_violation()?.history.clone());
+        let last_ns = operations.or_else(transactions).and_then(|it| last_operation_ns(&it));
+        let proved_ms = last_ns.and_then(|last_ns| schedule_time_ms(last_ns, history, plan));
+        ShrinkHint { proved_ms, key: None }
+    }
+}
+
+/// Returns the latest time of a client's event in the lines of a witness.
+fn last_operation_ns(witness: &str) -> Option<u64> {
+    let events = witness.lines().filter_map(|line| codec::from_json::<Value>(line).ok());
+    events.filter(|it| it["process"].is_number()).filter_map(|it| it["time"].as_u64()).max()
+}
+
+/// Converts a time in `history` to the schedule's clock, which omits any extension of the warm-up.
+fn schedule_time_ms(time_ns: u64, history: &History, plan: &RunPlan) -> Option<u64> {
+    let origin_ns = plan.schedule_origin_ns(&Timeline::from_history(history))?;
+    Some(time_ns.saturating_sub(origin_ns).div_ceil(NS_PER_MS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::plan::plan_from_args;
+
+    #[test]
+    fn a_run_and_its_history_alone_give_the_time_of_the_witness_on_the_schedule() {
+        let mut plan = plan_from_args(&["raft".into(), "--seed=1".into()]).unwrap();
+        plan.timing.warm_up_ms = 1_000;
+        let event = |ms: u64, rest: &str| format!("{{\"time\":{},{rest}}}\n", ms * NS_PER_MS);
+        let phase = |ms, name: &str| {
+            let mark = r#""type":"info","process":"harness","f":"phase""#;
+            event(ms, &format!(r#"{mark},"value":{{"name":"{name}"}}"#))
+        };
+        let witness = [
+            event(6_100, r#""type":"invoke","process":0,"f":"write","key":"x","value":1"#),
+            event(6_200, r#""type":"ok","process":0,"f":"write","key":"x","value":1"#),
+            event(6_300, r#""type":"invoke","process":1,"f":"read","key":"x","value":null"#),
+            event(6_400, r#""type":"ok","process":1,"f":"read","key":"x","value":null"#),
+        ]
+        .concat();
+        // The warm-up took 3 s longer than planned.
+        let history = phase(2_000, "warm-up") + &phase(6_000, "storm") + &witness;
+        let dir = tempfile::tempdir().unwrap();
+        let run = RunDirectory::from_path(dir.path());
+        fs::write(run.history(), &history).unwrap();
+        fs::write(run.witness_history(), witness).unwrap();
+        assert_eq!(ShrinkHint::from_run(&run, &plan).proved_ms, Some(1_400));
+        let history = History::read(history.as_bytes()).unwrap();
+        assert_eq!(ShrinkHint::from_history(&history, &plan).proved_ms, Some(1_400));
+    }
+}

@@ -1,0 +1,91 @@
+//! Lists the commands of a cluster file, and points them at another directory.
+
+use std::path::{Path, PathBuf};
+
+use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
+
+/// Returns each command of a cluster file with the name of its field, such as `fault.outage.end`.
+pub(crate) fn cluster_commands(cluster: &ClusterFile) -> Vec<(String, String)> {
+    let mut cluster = cluster.clone();
+    commands_mut(&mut cluster).into_iter().map(|(field, line)| (field, line.clone())).collect()
+}
+
+fn commands_mut(cluster: &mut ClusterFile) -> Vec<(String, &mut String)> {
+    let fields = [
+        ("init", cluster.init.as_mut()),
+        ("run", Some(&mut cluster.run).filter(|run| !run.is_empty())),
+        ("ready", cluster.ready.as_mut()),
+        ("setup", cluster.setup.as_mut()),
+        ("client", cluster.client.as_mut()),
+        ("leader", cluster.leader.as_mut()),
+        ("members", cluster.members.as_mut()),
+        ("join", cluster.join.as_mut()),
+        ("leave", cluster.leave.as_mut()),
+        ("version", cluster.version.as_mut()),
+    ];
+    let own = fields.into_iter().filter_map(|(field, line)| Some((field.to_owned(), line?)));
+    let faults = cluster.fault.iter_mut().flat_map(|(name, fault)| {
+        let steps = [
+            ("start", Some(&mut fault.start)),
+            ("end", fault.end.as_mut()),
+            ("check", fault.check.as_mut()),
+        ];
+        steps.into_iter().filter_map(move |(step, it)| Some((format!("fault.{name}.{step}"), it?)))
+    });
+    own.chain(faults).collect()
+}
+
+/// Makes `dir` the directory of the cluster file. Absolute paths into the old directory follow.
+pub(crate) fn move_cluster_dir(settings: &mut ClusterFileSettings, dir: &Path) {
+    let old_dir = std::mem::replace(&mut settings.files, dir.to_owned());
+    let cluster = &mut settings.cluster;
+    let has_image = cluster.image.is_some();
+    let rewrite = |text: &mut String| *text = replace_dir(text, &old_dir, &dir.to_string_lossy());
+    for (field, line) in commands_mut(cluster) {
+        // The paths in this command are those of the image.
+        if !(has_image && field == "run") {
+            rewrite(line);
+        }
+    }
+    cluster.program.iter_mut().chain(&mut cluster.image).for_each(rewrite);
+    let programs = std::mem::take(&mut settings.programs).into_iter();
+    let moved = programs.map(|(path, hash)| (rebase_path(&path, &old_dir, dir), hash));
+    settings.programs = moved.filter(|(path, _)| path.exists()).collect();
+}
+
+/// Returns the place in `new_dir` of a path in `old_dir`. Other paths are returned unchanged.
+pub(crate) fn rebase_path(path: &Path, old_dir: &Path, new_dir: &Path) -> PathBuf {
+    let inside = path.strip_prefix(old_dir).ok().filter(|_| old_dir.parent().is_some());
+    inside.map_or_else(|| path.to_owned(), |inside| new_dir.join(inside))
+}
+
+/// Replaces `dir` with `replacement` wherever it starts an absolute path in `text`.
+pub(super) fn replace_dir(text: &str, dir: &Path, replacement: &str) -> String {
+    let Some(dir) = dir.parent().and(dir.to_str()) else { return text.to_owned() };
+    let is_in_name = |char: char| char.is_alphanumeric() || "._-+~".contains(char);
+    let (mut replaced, mut copied) = (String::new(), 0);
+    for (start, _) in text.match_indices(dir) {
+        let end = start + dir.len();
+        let is_inside_path = text[..start].ends_with(|char| is_in_name(char) || char == '}');
+        if !is_inside_path && !text[end..].starts_with(is_in_name) {
+            replaced.extend([&text[copied..start], replacement]);
+            copied = end;
+        }
+    }
+    replaced + &text[copied..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paths_into_the_directory_are_replaced() {
+        let text = "/a/db/x --c=/a/db /a/db2/x /srv/a/db/x ${HOME}/a/db '/a/db/y z'";
+        assert_eq!(
+            replace_dir(text, Path::new("/a/db"), "/a/db/new"),
+            "/a/db/new/x --c=/a/db/new /a/db2/x /srv/a/db/x ${HOME}/a/db '/a/db/new/y z'"
+        );
+        assert_eq!(replace_dir(text, Path::new("/"), "/new"), text);
+    }
+}
