@@ -10,17 +10,19 @@ use crate::campaign::replay::original::RunToReplay;
 use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exact;
-use crate::exit::{self, usage};
+use crate::exit::{self, UsageError, usage};
 use crate::image::CachedImage;
 use crate::options::checking::parse_byte_size;
 use crate::options::history_file::{self, HistoryArgs};
-use crate::pack::{self, ClusterFilesToPack, ImportedClusterFiles, WrittenPack, format_size};
+use crate::pack::{
+    self, ClusterFilesToPack, ImportedClusterFiles, OmittedFile, WrittenPack, format_size,
+};
 use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
-use crate::results::CheckInput;
+use crate::results::{CheckInput, RunDirectory};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
-use crate::systems::program::sha256;
+use crate::systems::program::{TestedProgram, sha256};
 
 /// Arguments of `squall pack`.
 #[derive(Debug, clap::Args)]
@@ -80,7 +82,7 @@ pub(super) fn run_pack(args: &PackArgs) -> Result<u8> {
     let (written, has_vm) = exact::with_snapshot_in_run_dir(dir, &args.out, |has_vm| {
         Ok((pack::pack(dir, cluster.as_ref(), &to)?, has_vm))
     })?;
-    let elsewhere = original.as_ref().map(|it| external_needs(it, cluster.as_ref()));
+    let elsewhere = original.as_ref().map(|it| external_needs(it, dir, cluster.as_ref()));
     stdout::print(&describe(&to, &written, cluster.as_ref(), &elsewhere.unwrap_or_default()));
     if has_vm && cluster.is_some() {
         stdout::print_note(
@@ -110,8 +112,8 @@ fn choose_cluster_files(
     if let Err(error) = args.cluster_dir.find_dir(settings, input, ClusterDirNeeds::default())
         && !settings.files.is_dir()
     {
-        stdout::print_error(&error);
-        stdout::print_note("packing the run without the scripts of its cluster file");
+        let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
+        stdout::print_note(&format!("packing no scripts, because {error}; {hint}"));
     }
     let cluster_file = cluster_file_to_pack(&recorded, &settings.files);
     let mut includes: Vec<PathBuf> =
@@ -123,7 +125,14 @@ fn choose_cluster_files(
     let programs = original.named_programs();
     let mut selection =
         pack::select_files(settings, &cluster_file.0, (&programs, &includes), args.max_size)?;
-    for earlier in imported.into_iter().flat_map(|imported| imported.omitted) {
+    // The run needed the scripts that it hashed, even if they are gone now.
+    let hashed = recorded.programs.keys().filter_map(|it| it.strip_prefix(&recorded.files).ok());
+    let gone = hashed.filter(|name| !settings.files.join(name).exists()).map(|name| OmittedFile {
+        name: name.to_owned(),
+        reason: "it no longer existed when the run was packed".into(),
+        is_required: true,
+    });
+    for earlier in gone.chain(imported.into_iter().flat_map(|imported| imported.omitted)) {
         if !selection.files.contains_key(&earlier.name) {
             selection.omitted.retain(|file| file.name != earlier.name);
             selection.omitted.push(earlier);
@@ -181,7 +190,11 @@ fn relative_to_dir(path: &Path, dir: &Path) -> PathBuf {
 }
 
 /// Names the programs and images from outside the cluster file's directory that the run used.
-fn external_needs(original: &RunToReplay, cluster: Option<&ClusterFilesToPack>) -> Vec<String> {
+fn external_needs(
+    original: &RunToReplay,
+    run: &RunDirectory,
+    cluster: Option<&ClusterFilesToPack>,
+) -> Vec<String> {
     let is_outside = |path: &PathBuf| cluster.is_none_or(|it| !path.starts_with(&it.dir));
     let mut programs = original.named_programs();
     let mut needs = Vec::new();
@@ -194,6 +207,10 @@ fn external_needs(original: &RunToReplay, cluster: Option<&ClusterFilesToPack>) 
         needs.extend(image.filter(is_elsewhere).map(|name| format!("the image {name}")));
         let others = settings.programs.keys().filter(|path| !programs.contains(path));
         programs.extend(others.cloned().collect::<Vec<_>>());
+        // A script may have started the server.
+        let server = TestedProgram::from_run_directory(run).and_then(|program| program.starts);
+        let server = server.map(|server| server.path).filter(|path| !programs.contains(path));
+        programs.extend(server);
     }
     needs.extend(programs.into_iter().filter(is_outside).map(|path| {
         match CachedImage::from_dir(&path) {
@@ -229,7 +246,7 @@ fn describe(
     let sections = [
         ("packed", &packed[..]),
         ("left out", &omitted[..]),
-        ("needed on the other machine", external_needs),
+        ("not packed, but used by the run", external_needs),
     ];
     for (heading, lines) in sections.into_iter().filter(|(_, lines)| !lines.is_empty()) {
         let _ = writeln!(text, "{heading}:");

@@ -121,6 +121,8 @@ impl ReferenceScanner<'_> {
         let is_computed = |head: &str| head.is_empty() || head.contains(['$', '{', '}']);
         let inside = word.rsplit_once("}/").or_else(|| word.split_once('/'));
         let inside = inside.filter(|(head, _)| is_computed(head) && !words::is_compound(head));
+        let is_one_path = word.starts_with("$(") && word.matches(")/").count() == 1;
+        let inside = word.split_once(")/").filter(|_| is_one_path).or(inside);
         let name = inside.map_or(word, |(_, name)| name);
         if name.starts_with("./") || name.starts_with("../") {
             self.add_module(name);

@@ -108,9 +108,9 @@ fn what_a_script_imports_or_sources_is_followed() {
     let dir = ClusterDir::new(&[
         (
             "bin/start",
-            "#!/bin/sh\n# notes.txt\n. \"$(dirname \"$0\")/lib.sh\"\nnode $D/../c.js $1.txt\n",
+            "#!/bin/sh\n# notes.txt\n. \"$(dirname \"$0\")/l b.sh\"\nnode $D/../c.js $1.txt\n",
         ),
-        ("bin/lib.sh", "python3 \"${FILES}/main.py\"\n"),
+        ("bin/l b.sh", "python3 \"${FILES}/main.py\"\n"),
         ("main.py", python),
         ("one.py", "import main\n"),
         ("pkg/__init__.py", ""),
@@ -124,7 +124,7 @@ fn what_a_script_imports_or_sources_is_followed() {
     ]);
     assert_eq!(
         dir.files_of_run("$FILES/bin/start"),
-        "bin/lib.sh|bin/start|c.js|conf/c.json|d.js|main.py|one.py|pkg/__init__.py|\
+        "bin/l b.sh|bin/start|c.js|conf/c.json|d.js|main.py|one.py|pkg/__init__.py|\
          pkg/sub/two.py|pkg/three.py"
     );
     assert_eq!(
