@@ -1,6 +1,8 @@
 //! Enforces repository rules that the compiler cannot: allowed dependencies, layers, names, module
 //! headers, and that documents name only existing files.
 
+#[path = "tidy/commands.rs"]
+mod commands;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/layers.rs"]

@@ -131,20 +131,20 @@ fn commands_after_a_run_on_a_running_cluster_work_as_printed() {
 fn commands_of_fuzzing_campaigns_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
     let fuzz = format!("squall fuzz {STORE} --seed 7 --runs 1 --shard 0/1 --budget 15s");
-    shell.run(&format!("{fuzz} --out 'my part' -- {BROKEN}"), &[1]);
+    shell.run(&format!("{fuzz} --out 'my part' -- {BROKEN}"), &[0]);
     shell.run("squall merge 'my part' --out 'my nights/first night'", &[1]);
     shell.run("squall report 'my nights'", &[0]);
-    shell.assert_suggestions_work(&["^squall replay 'my part/"]);
+    shell.assert_suggestions_work(&["^squall replay 'my part/", "^squall merge 'my part'"]);
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn commands_of_gates_and_comparisons_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
-    shell.write("my store/kv.toml", CLUSTER_FILE);
+    shell.write("kv.toml", CLUSTER_FILE.replace("$FILES", "$FILES/my store"));
     let check = format!("name = 'no stale reads'\nrun = 'kv.toml {BROKEN}'\nruns = 1");
     shell.write("my store/my gate.toml", format!("squall_gate = 1\n[[check]]\n{check}\n"));
-    shell.run("cd 'my store' && squall gate 'my gate.toml' --dry-run", &[0]);
+    shell.run("squall gate 'my store/my gate.toml' --dry-run", &[0]);
     shell.run("squall gate 'my store/my gate.toml' --seed 3 --out 'my gate'", &[1]);
     let settings = "'quorum --r 1 --w 1 --no-write-back' --profiles partitions --time 3s";
     shell.run(&format!("squall compare {settings} --repetitions 1 --out 'my table'"), &[0, 1]);

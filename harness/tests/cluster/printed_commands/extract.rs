@@ -17,6 +17,8 @@ pub(super) fn commands_in_file(path: &Path, text: &str) -> Vec<String> {
     static CODE: LazyLock<Regex> = LazyLock::new(|| pattern(r"</?(code|kbd)( [^>]*)?>"));
     static TAG: LazyLock<Regex> = LazyLock::new(|| pattern(r"<[^>]*>"));
     match path.extension().and_then(|extension| extension.to_str()) {
+        // The logs of nodes record commands that only work inside the sandbox.
+        _ if path.iter().any(|part| part == "nodes") => Vec::new(),
         Some("txt" | "md") => commands_in_text(text),
         // Text stands between tags and in attributes, both of which escape these characters.
         Some("xml") => {
