@@ -17,6 +17,10 @@ use crate::systems::cluster_file::ClusterFileSettings;
 /// The number of runs with which to measure how often a violation reproduces.
 const REPLAY_RUNS: u32 = 10;
 
+/// The options of `squall check` that say how to check a history, rather than how to read it.
+const CHECKER_OPTIONS: [&str; 5] =
+    ["--model", "--model-program", "--model-timeout", "--level", "--budget"];
+
 /// The words with which a remedy of the checker refers to `squall doctor`.
 const SELF_TEST: &str = "client self-test";
 
@@ -61,6 +65,12 @@ impl<'a> FollowUpCommands<'a> {
     /// Repeats the check with the limits `budget`.
     pub(super) fn check_with_budget(&self, budget: &str) -> Option<SquallCommand> {
         self.check_with(&self.report.objects.check_options.clone().with("--budget", budget))
+    }
+
+    /// Prints an operation, once `--op` is added. It reads the history as the check did.
+    pub(super) fn show(&self) -> SquallCommand {
+        let options = self.report.objects.check_options.clone().without(&CHECKER_OPTIONS);
+        SquallCommand::new("show").path(self.input).typed(&options)
     }
 
     /// Replays the recording of a run in the emulator.

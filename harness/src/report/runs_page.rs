@@ -14,6 +14,7 @@ use super::run_page::verdict_badge;
 use super::stats::RunStats;
 use super::summary::RunListEntry;
 use super::text;
+use crate::command_line::SquallCommand;
 use squall_checker::check::timeline::Timeline;
 
 /// The data for one page of the run list.
@@ -137,7 +138,7 @@ pub(crate) fn render_live_page(name: &str, history: &History) -> String {
         traces: None,
         run_dir: None,
         violations: &[],
-        run_name: name,
+        show_command: &SquallCommand::new("show").path(name).to_string(),
     };
     let phase = timeline.phases.last().map_or("start", |(_, phase)| phase.as_str());
     let main = html! {

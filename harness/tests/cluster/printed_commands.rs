@@ -76,6 +76,7 @@ fn commands_after_checks_simulations_and_errors_work_as_printed() {
     shell.assert_suggestions_work(&[
         "^squall check 'my history.jsonl' --model register --init 0 --fields write=set --numbers$",
         "^squall sim quorum .*--versions coordinator-local --out 'my runs' --runs 1 --seed 7$",
+        "^squall show 'my history.jsonl' --init 0 --fields write=set --op 1$",
         "^squall run --plan 'my plan.json'$",
         "^squall replay 'a run.jsonl' ",
     ]);

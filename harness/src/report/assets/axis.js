@@ -215,7 +215,7 @@ const describe = (i) => `operation ${ops.number[i]}: ${did(i)}, ${OUTCOMES[ops.o
 } after about ${lasted(took(i))}, invoked at ${seconds(ops.at[i], 6)}`;
 function pick(i) {
   picked = i;
-  const command = `squall show ${axis.run} --op ${ops.number[i]}`;
+  const command = `${axis.show} --op ${ops.number[i]}`;
   said.textContent = i < 0 ? '' : `${describe(i)}. Details: ${command}`;
 }
 function follow() {

@@ -63,8 +63,8 @@ pub(super) struct AxisSources<'a> {
     pub(super) traces: Option<&'a NodeTraces>,
     pub(super) run_dir: Option<&'a RunDirectory>,
     pub(super) violations: &'a [ViolationInterval],
-    /// The argument that identifies the run in suggested commands.
-    pub(super) run_name: &'a str,
+    /// The `squall show` command for this run, without an operation.
+    pub(super) show_command: &'a str,
 }
 
 /// The kind of chart in which a lane shows the operations.
@@ -137,8 +137,8 @@ pub(super) struct TimeAxis {
     faults: Vec<(u64, u64)>,
     /// Numbers of ok, failed and indeterminate operations in each time bucket.
     counts: Vec<[u64; 3]>,
-    /// The argument that selects this run in the example `squall` commands on the page.
-    run: String,
+    /// The `squall show` command for this run, without an operation.
+    show: String,
     /// Number of operations that the timeline draws. A long history is sampled, so this may be less
     /// than the total.
     drawn: usize,
@@ -185,7 +185,7 @@ impl TimeAxis {
             flags: Vec::new(),
             faults: Vec::new(),
             counts: vec![[0; 3]; N_BUCKETS],
-            run: sources.run_name.to_owned(),
+            show: sources.show_command.to_owned(),
             drawn: 0,
             bytes: 0,
             weights: [1, 1],

@@ -15,8 +15,8 @@ use squall_checker::check::timeline::Timeline;
 use squall_checker::verdict::Verdict;
 
 use super::axis::{AxisSources, TimeAxis};
+use super::follow_up::FollowUpCommands;
 use super::formatting::{format_count, ns_as_seconds, plural};
-use super::hints::shell_quote_path;
 use super::markup::{data_element, script_element};
 use super::page::{PageKind, breadcrumb, render_document, to_sentence};
 use super::summary::ReportSummary;
@@ -37,14 +37,14 @@ const LOST_FILES_MAX: usize = 5;
 pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
     let timeline = Timeline::from_history(inputs.history);
     let summary = ReportSummary::new(report, inputs, &timeline);
-    let path_arg = shell_quote_path(Path::new(inputs.named));
+    let show = FollowUpCommands::new(report, Path::new(inputs.named), inputs.folder).show();
     let mut axis = TimeAxis::from_sources(&AxisSources {
         history: inputs.history,
         timeline: &timeline,
         traces: inputs.traces,
         run_dir: inputs.folder,
         violations: &summary.broken,
-        run_name: &path_arg,
+        show_command: &show.to_string(),
     });
     let packed = axis.as_mut().map(TimeAxis::encode_operations_and_layout);
     let messages = spacetime::violation_figure(&report.judgement.findings);

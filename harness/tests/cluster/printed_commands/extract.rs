@@ -15,6 +15,7 @@ pub(super) fn commands_in_file(path: &Path, text: &str) -> Vec<String> {
     static HIDDEN: LazyLock<Regex> =
         LazyLock::new(|| pattern(r"(?s)<script.*?</script>|<style.*?</style>|<title.*?</title>"));
     static CODE: LazyLock<Regex> = LazyLock::new(|| pattern(r"</?(code|kbd)( [^>]*)?>"));
+    static SHOW: LazyLock<Regex> = LazyLock::new(|| pattern(r#""show":("(?:[^"\\]|\\.)*")"#));
     static TAG: LazyLock<Regex> = LazyLock::new(|| pattern(r"<[^>]*>"));
     match path.extension().and_then(|extension| extension.to_str()) {
         // The logs of nodes record commands that only work inside the sandbox.
@@ -26,7 +27,12 @@ pub(super) fn commands_in_file(path: &Path, text: &str) -> Vec<String> {
         }
         Some("html") => {
             let visible = HIDDEN.replace_all(text, "");
-            commands_in_text(&unescape(&TAG.replace_all(&CODE.replace_all(&visible, "`"), "\n")))
+            let marked = CODE.replace_all(&visible, "`");
+            let mut commands = commands_in_text(&unescape(&TAG.replace_all(&marked, "\n")));
+            // The page's script completes this command for the selected operation.
+            let show = SHOW.captures(text).map(|it| serde_json::from_str::<String>(&it[1]));
+            commands.extend(show.map(|show| show.expect("a JSON string") + " --op 1"));
+            commands
         }
         Some("json") if path.ends_with("report.json") => {
             let report: Value = serde_json::from_str(text).expect("a report");
