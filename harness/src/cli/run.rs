@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
@@ -271,8 +272,11 @@ pub(super) fn check_run_and_print_verdict(dir: RunDirectory) -> Result<u8> {
 }
 
 /// Starts a cluster, tests that its client programs work, and returns the run directory with the
-/// results. If the test does not finish, prints why and returns `None`.
-pub(super) fn run_client_self_test(args: &RunArgs, plan: &RunPlan) -> Result<Option<RunDirectory>> {
+/// results. If the test does not finish, prints why and breaks with the exit code.
+pub(super) fn run_client_self_test(
+    args: &RunArgs,
+    plan: &RunPlan,
+) -> Result<ControlFlow<u8, RunDirectory>> {
     if plan.system.settings().is_existing_cluster() {
         return Err(usage(
             "the client self-test needs a cluster that Squall starts, but this one is already running",
@@ -286,9 +290,10 @@ pub(super) fn run_client_self_test(args: &RunArgs, plan: &RunPlan) -> Result<Opt
     plan.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
     let dir = execute_run(&plan, program, args, unsupported)?;
     if dir.client_self_test_file().is_file() {
-        return Ok(Some(dir));
+        return Ok(ControlFlow::Continue(dir));
     }
-    check_run_and_print_verdict(dir).map(|_| None)
+    let code = check_run_and_print_verdict(dir)?;
+    Ok(ControlFlow::Break(if code == exit::INTERRUPTED { code } else { exit::HARNESS_ERROR }))
 }
 
 /// Maximum number of nodes per CPU. Traffic grows quadratically with the cluster size, and beyond

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -64,7 +65,10 @@ pub(super) fn run_self_test(
         "expected duration: 15 s, plus a restart and a failover of at most {} s each",
         wait_ms.div_ceil(1_000)
     ));
-    let Some(dir) = run::run_client_self_test(&run, &plan)? else { return Ok(exit::HARNESS_ERROR) };
+    let dir = match run::run_client_self_test(&run, &plan)? {
+        ControlFlow::Continue(dir) => dir,
+        ControlFlow::Break(code) => return Ok(code),
+    };
     let text = fs::read_to_string(dir.client_self_test_file())
         .context("cannot read the results of the client self-test")?;
     let results: Vec<SelfTestStep> =

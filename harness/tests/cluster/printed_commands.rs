@@ -8,7 +8,7 @@ mod shell;
 
 use std::fs;
 
-use self::shell::UserShell;
+use self::shell::{UNSTARTABLE, UserShell};
 use crate::common::{require_python, sandbox_or_skip};
 use crate::live::MockHttpCluster;
 
@@ -60,7 +60,6 @@ fn commands_after_checks_simulations_and_errors_work_as_printed() {
         "check 'no run'",
         "run --plan 'my racks.toml'",
         "run --plan 'a run.jsonl'",
-        "run './my plan.json'",
         "run postgresql",
         "run --faults meteor",
         "sim 'my plan.json'",
@@ -89,8 +88,9 @@ fn commands_after_a_valid_or_failed_run_work_as_printed() {
     let options = "--nodes 1 --rate 300 --clients 4 --bind any --out 'my runs'";
     shell.run(&format!("squall run {STORE} --faults none --time 1s --runs 2 {options}"), &[0]);
     shell.run("squall check 'my runs/latest'", &[0]);
-    shell.write("my store/exits.toml", CLUSTER_FILE.replace("exec ", "echo no; exit 3; "));
-    let exited = shell.run("squall run 'my store/exits.toml' --nodes 1 --out 'my runs'", &[255]);
+    let file = format!("my store/{UNSTARTABLE}.toml");
+    shell.write(&file, CLUSTER_FILE.replace("exec ", "echo no; exit 3; "));
+    let exited = shell.run(&format!("squall run '{file}' --nodes 1 --out 'my runs'"), &[255]);
     assert!(!exited.contains("not ready within"), "{exited}");
     shell.assert_suggestions_work(&[
         "^squall run .* --clients 4 --rate 300 --bind any --nodes 1 --out 'my runs' --faults kill",

@@ -23,6 +23,9 @@ const UNKNOWN_VALUES: [&str; 2] = ["HISTORY", "CONTAINER"];
 /// Output that shows that a command did not work, whatever its exit code.
 const FAILURE_TEXTS: [&str; 4] = ["error: ", "sh: ", "No such file", "panicked"];
 
+/// The name of a store that never starts, so that its verdict is a harness error.
+pub(super) const UNSTARTABLE: &str = "unstartable";
+
 /// A shell in a directory whose name needs quoting.
 pub(super) struct UserShell {
     pub(super) squall: Squall,
@@ -129,7 +132,8 @@ impl UserShell {
         }
         let (status, output) = (child.wait().expect("the shell can be awaited"), self.output());
         let is_failure = |line: &str| FAILURE_TEXTS.iter().any(|text| line.starts_with(text));
-        let has_failed = !matches!(status.code(), Some(0..=3 | 130))
+        let is_expected_error = command.contains(UNSTARTABLE) && output.contains("HARNESS ERROR");
+        let has_failed = !(matches!(status.code(), Some(0..=3 | 130)) || is_expected_error)
             || (!command.starts_with("tail ") && output.lines().any(is_failure))
             || (!command.starts_with("squall ") && output.contains(FAILURE_TEXTS[2]));
         has_failed.then(|| format!("{status}\n{output}"))
