@@ -8,6 +8,7 @@ use squall_checker::trace::NodeTraces;
 
 use crate::campaign::trends::{self, CampaignArchive};
 use crate::checking::check_run_then;
+use crate::command_line::SquallCommand;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self};
 use crate::report::formatting::escape_text;
@@ -37,9 +38,10 @@ pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
     }
     let input = history_file::resolve_input(&args.run, &args.out)?;
     let Some(dir) = input.run_dir() else {
+        let check = SquallCommand::new("check").path(&args.run);
         return Err(usage(
             format!("`{}` is not a run directory", args.run.display()),
-            "for a history file, use `squall check FILE --report OUT.html`",
+            format!("for a history file, use `{}`", check.option("--report", "report.html")),
         ));
     };
     check_run_then(dir, |report, material| {

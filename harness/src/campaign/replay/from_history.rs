@@ -89,7 +89,7 @@ fn merge_run_args(header: Option<&HistoryHeader>, args: &[String]) -> Result<Vec
     if merged.is_empty() && !names_system {
         return Err(usage(
             "this history does not specify which system it was recorded from",
-            "name the system after `--`, for example `squall replay FILE -- etcd --serializable`",
+            "name the system at the end of the command, for example `-- etcd --serializable`",
         ));
     }
     let flag = |arg: &String| arg.split('=').next().unwrap_or_default().to_owned();

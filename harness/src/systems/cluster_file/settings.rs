@@ -402,8 +402,8 @@ impl ClusterFileSettings {
     ) -> Result<ClusterFileAdapter> {
         if !self.files.is_dir() {
             return Err(anyhow!(
-                "the cluster file's directory {} does not exist; run the cluster file directly \
-                 with `squall run FILE.toml`",
+                "the cluster file's directory {} does not exist; name the cluster file in its \
+                 new place on the command line",
                 self.files.display()
             ));
         }
