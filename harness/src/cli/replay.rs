@@ -374,7 +374,8 @@ impl ReplaySession<'_> {
         let signals = self.take_or_install_signal_receiver()?;
         let ended = self.spawn_child_run(None)?.wait(&signals)?;
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
-        Ok(code.unwrap_or(exit::HARNESS_ERROR))
+        // A run that is interrupted before it handles signals has no exit code.
+        Ok(code.unwrap_or(if ended.interrupted { exit::INTERRUPTED } else { exit::HARNESS_ERROR }))
     }
 
     /// Replays the run many times, prints how often the violation recurred, and returns the exit
