@@ -43,12 +43,14 @@ pub(crate) mod coverage;
 mod error;
 mod external;
 pub(crate) mod group;
+pub(crate) mod identity;
 mod input;
 mod page;
 mod relocate;
 pub(crate) mod saved_verdict;
 mod sparse;
 mod store;
+pub(crate) mod symptom;
 #[cfg(test)]
 mod tests;
 pub(crate) mod versioned_json;

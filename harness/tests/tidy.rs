@@ -115,6 +115,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "serde_json",
             "sha2",
             "strsim",
+            "strum",
             "tar",
             "tempfile",
             "thiserror",

@@ -100,7 +100,8 @@ pub(super) struct MergeArgs {
     #[arg(long, value_name = "NUM")]
     expect: Option<u32>,
 
-    /// Directory to write the summary to, as text, Markdown, HTML, JSON and JUnit XML
+    /// Directory to write the merged campaign to: its records, its failed runs, and its summary as
+    /// text, Markdown, HTML, JSON and JUnit XML
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -158,18 +159,8 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
 
 /// Combines the shards of a campaign into one verdict.
 pub(super) fn run_merge(args: &MergeArgs) -> Result<u8> {
-    let (manifests, lines) = fuzz::read_shards(&args.folders)?;
-    let result = CampaignResult::from_records(
-        &manifests,
-        (lines.records.values(), lines.batches.values()),
-        args.expect,
-    );
-    let shrinks: Vec<_> = lines.shrinks.values().cloned().collect();
-    let result = result
-        .with_shrink_results(&shrinks, manifests.iter().all(|manifest| manifest.complete))
-        .with_unresolved_failures(lines.known, lines.records.values())
-        .downgrade_for_unreadable_records(&lines.damaged)
-        .fill_missing_failure_summaries();
+    let campaign = fuzz::merge_shards(&args.folders, args.expect, args.out.as_deref())?;
+    let result = CampaignResult::from_campaign(&campaign);
     let result = match PriorFailures::load(&args.folders, args.out.as_deref()) {
         Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
         None => result,

@@ -3,11 +3,12 @@
 //!
 //! One bug can violate many rules, because register, set and transaction clients each observe it
 //! differently. If the nodes write traces, the trace rule that was violated first defines the
-//! group.
+//! group. Otherwise a campaign divides the group by [`Symptom`].
 
 use std::borrow::Cow;
 
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
+use crate::results::symptom::Symptom;
 
 /// Returns the group name and message of a run's failure, or `None` if it has no violation.
 pub(crate) fn classify_failure(system: &str, saved: &SavedVerdict) -> Option<(String, String)> {
@@ -48,9 +49,12 @@ const ANOMALIES: [&str; 15] = [
 const FATAL_PREFIXES: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
 
 /// Shortens the name of a group of duplicate failures to an ID that stays the same when a Squall
-/// release rewords its messages. The ID has the system, the rule, and the anomaly type or crash
-/// location.
+/// release rewords its messages. The ID has the system, the rule, the anomaly type or crash
+/// location, and the symptom.
 pub(crate) fn stable_group_id(group: &str) -> String {
+    if let (base, Some(symptom)) = Symptom::split_name(group) {
+        return symptom.append_to(&stable_group_id(base));
+    }
     let mut parts = group.splitn(3, ": ");
     let (Some(system), Some(rule), Some(message)) = (parts.next(), parts.next(), parts.next())
     else {

@@ -11,6 +11,7 @@ mod clock;
 mod compare;
 mod crash_points;
 mod disk;
+mod distinct_failures;
 mod episodes;
 mod etcd_members;
 mod evidence;

@@ -105,7 +105,7 @@ impl BatchCounts {
 impl FailedSimulation {
     /// Returns the command that reproduces the run deterministically.
     pub(crate) fn command(&self) -> String {
-        format!("squall sim {} --runs 1", self.words.join(" "))
+        simulation_command(&self.words)
     }
 }
 
@@ -134,7 +134,7 @@ impl BatchRecord {
         let mut outcomes = outcomes.fuse();
         for (index, run_args) in (0..).zip(run_args) {
             let Some(outcome) = outcomes.next() else {
-                batch.died_in = Some(format!("squall sim {} --runs 1", run_args.join(" ")));
+                batch.died_in = Some(simulation_command(run_args));
                 break;
             };
             batch.record_outcome(number * BATCH_SIZE + index, run_args, outcome);
@@ -177,6 +177,11 @@ impl BatchRecord {
             }
         }
     }
+}
+
+/// Returns the command that simulates one run with these arguments.
+fn simulation_command(run_args: &[String]) -> String {
+    crate::command_line::SquallCommand::new("sim").args(run_args).option("--runs", 1).to_string()
 }
 
 #[cfg(test)]

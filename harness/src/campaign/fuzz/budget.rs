@@ -8,8 +8,8 @@
 use std::time::{Duration, Instant};
 
 use super::batch::{BatchPurpose, BatchRecord};
+use super::manifest::CampaignManifest;
 use super::scheduler::FIRST_FAILURE_RERUNS;
-use super::store::CampaignManifest;
 use super::{RunPurpose, RunRecord};
 use crate::parse::duration::format_time_ms;
 

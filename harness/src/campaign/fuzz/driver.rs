@@ -10,8 +10,10 @@ use super::budget::CampaignBudget;
 use super::corpus::Corpus;
 use super::evaluation::CampaignResult;
 use super::executor::CampaignExecutor;
+use super::manifest::{CampaignManifest, CampaignStartInfo};
+use super::read::read_shards;
 use super::scheduler::JobScheduler;
-use super::store::{CampaignManifest, CampaignStartInfo, CampaignStore, saved_run_path};
+use super::store::CampaignStore;
 use crate::exit::usage;
 use crate::report::stdout;
 
@@ -149,6 +151,8 @@ pub(crate) fn run_campaign_since(
         of: options.share.of,
         began: CampaignStartInfo::capture(),
         complete: false,
+        written: None,
+        merged: None,
     };
     let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
     store.compress_until = budget.compress_until();
@@ -165,7 +169,7 @@ pub(crate) fn run_campaign_since(
                 corpus.known.path().display()
             ));
         }
-        store.save_known_failures(&known)?;
+        store.save_known_failures(known)?;
     }
     let mut executor = CampaignExecutor::new(scheduler, store, budget);
     let interrupted = executor.run()?;
@@ -174,18 +178,8 @@ pub(crate) fn run_campaign_since(
     if !interrupted {
         store.mark_complete()?;
     }
-    let mut result = CampaignResult::from_records(
-        std::slice::from_ref(&store.manifest),
-        (store.records.values(), store.batches.values()),
-        interrupted.then_some(0),
-    );
-    let stopped = result.stopped_serving.iter_mut().map(|runs| &mut runs.folder);
-    for dir in result.groups.iter_mut().map(|group| &mut group.folder).chain(stopped).flatten() {
-        *dir = saved_run_path(&options.out.join(&*dir));
-    }
-    let shrinks = store.shrinks.values().cloned().map(|it| it.with_paths_under(&options.out));
-    let result = result
-        .with_shrink_results(&shrinks.collect::<Vec<_>>(), !interrupted)
-        .with_unresolved_failures(store.known_failures()?, store.records.values());
+    let mut campaign = read_shards(std::slice::from_ref(&options.out))?;
+    campaign.expected_shards = interrupted.then_some(0);
+    let result = CampaignResult::from_campaign(&campaign);
     Ok(CampaignOutcome { result, interrupted })
 }

@@ -11,10 +11,11 @@ use super::budget::explain_short_budget;
 use super::canary::attempts_until_canary_caught;
 use super::groups::{FailureGroup, group_failures};
 use super::known::KnownFailure;
+use super::manifest::{CampaignManifest, missing_shards};
+use super::read::CampaignRecords;
+use super::regroup::apply_shrink_results;
 use super::repeats::{RepeatedRuns, StoppedServingRuns, group_repeated_runs};
-use super::shrink_record::ShrinkRecord;
-use super::store::CampaignManifest;
-use super::systems::{SystemRunStats, tally_by_release};
+use super::systems::{SystemRunStats, system_name, tally_by_release};
 use super::{RunPurpose, RunRecord};
 use crate::report::RunListEntry;
 use crate::report::formatting::plural;
@@ -48,6 +49,9 @@ pub(crate) struct CampaignResult {
     /// runs as a self-test. `None` if it was never caught.
     pub(crate) canary_found_in: Option<u32>,
     pub(crate) missing_shards: Vec<u32>,
+    /// The lines of the record files that are unreadable or lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) damage: Vec<String>,
     /// Unresolved failures from earlier campaigns that did not recur in this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_seen: Vec<UnresolvedFailure>,
@@ -68,9 +72,26 @@ pub(crate) struct UnresolvedFailure {
 }
 
 impl CampaignResult {
+    /// Computes the result of a campaign, whether it ran on one machine or was merged.
+    pub(crate) fn from_campaign(campaign: &CampaignRecords) -> CampaignResult {
+        let CampaignRecords { manifests, records, batches, .. } = campaign;
+        let all = (records.values(), batches.values());
+        let mut result = CampaignResult::from_records(manifests, all, campaign.expected_shards);
+        let shrinks: Vec<_> = campaign.shrinks.values().cloned().collect();
+        let is_complete = manifests.iter().all(|manifest| manifest.complete);
+        apply_shrink_results(&mut result.groups, &shrinks, is_complete);
+        if !result.groups.is_empty() {
+            result.verdict = Verdict::Invalid;
+        }
+        result
+            .with_unresolved_failures(campaign.known.clone().unwrap_or_default(), records.values())
+            .with_damage(&campaign.damage)
+            .fill_missing_failure_summaries()
+    }
+
     /// Computes a campaign's result from its shards' records of real runs and simulated batches. If
     /// `expected_shards` is given, it overrides the shard count in the manifests.
-    pub(crate) fn from_records<'a>(
+    pub(super) fn from_records<'a>(
         manifests: &[CampaignManifest],
         (records, batches): (
             impl IntoIterator<Item = &'a RunRecord>,
@@ -87,7 +108,7 @@ impl CampaignResult {
         let groups = group_failures(&records, &batches);
         let systems = tally_by_release(&records, bug_search_batches(&batches), &version);
         let canary_found_in = attempts_until_canary_caught(&records, &batches);
-        let missing_shards = find_missing_shards(manifests, expected_shards);
+        let missing_shards = missing_shards(manifests, expected_shards);
         let inconclusive = count_inconclusive(&records, &batches);
         let stopped = stopped_serving.as_ref().filter(|_| missing_shards.is_empty());
         let reason = stopped.and_then(StoppedServingRuns::reason_for_unknown).or_else(|| {
@@ -116,16 +137,15 @@ impl CampaignResult {
             stopped_serving,
             canary_found_in,
             missing_shards,
+            damage: Vec::new(),
             not_seen: Vec::new(),
         }
     }
-}
 
-impl CampaignResult {
     /// Adds the failures from earlier campaigns that are still unresolved: they did not recur, but
     /// need more passing replays to count as fixed. Any such failure prevents a valid verdict,
     /// because the bug may still exist.
-    pub(crate) fn with_unresolved_failures<'a>(
+    fn with_unresolved_failures<'a>(
         mut self,
         known: Vec<KnownFailure>,
         records: impl Iterator<Item = &'a RunRecord> + Clone,
@@ -139,7 +159,8 @@ impl CampaignResult {
         });
         self.not_seen = unresolved.collect();
         let to_go: u32 = self.not_seen.iter().map(|it| it.to_go).sum();
-        if to_go > 0 {
+        // Missing shards explain more, because they hold some of the clean runs.
+        if to_go > 0 && self.missing_shards.is_empty() {
             let failures = plural(self.not_seen.len() as u64, "known failure");
             let runs = plural(to_go.into(), "clean run");
             self.reason = Some(format!(
@@ -153,7 +174,7 @@ impl CampaignResult {
 
     /// Gives a one-sentence summary to each failure group that lacks one, by reading its run
     /// directory. Older Squall releases did not store the summary in their records.
-    pub(crate) fn fill_missing_failure_summaries(mut self) -> CampaignResult {
+    fn fill_missing_failure_summaries(mut self) -> CampaignResult {
         for group in self.groups.iter_mut().filter(|group| group.sentence.is_none()) {
             let run = group.folder.as_ref().map(RunDirectory::from_path);
             group.sentence =
@@ -175,29 +196,25 @@ impl CampaignResult {
         self
     }
 
-    /// Changes a valid verdict to unknown if some run records could not be read, because one of
-    /// them may have reported a violation. `locations` says where those records are.
-    pub(crate) fn downgrade_for_unreadable_records(
-        mut self,
-        locations: &[String],
-    ) -> CampaignResult {
-        if let Some(first) = locations.first() {
-            let others = locations.len() - 1;
-            let more = if others > 0 { format!(", and {others} more") } else { String::new() };
-            self.reason = Some(format!("cannot read {first}{more}"));
+    /// Records the lines that are unreadable or lost. They prevent a valid verdict, because one of
+    /// them may have reported a violation.
+    fn with_damage(mut self, damage: &[String]) -> CampaignResult {
+        if let [first, others @ ..] = damage {
+            let more = if others.is_empty() { "" } else { ", and other records are damaged too" };
+            self.reason = Some(format!("{first}{more}"));
             self.verdict = self.verdict.max(Verdict::Unknown);
         }
-        self
+        CampaignResult { damage: damage.to_vec(), ..self }
     }
 
-    /// Attaches the shrink results. `is_complete` says whether the campaign ran to its end.
-    pub(crate) fn with_shrink_results(
-        mut self,
-        shrinks: &[ShrinkRecord],
-        is_complete: bool,
-    ) -> CampaignResult {
-        super::regroup::apply_shrink_results(&mut self.groups, shrinks, is_complete);
-        self
+    /// Returns whether any run of `system` had a failure, including the runs that do not count
+    /// towards its violation rate.
+    pub(super) fn has_failure_of(&self, system: &SystemRunStats) -> bool {
+        let name = system_name(&system.system, &system.release);
+        self.groups.iter().any(|group| {
+            let n_hits = if system.simulated { group.simulated_hits } else { group.hits };
+            n_hits > 0 && group.name.split(": ").next() == Some(&name)
+        })
     }
 }
 
@@ -240,14 +257,6 @@ fn count_inconclusive(records: &[&RunRecord], batches: &[&BatchRecord]) -> BTree
         }
     }
     undecided
-}
-
-fn find_missing_shards(manifests: &[CampaignManifest], expected: Option<u32>) -> Vec<u32> {
-    let here: BTreeSet<u32> = sorting::collect_set(
-        manifests.iter().filter(|manifest| manifest.complete).map(|manifest| manifest.shard),
-    );
-    let n_shards = expected.or_else(|| manifests.first().map(|manifest| manifest.of)).unwrap_or(1);
-    (0..n_shards).filter(|k| !here.contains(k)).collect()
 }
 
 /// Returns why the campaign's results are insufficient for a valid verdict, such as a missing shard
@@ -365,15 +374,12 @@ mod tests {
     fn a_line_that_cannot_be_read_may_have_been_a_violation() {
         let good = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
         let bad = [sample_record(0, Verdict::Invalid), canary_record(Verdict::Invalid)];
-        let place = ["part-0/runs.jsonl, line 7".to_owned()];
-        assert_eq!(evaluate(&good).downgrade_for_unreadable_records(&[]).verdict, Verdict::Valid);
-        let unknown = evaluate(&good).downgrade_for_unreadable_records(&place);
+        let place = ["cannot read part-0/runs.jsonl, line 7".to_owned()];
+        assert_eq!(evaluate(&good).with_damage(&[]).verdict, Verdict::Valid);
+        let unknown = evaluate(&good).with_damage(&place);
         assert_eq!(unknown.verdict, Verdict::Unknown);
         assert_eq!(unknown.reason.unwrap(), "cannot read part-0/runs.jsonl, line 7");
-        assert_eq!(
-            evaluate(&bad).downgrade_for_unreadable_records(&place).verdict,
-            Verdict::Invalid
-        );
+        assert_eq!(evaluate(&bad).with_damage(&place).verdict, Verdict::Invalid);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::corpus::Corpus;
 use super::generate::OVERLAP_FLAG;
 use super::pairs::kinds_to_pair;
 use super::record::{RunId, RunPurpose, RunRecord};
-use super::run_facts::{read_history_facts, read_run_summary};
+use super::run_facts::{read_history_facts, read_run_summary, read_symptoms};
 use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
@@ -23,6 +23,7 @@ use crate::options::plan::is_cluster_file;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::group;
+use crate::results::identity::may_be_same_failure;
 use crate::results::saved_verdict::{SavedVerdict, read_last_error_line};
 use crate::systems::cluster_file::ClusterFileSettings;
 
@@ -310,10 +311,18 @@ impl<'a> CampaignExecutor<'a> {
         (is_early_exit(last) && records.all(is_early_exit)).then_some(&last.message)
     }
 
-    fn record_run(&mut self, record: RunRecord) -> Result<()> {
-        self.report_run(&record);
-        if let Some(corpus) = self.scheduler.corpus {
-            self.update_corpus(corpus, &record);
+    fn record_run(&mut self, mut record: RunRecord) -> Result<()> {
+        let renamed = self.store.name_failures_with(&mut record);
+        if let Some(corpus) = self.scheduler.corpus
+            && let Err(error) = corpus.known.rename(&renamed, &self.store.known_failures)
+        {
+            stdout::print_note(&format!("cannot rename a failure in the corpus: {error:#}"));
+        }
+        for failure in [&record].into_iter().chain(&record.further_failures()) {
+            self.report_run(failure);
+            if let Some(corpus) = self.scheduler.corpus {
+                self.update_corpus(corpus, failure);
+            }
         }
         self.store.record_run(record)
     }
@@ -330,9 +339,7 @@ impl<'a> CampaignExecutor<'a> {
         };
         // The corpus may name the repeated failure in the wording of an earlier release.
         let is_repeated = |group: &String| match (&repeated, record.why) {
-            (Some(known), RunPurpose::Corpus) => {
-                group::stable_group_id(known) == group::stable_group_id(group)
-            }
+            (Some(known), RunPurpose::Corpus) => may_be_same_failure(known, group),
             (repeated, _) => repeated.as_ref() == Some(group),
         };
         if record.why == RunPurpose::Search
@@ -412,6 +419,7 @@ impl<'a> CampaignExecutor<'a> {
             .and_then(|results| read_history_facts(&out, results))
             .unwrap_or_default();
         let summary = found.as_ref().and_then(|_| read_run_summary(&out));
+        let symptoms = results.as_ref().map(|results| read_symptoms(&out, &system, results));
         let has_pairs = args.iter().any(|arg| arg.starts_with(OVERLAP_FLAG));
         RunRecord {
             paired_kinds: if has_pairs { kinds_to_pair(&args) } else { Default::default() },
@@ -424,6 +432,8 @@ impl<'a> CampaignExecutor<'a> {
             guided: false,
             verdict: results.as_ref().map(|results| results.verdict),
             group: found.map(|(group, _)| group),
+            symptoms: symptoms.unwrap_or_default(),
+            further_groups: Vec::new(),
             message,
             stopped_serving: stopped.is_some(),
             overloaded,

@@ -1,7 +1,6 @@
 //! Groups a campaign's failures, with each group's frequency and a command that reproduces it.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
@@ -9,7 +8,7 @@ use squall_checker::sorting::LightSort as _;
 use super::batch::{BatchPurpose, BatchRecord, FailedSimulation};
 use super::shrink_record::MinimisedPlan;
 use super::{RunPurpose, RunRecord};
-use crate::report::hints::shell_quote_path;
+use crate::command_line::SquallCommand;
 use crate::report::page::to_sentence;
 use crate::statistics::wilson_interval;
 
@@ -80,7 +79,7 @@ impl FailureGroup {
             format!("{} min", seconds.div_ceil(60))
         };
         let expected = if n_hits == 0 { "more than" } else { "about" };
-        let command = format!("squall replay {} --until-fail", shell_quote_path(Path::new(dir)));
+        let command = SquallCommand::new("replay").path(dir).arg("--until-fail").to_string();
         (command, Some(format!("expect {expected} {runs} runs, {time}")))
     }
 }
@@ -97,6 +96,8 @@ pub(super) fn group_failures(
     records: &[&RunRecord],
     batches: &[&BatchRecord],
 ) -> Vec<FailureGroup> {
+    let further: Vec<RunRecord> = records.iter().flat_map(|it| it.further_failures()).collect();
+    let records: &[&RunRecord] = &records.iter().copied().chain(&further).collect::<Vec<_>>();
     let mut by_name: BTreeMap<&str, FailureOccurrences<'_>> = BTreeMap::new();
     for record in records.iter().filter(|record| counts_as_separate_failure(record, records)) {
         if let Some(name) = &record.group {
@@ -139,10 +140,9 @@ fn build_group(
     records: &[&RunRecord],
 ) -> FailureGroup {
     // Choose by run number, so that the result does not depend on the order of the records.
-    let first = occurrences
-        .real
-        .iter()
-        .min_by_key(|record| (!record.why.is_search_or_corpus(), record.number));
+    let first = occurrences.real.iter().min_by_key(|record| {
+        (!record.why.is_search_or_corpus(), !record.is_in_report(), record.number)
+    });
     let simulated = occurrences.simulated.iter().min_by_key(|hit| hit.number);
     // A rerun has the same number as the run that it repeats.
     let (purpose, number) = match (first, simulated) {
@@ -156,7 +156,7 @@ fn build_group(
     let repeated: Vec<&&RunRecord> = repeated.collect();
     let n_hits =
         saturating_u32(repeated.iter().filter(|it| it.group.as_deref() == Some(name)).count());
-    let n_reruns = saturating_u32(repeated.len());
+    let n_reruns = saturating_u32(repeated.iter().filter(|it| it.is_in_report()).count());
     let mut active_faults = BTreeMap::new();
     let real_faults = occurrences.real.iter().flat_map(|run| &run.coverage.scene);
     for fault in real_faults.chain(occurrences.simulated.iter().flat_map(|hit| &hit.scene)) {

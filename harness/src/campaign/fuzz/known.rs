@@ -4,6 +4,7 @@
 //! plan has had enough consecutive clean runs, across campaigns, to refute its reproduction rate. A
 //! user can also resolve it by commenting out its line with `#`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -18,6 +19,8 @@ use crate::codec;
 use crate::exit::usage;
 use crate::results::coverage;
 use crate::results::group::stable_group_id;
+use crate::results::identity::{common_failure_id, may_be_same_failure};
+use crate::results::symptom::Symptom;
 use crate::statistics::{runs_needed_to_rule_out_rate, wilson_interval};
 
 /// Name of the known-failures file in a corpus directory.
@@ -72,17 +75,55 @@ impl KnownFailure {
 
     /// Returns whether the failure is called exactly `name`. A failure that is known only from its
     /// plan files stores a hash of its name, which matches too.
-    fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.name == coverage::short_hash(name)
     }
 
     /// Returns whether `name` denotes this failure, even in another release's wording.
     pub(crate) fn matches_group(&self, name: &str) -> bool {
-        self.has_name(name) || stable_group_id(&self.name) == stable_group_id(name)
+        self.has_name(name) || may_be_same_failure(&self.name, name)
+    }
+
+    /// Renames the failure. It keeps its plan files, which are named after the old name.
+    fn set_name(&mut self, name: String) {
+        let old = std::mem::replace(&mut self.name, name);
+        self.add_alias(coverage::short_hash(&old));
+    }
+
+    fn add_alias(&mut self, hash: String) {
+        if !self.has_hash(&hash) {
+            self.aliases.push(hash);
+        }
+    }
+
+    /// Narrows the failure's symptom to what it has in common with that of `name`. A failure that
+    /// is ambiguous, or from a release without symptoms, thereby stops hiding different ones.
+    fn narrow_symptom(&mut self, name: &str) {
+        let common = common_failure_id(&self.name, name).unwrap_or_default();
+        if let (_, Some(symptom)) = Symptom::split_name(&common) {
+            self.set_name(symptom.append_to(Symptom::split_name(&self.name).0));
+        }
+    }
+
+    /// Adds this failure to those of other shards. If their corpora disagree about it, the one that
+    /// is further from confirming a fix is right.
+    pub(super) fn merge_into(self, all: &mut Vec<KnownFailure>) {
+        let index = all.partition_point(|other| other.name < self.name);
+        let Some(other) = all.get_mut(index).filter(|other| other.name == self.name) else {
+            return all.insert(index, self);
+        };
+        let mut aliases = [self.aliases.clone(), other.aliases.clone()].concat();
+        aliases.sort();
+        aliases.dedup();
+        let rank = |it: &KnownFailure| (it.clean_runs_remaining(), it.runs, it.hits, it.clean);
+        if rank(&self) > rank(other) {
+            *other = self;
+        }
+        other.aliases = aliases;
     }
 
     /// Returns whether the corpus file `plan` is one of this failure's plans.
-    pub(super) fn has_plan_file(&self, plan: &Path) -> bool {
+    pub(crate) fn has_plan_file(&self, plan: &Path) -> bool {
         let file = plan.file_name().unwrap_or_default().to_string_lossy();
         let hash = file.strip_prefix("failed-").and_then(|rest| rest.split('-').next());
         hash.is_some_and(|hash| self.has_hash(hash))
@@ -104,12 +145,19 @@ impl KnownFailure {
     /// failure.
     ///
     /// The full name can still be matched after a new Squall version rewords the violation message,
-    /// whereas the hash cannot.
+    /// whereas the hash cannot. A name without a symptom gets that of its plan's replay.
     pub(super) fn recover_name_from_runs<'a>(
         &mut self,
         records: impl Iterator<Item = &'a RunRecord> + Clone,
     ) {
         let is_hash = self.name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if let (_, None) = Symptom::split_name(&self.name) {
+            let replays = records.clone().filter(|record| self.is_rerun_in(record));
+            let mut names = replays.filter_map(|record| record.group.as_deref());
+            if let Some(name) = names.find(|name| may_be_same_failure(&self.name, name)) {
+                return self.narrow_symptom(name);
+            }
+        }
         let mut groups = records.clone().filter_map(|record| record.group.as_deref());
         if !is_hash || groups.any(|group| self.has_name(group)) {
             return;
@@ -175,7 +223,9 @@ fn find_by_name<'a>(lines: &'a mut [KnownFailureLine], name: &str) -> Option<&'a
             |line| matches!(line, KnownFailureLine::Known(known) if predicate(known, name)),
         )
     };
-    let index = find(KnownFailure::has_name).or_else(|| find(KnownFailure::matches_group))?;
+    let index = find(KnownFailure::has_name)
+        .or_else(|| find(|known, name| stable_group_id(&known.name) == stable_group_id(name)))
+        .or_else(|| find(KnownFailure::matches_group))?;
     match &mut lines[index] {
         KnownFailureLine::Known(known) => Some(known),
         KnownFailureLine::Verbatim(_) => None,
@@ -298,8 +348,9 @@ impl KnownFailureList {
                     // it.
                     if known.has_name(name) {
                         name.clone_into(&mut known.name);
-                    } else if !known.has_hash(&coverage::short_hash(name)) {
-                        known.aliases.push(coverage::short_hash(name));
+                    } else {
+                        known.narrow_symptom(name);
+                        known.add_alias(coverage::short_hash(name));
                     }
                 }
                 Some(known) => known.clean += 1,
@@ -309,6 +360,34 @@ impl KnownFailureList {
                 None => {}
             }
         })
+    }
+
+    /// Renames failures as a campaign has done, and joins those that turned out to be the same.
+    /// Failures that were known `before` the campaign stay as they are.
+    pub(super) fn rename(
+        &self,
+        renamed: &BTreeMap<String, String>,
+        before: &[KnownFailure],
+    ) -> Result<()> {
+        let is_earlier = |name: &str| before.iter().any(|known| known.matches_group(name));
+        for (old, new) in renamed.iter().filter(|(old, _)| !is_earlier(old)) {
+            self.update(|lines| {
+                let is_old =
+                    |line: &_| matches!(line, KnownFailureLine::Known(known) if known.name == *old);
+                let Some(index) = lines.iter().position(is_old) else { return };
+                let KnownFailureLine::Known(mut failure) = lines.remove(index) else { return };
+                failure.set_name(new.clone());
+                match find_by_name(lines, new) {
+                    Some(same) => {
+                        (same.hits, same.runs) =
+                            (same.hits + failure.hits, same.runs + failure.runs);
+                        failure.aliases.into_iter().for_each(|alias| same.add_alias(alias));
+                    }
+                    None => lines.insert(index, KnownFailureLine::Known(failure)),
+                }
+            })?;
+        }
+        Ok(())
     }
 
     /// Marks a failure as fixed, and returns whether it was in the list.
@@ -414,6 +493,27 @@ mod tests {
             );
             assert!(!known.has_plan_file(Path::new(&plan("store: crash: SIGSEGV"))));
         }
+    }
+
+    #[test]
+    fn a_failure_without_a_symptom_takes_the_first_and_hides_no_other() {
+        let (_folder, list) = empty_list();
+        let hit = |symptom: &str| {
+            let group = Some(format!("{NAME}: broken{symptom}"));
+            list.record_run(None, &RunRecord { group, ..sample_record(0, Verdict::Invalid) })
+        };
+        hit("").unwrap();
+        let plan = format!("failed-{}-0.json", coverage::short_hash(&only_failure(&list).name));
+        hit(" [lost write; needs a crash]").unwrap();
+        let earlier = [only_failure(&list)];
+        assert!(earlier[0].name.ends_with("a crash]") && earlier[0].has_plan_file(plan.as_ref()));
+        hit(" [stale read; needs a pause or no fault]").unwrap();
+        hit(" [unwritten value; needs no fault]").unwrap();
+        let names = || list.read().unwrap().into_iter().map(|it| it.name).collect::<Vec<_>>();
+        let [old, ambiguous, other] = &names()[..] else { panic!("{:?}", names()) };
+        let renamed = [old, ambiguous].map(|name| (name.clone(), other.clone()));
+        list.rename(&renamed.into(), &earlier).unwrap();
+        assert_eq!(names(), [old.clone(), other.clone()]);
     }
 
     #[test]

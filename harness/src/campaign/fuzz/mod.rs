@@ -6,8 +6,9 @@
 //! hundred simulated ones, and `evaluation` combines the records of one or more machines into a
 //! verdict.
 //!
-//! Failures are shrunk during the campaign, by `squall shrink` in a child process. `regroup` then
-//! uses the shrunk witnesses to tell different bugs apart.
+//! `identify` tells bugs apart by their symptoms. Failures are shrunk during the campaign, by
+//! `squall shrink` in a child process, and `regroup` attaches the results. `merged` stores the
+//! records of all shards as one campaign.
 //!
 //! A campaign also tests itself with a *canary*, a setting that is known to be broken. If the
 //! canary is not caught, the campaign proves nothing.
@@ -22,7 +23,10 @@ mod evaluation;
 mod executor;
 pub(crate) mod generate;
 mod groups;
+mod identify;
 pub(crate) mod known;
+mod manifest;
+mod merged;
 pub(crate) mod page;
 mod pairs;
 mod read;
@@ -31,6 +35,8 @@ mod regroup;
 mod repeats;
 pub(crate) mod report;
 mod run_facts;
+#[cfg(test)]
+pub(crate) mod sample;
 mod scheduler;
 mod shrink_queue;
 mod shrink_record;
@@ -46,12 +52,13 @@ pub use self::driver::{
 };
 pub(crate) use self::evaluation::CampaignResult;
 pub(crate) use self::groups::FailureGroup;
-pub(crate) use self::read::{CampaignRecords, read_known_failures, read_manifest, read_shards};
+pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo};
+pub(crate) use self::merged::merge_shards;
+pub(crate) use self::read::{CampaignRecords, read_failed_runs, read_manifest, read_shards};
 pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
 #[cfg(test)]
 pub(crate) use self::shrink_record::MinimisedPlan;
-pub(crate) use self::store::{CampaignManifest, CampaignStartInfo};
-pub(crate) use self::systems::SystemRunStats;
+pub(crate) use self::systems::{SystemRunStats, system_name};
 
 // Names from earlier releases.
 #[doc(hidden)]

@@ -5,7 +5,8 @@ use std::path::Path;
 use maud::{Markup, html};
 
 use crate::campaign::fuzz::report::{
-    describe_active_faults, describe_canary_detection, describe_reproduction_rate, headline,
+    describe_active_faults, describe_canary_detection, describe_reproduction_rate,
+    describe_unresolved_failure, headline,
 };
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
@@ -17,7 +18,9 @@ use crate::results::coverage::{fault_pair_name, rare_state_display_name, rare_st
 /// Renders the HTML report, with links to the failed runs relative to the directory `out`.
 pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
     let sections = [
+        ("Damaged records", "damage", damage_section(campaign)),
         ("Failures", "failures", failures_section(campaign, out)),
+        ("Known failures that did not recur", "known", unresolved_section(campaign)),
         ("Nodes that stopped serving", "serving", stopped_serving_section(campaign, out)),
         ("Upper bounds on the violation rate", "proof", violation_rates_section(campaign)),
         ("Faults that took effect", "faults", faults_section(campaign)),
@@ -67,9 +70,14 @@ fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, Strin
     let n_inconclusive: u64 = campaign.undecided.values().map(|runs| u64::from(*runs)).sum();
     let failed = campaign.systems.iter().filter(|it| !it.simulated).map(|it| u64::from(it.invalid));
     let out_of = |all: u64| format!("of {}", plural(all, "run"));
+    let n_failures = campaign.groups.len() as u64;
     let mut facts = vec![
-        ("Failures", format_count(campaign.groups.len() as u64), "distinct".into()),
-        ("Failed runs", format_count(failed.sum()), out_of(runs(false))),
+        ("Failures", format_count(n_failures), if n_failures > 1 { "distinct" } else { "" }.into()),
+        (
+            "Failed runs",
+            format_count(failed.sum()),
+            format!("{} with a new plan", out_of(runs(false))),
+        ),
         ("Inconclusive", format_count(n_inconclusive), out_of(runs(false) + runs(true))),
         (
             "Canary",
@@ -89,6 +97,19 @@ fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, Strin
 
 fn failures_section(campaign: &CampaignResult, out: &Path) -> Markup {
     html! { @for group in &campaign.groups { (render_failure(group, out)) } }
+}
+
+fn damage_section(campaign: &CampaignResult) -> Markup {
+    html! { @for damage in &campaign.damage { p.why { "Warning: " (escape_text(damage)) "." } } }
+}
+
+fn unresolved_section(campaign: &CampaignResult) -> Markup {
+    html! {
+        @for (title, details) in campaign.not_seen.iter().map(describe_unresolved_failure) {
+            h3 { (to_sentence(&title)) }
+            @for detail in details { p.why { (to_sentence(&detail)) } }
+        }
+    }
 }
 
 /// Renders one failure group, with the commands that reproduce it.
@@ -158,14 +179,19 @@ fn violation_rates_section(campaign: &CampaignResult) -> Markup {
         "counting inconclusive runs as violations",
         "estimated share of new cluster states in one more run",
     ];
+    // Without a valid run, the rate may be 100 %.
+    let bound = |runs: &SystemRunStats, rate: f64| match runs.valid {
+        0 => "no bound".to_owned(),
+        _ => format!("below {}", format_percent_two_digits(rate)),
+    };
     let rows = campaign.systems.iter().map(|runs| {
         let texts = [
             system_label(runs),
             format_count(runs.valid.into()),
             format_count(runs.invalid.into()),
             format_count(runs.undecided.into()),
-            format!("below {}", format_percent_two_digits(runs.rate_at_most)),
-            format!("below {}", format_percent_two_digits(runs.rate_at_most_with_undecided)),
+            bound(runs, runs.rate_at_most),
+            bound(runs, runs.rate_at_most_with_undecided),
             runs.unseen.map_or_else(
                 || "unknown".into(),
                 |unseen| format!("about {}", format_percent_two_digits(unseen)),
@@ -176,9 +202,8 @@ fn violation_rates_section(campaign: &CampaignResult) -> Markup {
     html! {
         (html_table(titles, rows))
         p.note {
-            "Rates are computed from randomly generated runs only. Coverage-guided runs, reruns \
-             and corpus replays are "
-            "excluded. Finding no violation does not prove that a store is correct."
+            "Rates are computed from randomly generated runs only. Reruns and corpus replays are \
+             excluded. Finding no violation does not prove that a store is correct."
         }
     }
 }
@@ -191,7 +216,7 @@ fn faults_section(campaign: &CampaignResult) -> Markup {
         let kinds = if kinds.is_empty() { "none".to_owned() } else { kinds };
         (text_cells([system_label(runs), kinds]), false)
     });
-    html_table(["system", "faults"], rows)
+    html! { @if !campaign.systems.is_empty() { (html_table(["system", "faults"], rows)) } }
 }
 
 /// Renders, for each system, a matrix of the number of runs in which two fault kinds overlapped.

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use crate::command_line::SquallCommand;
+use crate::report::page::to_sentence;
 use crate::results::coverage::RunCoverage;
+use crate::results::symptom::RunSymptom;
 
 /// The purpose of a run in a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -60,6 +62,13 @@ pub(crate) struct RunRecord {
     /// Name of the failure group, if the run had a violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
+    /// The symptoms of the run's distinct violations, from which `group` and `further_groups` are
+    /// derived. Empty if the violated rule identifies the failure, and in earlier releases.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) symptoms: Vec<RunSymptom>,
+    /// The failure groups of all symptoms but the first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) further_groups: Vec<String>,
     /// The message of the finding that determined the verdict or, if there is none, the last output
     /// of the run.
     #[serde(default)]
@@ -110,6 +119,33 @@ impl RunRecord {
     /// Returns the command that repeats this run.
     pub(crate) fn rerun_command(&self) -> String {
         SquallCommand::new("run").args(&self.words).to_string()
+    }
+
+    /// Returns the names of all failures of this run.
+    pub(crate) fn failure_names(&self) -> impl Iterator<Item = &str> {
+        self.group.iter().chain(&self.further_groups).map(String::as_str)
+    }
+
+    /// Returns one record for each further failure of this run, as if the run had only that one.
+    pub(crate) fn further_failures(&self) -> Vec<RunRecord> {
+        let mut seen = BTreeSet::from([self.group.as_deref()]);
+        let further = self.further_groups.iter().zip(self.symptoms.iter().skip(1));
+        let further = further.filter(|(group, _)| seen.insert(Some(group.as_str())));
+        let record = |(group, observed): (&String, &RunSymptom)| RunRecord {
+            group: Some(group.clone()),
+            symptoms: vec![observed.clone()],
+            further_groups: Vec::new(),
+            sentence: observed.sentence.as_ref().map(|text| to_sentence(&text.replace('`', ""))),
+            message: "the run's report shows an earlier violation, of another failure".into(),
+            coverage: RunCoverage::default(),
+            ..self.clone()
+        };
+        further.map(record).collect()
+    }
+
+    /// Returns `false` for one of the [`RunRecord::further_failures`] of a run.
+    pub(super) fn is_in_report(&self) -> bool {
+        self.symptoms.first().is_none_or(|observed| observed.sentence.is_none())
     }
 
     /// Returns the plan file that the run replayed, or `None` if its plan was generated.

@@ -7,6 +7,9 @@ use squall_checker::sorting;
 
 use super::groups::FailureGroup;
 use super::shrink_record::{MinimisedPlan, ShrinkRecord};
+use crate::command_line::SquallCommand;
+use crate::results::identity::may_be_same_failure;
+use crate::results::symptom::Symptom;
 
 /// The kinds of witness that one failure group produced after shrinking. A witness's kind is its
 /// description with the numbers masked. A failure with a different kind of witness is moved to a
@@ -39,12 +42,13 @@ pub(super) fn apply_shrink_results(
             continue;
         };
         let shapes: BTreeSet<&str> = sorting::collect_set(shrunk.shapes.iter().map(String::as_str));
-        // Violations without a witness cannot be told apart.
+        // Violations without a witness cannot be told apart, and a symptom has done so already.
         let is_same = |known: &&mut WitnessKindsOfGroup<'_>| {
             known.group == shrink.group
                 && (known.shapes.is_empty()
                     || shapes.is_empty()
                     || shrink.simulated
+                    || Symptom::split_name(&shrink.group).1.is_some()
                     || !known.shapes.is_disjoint(&shapes))
         };
         if let Some(same) = known.iter_mut().find(is_same) {
@@ -61,8 +65,9 @@ pub(super) fn apply_shrink_results(
         known.push(WitnessKindsOfGroup { group: &shrink.group, index, shapes });
     }
     for other in shrinks.iter().flat_map(|shrink| &shrink.others) {
-        if groups.iter().all(|group| group.name != other.group) {
-            let command = other.folder.as_ref().map(|run| format!("squall replay {run}"));
+        if groups.iter().all(|group| !is_same_rule(&group.name, &other.group)) {
+            let command =
+                other.folder.as_ref().map(|run| SquallCommand::new("replay").path(run).to_string());
             groups.push(FailureGroup {
                 name: other.group.clone(),
                 message: "this violation appeared while another failure was being shrunk".into(),
@@ -78,8 +83,15 @@ pub(super) fn apply_shrink_results(
     }
 }
 
-/// Returns whether a joining node exited before it served its first request. Healing a fault will
-/// not restart such a node, so the membership change must.
+/// Returns whether `name` is `other`, which `squall shrink` reports without a symptom.
+fn is_same_rule(name: &str, other: &str) -> bool {
+    match Symptom::split_name(name) {
+        (_, Some(_)) => may_be_same_failure(name, other),
+        (name, None) => name == other,
+    }
+}
+
+/// Stores `shrunk` in `group`, unless the group has a plan that reproduces better or is shorter.
 fn store_plan_if_better(
     group: &mut FailureGroup,
     shrink_record: &ShrinkRecord,
@@ -114,7 +126,10 @@ fn new_group_from_shrunk_plan(
 
 /// Explains why no failure of `group` was shrunk.
 fn explain_why_not_shrunk(group: &FailureGroup, campaign_finished: bool) -> String {
-    let hint = group.folder.as_ref().map(|run| format!("; run `squall shrink {run}` to shrink it"));
+    let hint = group
+        .folder
+        .as_ref()
+        .map(|run| format!("; run `{}` to shrink it", SquallCommand::new("shrink").path(run)));
     let hint = hint.unwrap_or_default();
     match (group.hits, campaign_finished, &group.folder) {
         (0, ..) => {

@@ -165,8 +165,7 @@ mod tests {
             store.record_run(run.clone()).expect("a record");
             store.mark_complete().expect("a manifest");
         }
-        let (manifests, all) = read_shards(&dirs).expect("the shards");
-        CampaignResult::from_records(&manifests, (all.records.values(), &[]), None)
+        CampaignResult::from_campaign(&read_shards(&dirs).expect("the shards"))
     }
 
     #[test]

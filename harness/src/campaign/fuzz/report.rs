@@ -8,9 +8,11 @@ use anyhow::{Context, Result};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use squall_checker::sorting::LightSort as _;
 
+use crate::campaign::fuzz::evaluation::UnresolvedFailure;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::repeats::{RepeatedRuns, StoppedServingRuns};
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
+use crate::command_line::SquallCommand;
 use crate::report::formatting::{
     confidence_interval, escape_text, format_count, format_percent_two_digits, plural, wrap_line,
     wrap_text,
@@ -86,10 +88,10 @@ pub(crate) fn describe_minimised_plan(group: &FailureGroup) -> Vec<String> {
 pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> String {
     let (runs, groups) = (total_runs(campaign), campaign.groups.len() as u64);
     format!(
-        "{}, {} of similar failures; to get a verdict, merge all shards: `squall merge {}`\n",
+        "{}, {} of similar failures; to get a verdict, merge all shards: `{}`\n",
         plural(runs, "run"),
         plural(groups, "group"),
-        out.display()
+        SquallCommand::new("merge").path(out)
     )
 }
 
@@ -192,7 +194,10 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
         add(&group.name, Some(("invalid", message)));
     }
     // Keep run counts out of the names, because CI systems track tests by name.
-    for runs in campaign.systems.iter().filter(|runs| runs.invalid == 0) {
+    let is_clean = |runs: &&SystemRunStats| {
+        runs.invalid == 0 && runs.valid > 0 && !campaign.has_failure_of(runs)
+    };
+    for runs in campaign.systems.iter().filter(is_clean) {
         let tier = if runs.simulated { " in the simulator" } else { "" };
         add(&format!("{}{tier}: no violation", runs.system), None);
     }
@@ -219,8 +224,34 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
     match (campaign.groups.len() as u64, &campaign.reason) {
         (0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
         (0, None) => format!("no violation in {runs}{}", too_few_runs_warning(campaign)),
-        (groups, _) => format!("{} in {runs}", format_failure_count(campaign, groups)),
+        (groups, _) => {
+            let damage = match campaign.damage.is_empty() {
+                true => "",
+                false => "; some records are damaged, so there may be more",
+            };
+            format!("{} in {runs}{damage}", format_failure_count(campaign, groups))
+        }
     }
+}
+
+/// Describes a known failure that did not recur, as a main line and its details.
+pub(super) fn describe_unresolved_failure(failure: &UnresolvedFailure) -> (String, Vec<String>) {
+    let KnownFailure { name, hits, runs, clean, .. } = &failure.known;
+    let before = match runs {
+        0 => "the reproduction rate is unknown".into(),
+        _ => format!("previously reproduced in {hits} of {}", plural((*runs).into(), "run")),
+    };
+    let rate = format!(
+        "{before}; {} since the failure last occurred, and {} more needed before it is \
+         considered fixed",
+        plural((*clean).into(), "clean run"),
+        failure.to_go
+    );
+    let details = [Some(rate), failure.why.as_deref().map(escape_text)];
+    (
+        format!("known failure from an earlier campaign: {}", escape_text(name)),
+        details.into_iter().flatten().collect(),
+    )
 }
 
 /// Formats the failure count, split into new and known failures if earlier campaigns are known.
@@ -266,12 +297,15 @@ pub(crate) fn describe_reproduction_rate(group: &FailureGroup) -> String {
         (0, 0) => "seen in the simulator; not yet tried on real processes".to_owned(),
         (0, _) => {
             format!(
-                "seen in the simulator; reproduced in {hits} of {runs} runs on real processes \
-                 ({interval})"
+                "seen in the simulator; reproduced in {hits} of {} on real processes ({interval})",
+                plural(runs.into(), "run")
             )
         }
-        (_, 0) => format!("seen in {seen}; not rerun yet"),
-        _ => format!("seen in {seen}; reproduced in {hits} of {runs} reruns ({interval})"),
+        (_, 0) => format!("seen in {seen}; not rerun"),
+        _ => {
+            let reruns = plural(runs.into(), "rerun");
+            format!("seen in {seen}; reproduced in {hits} of {reruns} ({interval})")
+        }
     }
 }
 
@@ -289,7 +323,7 @@ pub(crate) fn describe_active_faults(group: &FailureGroup) -> Option<String> {
 }
 
 /// Describes the upper bound on one system's violation rate.
-pub(crate) fn describe_rate_bound(runs: &SystemRunStats) -> String {
+fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
     let decided = plural(u64::from(runs.valid + runs.invalid), "run");
     let bound = format_percent_two_digits(runs.rate_at_most);
@@ -306,6 +340,10 @@ pub(crate) fn describe_rate_bound(runs: &SystemRunStats) -> String {
         _ if runs.valid + runs.invalid == 0 => {
             format!("{release}{tier}: all runs were inconclusive")
         }
+        0 if campaign.has_failure_of(runs) => format!(
+            "{release}{tier}: only replays and reruns had violations, and none of the {decided} \
+             with a new plan"
+        ),
         0 => format!(
             "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
              per run is below {bound}{worst_case}"
@@ -344,28 +382,18 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
                 format_percent_two_digits(unseen)
             )
         }));
-        (describe_rate_bound(runs), details)
+        (describe_rate_bound(campaign, runs), details)
     };
     let mut facts: Vec<_> = campaign.systems.iter().map(system_item).collect();
-    facts.extend(campaign.not_seen.iter().map(|it| {
-        let KnownFailure { name, hits, runs, clean, .. } = &it.known;
-        let before = if *runs == 0 {
-            "the reproduction rate is unknown".into()
-        } else {
-            format!("previously reproduced in {hits} of {runs} runs")
-        };
-        let rate = format!(
-            "{before}; {} since the failure last occurred, and {} more needed before it is \
-             considered fixed",
-            plural((*clean).into(), "clean run"),
-            it.to_go
-        );
-        let details = [Some(rate), it.why.as_deref().map(escape_text)];
-        (
-            format!("known failure from an earlier campaign: {}", escape_text(name)),
-            details.into_iter().flatten().collect(),
-        )
-    }));
+    facts.extend(campaign.not_seen.iter().map(describe_unresolved_failure));
+    let damage = campaign.damage.iter().map(|it| format!("warning: {}", escape_text(it)));
+    facts.extend(damage.map(|line| (line, Vec::new())));
+    if !campaign.groups.is_empty() && !campaign.missing_shards.is_empty() {
+        let shards: Vec<String> = campaign.missing_shards.iter().map(u32::to_string).collect();
+        let line =
+            format!("warning: these shards are missing or incomplete: {}", shards.join(", "));
+        facts.push((line, Vec::new()));
+    }
     facts.extend(campaign.stopped_serving.iter().map(StoppedServingRuns::summary_item));
     facts.extend(campaign.repeated.iter().map(RepeatedRuns::summary_item));
     let mut push = |fact: String| facts.push((fact, Vec::new()));
@@ -433,6 +461,7 @@ pub(crate) mod tests {
             stopped_serving: None,
             canary_found_in: Some(1),
             missing_shards: Vec::new(),
+            damage: Vec::new(),
             not_seen: Vec::new(),
         }
     }

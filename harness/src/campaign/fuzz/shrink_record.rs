@@ -19,6 +19,7 @@ use crate::campaign::ChildRun;
 use crate::campaign::shrink::report::{describe_fault, describe_size};
 use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
 use crate::checking;
+use crate::command_line::SquallCommand;
 use crate::options::plan::plan_from_args;
 use crate::report::formatting::escape_text;
 use crate::results::RunDirectory;
@@ -282,14 +283,34 @@ impl ShrinkRecord {
             small.plan = full_path(&small.plan);
             small.example = small.example.as_ref().and_then(existing_dir);
             // Plans do not record the campaign's `--program`, so the command must repeat it.
-            let program = self.command.split(' ').rfind(|word| word.starts_with("--program="));
-            let program = program.map(|word| format!(" {word}")).unwrap_or_default();
+            let program = program_argument(&self.command).map(|word| format!(" {word}"));
             small.command = match self.simulated {
-                true => format!("squall sim {} --runs 100", small.plan),
-                false => format!("squall run --plan {}{program}", small.plan),
+                true => {
+                    SquallCommand::new("sim").path(&small.plan).option("--runs", 100).to_string()
+                }
+                false => {
+                    let command = SquallCommand::new("run").path_option("--plan", &small.plan);
+                    format!("{command}{}", program.unwrap_or_default())
+                }
             };
         }
         self
+    }
+
+    /// Replaces the paths with those of copies, which are relative to another campaign directory.
+    /// Without a copy of its own directory, the shrink has no result.
+    pub(super) fn point_to_copies(&mut self, run: Option<String>, folder: Option<String>) {
+        let old_folder = std::mem::replace(&mut self.folder, folder.clone().unwrap_or_default());
+        let moved =
+            |path: &str| Some(format!("{}{}", folder.as_ref()?, path.strip_prefix(&old_folder)?));
+        self.run = run;
+        for other in &mut self.others {
+            other.folder = other.folder.as_deref().and_then(moved);
+        }
+        self.small = self.small.take().and_then(|small| {
+            let example = small.example.as_deref().and_then(moved);
+            Some(MinimisedPlan { plan: moved(&small.plan)?, example, ..small })
+        });
     }
 
     /// Writes `smaller.txt`, which describes the minimised plan, to the original run's directory.
@@ -305,9 +326,10 @@ impl ShrinkRecord {
 
     /// Explains why shrinking stopped early, or returns `None` if it finished.
     pub(super) fn explain_early_stop(&self) -> Option<String> {
-        let flag = if self.simulated { " --simulator" } else { "" };
-        let resume_hint = self.run.as_ref().map(|run| {
-            format!("; to continue, run `squall shrink {run}{flag} --to {}`", self.folder)
+        let resume_hint = self.run.as_ref().filter(|_| !self.folder.is_empty()).map(|run| {
+            let command =
+                SquallCommand::new("shrink").path(run).flag_if("--simulator", self.simulated);
+            format!("; to continue, run `{}`", command.path_option("--to", &self.folder))
         });
         let resume_hint = resume_hint.unwrap_or_default();
         Some(match (&self.end, &self.small) {
@@ -327,6 +349,20 @@ impl ShrinkRecord {
             (ShrinkStopReason::Failed(why), _) => format!("shrinking failed: {why}"),
         })
     }
+}
+
+/// Returns the last `--program=` argument of a formatted command, with its shell quoting.
+fn program_argument(command: &str) -> Option<&str> {
+    let mut is_quoted = false;
+    let mut previous = ' ';
+    let words = command.split(|char| {
+        is_quoted ^= char == '\'' && (is_quoted || previous != '\\');
+        previous = char;
+        char == ' ' && !is_quoted
+    });
+    words
+        .filter(|word| word.trim_start_matches('\'').starts_with("--program="))
+        .fold(None, |_, word| Some(word))
 }
 
 #[cfg(test)]

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::batch::{BatchId, BatchRecord};
+use super::identify::{name_failures, rename_shrinks};
 use super::known::KnownFailure;
+use super::manifest::{CampaignManifest, RecordCounts};
 use super::read::{CampaignRecords, read_manifest, read_records};
 use super::scheduler::FAILURES_PER_RERUN;
 use super::shrink_record::{ShrinkId, ShrinkRecord};
@@ -40,71 +42,6 @@ pub(super) const MANIFEST: &str = "night.json";
 /// compare it with.
 pub(super) const EXAMPLES_MAX: usize = 2;
 
-/// Format version of a campaign directory.
-pub(super) const FORMAT: u32 = 1;
-
-/// The parameters of a campaign, which must match in all shards that are evaluated together.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CampaignManifest {
-    pub(crate) squall_fuzz: u32,
-    pub(crate) version: String,
-    pub(crate) seed: u64,
-    pub(crate) systems: Vec<String>,
-    /// Extra arguments passed to every run.
-    #[serde(default)]
-    pub(crate) with: Vec<String>,
-    /// Whether all runs are simulated.
-    #[serde(default)]
-    pub(crate) simulated: bool,
-    /// Index of the shard that wrote this directory. The field `of` holds the total number of
-    /// shards.
-    pub(crate) shard: u32,
-    pub(crate) of: u32,
-    /// Start time and tested commit.
-    #[serde(flatten)]
-    pub(crate) began: CampaignStartInfo,
-    /// Whether this shard has finished.
-    #[serde(default)]
-    pub(crate) complete: bool,
-}
-
-/// When a fuzzing campaign started and, in CI, which commit it tested. Both are missing from files
-/// written before Squall 0.2.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct CampaignStartInfo {
-    /// Unix time in seconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) began_s: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) commit: Option<String>,
-    /// The shard's `--budget`, if it had one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) budget_ms: Option<u64>,
-}
-
-/// Treats any two values as equal, so that the manifests of a campaign's shards match although the
-/// shards start at different times.
-impl PartialEq for CampaignStartInfo {
-    fn eq(&self, _: &CampaignStartInfo) -> bool {
-        true
-    }
-}
-
-impl Eq for CampaignStartInfo {}
-
-impl CampaignStartInfo {
-    /// Captures the current time, and the commit from the CI environment.
-    pub(super) fn capture() -> CampaignStartInfo {
-        // These variables are set by GitHub Actions and GitLab CI.
-        let commits = ["GITHUB_SHA", "CI_COMMIT_SHA"].map(|name| std::env::var(name).ok());
-        CampaignStartInfo {
-            began_s: u64::try_from(chrono::Utc::now().timestamp()).ok(),
-            commit: commits.into_iter().flatten().find(|commit| !commit.is_empty()),
-            budget_ms: None,
-        }
-    }
-}
-
 /// The on-disk state of one shard of a campaign.
 pub(crate) struct CampaignStore {
     root: PathBuf,
@@ -112,6 +49,8 @@ pub(crate) struct CampaignStore {
     pub(crate) records: BTreeMap<RunId, RunRecord>,
     pub(crate) batches: BTreeMap<BatchId, BatchRecord>,
     pub(crate) shrinks: BTreeMap<ShrinkId, ShrinkRecord>,
+    /// The failures that were already known when this campaign started.
+    pub(super) known_failures: Vec<KnownFailure>,
     rarity: StateCounts,
     records_file: File,
     /// Limit on the total size of the campaign directory.
@@ -132,9 +71,11 @@ impl CampaignStore {
     ) -> Result<CampaignStore> {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
         let mut manifest = manifest;
+        let mut written = None;
         if let Some(existing) = read_manifest(root)? {
+            written = existing.written;
             manifest.began.clone_from(&existing.began);
-            let other = CampaignManifest { complete: false, ..existing };
+            let other = CampaignManifest { complete: false, written: None, ..existing };
             if other != manifest {
                 return Err(usage(
                     format!(
@@ -150,21 +91,28 @@ impl CampaignStore {
         // Interrupted runs are repeated and must not find their old files.
         let _ = fs::remove_dir_all(root.join(RUNNING));
         // A run whose line was truncated is repeated.
-        let CampaignRecords { records, batches, shrinks, corrupt: spoilt, .. } =
-            read_records(root)?;
-        if let Some(location) = spoilt.first() {
+        let mut stored = read_records(root, written)?;
+        if let Some(damage) = stored.corruption.first() {
             return Err(usage(
-                format!("cannot parse {location}, which may have recorded a violation"),
-                "remove the line to resume without it, or choose another directory with `--out \
-                 DIR`",
+                format!("{damage}, which may hide a violation"),
+                format!(
+                    "choose another directory with `--out DIR`; to resume anyway, remove the \
+                     unreadable lines, and the field `written` from {MANIFEST}"
+                ),
             ));
         }
+        stored.name_failures();
+        let CampaignRecords { records, batches, shrinks, known, .. } = stored;
         let mut rarity = StateCounts::default();
         rarity.restore_from_records(records.values(), batches.values());
         let lines = rewrite_records(root, records.values())?;
         // Rewrite the file, since a power failure may have left a partial line.
         let text: String = batches.values().map(json_line).collect();
         write_atomically(&root.join(BATCHES), &text)?;
+        if root.join(SHRINKS).exists() {
+            let text: String = shrinks.values().map(json_line).collect();
+            write_atomically(&root.join(SHRINKS), &text)?;
+        }
         let root = root.to_owned();
         let store = CampaignStore {
             root,
@@ -172,12 +120,13 @@ impl CampaignStore {
             records,
             batches,
             shrinks,
+            known_failures: known.unwrap_or_default(),
             rarity,
             records_file: lines,
             bytes_max,
             compress_until: None,
         };
-        store.write_manifest()?;
+        store.manifest.write(&store.root)?;
         Ok(store)
     }
 
@@ -185,7 +134,7 @@ impl CampaignStore {
     /// failures that look alike.
     pub(crate) fn has_similar_failure(&self, failure_group: &str) -> bool {
         let mut found = self.records.values().filter(|record| record.why.is_search_or_corpus());
-        found.any(|record| record.group.as_deref() == Some(failure_group))
+        found.any(|record| record.failure_names().any(|name| name == failure_group))
             || self
                 .batches
                 .values()
@@ -200,24 +149,32 @@ impl CampaignStore {
         all.find(|record| record.why.is_search_or_corpus() && record.group.is_some())
     }
 
-    /// Reads the failures that were already known when this campaign started.
-    ///
-    /// # Errors
-    /// Fails if the files cannot be read.
-    pub(super) fn known_failures(&self) -> Result<Vec<KnownFailure>> {
-        Ok(read_records(&self.root)?.known)
+    /// Names the failures of `record`, a run that is about to be recorded. It may also settle what
+    /// earlier runs left open. Returns the names that it has replaced, with their replacements.
+    pub(super) fn name_failures_with(
+        &mut self,
+        record: &mut RunRecord,
+    ) -> BTreeMap<String, String> {
+        if record.symptoms.is_empty() {
+            return BTreeMap::new();
+        }
+        let renamed = name_failures(self.records.values_mut().chain([record]));
+        rename_shrinks(self.shrinks.values_mut(), &self.records);
+        renamed
     }
 
     /// Saves the failures known from earlier campaigns, unless a list has been saved already.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub(super) fn save_known_failures(&self, known: &[KnownFailure]) -> Result<()> {
+    pub(super) fn save_known_failures(&mut self, known: Vec<KnownFailure>) -> Result<()> {
         let path = self.root.join(KNOWN);
         if path.exists() {
             return Ok(());
         }
-        write_atomically(&path, &known.iter().map(json_line).collect::<String>())
+        write_atomically(&path, &known.iter().map(json_line).collect::<String>())?;
+        self.known_failures = known;
+        Ok(())
     }
 
     /// Returns the temporary directory of a run, used until its result decides whether to keep it.
@@ -266,7 +223,13 @@ impl CampaignStore {
                 || record.shows_node_stopped_serving());
         // Keep one extra directory for a run that is going to be shrunk.
         let examples_max = EXAMPLES_MAX + usize::from(self.may_be_new_bug(&record));
-        if is_example && self.records.values().filter(same).count() < examples_max {
+        let lacks_example = |name: &String| {
+            let mut kept = self.records.values().filter(|it| it.folder.is_some());
+            !kept.any(|it| it.failure_names().any(|other| other == name))
+        };
+        let is_needed = self.records.values().filter(same).count() < examples_max
+            || record.further_groups.iter().any(lacks_example);
+        if is_example && is_needed {
             compress::compress_latest_run(&scratch, self.compress_until);
             let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
             record.folder = self.move_to_failures(&scratch, &name).then_some(name);
@@ -309,7 +272,8 @@ impl CampaignStore {
             |it: &&mut RunRecord| it.group.as_ref() == Some(&shrink.group) && it.folder.is_some();
         let third = self.records.values_mut().filter(same).skip(EXAMPLES_MAX);
         let hit = third.filter(|_| !shrink.is_resumable()).find(|it| it.folder == shrink.run);
-        let done = hit.and_then(|hit| hit.folder.take());
+        let done =
+            hit.filter(|hit| hit.further_groups.is_empty()).and_then(|hit| hit.folder.take());
         if let Some(name) = done {
             let _ = fs::remove_dir_all(self.root.join(name));
             self.records_file = rewrite_records(&self.root, self.records.values())?;
@@ -384,13 +348,16 @@ impl CampaignStore {
     /// # Errors
     /// Fails if the manifest cannot be written.
     pub(crate) fn mark_complete(&mut self) -> Result<()> {
+        // Failures may have been renamed since their runs were recorded.
+        self.records_file = rewrite_records(&self.root, self.records.values())?;
         self.manifest.complete = true;
-        self.write_manifest()
-    }
-
-    fn write_manifest(&self) -> Result<()> {
-        let text = codec::to_pretty_json(&self.manifest);
-        write_atomically(&self.root.join(MANIFEST), &(text + "\n"))
+        self.manifest.written = Some(RecordCounts {
+            runs: self.records.len(),
+            simulated: self.batches.len(),
+            shrunk: self.shrinks.len(),
+            known: self.known_failures.len(),
+        });
+        self.manifest.write(&self.root)
     }
 }
 
@@ -407,7 +374,7 @@ fn append(path: &Path, text: &str) -> io::Result<()> {
     OpenOptions::new().append(true).create(true).open(path)?.write_all(text.as_bytes())
 }
 
-fn json_line(line: &impl Serialize) -> String {
+pub(super) fn json_line(line: &impl Serialize) -> String {
     codec::to_json(line) + "\n"
 }
 
@@ -419,9 +386,12 @@ fn rewrite_records<'a>(root: &Path, records: impl Iterator<Item = &'a RunRecord>
     lines.with_context(|| format!("cannot open {}", path.display()))
 }
 
-fn write_atomically(path: &Path, text: &str) -> Result<()> {
+pub(super) fn write_atomically(path: &Path, text: &str) -> Result<()> {
     let temp_path = path.with_extension("new");
-    let written = fs::write(&temp_path, text).and_then(|()| fs::rename(&temp_path, path));
+    // Sync before the rename, or a power failure could leave an empty file.
+    let written = File::create(&temp_path)
+        .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_data()))
+        .and_then(|()| fs::rename(&temp_path, path));
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -429,7 +399,7 @@ fn write_atomically(path: &Path, text: &str) -> Result<()> {
 pub(super) mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::RunPurpose;
+    use super::super::{CampaignStartInfo, RunPurpose};
     use super::*;
     use crate::results::coverage::RunCoverage;
 
@@ -447,6 +417,8 @@ pub(super) mod tests {
             of: n_shards,
             began: CampaignStartInfo::default(),
             complete: false,
+            written: None,
+            merged: None,
         }
     }
 
@@ -458,6 +430,8 @@ pub(super) mod tests {
             words: vec!["raft".into(), format!("--seed={number}")],
             verdict: Some(verdict),
             group: (verdict == Verdict::Invalid).then(|| "raft: rule".into()),
+            symptoms: Vec::new(),
+            further_groups: Vec::new(),
             message: "it is broken".into(),
             stopped_serving: false,
             overloaded: false,
@@ -490,7 +464,7 @@ pub(super) mod tests {
         let refused = CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT)
             .err()
             .expect("line 2 is spoilt");
-        assert!(refused.to_string().contains("runs.jsonl, line 2, which may have"), "{refused:#}");
+        assert!(refused.to_string().contains("runs.jsonl, line 2, which may hide"), "{refused:#}");
         fs::write(&lines, &whole[..whole.len() - 9]).unwrap();
         let store = CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         assert_eq!(store.records.len(), 3, "the fourth is run again");

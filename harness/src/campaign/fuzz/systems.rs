@@ -12,6 +12,7 @@ use super::pairs::FaultPairCoverage;
 use super::state_counts::unseen_state_probability;
 use crate::options::plan::is_cluster_file;
 use crate::statistics::rate_upper_bound;
+use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Statistics of the runs of one system release, either all real or all simulated. Coverage-guided
 /// runs are left out, because they would bias the rates.
@@ -48,6 +49,23 @@ impl SystemRunStats {
     }
 }
 
+/// Returns the name that a system has in the names of its failures. `argument` selected the system
+/// on the command line, and `release` is what its runs reported, if anything.
+///
+/// A cluster file may be named after its directory, and its path is relative to the directory in
+/// which the campaign ran. The release is therefore the better source.
+pub(crate) fn system_name(argument: &str, release: &str) -> String {
+    if !is_cluster_file(argument) {
+        return argument.to_owned();
+    }
+    // A release looks like `mystore, build 2d051a78` or `mystore (version 7)`.
+    let reported = release.split(", build ").next().and_then(|name| name.split(" (").next());
+    match reported.filter(|name| !name.is_empty() && *name != argument) {
+        Some(name) => name.to_owned(),
+        None => ClusterFileSettings::system_name_for_path(argument.as_ref()),
+    }
+}
+
 /// Grouping key: whether the runs are simulated, the system, and its release.
 type RunStatsKey = (bool, String, String);
 
@@ -69,8 +87,16 @@ pub(super) fn tally_by_release<'a>(
     version: &str,
 ) -> Vec<SystemRunStats> {
     let mut tallies: BTreeMap<RunStatsKey, RunStatsBuilder<'a>> = BTreeMap::new();
+    let known = || records.iter().filter(|it| it.counts_towards_rates() && !it.release.is_empty());
     for record in records.iter().filter(|record| record.counts_towards_rates()) {
-        let release = match record.release.as_str() {
+        // A run that left no history tested the same release as the runs around it.
+        let nearest = || {
+            let same = known().filter(|other| other.system() == record.system());
+            same.min_by_key(|other| other.number.abs_diff(record.number))
+        };
+        let is_unknown = record.release.is_empty() && record.is_inconclusive();
+        let with_release = is_unknown.then(nearest).flatten().unwrap_or(record);
+        let release = match with_release.release.as_str() {
             // The version of a cluster file's system is unknown unless the file reports it.
             "" if is_cluster_file(record.system()) => record.system().to_owned(),
             "" => format!("{} {version}", record.system()),

@@ -4,18 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use crate::campaign::fuzz::{
     BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
-    RunPurpose, RunRecord, read_shards, report,
+    RunPurpose, RunRecord, report, system_name,
 };
 use crate::options::plan::is_cluster_file;
+use crate::report::formatting::plural;
 use crate::results::coverage;
 use crate::results::group::stable_group_id;
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::results::symptom::{FaultNeed, Symptom};
 
 /// The summary of a campaign that trend analysis needs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -40,6 +40,10 @@ pub(crate) struct CampaignDigest {
     /// passed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) clean_again: BTreeMap<String, u32>,
+    /// IDs of failures that may have occurred under another's name, as a missing fsync does while a
+    /// plain crash loses writes too. The campaign is no evidence that they are fixed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) masked: BTreeSet<String>,
 }
 
 /// The runs of one system in a campaign.
@@ -78,6 +82,43 @@ pub(crate) struct ObservedFailure {
     #[serde(default)]
     pub(crate) again: u32,
     pub(crate) example: FailureExample,
+    /// For a failure without a symptom, the kinds of the faults that preceded its violations. They
+    /// rule out some of the symptoms that it could have had.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) preceding_faults: BTreeSet<String>,
+}
+
+/// In [`ObservedFailure::preceding_faults`], stands for a violation before the first fault.
+const NO_FAULT: &str = "none";
+
+/// In [`ObservedFailure::preceding_faults`], stands for a run that recorded no faults.
+const UNKNOWN_FAULT: &str = "unknown";
+
+impl ObservedFailure {
+    /// Returns what the failure may need according to its preceding faults, if they are known.
+    pub(super) fn preceding_fault_needs(&self) -> Option<BTreeSet<FaultNeed>> {
+        let kinds = &self.preceding_faults;
+        let needs = kinds.iter().flat_map(|kind| match kind.as_str() {
+            NO_FAULT => &[FaultNeed::Nothing],
+            kind => FaultNeed::candidates_for(kind),
+        });
+        (!kinds.is_empty() && !kinds.contains(UNKNOWN_FAULT)).then(|| needs.copied().collect())
+    }
+
+    /// Adds the faults of a `scene`, in which each is described like `kill of the leader`.
+    pub(super) fn add_preceding_faults<'a>(&mut self, scene: impl Iterator<Item = &'a String>) {
+        let kinds = scene.filter_map(|fault| fault.split(' ').next());
+        self.preceding_faults.extend(kinds.map(str::to_owned));
+    }
+
+    /// Adds the occurrences of `other`, which turned out to be the same failure.
+    pub(super) fn absorb(&mut self, other: &ObservedFailure) {
+        self.names.extend(other.names.iter().cloned());
+        self.releases.extend(other.releases.iter().cloned());
+        self.hits += other.hits;
+        self.simulated += other.simulated;
+        self.again += other.again;
+    }
 }
 
 /// The command, run and plan with which to reproduce or inspect a failure.
@@ -96,20 +137,14 @@ pub(crate) struct FailureExample {
 }
 
 impl CampaignDigest {
-    /// Summarises the campaign whose shards are in `shard_dirs`. `root` is the archive root.
-    ///
-    /// # Errors
-    /// Fails if a shard is unreadable or was written by a later release.
-    pub(super) fn read(root: &Path, shard_dirs: &[PathBuf]) -> Result<CampaignDigest> {
-        let (manifests, lines) = read_shards(shard_dirs)?;
-        let all = (lines.records.values(), lines.batches.values());
-        let shrinks: Vec<_> = lines.shrinks.values().cloned().collect();
-        let result = CampaignResult::from_records(&manifests, all, None)
-            .with_shrink_results(&shrinks, manifests.iter().all(|manifest| manifest.complete))
-            .with_unresolved_failures(lines.known.clone(), lines.records.values())
-            .downgrade_for_unreadable_records(&lines.damaged)
-            .fill_missing_failure_summaries();
-        let manifest = &manifests[0];
+    /// Summarises the campaign that was read from `shard_dirs`. `root` is the archive root.
+    pub(super) fn from_records(
+        root: &Path,
+        shard_dirs: &[PathBuf],
+        lines: &CampaignRecords,
+    ) -> Option<CampaignDigest> {
+        let result = CampaignResult::from_campaign(lines);
+        let manifest = lines.manifests.first()?;
         let dir = match shard_dirs {
             [one] => relative_path(root, one),
             _ => relative_path(root, shard_dirs[0].parent().unwrap_or(root)),
@@ -119,15 +154,16 @@ impl CampaignDigest {
             at_s: 0,
             seed: manifest.seed,
             verdict: result.verdict,
-            headline: report::headline(&result),
+            headline: headline_without_run_count(&result),
             with: Some(options_without_program(&manifest.with)),
             tested: BTreeMap::new(),
             found: Vec::new(),
             clean_again: BTreeMap::new(),
+            masked: BTreeSet::new(),
         };
-        let names = SystemNames::from_records(&lines);
+        let names = SystemNames::from_records(lines);
         for record in lines.records.values() {
-            digest.add_run(record, manifest, &names, &lines);
+            digest.add_run(record, manifest, &names, lines);
         }
         for batch in lines.batches.values().filter(|batch| batch.task != BatchPurpose::Canary) {
             digest.add_batch(batch, manifest);
@@ -140,7 +176,7 @@ impl CampaignDigest {
                 failure.example = example;
             }
         }
-        Ok(digest)
+        Some(digest)
     }
 
     pub(super) fn failure_entry(&mut self, name: &str) -> &mut ObservedFailure {
@@ -171,13 +207,34 @@ impl CampaignDigest {
             tested.releases.extend(release.clone());
             tested.valid += u32::from(is_valid && record.counts_towards_rates());
         }
-        if let Some(name) = &record.group {
-            let failure = self.failure_entry(name);
-            failure.releases.extend(release);
-            failure.hits += u32::from(record.counts_towards_rates());
-            failure.again += u32::from(!record.counts_towards_rates());
-        } else if is_valid && let Some(hash) = hash_of_failure_to_reproduce(record, records) {
+        let further = record.further_failures();
+        for failure in further.iter().chain([record]) {
+            self.add_failure(failure, release.as_ref());
+        }
+        if is_valid && let Some(hash) = hash_of_failure_to_reproduce(record, records) {
             *self.clean_again.entry(hash).or_default() += 1;
+        }
+    }
+
+    fn add_failure(&mut self, record: &RunRecord, release: Option<&String>) {
+        let Some(name) = &record.group else { return };
+        let failure = self.failure_entry(name);
+        failure.releases.extend(release.cloned());
+        failure.hits += u32::from(record.counts_towards_rates());
+        failure.again += u32::from(!record.counts_towards_rates());
+        let Some(observed) = record.symptoms.first().map(|it| &it.symptom) else {
+            let had_faults = !record.coverage.faults.is_empty();
+            failure.add_preceding_faults(record.coverage.scene.iter());
+            if record.coverage.scene.is_empty() {
+                let is_known = had_faults || record.words.iter().any(|it| it.ends_with(NO_FAULT));
+                let kind = if is_known { NO_FAULT } else { UNKNOWN_FAULT };
+                failure.preceding_faults.insert(kind.into());
+            }
+            return;
+        };
+        if !observed.needs.contains(&FaultNeed::Nothing) {
+            let likely = Symptom { needs: observed.needs[..1].to_vec(), ..observed.clone() };
+            self.masked.insert(stable_group_id(&likely.append_to(Symptom::split_name(name).0)));
         }
     }
 
@@ -224,29 +281,38 @@ impl FailureExample {
 /// Maps a system's command-line argument, such as a cluster file's path, to the system's name in
 /// failure reports. The cluster file cannot always be opened to find the name, since its path may
 /// be relative to another directory.
-struct SystemNames<'a>(BTreeMap<&'a str, &'a str>);
+struct SystemNames<'a>(BTreeMap<&'a str, String>);
 
 impl<'a> SystemNames<'a> {
     fn from_records(records: &'a CampaignRecords) -> SystemNames<'a> {
-        let named = |record: &'a RunRecord| {
-            let name = record.group.as_deref()?.split(": ").next()?;
-            Some((record.system(), name))
-        };
-        SystemNames(records.records.values().filter_map(named).collect())
+        let runs = || records.records.values();
+        let by_release = runs().filter(|run| !run.release.is_empty());
+        let by_release =
+            by_release.map(|run| (run.system(), system_name(run.system(), &run.release)));
+        let by_failure = runs().filter_map(|run| {
+            Some((run.system(), run.group.as_deref()?.split(": ").next()?.to_owned()))
+        });
+        // The name in a failure is certain, so it replaces the other.
+        SystemNames(by_release.chain(by_failure).collect())
     }
 
     fn name_for_run(&self, record: &RunRecord) -> String {
         let system = record.system();
-        // A release looks like `mystore, build 2d051a78` or `mystore (version 7)`.
-        let reported = record.release.split([',', ' ']).next().filter(|name| !name.is_empty());
-        match self.0.get(system).copied().or(reported) {
-            Some(name) => name.to_owned(),
-            None if is_cluster_file(system) => {
-                ClusterFileSettings::system_name_for_path(Path::new(system))
-            }
-            None => system.to_owned(),
-        }
+        self.0.get(system).cloned().unwrap_or_else(|| system_name(system, ""))
     }
+}
+
+/// Returns a campaign's headline for the list of campaigns. It leaves out how many replays would
+/// confirm a fix, because the trend report answers that from all campaigns.
+fn headline_without_run_count(result: &CampaignResult) -> String {
+    let n_missed = result.not_seen.len() as u64;
+    let is_about_replays =
+        n_missed > 0 && result.missing_shards.is_empty() && result.damage.is_empty();
+    let reason = match is_about_replays {
+        true => Some(format!("{} did not recur", plural(n_missed, "known failure"))),
+        false => result.reason.clone(),
+    };
+    report::headline(&CampaignResult { reason, ..result.clone() })
 }
 
 /// Describes the release that a run tested, if it is known.
@@ -266,7 +332,13 @@ fn describe_tested_version(record: &RunRecord, manifest: &CampaignManifest) -> O
 fn hash_of_failure_to_reproduce(record: &RunRecord, records: &CampaignRecords) -> Option<String> {
     match record.why {
         RunPurpose::Corpus => {
-            let file = record.plan_file()?.file_name()?.to_str()?;
+            let plan = record.plan_file()?;
+            // A failure may have got its symptom after its plan was saved.
+            let known = records.known.iter().flatten().find(|known| known.has_plan_file(plan));
+            if let Some(known) = known.filter(|it| Symptom::split_name(&it.name).1.is_some()) {
+                return Some(coverage::short_hash(&known.name));
+            }
+            let file = plan.file_name()?.to_str()?;
             file.strip_prefix("failed-")?.split('-').next().map(str::to_owned)
         }
         RunPurpose::Again => {

@@ -8,7 +8,9 @@ use squall_checker::sorting::LightSort as _;
 
 use super::absence::FailureEpisode;
 use super::digest::{CampaignDigest, FailureExample, ObservedFailure, SystemRunCounts};
+use super::registry::FailureRegistry;
 use crate::results::coverage;
+use crate::results::identity::may_be_same_failure;
 use crate::statistics::wilson_interval;
 
 /// The status of a failure after the latest campaign, ordered from most to least urgent.
@@ -89,6 +91,8 @@ pub(crate) struct FailureTrend {
     /// The 95 % Wilson confidence interval of `rate`.
     pub(crate) rate_interval: (f64, f64),
     pub(crate) over_time: Vec<CampaignHitRate>,
+    /// Number of campaigns that tested the failure's system after its latest occurrence.
+    pub(crate) campaigns_since: usize,
     /// Number of further passing runs needed before the failure is considered fixed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) to_go: Option<u32>,
@@ -114,15 +118,21 @@ impl FailureTrends {
     /// Computes the trends from campaigns ordered oldest to newest.
     pub(crate) fn from_campaigns(campaigns: &[CampaignDigest]) -> FailureTrends {
         let mut failures: Vec<FailureTrend> = Vec::new();
-        let mut indices: BTreeMap<String, usize> = BTreeMap::new();
+        let mut registry = FailureRegistry::default();
         let mut n_episodes = 0;
         for (number, campaign) in campaigns.iter().enumerate() {
-            for observed in &campaign.found {
-                let index = *indices.entry(observed.id.clone()).or_insert_with(|| {
-                    failures.push(FailureTrend::new(&observed.id, number, campaign));
-                    failures.len() - 1
-                });
-                failures[index].record_occurrence((number, campaign), observed, &mut n_episodes);
+            let mut found: BTreeMap<usize, ObservedFailure> = BTreeMap::new();
+            for (index, observed) in
+                registry.add_campaign(&campaign.found).into_iter().zip(&campaign.found)
+            {
+                found.entry(index).and_modify(|it| it.absorb(observed)).or_insert(observed.clone());
+            }
+            for (index, observed) in found {
+                if index == failures.len() {
+                    failures.push(FailureTrend::new(number, campaign));
+                }
+                registry.id(index).clone_into(&mut failures[index].id);
+                failures[index].record_occurrence((number, campaign), &observed, &mut n_episodes);
             }
             let is_missed = |failure: &&mut FailureTrend| failure.last.night != number;
             failures
@@ -148,14 +158,14 @@ impl FailureTrends {
 }
 
 impl FailureTrend {
-    fn new(id: &str, campaign_index: usize, digest: &CampaignDigest) -> FailureTrend {
+    fn new(campaign_index: usize, digest: &CampaignDigest) -> FailureTrend {
         let occurrence = AffectedCampaign {
             night: campaign_index,
             at_s: digest.at_s,
             ..AffectedCampaign::default()
         };
         FailureTrend {
-            id: id.to_owned(),
+            id: String::new(),
             state: FailureStatus::New,
             sentence: String::new(),
             first: occurrence.clone(),
@@ -165,6 +175,7 @@ impl FailureTrend {
             rate: (0, 0),
             rate_interval: (0.0, 1.0),
             over_time: Vec::new(),
+            campaigns_since: 0,
             to_go: None,
             example: FailureExample::default(),
             life: FailureEpisode::default(),
@@ -236,7 +247,8 @@ impl FailureTrend {
         let is_like_before = campaign.with.is_none()
             || self.with.contains(&None)
             || self.with.contains(&campaign.with);
-        if is_like_before {
+        let is_masked = campaign.masked.iter().any(|id| may_be_same_failure(id, &self.id));
+        if is_like_before && !is_masked {
             let SystemRunCounts { valid, simulated, .. } =
                 self.run_counts_of_affected_system(campaign);
             self.life.random.clean += valid;
@@ -267,6 +279,8 @@ impl FailureTrend {
         let tests = |campaign: &CampaignDigest| campaign.tested.contains_key(self.system());
         let last = campaigns.iter().rposition(tests).unwrap_or(campaigns.len() - 1);
         let is_seen = self.last.night >= last;
+        self.campaigns_since =
+            campaigns[self.last.night + 1..].iter().filter(|it| tests(it)).count();
         let (seen, tested) = self.seen;
         self.state = match () {
             () if self.life.is_presumed_fixed() => FailureStatus::Gone,

@@ -1,8 +1,8 @@
 //! Tracks failures across fuzzing campaigns and classifies them as new, ongoing or gone.
 //!
-//! [`archive`] finds the campaigns in a directory and caches their summaries, which [`digest`]
-//! computes. [`history`] follows each failure from campaign to campaign, and [`absence`] decides
-//! when it counts as gone. [`text`] and [`page`] render the report.
+//! [`location`] finds campaigns, and [`archive`] caches their summaries, which [`digest`]
+//! computes. [`registry`] matches failures across campaigns, [`history`] follows each of them, and
+//! [`absence`] decides when it counts as gone. [`text`] and [`page`] render the report.
 
 use std::path::Path;
 
@@ -12,8 +12,12 @@ mod absence;
 mod archive;
 mod digest;
 mod history;
+mod location;
+#[cfg(test)]
+mod merging;
 mod page;
 mod prior_failures;
+mod registry;
 #[cfg(test)]
 mod rewording;
 #[cfg(test)]

@@ -1,23 +1,26 @@
-//! Collects the failures known before a campaign started, so that its report can list new ones
-//! first.
+//! Finds out which failures of a campaign are new, so that its report can list them first.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use squall_checker::sorting::LightSort as _;
 
-use super::archive::{CampaignLocation, campaign_timestamps_s, find_campaigns};
+use super::digest::CampaignDigest;
+use super::location::{CampaignLocation, campaign_timestamps_s, find_campaigns};
+use super::registry::FailureRegistry;
 use super::summary::CampaignSummaryFile;
 use crate::campaign::fuzz::known::KnownFailure;
-use crate::campaign::fuzz::{read_known_failures, read_manifest};
+use crate::campaign::fuzz::{read_failed_runs, read_manifest};
 use crate::results::group::stable_group_id;
 
-/// The failures listed in the corpus or found by earlier campaigns in sibling directories.
+/// The failures of a campaign that the corpus listed, or that earlier campaigns in sibling
+/// directories had found.
 #[derive(Debug, Default)]
 pub(crate) struct PriorFailures {
+    ids: BTreeSet<String>,
+    /// The corpus's failures, of which the oldest releases stored only a hash.
     known: Vec<KnownFailure>,
-    found: BTreeSet<String>,
     /// Whether a sibling directory holds an earlier campaign.
     pub(crate) has_earlier_campaigns: bool,
 }
@@ -26,57 +29,74 @@ impl PriorFailures {
     /// Loads the failures known before the campaign in `shard_dirs`, whose report goes to `out`.
     /// Returns `None` if there is neither a corpus nor an earlier campaign.
     pub(crate) fn load(shard_dirs: &[PathBuf], out: Option<&Path>) -> Option<PriorFailures> {
-        let own = read_manifest(shard_dirs.first()?).ok()??;
-        let seed = own.seed;
-        let mut lists = shard_dirs.iter().filter_map(|dir| read_known_failures(dir)).peekable();
-        let mut has_source = lists.peek().is_some();
-        let mut prior =
-            PriorFailures { known: lists.flatten().collect(), ..PriorFailures::default() };
-        let parent = |path: &Path| fs::canonicalize(path.parent()?.join(".")).ok();
-        let absolute = |path: &Path| std::path::absolute(path).ok().and_then(|path| parent(&path));
-        let roots: BTreeSet<PathBuf> =
-            shard_dirs.iter().map(PathBuf::as_path).chain(out).filter_map(absolute).collect();
-        // Skip unreadable campaigns here; `squall report` reports them.
-        let siblings =
-            roots.iter().flat_map(|root| find_campaigns(root, false).unwrap_or_default());
-        let siblings: Vec<CampaignLocation> = siblings.collect();
-        let times = campaign_timestamps_s(&siblings);
-        let is_own = |campaign: &CampaignLocation| campaign.seed == seed;
-        let began_s = siblings.iter().position(is_own).map(|at| times[at]).or(own.began.began_s);
-        let is_earlier = |at_s: u64| began_s.is_none_or(|began_s| at_s < began_s);
-        let others = siblings.iter().zip(&times).filter(|(campaign, _)| !is_own(campaign));
-        for (campaign, _) in others.filter(|(_, at_s)| is_earlier(**at_s)) {
-            (has_source, prior.has_earlier_campaigns) = (true, true);
-            prior.found.extend(failure_names(campaign).iter().map(|name| stable_group_id(name)));
+        let own = read_failed_runs(shard_dirs);
+        let earlier = earlier_campaigns(shard_dirs, out)?;
+        let has_earlier_campaigns = !earlier.is_empty();
+        if own.known.is_none() && !has_earlier_campaigns {
+            return None;
         }
-        has_source.then_some(prior)
+        let found = CampaignDigest::from_records(Path::new(""), shard_dirs, &own)?.found;
+        let known = own.known.unwrap_or_default();
+        let mut registry = FailureRegistry::default();
+        for digest in earlier.iter().filter(|_| !found.is_empty()).filter_map(read_failures) {
+            registry.add_campaign(&digest.found);
+        }
+        known.iter().for_each(|known| registry.add_unless_covered(stable_group_id(&known.name)));
+        let n_prior = registry.len();
+        let indices = registry.add_campaign(&found);
+        let prior = found.into_iter().zip(indices).filter(|(_, index)| *index < n_prior);
+        let ids = prior.map(|(failure, _)| failure.id).collect();
+        Some(PriorFailures { ids, known, has_earlier_campaigns })
     }
 
-    /// Returns whether the failure `name` was already known, even under different wording.
+    /// Returns whether the campaign's failure `name` was already known, even in other words.
     pub(crate) fn contains(&self, name: &str) -> bool {
-        self.found.contains(&stable_group_id(name))
-            || self.known.iter().any(|known| known.matches_group(name))
+        self.ids.contains(&stable_group_id(name))
+            || self.known.iter().any(|known| known.has_name(name))
     }
 }
 
-/// Reads only the names of a campaign's failures.
-fn failure_names(campaign: &CampaignLocation) -> BTreeSet<String> {
-    if campaign.is_summary {
-        let summary = CampaignSummaryFile::read(&campaign.shard_dirs[0]).ok().flatten();
-        return summary.into_iter().flat_map(CampaignSummaryFile::failure_names).collect();
-    }
-    #[derive(Deserialize)]
-    struct PartialRunRecord {
-        why: String,
-        group: Option<String>,
-    }
-    let lines = |dir: &PathBuf| {
-        let text = fs::read(dir.join("runs.jsonl")).unwrap_or_default();
-        let lines = text.split(|byte| *byte == b'\n').filter_map(|line| {
-            let line: PartialRunRecord = serde_json::from_slice(line).ok()?;
-            line.group.filter(|_| line.why != "canary")
-        });
-        lines.collect::<Vec<_>>()
+/// Returns the campaigns that began before the one in `shard_dirs`, and lie beside its shards or
+/// beside `out`. The oldest comes first.
+fn earlier_campaigns(shard_dirs: &[PathBuf], out: Option<&Path>) -> Option<Vec<CampaignLocation>> {
+    let dirs = || shard_dirs.iter().map(PathBuf::as_path).chain(out);
+    let own_dirs: BTreeSet<PathBuf> = dirs().filter_map(|dir| fs::canonicalize(dir).ok()).collect();
+    let roots: BTreeSet<&Path> = own_dirs.iter().filter_map(|dir| dir.parent()).collect();
+    let locate =
+        |dir: &PathBuf| Some(CampaignLocation::of_records(dir.clone(), &read_manifest(dir).ok()??));
+    let own = own_dirs.iter().filter_map(locate).reduce(|mut own, shard| {
+        own.add_shard(shard);
+        own
+    })?;
+    // Skip unreadable campaigns here; `squall report` reports them.
+    let siblings = roots.iter().flat_map(|root| find_campaigns(root, false).unwrap_or_default());
+    // A summary does not say when it began, and one seed may be used every night.
+    let is_own = |other: &CampaignLocation| {
+        other.shard_dirs.iter().any(|dir| own_dirs.contains(dir))
+            || !other.is_summary && other.has_shard_of(&own)
     };
-    campaign.shard_dirs.iter().flat_map(lines).collect()
+    let mut all: Vec<CampaignLocation> = siblings.filter(|other| !is_own(other)).collect();
+    let own_name = out.or(shard_dirs.first().map(PathBuf::as_path)).and_then(Path::file_name);
+    all.push(own);
+    let mut times = campaign_timestamps_s(&all);
+    let (_, began_s) = all.pop().zip(times.pop())?;
+    let mut earlier: Vec<_> = times.into_iter().zip(all).collect();
+    // The date in the name of a summary's directory gives only the day.
+    earlier.retain(|(at_s, other)| {
+        let name = other.shard_dirs[0].file_name();
+        (*at_s, name) < (began_s, own_name) || other.is_summary && name < own_name
+    });
+    earlier.light_sort_by(|(one_s, one), (other_s, other)| {
+        (one_s, &one.shard_dirs).cmp(&(other_s, &other.shard_dirs))
+    });
+    Some(earlier.into_iter().map(|(_, location)| location).collect())
+}
+
+/// Summarises a campaign without its valid runs.
+fn read_failures(campaign: &CampaignLocation) -> Option<CampaignDigest> {
+    let (root, dirs) = (Path::new(""), &campaign.shard_dirs);
+    match campaign.is_summary {
+        true => Some(CampaignSummaryFile::read(&dirs[0]).ok()??.into_digest(root, &dirs[0])),
+        false => CampaignDigest::from_records(root, dirs, &read_failed_runs(dirs)),
+    }
 }

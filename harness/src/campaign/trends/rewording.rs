@@ -76,15 +76,10 @@ fn classify_against_known_failure(
     let line = json!({"name": known_name, "message": "", "hits": 15, "runs": 16, "clean": 0});
     fs::write(campaign_dir.join("known.jsonl"), format!("{line}\n")).unwrap();
     let parts = [campaign_dir];
-    let (manifests, lines) = read_shards(&parts).unwrap();
+    let campaign = read_shards(&parts).unwrap();
     let prior = PriorFailures::load(&parts, None).expect("the campaign had a corpus");
-    let result = CampaignResult::from_records(
-        &manifests,
-        (lines.records.values(), lines.batches.values()),
-        None,
-    )
-    .with_unresolved_failures(lines.known, lines.records.values())
-    .with_new_failures_marked(|name| prior.contains(name));
+    let result = CampaignResult::from_campaign(&campaign)
+        .with_new_failures_marked(|name| prior.contains(name));
     (result.groups[0].is_new, result.not_seen.len())
 }
 

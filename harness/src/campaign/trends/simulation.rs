@@ -89,6 +89,7 @@ fn generate_campaign(
         tested,
         found,
         clean_again: BTreeMap::new(),
+        masked: BTreeSet::new(),
     }
 }
 

@@ -1,14 +1,18 @@
-//! Reads a campaign of which only the `summary.json` written by `squall merge --out` remains.
+//! Reads a campaign of which only `summary.json` remains. Earlier releases of `squall merge --out`
+//! wrote no records.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use squall_checker::verdict::Verdict;
 
 use super::digest::{CampaignDigest, FailureExample, relative_path};
+use crate::campaign::fuzz::system_name;
 use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
@@ -19,6 +23,9 @@ pub(super) const SUMMARY: &str = "summary.json";
 /// The summary format version that this release reads.
 const FORMAT: u32 = 1;
 
+/// Number of simulated runs in a batch, the unit in which trends count them.
+const RUNS_PER_BATCH: u32 = 100;
+
 /// The fields of `summary.json` that trend analysis needs.
 #[derive(Debug, Deserialize)]
 pub(super) struct CampaignSummaryFile {
@@ -27,6 +34,10 @@ pub(super) struct CampaignSummaryFile {
     verdict: Verdict,
     groups: Vec<SummaryFailureEntry>,
     systems: Vec<SummarySystemEntry>,
+    #[serde(default)]
+    reason: Option<String>,
+    #[serde(default)]
+    not_seen: Vec<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -41,6 +52,8 @@ struct SummaryFailureEntry {
     command: String,
     #[serde(default)]
     folder: Option<String>,
+    #[serde(default)]
+    scenes: BTreeMap<String, u32>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -49,6 +62,10 @@ struct SummarySystemEntry {
     release: String,
     simulated: bool,
     valid: u32,
+    #[serde(default)]
+    invalid: u32,
+    #[serde(default)]
+    undecided: u32,
 }
 
 impl CampaignSummaryFile {
@@ -82,9 +99,18 @@ impl CampaignSummaryFile {
         codec::from_json(&text).map(Some).map_err(|error| refusal(error.to_string()))
     }
 
-    /// Returns the names of the campaign's failure groups.
-    pub(super) fn failure_names(self) -> impl Iterator<Item = String> {
-        self.groups.into_iter().map(|group| group.name)
+    fn headline(&self) -> String {
+        let n_runs = self.systems.iter().map(|it| it.valid + it.invalid + it.undecided);
+        let runs = plural(n_runs.map(u64::from).sum(), "run");
+        match (self.groups.len() as u64, self.not_seen.len() as u64, &self.reason) {
+            (0, 0, None) => format!("no violation in {runs}"),
+            (0, 0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
+            (0, n_missed, _) => {
+                let missed = plural(n_missed, "known failure");
+                format!("no violation in {runs}, but {missed} did not recur")
+            }
+            (n_failures, ..) => format!("{} in {runs}", plural(n_failures, "distinct failure")),
+        }
     }
 
     /// Converts `summary.json` to the digest that trend analysis uses. The directories of failed
@@ -96,17 +122,21 @@ impl CampaignSummaryFile {
             at_s: 0,
             seed: self.seed,
             verdict: self.verdict,
-            headline: plural(self.groups.len() as u64, "distinct failure"),
+            headline: self.headline(),
             with: None,
             tested: Default::default(),
             found: Vec::new(),
             clean_again: Default::default(),
+            masked: Default::default(),
         };
         for system in self.systems {
-            let tested = digest.tested.entry(system.system).or_default();
-            tested.releases.insert(system.release);
-            if !system.simulated {
-                tested.valid += system.valid;
+            let tested = digest.tested.entry(system_name(&system.system, &system.release));
+            let tested = tested.or_default();
+            // The path of a cluster file stands in for a release that is unknown.
+            tested.releases.extend(Some(system.release).filter(|it| *it != system.system));
+            match system.simulated {
+                true => tested.simulated += system.valid / RUNS_PER_BATCH,
+                false => tested.valid += system.valid,
             }
         }
         for group in self.groups {
@@ -116,7 +146,12 @@ impl CampaignSummaryFile {
             found.releases.extend(releases.unwrap_or_default());
             found.sentence = group.sentence.unwrap_or(group.message);
             found.hits += group.hits;
-            found.simulated += group.simulated_hits;
+            // A batch lists at most two runs of a failure.
+            found.simulated += group.simulated_hits.div_ceil(2);
+            // A run without a scene had its violation before the first fault.
+            if group.scenes.values().sum::<u32>() >= group.hits {
+                found.add_preceding_faults(group.scenes.keys());
+            }
             let run = group.folder;
             found.example =
                 FailureExample { command: group.command, came: group.again, run, plan: None };

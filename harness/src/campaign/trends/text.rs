@@ -22,7 +22,9 @@ pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) 
             text += &wrap_text(&line, "  ", "    ");
         }
         // Do not wrap the command, so that it can be pasted.
-        let _ = writeln!(text, "  reproduce: `{}`", escape_text(&failure.example.command));
+        if !failure.example.command.is_empty() {
+            let _ = writeln!(text, "  reproduce: `{}`", escape_text(&failure.example.command));
+        }
     }
     text
 }
@@ -58,7 +60,10 @@ pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
     let (hits, runs) = failure.rate;
     let (from, to) = failure.rate_interval;
     let (seen, campaigns) = failure.seen;
-    let campaigns = format!("occurred in {seen} of {}", plural(campaigns.into(), "campaign"));
+    let n_since = failure.campaigns_since as u64;
+    let period = if n_since > 0 { "up to its last occurrence, it " } else { "" };
+    let campaigns =
+        format!("{period}occurred in {seen} of {}", plural(campaigns.into(), "campaign"));
     facts.push(match hits {
         0 => format!(
             "{campaigns}; no rate is given, because the failure occurred only in the simulator or in \
@@ -82,14 +87,19 @@ pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
             }
         ));
     }
-    if let Some(to_go) = failure.to_go {
-        facts.push(format!(
-            "not seen in the latest campaign; will be considered fixed after another {}",
+    let absence = match n_since {
+        1 => "not seen in the latest campaign".to_owned(),
+        _ => format!("not seen in the latest {}", plural(n_since, "campaign")),
+    };
+    facts.extend(match (failure.to_go, failure.state) {
+        _ if n_since == 0 => None,
+        (_, FailureStatus::Gone) => Some(format!("{absence}, and considered fixed")),
+        (Some(to_go), _) => Some(format!(
+            "{absence}; will be considered fixed after another {}",
             plural(to_go.into(), "clean run")
-        ));
-    } else if failure.state == FailureStatus::Rare {
-        facts.push("the failure is too rare for campaigns of this size to confirm a fix".into());
-    }
+        )),
+        (None, _) => Some(format!("{absence}, but it occurred too rarely to confirm a fix")),
+    });
     facts
 }
 

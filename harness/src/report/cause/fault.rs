@@ -95,7 +95,7 @@ pub(super) fn began_on_node(timeline: &Timeline, node: &str, (from_ns, to_ns): (
     })
 }
 
-fn faults(timeline: &Timeline) -> impl Iterator<Item = &InjectionRecord> {
+pub(super) fn faults(timeline: &Timeline) -> impl Iterator<Item = &InjectionRecord> {
     timeline.injected().filter(|fault| fault.was_applied() && fault.kind != "heal-all")
 }
 
@@ -103,7 +103,7 @@ fn start_ns(fault: &InjectionRecord) -> u64 {
     fault.applied_ns.or(fault.asked_ns).unwrap_or_default()
 }
 
-fn end_ns(fault: &InjectionRecord) -> u64 {
+pub(super) fn end_ns(fault: &InjectionRecord) -> u64 {
     fault.healed_ns.unwrap_or(u64::MAX)
 }
 

@@ -7,6 +7,7 @@
 mod accesses;
 mod fate;
 mod fault;
+mod symptoms;
 #[cfg(test)]
 mod tests;
 mod wording;
@@ -22,6 +23,7 @@ use squall_checker::verdict::Verdict;
 use self::fault::ViolationSite;
 use super::violation_time::violation_span_ns;
 use super::witness::files::decisive_transactions;
+use crate::results::symptom::RunSymptom;
 
 /// The likely cause of the violation that decided the verdict. Both sentences are in lower case,
 /// without a full stop, and with untrusted text escaped.
@@ -36,6 +38,9 @@ pub(super) struct ViolationDiagnosis {
     /// Whether the history shows that a write is lost.
     #[serde(skip)]
     pub(super) is_lost_write: bool,
+    /// The symptoms by which campaigns tell failures apart.
+    #[serde(skip)]
+    pub(super) symptoms: Vec<RunSymptom>,
 }
 
 impl ViolationDiagnosis {
@@ -48,8 +53,10 @@ impl ViolationDiagnosis {
             return ViolationDiagnosis::default();
         };
         let timeline = Timeline::from_history(history);
+        let symptoms = symptoms::find_symptoms(history, &timeline, result);
         if let Some(witness) = &result.witness {
-            return ViolationDiagnosis::from_witness(history, &timeline, result, witness);
+            let cause = ViolationDiagnosis::from_witness(history, &timeline, result, witness);
+            return ViolationDiagnosis { symptoms, ..cause };
         }
         let site = if finding.class == Some(ViolationClass::Crash) {
             let exit = timeline.exits.iter().find(|exit| !exit.expected);
@@ -65,7 +72,7 @@ impl ViolationDiagnosis {
             span_ns.map(|span_ns| ViolationSite { nodes: Vec::new(), span_ns, line: None })
         };
         let fault = site.and_then(|site| site.describe_preceding_fault(history, &timeline));
-        ViolationDiagnosis { fault, ..ViolationDiagnosis::default() }
+        ViolationDiagnosis { fault, symptoms, ..ViolationDiagnosis::default() }
     }
 
     fn from_witness(
@@ -102,6 +109,7 @@ impl ViolationDiagnosis {
             nodes,
             fault: site.and_then(|site| site.describe_preceding_fault(history, timeline)),
             is_lost_write: missed.is_some_and(|missed| missed.fate.is_lost()),
+            symptoms: Vec::new(),
         }
     }
 

@@ -143,3 +143,28 @@ fn every_output_has_the_cause_and_calls_a_delete_a_delete() {
     // Campaigns group failures by this message.
     assert_eq!(report.judgement.findings[0].message, "key `k` is not linearizable");
 }
+
+fn symptoms(history: &History) -> Vec<String> {
+    let cause =
+        Report::from_history(history, NodeTraceAvailability::Missing).objects.evidence.cause;
+    cause.symptoms.iter().map(|it| it.symptom.to_string()).collect()
+}
+
+#[test]
+fn a_symptom_has_the_shape_of_the_anomaly_and_the_faults_that_may_have_caused_it() {
+    for (rows, expected) in [
+        ("n1 write 1; n1 write 2; n1 read 1; n1 read 2", "stale read; needs no fault"),
+        ("n1 write 1; n1 read 7", "unwritten value; needs no fault"),
+        ("n1 write 1 fail; n1 read 1", "aborted read; needs no fault"),
+        (
+            "n1 write 1; +power n1; -power n1; n1 read null; n1 read null",
+            "lost write; needs a disk fault or a crash",
+        ),
+        (
+            "+partition n2; n1 write 1; n1 write 2; n2 read 1",
+            "lost write or stale read; needs a network fault or no fault",
+        ),
+    ] {
+        assert_eq!(symptoms(&history("register", rows)), [expected], "{rows}");
+    }
+}

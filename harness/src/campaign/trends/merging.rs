@@ -1,0 +1,234 @@
+//! Tests that a merged campaign equals the same runs made on one machine, and that failures keep
+//! their identity from campaign to campaign.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+use squall_checker::verdict::Verdict;
+
+use super::history::FailureStatus;
+use super::{CampaignArchive, FailureTrends, PriorFailures, render_html};
+use crate::campaign::fuzz::known::KnownFailure;
+use crate::campaign::fuzz::sample::{SAMPLE_FAILURE, sample_run, write_sample_shard};
+use crate::campaign::fuzz::{
+    CampaignResult, CampaignShard, RunPurpose, RunRecord, merge_shards, read_shards,
+};
+use crate::results::coverage::short_hash;
+
+const LOST: &str = "lost write; needs a disk fault or a crash";
+const RACE: &str = "stale read; needs no fault";
+
+const SYMPTOMS: [&str; 7] = [
+    LOST,
+    RACE,
+    "lost write; needs a crash",
+    "lost write or stale read; needs a network fault or no fault",
+    "lost write or stale read; needs a crash or a network fault",
+    "lost update or lost write or stale read; needs a pause or a network fault or a crash",
+    "unwritten value; needs no fault or a crash",
+];
+
+fn known_race() -> KnownFailure {
+    let name = format!("{SAMPLE_FAILURE} [{RACE}]");
+    KnownFailure { name, hits: 2, runs: 5, ..KnownFailure::default() }
+}
+
+/// Draws the runs of a campaign: searches, their retries and reruns, and replays from a corpus.
+fn random_runs(rng: &mut ChaCha8Rng) -> Vec<RunRecord> {
+    let release = format!("store, build {}", rng.random_range(0..3));
+    let present: Vec<&str> = SYMPTOMS.into_iter().filter(|_| rng.random_bool(0.25)).collect();
+    let mut draw = |number| {
+        let symptoms: Vec<&str> =
+            present.iter().copied().filter(|_| rng.random_bool(0.2)).collect();
+        let run = sample_run(number, &release, &symptoms);
+        let unfinished = RunRecord { verdict: None, ..sample_run(number, "", &[]) };
+        if rng.random_bool(0.05) { unfinished } else { run }
+    };
+    let mut runs = Vec::new();
+    for number in 0..10 {
+        let run = draw(number);
+        match run.verdict {
+            None => runs.push(RunRecord { attempt: 1, ..draw(number) }),
+            Some(Verdict::Invalid) => {
+                runs.push(RunRecord { why: RunPurpose::Again, attempt: 1, ..draw(number) });
+            }
+            _ => {}
+        }
+        runs.push(run);
+    }
+    let plan = format!("--plan=corpus/failed-{}-0.json", short_hash(&known_race().name));
+    let words = vec!["store.toml".into(), plan];
+    let replay =
+        |number| RunRecord { why: RunPurpose::Corpus, words: words.clone(), ..draw(number) };
+    runs.extend((1 << 40..(1 << 40) + 2).map(replay));
+    runs
+}
+
+fn mark_new(result: CampaignResult, dirs: &[PathBuf], out: Option<&Path>) -> CampaignResult {
+    match PriorFailures::load(dirs, out) {
+        Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
+        None => result,
+    }
+}
+
+/// Writes a campaign to `dir` as `squall fuzz` does, or with several shards as `squall merge` does.
+/// The shards are deleted afterwards.
+fn write_night(
+    dir: &Path,
+    day: u64,
+    n_shards: u32,
+    runs: &[RunRecord],
+    known: Option<&[KnownFailure]>,
+) -> CampaignResult {
+    if n_shards == 1 {
+        write_sample_shard(dir, day, CampaignShard::ALL, runs, known);
+        let dirs = [dir.to_owned()];
+        return mark_new(CampaignResult::from_campaign(&read_shards(&dirs).unwrap()), &dirs, None);
+    }
+    let scratch = tempfile::tempdir().unwrap();
+    let write = |index: u32| {
+        let part = scratch.path().join(format!("part-{index}"));
+        write_sample_shard(&part, day, CampaignShard { index, of: n_shards }, runs, known);
+        part
+    };
+    let parts: Vec<PathBuf> = (0..n_shards).rev().map(write).collect();
+    let merged = merge_shards(&parts, Some(n_shards), Some(dir)).unwrap();
+    mark_new(CampaignResult::from_campaign(&merged), &parts, Some(dir))
+}
+
+fn trends(root: &Path) -> FailureTrends {
+    FailureTrends::from_campaigns(&CampaignArchive::load(root).unwrap().unwrap().campaigns)
+}
+
+/// Removes which run directories were kept, because each shard keeps its own examples.
+fn without_examples(value: impl serde::Serialize) -> Value {
+    fn strip(value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                fields.retain(|name, _| !["folder", "how_far", "example"].contains(&name.as_str()));
+                fields.values_mut().for_each(strip);
+            }
+            Value::Array(items) => items.iter_mut().for_each(strip),
+            _ => {}
+        }
+    }
+    let mut value = serde_json::to_value(value).unwrap();
+    strip(&mut value);
+    value
+}
+
+#[test]
+fn a_merged_campaign_equals_the_same_runs_on_one_machine() {
+    let mut n_failures = 0;
+    for seed in 0..6 {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let [single, sharded] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let known = [known_race()];
+        let known = (seed % 2 == 0).then_some(&known[..]);
+        for day in 1..=5 {
+            let (runs, name) = (random_runs(rng), format!("night-{day}"));
+            let expected = write_night(&single.path().join(&name), day, 1, &runs, known);
+            let n_shards = rng.random_range(2..5);
+            let merged = write_night(&sharded.path().join(&name), day, n_shards, &runs, known);
+            assert_eq!(without_examples(&merged), without_examples(&expected), "{seed}, {day}");
+            for dir in merged.groups.iter().filter_map(|group| group.folder.as_ref()) {
+                assert!(Path::new(dir).starts_with(sharded.path()) && Path::new(dir).is_dir());
+            }
+            n_failures += merged.groups.len();
+        }
+        let digests = |root: &Path| CampaignArchive::load(root).unwrap().unwrap().campaigns;
+        let [one, other] = [&single, &sharded].map(|root| without_examples(digests(root.path())));
+        assert_eq!(one, other, "seed {seed}");
+        let [one, other] = [&single, &sharded].map(|root| without_examples(trends(root.path())));
+        assert_eq!(one, other, "seed {seed}");
+    }
+    assert!(n_failures > 20, "{n_failures} failures are too few to tell");
+}
+
+fn runs_with(symptom: Option<&str>) -> Vec<RunRecord> {
+    let run = |number| {
+        sample_run(number, "store, build 1", symptom.filter(|_| number % 4 != 0).as_slice())
+    };
+    (0..12).map(run).collect()
+}
+
+#[test]
+fn merged_campaigns_retire_a_failure_and_the_page_says_once_when() {
+    let root = tempfile::tempdir().unwrap();
+    let known = [known_race()];
+    let write = |day: u64, symptom| {
+        let dir = root.path().join(format!("night-{day}"));
+        write_night(&dir, day, 2, &runs_with(symptom), Some(&known))
+    };
+    write(1, Some(RACE));
+    assert!(write(2, None).reason.unwrap().contains("clean runs"));
+    let campaigns = CampaignArchive::load(root.path()).unwrap().unwrap().campaigns;
+    let page = render_html(root.path(), &campaigns, &trends(root.path()));
+    assert_eq!(page.matches("clean run").count(), 1, "{page}");
+    (3..6).for_each(|day| drop(write(day, None)));
+    let failures = trends(root.path()).failures;
+    assert_eq!((failures.len(), failures[0].state), (1, FailureStatus::Gone));
+    assert!(failures[0].last.releases.contains("store, build 1"));
+}
+
+#[test]
+fn a_summary_that_an_earlier_release_merged_counts_as_clean_runs() {
+    let root = tempfile::tempdir().unwrap();
+    write_night(&root.path().join("first"), 1, 1, &runs_with(Some(RACE)), None);
+    let summary = json!({
+        "squall_fuzz": 1, "seed": 8, "verdict": "unknown", "reason": "the canary", "groups": [],
+        "systems": [{"system": "store.toml", "release": "store.toml", "simulated": false, "valid": 90}],
+    });
+    for name in ["2026-12-01", "2026-12-02"] {
+        fs::create_dir(root.path().join(name)).unwrap();
+        fs::write(root.path().join(name).join("summary.json"), summary.to_string()).unwrap();
+    }
+    let campaigns = CampaignArchive::load(root.path()).unwrap().unwrap().campaigns;
+    assert_eq!(campaigns[2].headline, "no violation in 90 runs, but the canary");
+    assert_eq!(trends(root.path()).failures[0].state, FailureStatus::Gone);
+}
+
+#[test]
+fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other() {
+    let root = tempfile::tempdir().unwrap();
+    let news = |day: u64, runs: &[RunRecord]| -> Vec<Option<bool>> {
+        let result = write_night(&root.path().join(format!("night-{day}")), day, 1, runs, None);
+        result.groups.iter().map(|group| group.is_new).collect()
+    };
+    let mut old = runs_with(Some(LOST));
+    for run in &mut old {
+        run.symptoms.clear();
+        run.coverage.scene = ["power of one node".to_owned()].into();
+    }
+    assert_eq!(news(1, &old), [None]);
+    assert_eq!(news(2, &runs_with(Some(RACE))), [Some(true)], "it needs no power failure");
+    assert_eq!(news(3, &runs_with(Some(LOST))), [Some(false)]);
+    assert_eq!(news(4, &runs_with(Some("lost write; needs a crash"))), [Some(true)]);
+    let failures = trends(root.path()).failures;
+    let lost = failures.iter().find(|it| it.id.ends_with("a disk fault]")).unwrap();
+    assert_eq!((failures.len(), lost.first.night, lost.last.night), (3, 0, 2));
+}
+
+#[test]
+fn damage_is_named_beside_a_violation_and_survives_the_merge() {
+    let root = tempfile::tempdir().unwrap();
+    let parts = [0, 1].map(|index| {
+        let dir = root.path().join(format!("part-{index}"));
+        write_sample_shard(&dir, 1, CampaignShard { index, of: 2 }, &runs_with(Some(RACE)), None);
+        dir
+    });
+    fs::write(parts[0].join("runs.jsonl"), "x\nx\nx\n").unwrap();
+    let merged = merge_shards(&parts, None, Some(&root.path().join("night"))).unwrap();
+    let result = CampaignResult::from_campaign(&merged);
+    let text = crate::campaign::fuzz::report::render_text(&result);
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["INVALID", "part-0/runs.jsonl, lines 1 to 3", "has lost 4 of its 7 lines"] {
+        assert!(text.contains(part), "{text}");
+    }
+    let campaigns = CampaignArchive::load(root.path()).unwrap().unwrap().campaigns;
+    assert_eq!(campaigns.len(), 1, "the shards and their merged copy are one campaign");
+    assert!(campaigns[0].headline.contains("damaged"));
+}

@@ -1,0 +1,213 @@
+//! Finds the symptoms by which campaigns tell a run's violations apart.
+//!
+//! The report shows only the earliest violation. A frequent bug would thereby hide all others, so
+//! the other invalid objects of the run are examined too.
+
+use std::collections::BTreeMap;
+
+use squall_checker::check::CheckResult;
+use squall_checker::check::timeline::{InjectionRecord, Timeline};
+use squall_checker::history::History;
+use squall_checker::history::parts::PARTS;
+use squall_checker::linearizability::{
+    Certificate, LinearizabilityWitness, ObjectResult, first_object_violation,
+};
+use squall_checker::transactions::IsolationReport;
+use squall_checker::verdict::Verdict;
+
+use super::fate::{self, FollowedWrite, WriteFate};
+use super::{accesses, cited_operations, fault};
+use crate::results::identity::identify_failures;
+use crate::results::symptom::{AnomalyShape, FaultNeed, RunSymptom, Symptom};
+
+/// Maximum number of further objects that are examined.
+const OBJECTS_MAX: usize = 200;
+
+/// Each object takes a pass over the history. This limits the operations visited in all passes.
+const VISITS_MAX: usize = 5_000_000;
+
+/// Number of objects that must clearly show a further failure. One may be a coincidence.
+const OBJECTS_PER_FAILURE_MIN: usize = 2;
+
+/// A write that no client ever saw counts as lost once this many reads of its own node missed it.
+const MISSES_OF_LOST_WRITE_MIN: usize = 3;
+
+/// How long after its heal a fault is still a likely cause.
+const AFTERMATH_NS: u64 = 2_000_000_000;
+
+/// Returns the symptom of the violation that the report shows, followed by those of violations that
+/// must have another cause. The list is empty if the history may not record its faults.
+pub(super) fn find_symptoms(
+    history: &History,
+    timeline: &Timeline,
+    result: &CheckResult,
+) -> Vec<RunSymptom> {
+    let Some(header) = history.header.as_ref().filter(|it| it.has_nodes_or_faults()) else {
+        return Vec::new();
+    };
+    let Some(witness) = &result.witness else {
+        let violation = result.levels.as_ref().and_then(IsolationReport::primary_violation);
+        let needs = violation.map(|violation| fault_needs(timeline, violation.span_ns(), None));
+        let symptom = needs.map(|needs| Symptom { shapes: Vec::new(), needs });
+        return symptom.map(|symptom| RunSymptom { symptom, sentence: None }).into_iter().collect();
+    };
+    let objects = &result.examination.objects;
+    let earliest = first_object_violation(objects);
+    let first = symptom_of(history, timeline, result, earliest, witness);
+    // The objects of a mixed workload refer to a part of the history.
+    let others = objects.iter().filter(|object| {
+        object.verdict() == Verdict::Invalid
+            && !header.extra.contains_key(PARTS)
+            && earliest.is_none_or(|earliest| !std::ptr::eq(*object, earliest))
+    });
+    let others: Vec<&ObjectResult> = others.collect();
+    let limit = (VISITS_MAX / history.operations.len().max(1)).clamp(1, OBJECTS_MAX);
+    let sampled = others.iter().step_by(others.len().div_ceil(limit).max(1));
+    let others = sampled.filter_map(|object| {
+        let witness = object.witness(history, result.examination.model)?;
+        let symptom = symptom_of(history, timeline, result, Some(object), &witness);
+        let sentence = Some(format!("{}: {}", witness.key_name(), witness.sentence));
+        Some(RunSymptom { symptom, sentence })
+    });
+    distinct_symptoms(first, &others.collect::<Vec<_>>())
+}
+
+/// Reduces the violations of a run to one per failure: the least ambiguous one.
+fn distinct_symptoms(first: Symptom, others: &[RunSymptom]) -> Vec<RunSymptom> {
+    let failures = identify_failures(others.iter().map(|it| &it.symptom).chain([&first]));
+    let mut by_failure: BTreeMap<&Symptom, Vec<&RunSymptom>> = BTreeMap::new();
+    for other in others {
+        by_failure.entry(&failures[&other.symptom]).or_default().push(other);
+    }
+    let own = &failures[&first];
+    by_failure.remove(own);
+    let further = by_failure.into_iter().filter_map(|(failure, mut members)| {
+        // A violation that also fits another of the run's failures is no evidence for this one.
+        let rivals = || failures.values().filter(|rival| *rival != failure);
+        members.retain(|it| rivals().all(|rival| it.symptom.intersect(rival).is_none()));
+        let clearest = members.iter().min_by_key(|it| it.symptom.needs.len())?;
+        (members.len() >= OBJECTS_PER_FAILURE_MIN).then(|| (*clearest).clone())
+    });
+    let further: Vec<RunSymptom> = further.collect();
+    // The other objects may settle what the first left open.
+    let alike = others.iter().map(|it| &it.symptom).filter(|it| failures[*it] == *own);
+    let is_unlikely = |need: &FaultNeed| {
+        *need == FaultNeed::Nothing
+            && own.needs.first() != Some(need)
+            && alike.clone().filter(|it| !it.needs.contains(need)).count()
+                >= OBJECTS_PER_FAILURE_MIN
+    };
+    let needs = match &own.needs[..] {
+        [FaultNeed::Nothing] if first.needs.first() != Some(&FaultNeed::Nothing) => {
+            own.needs.clone()
+        }
+        _ => first.needs.iter().copied().filter(|need| !is_unlikely(need)).collect(),
+    };
+    let is_settled =
+        own.shapes == [AnomalyShape::LostWrite] || own.shapes == [AnomalyShape::StaleRead];
+    let shapes = if is_settled { own.shapes.clone() } else { first.shapes };
+    let first = RunSymptom { symptom: Symptom { shapes, needs }, sentence: None };
+    std::iter::once(first).chain(further).collect()
+}
+
+fn symptom_of(
+    history: &History,
+    timeline: &Timeline,
+    result: &CheckResult,
+    object: Option<&ObjectResult>,
+    witness: &LinearizabilityWitness,
+) -> Symptom {
+    use AnomalyShape::{
+        AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
+    };
+    let certificate = match object {
+        Some(ObjectResult::Register(key)) => key.certificate.as_ref(),
+        _ => None,
+    };
+    let shapes = match certificate {
+        Some(Certificate::PhantomRead { .. } | Certificate::ReadFromTheFuture { .. }) => {
+            vec![UnwrittenValue]
+        }
+        Some(Certificate::RefusedWriteRead { .. }) => vec![AbortedRead],
+        _ => {
+            let cited = cited_operations(history, witness);
+            let objects =
+                accesses::accesses_of_witness(history, &result.examination, witness, &cited);
+            let missed =
+                objects.iter().find_map(|it| fate::find_missed_write(it, timeline, &cited));
+            // A missed write can cause each of the remaining anomalies.
+            match (missed, certificate) {
+                (Some(missed), _) => shapes_of_missed_write(&missed),
+                (None, Some(Certificate::ReplacedTwice { .. })) => {
+                    vec![LostUpdate, LostWrite, StaleRead]
+                }
+                (None, _) => vec![WrongResult, LostWrite, StaleRead, LostUpdate],
+            }
+        }
+    };
+    let rows = || witness.operations.iter().filter(|row| !row.link);
+    let from_ns = rows().map(|row| row.invoked_ns).min().unwrap_or_default();
+    let to_ns = rows().map(|row| row.returned_ns.unwrap_or(row.invoked_ns)).max();
+    let first_return_ns = rows().map(|row| row.returned_ns.unwrap_or(row.invoked_ns)).min();
+    let between_ns = first_return_ns.zip(rows().map(|row| row.invoked_ns).max());
+    let needs = fault_needs(timeline, (from_ns, to_ns.unwrap_or(from_ns)), between_ns);
+    Symptom { shapes, needs }
+}
+
+fn shapes_of_missed_write(missed: &FollowedWrite<'_>) -> Vec<AnomalyShape> {
+    let writer = missed.node(missed.write);
+    let n_own_misses = missed.misses.iter().filter(|miss| missed.node(miss) == writer).count();
+    match missed.fate {
+        WriteFate::Kept => vec![AnomalyShape::StaleRead],
+        // One miss proves nothing, even if it was on the only node.
+        fate if fate.is_lost() && missed.misses.len() > 1 => vec![AnomalyShape::LostWrite],
+        _ if missed.sighting.is_none() && n_own_misses >= MISSES_OF_LOST_WRITE_MIN => {
+            vec![AnomalyShape::LostWrite]
+        }
+        _ => vec![AnomalyShape::LostWrite, AnomalyShape::StaleRead],
+    }
+}
+
+/// Lists what a violation that spans `span_ns` may need, the most likely first.
+///
+/// `between_ns` is the time from the first response to the last request of its operations. If a
+/// fault began or ended then, that is hardly chance, and "no fault" is not a candidate.
+fn fault_needs(
+    timeline: &Timeline,
+    (from_ns, to_ns): (u64, u64),
+    between_ns: Option<(u64, u64)>,
+) -> Vec<FaultNeed> {
+    let is_between = |fault: &InjectionRecord| {
+        let steps = [(fault.asked_ns, fault.applied_ns), (fault.heal_asked_ns, fault.healed_ns)];
+        steps.into_iter().any(|(asked_ns, done_ns)| {
+            let step_ns = asked_ns.or(done_ns).zip(done_ns.or(asked_ns));
+            step_ns.zip(between_ns).is_some_and(|((asked_ns, done_ns), (after_ns, before_ns))| {
+                after_ns < done_ns && asked_ns < before_ns && after_ns < before_ns
+            })
+        })
+    };
+    let is_recent =
+        |fault: &InjectionRecord| fault::end_ns(fault).saturating_add(AFTERMATH_NS) >= from_ns;
+    let begun = fault::faults(timeline).filter(|it| it.began_ns().is_some_and(|ns| ns <= to_ns));
+    let mut begun: Vec<&InjectionRecord> = begun.collect();
+    // Faults that destroy state come first, as they outweigh the slow links that accompany them.
+    begun.sort_by_key(|fault| (!is_between(fault), FaultNeed::candidates_for(&fault.kind).first()));
+    let (recent, earlier): (Vec<_>, Vec<_>) = begun.into_iter().partition(|it| is_recent(it));
+    let candidates = |faults: &[&InjectionRecord]| -> Vec<FaultNeed> {
+        let lists = || faults.iter().map(|fault| FaultNeed::candidates_for(&fault.kind));
+        let own = lists().filter_map(|list| list.first());
+        own.chain(lists().flatten()).copied().collect()
+    };
+    let mut all = candidates(&recent);
+    if !recent.iter().any(|fault| is_between(fault)) {
+        all.push(FaultNeed::Nothing);
+        all.extend(candidates(&earlier));
+    }
+    let mut needs = Vec::new();
+    for need in all {
+        if !needs.contains(&need) {
+            needs.push(need);
+        }
+    }
+    needs
+}

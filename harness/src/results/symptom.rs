@@ -1,0 +1,202 @@
+//! The symptom of a violation: the shape of the anomaly, and the kind of fault that it needs.
+//! Symptoms tell apart bugs that violate the same rule.
+//!
+//! One violation rarely settles either question. A stale read during a partition may need the
+//! network, or may be a race that needs no fault. A symptom therefore lists every candidate, the
+//! most likely first, and [`super::identity`] narrows the lists by comparing violations.
+//!
+//! A symptom is stored as the end of a failure's name: `… [lost write; needs a crash]`.
+
+use std::fmt;
+use std::fs;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use strum::{Display, EnumString};
+
+use super::RunDirectory;
+use crate::codec;
+
+/// What the clients observed. The names are stored, so they must not change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
+pub(crate) enum AnomalyShape {
+    #[strum(serialize = "lost write")]
+    LostWrite,
+    #[strum(serialize = "stale read")]
+    StaleRead,
+    /// Two compare-and-sets replaced the same value.
+    #[strum(serialize = "lost update")]
+    LostUpdate,
+    /// A read returned a value that no client had written to the key.
+    #[strum(serialize = "unwritten value")]
+    UnwrittenValue,
+    /// A write that was reported as failed took effect.
+    #[strum(serialize = "aborted read")]
+    AbortedRead,
+    #[strum(serialize = "wrong result")]
+    WrongResult,
+}
+
+/// The kind of fault without which a violation does not occur. The names are stored, so they must
+/// not change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display, EnumString)]
+pub(crate) enum FaultNeed {
+    #[strum(serialize = "no fault")]
+    Nothing,
+    #[strum(serialize = "a disk fault")]
+    Disk,
+    #[strum(serialize = "a crash")]
+    Crash,
+    #[strum(serialize = "a network fault")]
+    Network,
+    #[strum(serialize = "a pause")]
+    Pause,
+    #[strum(serialize = "a clock fault")]
+    Clock,
+    #[strum(serialize = "a reconfiguration")]
+    Reconfiguration,
+    #[strum(serialize = "another fault")]
+    Other,
+}
+
+impl FaultNeed {
+    /// Returns what a violation may need if a fault of this kind caused it. A power failure is also
+    /// a crash, and a paused node is also unreachable.
+    pub(crate) fn candidates_for(fault_kind: &str) -> &'static [FaultNeed] {
+        use FaultNeed::{Clock, Crash, Disk, Network, Other, Pause, Reconfiguration};
+        use squall_nemeses::FaultMechanism as Mechanism;
+        let Ok(info) = crate::parse::fault::fault_info(fault_kind) else { return &[Other] };
+        match (info.mechanism, fault_kind) {
+            (Mechanism::Life, _) | (Mechanism::Limits, "memory") => &[Crash],
+            (Mechanism::Motion, _)
+            | (Mechanism::Limits, "cpu")
+            | (Mechanism::Disks, "slow-disk" | "disk-rate") => &[Pause, Network, Crash],
+            (Mechanism::Disks, _) => &[Disk, Crash],
+            (Mechanism::Cuts | Mechanism::Links | Mechanism::Balancer, _) => &[Network],
+            (Mechanism::Certificates, _) => &[Network, Crash],
+            (Mechanism::Clocks, _) => &[Clock],
+            (Mechanism::System, _) => &[Reconfiguration, Network, Crash],
+            _ => &[Other],
+        }
+    }
+}
+
+/// The candidates for a violation's shape and need, each with the most likely first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Symptom {
+    /// Empty if the rule already names the anomaly, as an isolation level's does.
+    pub(crate) shapes: Vec<AnomalyShape>,
+    /// Never empty.
+    pub(crate) needs: Vec<FaultNeed>,
+}
+
+impl Symptom {
+    /// Returns the candidates that both symptoms have, or `None` if they must be different bugs.
+    pub(crate) fn intersect(&self, other: &Symptom) -> Option<Symptom> {
+        let needs = common(&self.needs, &other.needs);
+        Some(Symptom { shapes: self.common_shapes(other)?, needs })
+            .filter(|both| !both.needs.is_empty())
+    }
+
+    /// Returns the shapes that both symptoms may have, or `None` if their shapes differ.
+    pub(crate) fn common_shapes(&self, other: &Symptom) -> Option<Vec<AnomalyShape>> {
+        match (&self.shapes[..], &other.shapes[..]) {
+            ([], shapes) | (shapes, []) => Some(shapes.to_vec()),
+            (one, other) => Some(common(one, other)).filter(|shapes| !shapes.is_empty()),
+        }
+    }
+
+    /// Splits a failure's name into the part before its symptom, and the symptom if it has one.
+    pub(crate) fn split_name(name: &str) -> (&str, Option<Symptom>) {
+        let parts = name.strip_suffix(']').and_then(|name| name.rsplit_once(" ["));
+        let parsed = parts.and_then(|(base, symptom)| Some((base, symptom.parse().ok()?)));
+        parsed.map_or((name, None), |(base, symptom)| (base, Some(symptom)))
+    }
+
+    /// Returns the name of a failure with this symptom. `base` has no symptom.
+    pub(crate) fn append_to(&self, base: &str) -> String {
+        format!("{base} [{self}]")
+    }
+}
+
+fn common<T: PartialEq + Copy>(one: &[T], other: &[T]) -> Vec<T> {
+    one.iter().copied().filter(|item| other.contains(item)).collect()
+}
+
+impl fmt::Display for Symptom {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fn alternatives(all: &[impl ToString]) -> String {
+            all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ")
+        }
+        if !self.shapes.is_empty() {
+            write!(formatter, "{}; ", alternatives(&self.shapes))?;
+        }
+        write!(formatter, "needs {}", alternatives(&self.needs))
+    }
+}
+
+impl FromStr for Symptom {
+    type Err = strum::ParseError;
+
+    fn from_str(text: &str) -> Result<Symptom, strum::ParseError> {
+        let (shapes, needs) = text.split_once("needs ").ok_or(Self::Err::VariantNotFound)?;
+        let shapes = shapes.trim_end_matches("; ").split_terminator(" or ");
+        Ok(Symptom {
+            shapes: shapes.map(str::parse).collect::<Result<_, _>>()?,
+            needs: needs.split(" or ").map(str::parse).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl From<Symptom> for String {
+    fn from(symptom: Symptom) -> String {
+        symptom.to_string()
+    }
+}
+
+impl TryFrom<String> for Symptom {
+    type Error = strum::ParseError;
+
+    fn try_from(text: String) -> Result<Symptom, strum::ParseError> {
+        text.parse()
+    }
+}
+
+/// One of the distinct violations of a run. The first is the one that the run's report shows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RunSymptom {
+    pub(crate) symptom: Symptom,
+    /// Describes a violation that the run's report does not show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sentence: Option<String>,
+}
+
+/// Reads the symptoms from a run's `verdict.json`. Earlier releases wrote none.
+pub(crate) fn read_run_symptoms(run_dir: &RunDirectory) -> Vec<RunSymptom> {
+    #[derive(Deserialize)]
+    struct SavedSymptoms {
+        symptoms: Vec<RunSymptom>,
+    }
+    let text = fs::read_to_string(run_dir.verdict()).unwrap_or_default();
+    codec::from_json(&text).map(|saved: SavedSymptoms| saved.symptoms).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_symptom_is_read_back_from_a_name() {
+        for text in ["needs no fault", "lost write or stale read; needs a disk fault or a crash"] {
+            let name = format!("db: rule: a [b] [{text}]");
+            let (base, symptom) = Symptom::split_name(&name);
+            assert_eq!(base, "db: rule: a [b]");
+            assert_eq!(symptom.unwrap().append_to(base), name);
+        }
+        for name in ["db: crash: panic: index [7]", "db: log: x [needs more disk]", "db: [needs ]"]
+        {
+            assert_eq!(Symptom::split_name(name), (name, None));
+        }
+    }
+}

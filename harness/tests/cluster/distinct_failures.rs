@@ -1,0 +1,63 @@
+//! Tests that campaigns tell apart the five bugs of `tests/data/five_bugs_store.py`, which all
+//! violate linearizability.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::common::{Squall, disks_or_skip, exit_code, require_python};
+
+/// Each bug, the faults that expose it, and what its failure is said to need.
+const BUGS: [(&str, &str, &str); 5] = [
+    ("no-fsync", "all-down", "needs a disk fault"),
+    ("race", "none", "needs no fault"),
+    ("buffer", "kill", "needs a crash"),
+    ("fallback", "partition", "needs a network fault"),
+    ("garbage", "none", "unwritten value; needs no fault"),
+];
+
+/// Runs a campaign on the store with `bugs`, and returns its failures.
+fn fuzz(squall: &Squall, bugs: &[&str], options: &str, run_options: &str) -> Vec<Value> {
+    require_python();
+    let write = |name, text: &str| fs::write(squall.dir().join(name), text).expect("a test file");
+    write("store.py", include_str!("../data/five_bugs_store.py"));
+    let run = format!("exec python3 $FILES/store.py $IP $PEERS {}", bugs.join(" "));
+    let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
+    write("store.toml", &format!("port = 8080\nrun = '{run}'\n{http}"));
+    let args = format!("fuzz store.toml {options} -- --nodes 3 --rate 200 {run_options}");
+    let args: Vec<&str> = args.split_whitespace().collect();
+    let output = squall.run(&args);
+    assert_eq!(exit_code(&output), 1, "{bugs:?}: {}", output.text());
+    let out = args.iter().skip_while(|arg| **arg != "--out").nth(1).expect("an output directory");
+    let summary = fs::read(squall.dir().join(out).join("summary.json")).expect("a summary");
+    let summary: Value = serde_json::from_slice(&summary).expect("it is JSON");
+    summary["groups"].as_array().expect("a list of failures").clone()
+}
+
+fn names<'a>(failures: impl IntoIterator<Item = &'a Value>) -> Vec<&'a str> {
+    failures.into_iter().filter_map(|failure| failure["name"].as_str()).collect()
+}
+
+#[test]
+#[ignore = "nightly: runs five campaigns"]
+fn each_bug_is_new_in_its_first_campaign_while_the_earlier_ones_are_open() {
+    let Some(squall) = disks_or_skip() else { return };
+    let mut open = Vec::new();
+    for (night, (bug, faults, symptom)) in BUGS.into_iter().enumerate() {
+        open.push(bug);
+        let options = format!("--seed {night} --runs 4 --jobs 2 --out nights/{night}");
+        let failures = fuzz(&squall, &open, &options, &format!("--faults {faults} --time 8s"));
+        let new = names(failures.iter().filter(|failure| failure["is_new"] != false));
+        assert!(new.iter().any(|name| name.contains(symptom)), "{bug}: {:#?}", names(&failures));
+    }
+}
+
+#[test]
+#[ignore = "nightly: runs five campaigns of 20 runs"]
+fn one_bug_makes_at_most_three_failures_in_twenty_runs() {
+    let Some(squall) = disks_or_skip() else { return };
+    for (bug, ..) in BUGS {
+        let failures = fuzz(&squall, &[bug], &format!("--seed 7 --runs 20 --out {bug}"), "");
+        assert!(failures.len() <= 3, "{bug}: {:#?}", names(&failures));
+    }
+}
