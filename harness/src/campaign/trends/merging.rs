@@ -31,6 +31,11 @@ const SYMPTOMS: [&str; 7] = [
     "unwritten value; needs no fault or a crash",
 ];
 
+/// Returns a directory in memory if there is one, because a campaign syncs every record.
+fn scratch_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
+}
+
 fn known_race() -> KnownFailure {
     let name = format!("{SAMPLE_FAILURE} [{RACE}]");
     KnownFailure { name, hits: 2, runs: 5, ..KnownFailure::default() }
@@ -88,7 +93,7 @@ fn write_night(
         let dirs = [dir.to_owned()];
         return mark_new(CampaignResult::from_campaign(&read_shards(&dirs).unwrap()), &dirs, None);
     }
-    let scratch = tempfile::tempdir().unwrap();
+    let scratch = scratch_dir();
     let write = |index: u32| {
         let part = scratch.path().join(format!("part-{index}"));
         write_sample_shard(&part, day, CampaignShard { index, of: n_shards }, runs, known);
@@ -125,7 +130,7 @@ fn a_merged_campaign_equals_the_same_runs_on_one_machine() {
     let mut n_failures = 0;
     for seed in 0..6 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        let [single, sharded] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [single, sharded] = [(); 2].map(|()| scratch_dir());
         let known = [known_race()];
         let known = (seed % 2 == 0).then_some(&known[..]);
         for day in 1..=5 {
@@ -157,7 +162,7 @@ fn runs_with(symptom: Option<&str>) -> Vec<RunRecord> {
 
 #[test]
 fn merged_campaigns_retire_a_failure_and_the_page_says_once_when() {
-    let root = tempfile::tempdir().unwrap();
+    let root = scratch_dir();
     let known = [known_race()];
     let write = |day: u64, symptom| {
         let dir = root.path().join(format!("night-{day}"));
@@ -176,7 +181,7 @@ fn merged_campaigns_retire_a_failure_and_the_page_says_once_when() {
 
 #[test]
 fn a_summary_that_an_earlier_release_merged_counts_as_clean_runs() {
-    let root = tempfile::tempdir().unwrap();
+    let root = scratch_dir();
     write_night(&root.path().join("first"), 1, 1, &runs_with(Some(RACE)), None);
     let summary = json!({
         "squall_fuzz": 1, "seed": 8, "verdict": "unknown", "reason": "the canary", "groups": [],
@@ -193,7 +198,7 @@ fn a_summary_that_an_earlier_release_merged_counts_as_clean_runs() {
 
 #[test]
 fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other() {
-    let root = tempfile::tempdir().unwrap();
+    let root = scratch_dir();
     let news = |day: u64, runs: &[RunRecord]| -> Vec<Option<bool>> {
         let result = write_night(&root.path().join(format!("night-{day}")), day, 1, runs, None);
         result.groups.iter().map(|group| group.is_new).collect()
@@ -214,7 +219,7 @@ fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other()
 
 #[test]
 fn damage_is_named_beside_a_violation_and_survives_the_merge() {
-    let root = tempfile::tempdir().unwrap();
+    let root = scratch_dir();
     let parts = [0, 1].map(|index| {
         let dir = root.path().join(format!("part-{index}"));
         write_sample_shard(&dir, 1, CampaignShard { index, of: 2 }, &runs_with(Some(RACE)), None);

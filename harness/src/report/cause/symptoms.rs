@@ -29,6 +29,12 @@ const VISITS_MAX: usize = 5_000_000;
 /// Number of objects that must clearly show a further failure. One may be a coincidence.
 const OBJECTS_PER_FAILURE_MIN: usize = 2;
 
+/// One violation that spans a fault may be a coincidence if at least this many have its shape.
+const COINCIDENCE_OBJECTS_MIN: usize = 4;
+
+/// Several may be coincidences if this many times as many have their shape.
+const COINCIDENCE_RATIO: usize = 15;
+
 /// A write that no client ever saw counts as lost once this many reads of its own node missed it.
 const MISSES_OF_LOST_WRITE_MIN: usize = 3;
 
@@ -47,7 +53,8 @@ pub(super) fn find_symptoms(
     };
     let Some(witness) = &result.witness else {
         let violation = result.levels.as_ref().and_then(IsolationReport::primary_violation);
-        let needs = violation.map(|violation| fault_needs(timeline, violation.span_ns(), None));
+        let needs = violation
+            .map(|violation| fault_needs(timeline, violation.span_ns(), OperationGaps::default()));
         let symptom = needs.map(|needs| Symptom { shapes: Vec::new(), needs });
         return symptom.map(|symptom| RunSymptom { symptom, sentence: None }).into_iter().collect();
     };
@@ -69,7 +76,29 @@ pub(super) fn find_symptoms(
         let sentence = Some(format!("{}: {}", witness.key_name(), witness.sentence));
         Some(RunSymptom { symptom, sentence })
     });
-    distinct_symptoms(first, &others.collect::<Vec<_>>())
+    let mut all: Vec<RunSymptom> =
+        std::iter::once(RunSymptom { symptom: first, sentence: None }).chain(others).collect();
+    allow_for_coincidence(&mut all);
+    distinct_symptoms(all[0].symptom.clone(), &all[1..])
+}
+
+/// Adds "no fault" to the violations that span a fault, if only few of their shape do. A bug that
+/// strikes all the time also strikes just as a fault begins.
+fn allow_for_coincidence(all: &mut [RunSymptom]) {
+    let spans_fault = |it: &Symptom| !it.needs.contains(&FaultNeed::Nothing);
+    let is_coincidence = |observed: &RunSymptom| {
+        let symptoms = all.iter().map(|it| &it.symptom);
+        let alike = symptoms.filter(|it| it.common_shapes(&observed.symptom).is_some());
+        let n_spanning = alike.clone().filter(|it| spans_fault(it)).count();
+        let n_alike = alike.count();
+        let is_few = n_spanning < OBJECTS_PER_FAILURE_MIN && n_alike >= COINCIDENCE_OBJECTS_MIN
+            || n_spanning * COINCIDENCE_RATIO <= n_alike;
+        spans_fault(&observed.symptom) && is_few
+    };
+    let coincidences: Vec<bool> = all.iter().map(is_coincidence).collect();
+    for (observed, _) in all.iter_mut().zip(coincidences).filter(|(_, is_chance)| *is_chance) {
+        observed.symptom.needs.push(FaultNeed::Nothing);
+    }
 }
 
 /// Reduces the violations of a run to one per failure: the least ambiguous one.
@@ -124,6 +153,7 @@ fn symptom_of(
         Some(ObjectResult::Register(key)) => key.certificate.as_ref(),
         _ => None,
     };
+    let mut missed_write_ns = None;
     let shapes = match certificate {
         Some(Certificate::PhantomRead { .. } | Certificate::ReadFromTheFuture { .. }) => {
             vec![UnwrittenValue]
@@ -137,7 +167,12 @@ fn symptom_of(
                 objects.iter().find_map(|it| fate::find_missed_write(it, timeline, &cited));
             // A missed write can cause each of the remaining anomalies.
             match (missed, certificate) {
-                (Some(missed), _) => shapes_of_missed_write(&missed),
+                (Some(missed), _) => {
+                    let write = missed.write.operation;
+                    let written_ns = write.returned_ns().unwrap_or(write.invoked_ns);
+                    missed_write_ns = Some((written_ns, missed.read.operation.invoked_ns));
+                    shapes_of_missed_write(&missed)
+                }
                 (None, Some(Certificate::ReplacedTwice { .. })) => {
                     vec![LostUpdate, LostWrite, StaleRead]
                 }
@@ -149,8 +184,9 @@ fn symptom_of(
     let from_ns = rows().map(|row| row.invoked_ns).min().unwrap_or_default();
     let to_ns = rows().map(|row| row.returned_ns.unwrap_or(row.invoked_ns)).max();
     let first_return_ns = rows().map(|row| row.returned_ns.unwrap_or(row.invoked_ns)).min();
-    let between_ns = first_return_ns.zip(rows().map(|row| row.invoked_ns).max());
-    let needs = fault_needs(timeline, (from_ns, to_ns.unwrap_or(from_ns)), between_ns);
+    let all_ns = first_return_ns.zip(rows().map(|row| row.invoked_ns).max());
+    let gaps = OperationGaps { all_ns, missed_write_ns };
+    let needs = fault_needs(timeline, (from_ns, to_ns.unwrap_or(from_ns)), gaps);
     Symptom { shapes, needs }
 }
 
@@ -168,23 +204,36 @@ fn shapes_of_missed_write(missed: &FollowedWrite<'_>) -> Vec<AnomalyShape> {
     }
 }
 
-/// Lists what a violation that spans `span_ns` may need, the most likely first.
-///
-/// `between_ns` is the time from the first response to the last request of its operations. If a
-/// fault began or ended then, that is hardly chance, and "no fault" is not a candidate.
+/// Intervals between the operations of a violation, each from a response to a later request.
+#[derive(Clone, Copy, Default)]
+struct OperationGaps {
+    /// From the first response to the last request.
+    all_ns: Option<(u64, u64)>,
+    /// From a write to the read that missed it. A crash can only lose the write within this one.
+    missed_write_ns: Option<(u64, u64)>,
+}
+
+/// Lists what a violation that spans `span_ns` may need, the most likely first. If a fault began or
+/// ended in the `gaps` between its operations, that is hardly chance, so "no fault" is left out.
 fn fault_needs(
     timeline: &Timeline,
     (from_ns, to_ns): (u64, u64),
-    between_ns: Option<(u64, u64)>,
+    gaps: OperationGaps,
 ) -> Vec<FaultNeed> {
     let is_between = |fault: &InjectionRecord| {
-        let steps = [(fault.asked_ns, fault.applied_ns), (fault.heal_asked_ns, fault.healed_ns)];
-        steps.into_iter().any(|(asked_ns, done_ns)| {
-            let step_ns = asked_ns.or(done_ns).zip(done_ns.or(asked_ns));
-            step_ns.zip(between_ns).is_some_and(|((asked_ns, done_ns), (after_ns, before_ns))| {
-                after_ns < done_ns && asked_ns < before_ns && after_ns < before_ns
-            })
-        })
+        let loses_state = matches!(
+            FaultNeed::candidates_for(&fault.kind),
+            [FaultNeed::Crash | FaultNeed::Disk, ..]
+        );
+        let gap_ns = gaps.missed_write_ns.filter(|_| loses_state).or(gaps.all_ns);
+        gap_ns.filter(|(after_ns, before_ns)| after_ns < before_ns).is_some_and(
+            |(after_ns, before_ns)| {
+                let began = fault.began_ns().is_some_and(|began_ns| began_ns < before_ns)
+                    && fault.applied_ns.is_some_and(|applied_ns| after_ns < applied_ns);
+                let heal_ns = fault.heal_asked_ns.or(fault.healed_ns);
+                began || heal_ns.is_some_and(|heal_ns| (after_ns..before_ns).contains(&heal_ns))
+            },
+        )
     };
     let is_recent =
         |fault: &InjectionRecord| fault::end_ns(fault).saturating_add(AFTERMATH_NS) >= from_ns;
