@@ -12,7 +12,6 @@ use super::follow_up::FollowUpCommands;
 use super::formatting::{escape_text, wrap_text};
 use super::text::join_after_blank_line;
 use super::untested;
-pub(crate) use crate::command_line::shell_quote_path;
 use crate::plan::PLAN_FIELD;
 use crate::results::RunDirectory;
 
