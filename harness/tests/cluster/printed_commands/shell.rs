@@ -161,9 +161,7 @@ impl UserShell {
         for (command, source) in &self.suggested {
             let is_new = shapes.insert(digits.replace_all(command, "#").into_owned());
             if is_new || is_long() || command.starts_with("tail ") {
-                let began = Instant::now();
                 let failure = self.paste(command);
-                println!("{:5.1} s  {command}", began.elapsed().as_secs_f64());
                 failures.extend(failure.map(|why| format!("`{command}`, from {source}: {why}")));
             }
         }
