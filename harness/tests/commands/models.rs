@@ -296,7 +296,8 @@ fn a_budget_ends_in_unknown_that_names_key_window_and_what_is_proved() {
     ];
     let once = checker.assert_exit(&dir, &["--budget", "1MiB,10m"], 2, &expected);
     let again = checker.assert_exit(&dir, &["--budget", "10m,1MiB"], 2, &expected);
-    assert_eq!(once.stdout, again.stdout);
+    // The hints repeat the option as it was typed.
+    assert_eq!(once.stdout, again.stdout.replace("10m,1MiB", "1MiB,10m"));
     let verdict: Value =
         serde_json::from_slice(&fs::read(dir.join("verdict.json")).expect("it is stored"))
             .expect("it is JSON");

@@ -57,11 +57,11 @@ pub(super) fn find_campaigns(
         let Some(manifest) = read_manifest(&dir)? else {
             let summary = CampaignSummaryFile::read(&dir)?;
             locations
-                .extend(summary.map(|summary| CampaignLocation::of_summary(dir, summary.seed)));
+                .extend(summary.map(|summary| CampaignLocation::from_summary(dir, summary.seed)));
             continue;
         };
         let parent = dir.parent().unwrap_or(root).to_owned();
-        let location = CampaignLocation::of_records(dir, &manifest);
+        let location = CampaignLocation::from_manifest(dir, &manifest);
         let lacks_this_shard = |others: &[CampaignManifest]| {
             others.iter().all(|it| it.is_same_campaign(&manifest) && it.shard != manifest.shard)
         };
@@ -109,7 +109,7 @@ fn without_duplicates(mut locations: Vec<CampaignLocation>) -> Vec<CampaignLocat
 }
 
 impl CampaignLocation {
-    pub(super) fn of_records(dir: PathBuf, manifest: &CampaignManifest) -> CampaignLocation {
+    pub(super) fn from_manifest(dir: PathBuf, manifest: &CampaignManifest) -> CampaignLocation {
         let merged = manifest.merged.as_ref().map(|merged| merged.shards_began_s.clone());
         CampaignLocation {
             start: manifest.began.clone(),
@@ -117,11 +117,11 @@ impl CampaignLocation {
             shards_began_s: merged.unwrap_or_else(|| manifest.began.began_s.into_iter().collect()),
             is_summary: false,
             modified_s: file_stamp(&dir.join(FILES[0])).1 / 1_000_000_000,
-            ..CampaignLocation::of_summary(dir, manifest.seed)
+            ..CampaignLocation::from_summary(dir, manifest.seed)
         }
     }
 
-    fn of_summary(dir: PathBuf, seed: u64) -> CampaignLocation {
+    fn from_summary(dir: PathBuf, seed: u64) -> CampaignLocation {
         CampaignLocation {
             seed,
             start: CampaignStartInfo::default(),

@@ -62,8 +62,9 @@ fn earlier_campaigns(shard_dirs: &[PathBuf], out: Option<&Path>) -> Option<Vec<C
     let dirs = || shard_dirs.iter().map(PathBuf::as_path).chain(out);
     let own_dirs: BTreeSet<PathBuf> = dirs().filter_map(|dir| fs::canonicalize(dir).ok()).collect();
     let roots: BTreeSet<&Path> = own_dirs.iter().filter_map(|dir| dir.parent()).collect();
-    let locate =
-        |dir: &PathBuf| Some(CampaignLocation::of_records(dir.clone(), &read_manifest(dir).ok()??));
+    let locate = |dir: &PathBuf| {
+        Some(CampaignLocation::from_manifest(dir.clone(), &read_manifest(dir).ok()??))
+    };
     let own = own_dirs.iter().filter_map(locate).reduce(|mut own, shard| {
         own.add_shard(shard);
         own

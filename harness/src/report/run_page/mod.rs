@@ -28,7 +28,7 @@ use crate::systems::program::TestedProgram;
 const SCRIPT: &str = include_str!("../assets/axis.js");
 
 /// Base64 SHA-256 of [`SCRIPT`]. A test checks it and prints the correct value on a mismatch.
-const SCRIPT_HASH: &str = "SM0JpHF4UmSa2masXQaYajJa9EpQuGrI3H6BxC5swqw=";
+const SCRIPT_HASH: &str = "+uBPVN7/Qk0++e8FY6fBb/Rfabch6lKelb3R4G0JAUg=";
 
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
