@@ -70,6 +70,11 @@ fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
         if *n_kept < EXAMPLES_MAX || !record.further_groups.is_empty() || copier.has_copied(&dir) {
             record.folder = copier.copy(&dir, COPIES[0]);
             *n_kept += usize::from(record.folder.is_some());
+            // Without a copy, the summary still says where the shard kept the run.
+            if record.folder.is_none() {
+                let original = std::path::absolute(without_latest(&dir));
+                record.folder = original.ok().map(|path| path.display().to_string());
+            }
         }
     }
     let write = |name: &str, lines: String| write_atomically(&out.join(name), &lines);
