@@ -1,0 +1,1 @@
+//! Tests of roles in cluster files.
