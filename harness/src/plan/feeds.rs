@@ -51,7 +51,8 @@ pub(crate) fn resolve_workload_and_feeds<'a>(
 /// feeds.
 pub(super) fn feed_deviations_header_field(plan: &RunPlan) -> Option<(String, Value)> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
-    let disclaimers = settings.cluster.promises.feed_relaxations().filter(|_| plan.feeds > 0)?;
+    let guarantee = settings.cluster.current_guarantee(FEED_WORKLOAD.name);
+    let disclaimers = guarantee.feed_relaxations().filter(|_| plan.feeds > 0)?;
     Some((FEED_DEVIATIONS_FIELD.to_owned(), disclaimers.into()))
 }
 

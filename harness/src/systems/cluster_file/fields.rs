@@ -19,6 +19,7 @@ use super::format::HttpTable;
 use super::guarantee::{LockLease, StoreGuarantee};
 use super::http_table::{HttpExtensions, HttpTableDocument};
 use super::log_table::LogSection;
+use super::setting_table::{ChosenSettings, SettingTable};
 use super::span::ClusterFileDuration;
 
 /// Defines the file format, the facade and the conversions between them from one list of fields.
@@ -190,6 +191,13 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub known: Vec<KnownBug>,
 } extensions {
+    /// The store's own settings, each with a list of values, of which the first is the default.
+    /// Each setting is a variable in commands, requests and client programs.
+    #[serde(default, skip_serializing_if = "SettingTable::is_empty")]
+    settings: SettingTable,
+    /// The value of each setting in a run. Squall writes this field into plans.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    chosen_settings: ChosenSettings,
     /// The register operations that the client implements besides reads and writes: `cas`
     /// (compare-and-set) and `delete`. Default runs and fuzzing campaigns use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -224,6 +232,7 @@ impl ClusterFile {
     pub(crate) fn without_proposed_fields(&self) -> ClusterFile {
         let mut file = ClusterFile { returns: None, takes_over: None, ..self.clone() };
         let extensions = &mut file.usual.extensions;
+        extensions.chosen_settings.clear();
         extensions.operations.clear();
         extensions.survives.clear();
         extensions.every_node_serves = false;

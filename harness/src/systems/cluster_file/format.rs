@@ -97,6 +97,7 @@ impl ClusterFile {
         }
         self.register_custom_faults()?;
         self.usual.validate()?;
+        self.validate_settings()?;
         self.log.as_ref().map_or(Ok(()), LogSection::validate)?;
         // Validate these after the custom faults, to which they may refer.
         self.known.iter().try_for_each(KnownBug::validate)?;

@@ -19,11 +19,11 @@ const ISOLATION_LEVELS: [&str; 9] =
     ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", "ra", "pl-1"];
 
 /// The weaker delivery guarantees that a change feed may claim instead of `exactly-once`.
-const FEED_RELAXATIONS: [&str; 3] = ["at-least-once", "coalesced", "per-key"];
+pub(super) const FEED_RELAXATIONS: [&str; 3] = ["at-least-once", "coalesced", "per-key"];
 
 /// The key for feeds in the `promises` table.
-const FEED: &str = "feed";
-const EXACTLY_ONCE: &str = "exactly-once";
+pub(super) const FEED: &str = "feed";
+pub(super) const EXACTLY_ONCE: &str = "exactly-once";
 
 /// Name of the isolation level that is causal consistency without session order. Unlike the others,
 /// it cannot be prefixed with `session-` or `strong-`.
@@ -90,12 +90,7 @@ impl TryFrom<RawGuarantee> for StoreGuarantee {
                     suggest_or_list(workload, &all)
                 )
             })?;
-            let is_level = words.contains(&ISOLATION_LEVELS[0])
-                && matches!(
-                    StoreGuarantee::try_from(word.clone()),
-                    Ok(StoreGuarantee::Isolated(_))
-                );
-            if !is_level && !words.contains(&word.as_str()) {
+            if !is_valid_guarantee(workload, word) {
                 return Err(format!(
                     "`promises.{workload}` has the invalid value `{word}`{}",
                     suggest_or_list(word, &words)
@@ -130,7 +125,7 @@ fn validate_feed_guarantee(guarantee: &str) -> Result<(), String> {
 }
 
 /// Returns the names of all workloads, registers first.
-fn workload_names() -> impl Iterator<Item = &'static str> {
+pub(super) fn workload_names() -> impl Iterator<Item = &'static str> {
     WORKLOADS.iter().chain(TRANSACTION_WORKLOADS).map(|info| info.name)
 }
 
@@ -147,6 +142,16 @@ fn valid_guarantees(workload: &str) -> Option<Vec<&'static str>> {
     Some(default.chain(of_objects).chain([NO_GUARANTEE]).collect())
 }
 
+/// Returns whether `word` is a guarantee that a store can give for `workload`.
+pub(crate) fn is_valid_guarantee(workload: &str, word: &str) -> bool {
+    if workload == FEED {
+        return validate_feed_guarantee(word).is_ok();
+    }
+    let words = valid_guarantees(workload).unwrap_or_default();
+    let is_level = matches!(word.to_owned().try_into(), Ok(StoreGuarantee::Isolated(_)));
+    words.contains(if is_level { &ISOLATION_LEVELS[0] } else { &word })
+}
+
 impl StoreGuarantee {
     /// Returns the guarantee as written in a cluster file. For a table, this is its first isolation
     /// level, or else `linearizable`.
@@ -160,7 +165,7 @@ impl StoreGuarantee {
 
     /// Returns the name of the guarantee that the store claims for `workload`. Returns `None` if
     /// `promises` is a table that does not list the workload.
-    fn guarantee_for(&self, workload: &str) -> Option<&str> {
+    pub(super) fn guarantee_for(&self, workload: &str) -> Option<&str> {
         match self {
             StoreGuarantee::Each(each) => each.get(workload).map(String::as_str),
             one => Some(one.name()),
@@ -234,11 +239,11 @@ impl StoreGuarantee {
     }
 }
 
-const LINEARIZABLE: &str = "linearizable";
+pub(super) const LINEARIZABLE: &str = "linearizable";
 
 /// The value in a cluster file's `promises` table that claims no guarantee for a workload. The
 /// workload still runs, but its anomalies do not count as violations.
-const NO_GUARANTEE: &str = "nothing";
+pub(super) const NO_GUARANTEE: &str = "nothing";
 
 impl TryFrom<String> for StoreGuarantee {
     type Error = String;

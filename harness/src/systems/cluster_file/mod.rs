@@ -29,6 +29,8 @@ mod program_client;
 mod program_under_test;
 mod readiness;
 mod response;
+pub(crate) mod setting_guarantee;
+pub(crate) mod setting_table;
 mod settings;
 mod smoke_test;
 mod span;
@@ -129,7 +131,8 @@ impl ClusterFileAdapter {
             files,
             cluster.peers.as_deref().unwrap_or("$IP"),
         )
-        .with("PROMISES", cluster.promises.name().to_owned());
+        .with("PROMISES", cluster.current_guarantee_name());
+        let variables = cluster.add_setting_variables(variables);
         let variables = match &self.program {
             Some(program) => {
                 variables.with(program_under_test::PROGRAM, program.display().to_string())
@@ -217,10 +220,10 @@ impl ClusterFileAdapter {
 
 impl System for ClusterFileAdapter {
     fn describe(&self) -> String {
-        match &self.version {
+        self.settings.cluster.describe_with_settings(match &self.version {
             Some(version) => format!("{} ({version})", self.settings.name),
             None => self.settings.name.clone(),
-        }
+        })
     }
 
     /// Returns the paths that the sandbox must not hide under its tmpfs mounts. They are the

@@ -188,7 +188,7 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn workload_header_fields(&self, workload: &str) -> Map<String, Value> {
-        let model = self.cluster.promises.model_of(workload);
+        let model = self.cluster.current_guarantee(workload).model_of(workload);
         let lease = self.cluster.lease.filter(|_| workload == TransactionWorkloadKind::Lock.name());
         let model = model.map(|model| (MODEL.to_owned(), model.name().into()));
         let lease = lease.map(|lease| (LEASE_MS.to_owned(), lease.as_ms().into()));
@@ -196,15 +196,15 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn isolation_level(&self) -> Option<String> {
-        self.cluster.promises.isolation().map(str::to_owned)
+        self.cluster.current_isolation_level()
     }
 
     fn isolation_level_for(&self, workload: &str) -> Option<String> {
-        self.cluster.promises.isolation_level_for(workload).map(str::to_owned)
+        self.cluster.current_guarantee(workload).isolation_level_for(workload).map(str::to_owned)
     }
 
     fn claims_guarantee_for_workload(&self, workload: &str) -> bool {
-        self.cluster.promises.has_guarantee_for(workload)
+        self.cluster.current_guarantee(workload).has_guarantee_for(workload)
     }
 
     fn declared_workloads(&self) -> Option<Vec<&str>> {

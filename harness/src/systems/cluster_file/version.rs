@@ -17,6 +17,7 @@ impl ClusterFileSettings {
             .arg(VERSION_TIMEOUT.as_secs().to_string())
             .args(["/bin/sh", "-c", self.cluster.version.as_ref()?])
             .env_clear()
+            .envs(self.cluster.current_settings())
             .envs([("PATH", path), ("FILES", &self.files.to_string_lossy())])
             .envs(program.map(|program| (PROGRAM, program)))
             .current_dir(&self.files)
