@@ -7,26 +7,35 @@ use clap::ValueEnum;
 
 use crate::campaign::compare::report;
 use crate::campaign::compare::{
-    self, CompareOptions, ComparedConfiguration, Recommendation, RequiredGuarantee,
+    self, CompareOptions, ComparedConfiguration, ComparisonResults, Recommendation,
+    RequiredGuarantee, WantedGuarantees,
 };
 use crate::campaign::expected_duration;
 use crate::exit::{self, usage};
-use crate::options::plan::plan_from_args;
+use crate::options::plan::{parse_run_args, parse_setting, plan_from_args};
 use crate::options::program::{self, ProgramArgs};
 use crate::parse::duration::parse_time_ms;
+use crate::plan::schedule::profiles;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFile;
 use crate::systems::quorum::VersionSchemeOption;
 
 /// Arguments of `squall compare`.
 #[derive(Debug, clap::Args)]
 pub(super) struct CompareArgs {
     /// Configurations to compare, each a quoted string of `squall run` arguments, such as `"raft
-    /// --nodes 5"` [default: the `quorum` store with every combination of `--r` and `--w`]
+    /// --nodes 5"`. A cluster file is run with every combination of its `[settings]` [default: the
+    /// `quorum` store with every combination of `--r` and `--w`]
     #[arg(value_name = "CONFIGURATION")]
     settings: Vec<String>,
+
+    /// For a cluster file: compare only this value of one of its `[settings]`; repeat the option
+    /// for more values or settings
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
+    set: Vec<(String, String)>,
 
     /// For the `quorum` store: number of replicas of each key [default: 3]
     #[arg(long, value_name = "NUM")]
@@ -69,8 +78,9 @@ pub(super) struct CompareArgs {
     versions: Vec<VersionSchemeOption>,
 
     /// Faults to test each configuration under, as a comma-separated list. Each item is a fault
-    /// profile, or fault kinds joined by `+`, and gets its own table row
-    #[arg(long, value_name = "FAULTS", value_delimiter = ',', default_value = "none,storm")]
+    /// profile, or fault kinds joined by `+`, and gets its own table row [default: `none,storm`;
+    /// for a cluster file with `[settings]` or default faults, `none` and the faults of `squall run`]
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     profiles: Vec<String>,
 
     /// Also run each configuration without a rate limit at these client counts, such as
@@ -83,9 +93,12 @@ pub(super) struct CompareArgs {
     ]
     concurrency: Vec<u32>,
 
-    /// Guarantee that a configuration must provide to be recommended
-    #[arg(long, value_name = "GUARANTEE", value_enum, default_value_t)]
-    guarantee: RequiredGuarantee,
+    /// Guarantee that a configuration must provide to be recommended: `linearizable`, or
+    /// `fresh-reads` (no read misses an acknowledged write). For `[settings]`, also any value of
+    /// `promises`, such as `durable` or `si` [default: `linearizable`; for `[settings]`, the
+    /// strongest guarantee that a combination declares]
+    #[arg(long, value_name = "GUARANTEE")]
+    guarantee: Option<String>,
 
     /// Length of each run [default: 5s, or longer if the restart and failover times in a cluster
     /// file (`returns`, `takes_over`) require it]
@@ -145,26 +158,16 @@ fn parse_range(text: &str) -> Result<QuorumSizeRange, String> {
 pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));
-    let mut options = CompareOptions {
-        variants: combine_variants_with_programs(variants_from_args(args)?, &args.program)?,
-        faults: args.profiles.iter().map(|profile| profile.replace('+', ",")).collect(),
-        client_counts: args.concurrency.clone(),
-        time_ms: args.time.unwrap_or(DEFAULT_TIME_MS),
-        repetitions: args.repetitions,
-        seed,
-        out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
-        keep_runs: args.keep_runs,
-    };
-    if args.time.is_none() {
-        options.time_ms = options.time_ms.max(options.longest_default_duration_ms());
-    }
-    stdout::print_note(&describe_expected_duration(&options));
-    let results = compare::run_comparison(&options)?;
-    let choice = Recommendation::from_cells(&results.cells, args.guarantee);
+    let options = options_from_args(args, seed)?;
+    let (results, choice) = run_and_recommend(&options, args.guarantee.as_deref())?;
     let predictions: Vec<_> = results.cells.iter().map(compare::compare_with_theory).collect();
+    let calm = match options.calm_time_ms {
+        time_ms if time_ms == options.time_ms => String::new(),
+        time_ms => format!(" ({} s without faults)", time_ms as f64 / 1e3),
+    };
     let how = format!(
-        "seed {seed}; each combination of configuration and faults had {} of {} s, and all runs \
-         were made in random order",
+        "seed {seed}; each combination of configuration and faults had {} of {} s{calm}, and all \
+         runs were made in random order",
         plural(args.repetitions.into(), "run"),
         options.time_ms as f64 / 1e3,
     );
@@ -193,6 +196,82 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
     Ok(if results.interrupted { exit::INTERRUPTED } else { exit::VALID })
 }
 
+/// Decides the configurations, the faults and the length of the runs.
+fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
+    let configurations = variants_from_args(args)?;
+    let files = configurations.iter().map(|it| parse_run_args(&it.args)?.plan.cluster_file());
+    // Empty unless every configuration is a cluster file.
+    let files = files.collect::<Result<Option<Vec<ClusterFile>>>>()?.unwrap_or_default();
+    let compares_settings = files.iter().any(|file| !file.extensions().settings.is_empty());
+    let mut faults: Vec<String> = args.profiles.iter().map(|it| it.replace('+', ",")).collect();
+    if faults.is_empty() {
+        faults = vec!["none".into(), profiles::DEFAULT.into()];
+        if compares_settings || files.first().is_some_and(|file| file.usual.faults.is_some()) {
+            let first = parse_run_args(&configurations[0].args)?;
+            if first.upgrade.upgrade_from.is_some() {
+                first.plan.keep_default_faults_at_fixed_times();
+            }
+            first.plan.generate_plan(seed)?;
+            first.plan.faults_spec().clone_into(&mut faults[1]);
+            faults.dedup();
+        }
+    }
+    let usual_ms = files.iter().filter_map(|file| Some(file.usual.time?.as_ms())).max();
+    let time_ms = args.time.or(usual_ms).unwrap_or(DEFAULT_TIME_MS);
+    let variants = compare::cross_settings(&configurations, &args.set)?;
+    let mut options = CompareOptions {
+        variants: combine_variants_with_programs(variants, &args.program)?,
+        faults,
+        client_counts: args.concurrency.clone(),
+        time_ms,
+        calm_time_ms: time_ms,
+        compares_settings,
+        repetitions: args.repetitions,
+        seed,
+        out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
+        keep_runs: args.keep_runs,
+    };
+    if args.time.is_none() {
+        options.time_ms = time_ms.max(options.longest_default_duration_ms());
+    }
+    if !compares_settings {
+        options.calm_time_ms = options.time_ms;
+    }
+    Ok(options)
+}
+
+/// Executes the runs, once `guarantee` is known to apply to them, and picks a configuration.
+fn run_and_recommend(
+    options: &CompareOptions,
+    guarantee: Option<&str>,
+) -> Result<(ComparisonResults, Recommendation)> {
+    let empty = ComparisonResults::new(options)?;
+    let run = |empty| {
+        stdout::print_note(&describe_expected_duration(options));
+        compare::run_comparison(options, empty)
+    };
+    if options.compares_settings {
+        // No weaker value of `promises` rules out stale reads.
+        let word = guarantee.map(|word| if word == "fresh-reads" { "linearizable" } else { word });
+        let wanted = WantedGuarantees::new(&empty.cells, word).map_err(|why| usage(why, ""))?;
+        let results = run(empty)?;
+        let choice = wanted.recommend(&results.cells);
+        return Ok((results, choice));
+    }
+    let parse = |word| {
+        RequiredGuarantee::from_str(word, false).map_err(|_| {
+            usage(
+                format!("--guarantee {word}: choose `linearizable` or `fresh-reads`"),
+                "other guarantees need a cluster file with `[settings]`",
+            )
+        })
+    };
+    let required = guarantee.map(parse).transpose()?.unwrap_or_default();
+    let results = run(empty)?;
+    let choice = Recommendation::from_cells(&results.cells, required);
+    Ok((results, choice))
+}
+
 /// Default duration of a run.
 const DEFAULT_TIME_MS: u64 = 5_000;
 
@@ -200,7 +279,9 @@ const DEFAULT_TIME_MS: u64 = 5_000;
 fn describe_expected_duration(options: &CompareOptions) -> String {
     let n_scenarios = options.faults.len() + options.client_counts.len();
     let runs = (options.variants.len() * n_scenarios) as u64 * u64::from(options.repetitions);
-    let time = expected_duration(runs, runs * options.time_ms);
+    let round_ms = options.faults.iter().map(|faults| options.run_time_ms(faults)).sum::<u64>()
+        + options.client_counts.len() as u64 * options.calm_time_ms;
+    let time = expected_duration(runs, runs / n_scenarios as u64 * round_ms);
     let runs = plural(runs, "run");
     format!("{runs}, which will take about {time}; adjust with `--time` and `--repetitions`")
 }

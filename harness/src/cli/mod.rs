@@ -54,6 +54,7 @@ use crate::download;
 use crate::exit;
 use crate::image;
 use crate::options::program::program_arg;
+use crate::options::usual::with_usual_options;
 use crate::report::stdout;
 use crate::sandbox::enter::SandboxArgs;
 use crate::sandbox::groups;
@@ -261,8 +262,11 @@ struct DoctorArgs {
     ]
     wait: Option<u64>,
     /// Number of nodes in the client self-test [default: as for `squall run`]
-    #[arg(long, value_name = "NUM", requires = "file")]
-    nodes: Option<u32>,
+    #[arg(long, value_name = "[ROLE=]NUM", requires = "file")]
+    nodes: Vec<String>,
+    /// Value of a setting in the client self-test, as for `squall run`
+    #[arg(long, value_name = "NAME=VALUE", requires = "file")]
+    set: Vec<String>,
     /// Program under test in the client self-test, as for `squall run`
     #[arg(long, value_name = "PATH", requires = "file")]
     program: Option<PathBuf>,
@@ -277,8 +281,9 @@ pub fn main() -> ExitCode {
     if let Some(args) = check::CheckArgs::parse_fast_path(&argv) {
         return run_and_report(|| check::run_check(&args));
     }
+    let completed = with_cluster_file_defaults(argv.clone());
     let argv: Vec<String> = argv.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let parsed = self::overview::with_grouped_help(Cli::command()).try_get_matches();
+    let parsed = self::overview::with_grouped_help(Cli::command()).try_get_matches_from(completed);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
@@ -297,6 +302,17 @@ pub fn main() -> ExitCode {
     image::set_progress_callback(stdout::print_note);
     image::users::allow_self_reexec();
     run_and_report(|| dispatch(cli.verb))
+}
+
+/// Adds the options from a cluster file's `[usual]` table to a command line that plans a run.
+fn with_cluster_file_defaults(mut argv: Vec<std::ffi::OsString>) -> Vec<std::ffi::OsString> {
+    let complete = match argv.get(1).and_then(|word| word.to_str()) {
+        Some("run") => with_usual_options::<run::RunArgs>,
+        Some("plan") => with_usual_options::<plan::PrintPlanArgs>,
+        _ => return argv,
+    };
+    let arguments = complete(argv.split_off(2));
+    [argv, arguments].concat()
 }
 
 /// Runs a subcommand, prints its error if it fails, and converts the result to an exit code.
@@ -409,9 +425,10 @@ fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         crate::sandbox::enter::die_with_parent()?;
     }
     if let Some(file) = &args.file {
-        let nodes = args.nodes.map(|nodes| format!("--nodes={nodes}"));
+        let nodes = args.nodes.iter().map(|nodes| format!("--nodes={nodes}"));
+        let settings = args.set.iter().map(|setting| format!("--set={setting}"));
         let options: Vec<String> =
-            nodes.into_iter().chain(args.program.as_deref().map(program_arg)).collect();
+            nodes.chain(settings).chain(args.program.as_deref().map(program_arg)).collect();
         let file = self_test::require_existing(file)?;
         return self_test::run_self_test(file, &options, args.wait, args.json);
     }

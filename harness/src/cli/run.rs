@@ -26,9 +26,9 @@ use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
 use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings, read_plan};
 use crate::options::program::{self, ProgramArgs};
+use crate::options::run_mode::RunModeArgs;
 use crate::options::upgrade::UpgradeArgs;
 use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD};
-use crate::parse::duration::parse_time_ms;
 use crate::plan::upgrade::UPGRADE_FORMAT;
 use crate::plan::{RunPlan, fault_info};
 use crate::report::formatting::inflect;
@@ -68,40 +68,12 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
-    /// Number of runs, each with its own seed derived from `--seed`; stops at the first violation
-    #[
-        arg(
-            long, value_name = "NUM", default_value_t = 1,
-            value_parser = clap::value_parser!(u32).range(1..=1_000_000)
-        )
-    ]
-    runs: u32,
-
-    /// Continue after a violation, and print the failure rate with its confidence interval
-    #[arg(long, requires = "runs")]
-    keep_going: bool,
+    #[command(flatten)]
+    mode: RunModeArgs,
 
     /// Test an already running cluster, whose addresses are in the `nodes` field of the cluster file
-    #[arg(long, conflicts_with_all = ["stop_on_violation", "program"])]
+    #[arg(long, conflicts_with_all = ["stop_on_violation", "program", "exact"])]
     live: bool,
-
-    /// Check the history during the run, and freeze all nodes at the first violation
-    #[arg(long)]
-    stop_on_violation: bool,
-
-    /// How long to keep the frozen nodes for inspection when a terminal is attached; Ctrl-C ends
-    /// the wait early
-    #[
-        arg(
-            long, value_name = "TIME", default_value = "10m", value_parser = parse_time_ms,
-            requires = "stop_on_violation"
-        )
-    ]
-    hold: u64,
-
-    /// Print the full report, with latencies, the effect of each fault, and node statistics
-    #[arg(short, long)]
-    verbose: bool,
 
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
@@ -110,11 +82,6 @@ pub(super) struct RunArgs {
     /// The original value of `--faults`, for a repeated run that is given its plan as a file
     #[arg(long, value_name = "KINDS", hide = true, requires = "plan")]
     asked: Option<String>,
-
-    /// Record the run in a QEMU virtual machine, so that `squall replay RUN --exact` reproduces it
-    /// byte for byte. Clients send 100 operations per second unless `--rate` is given
-    #[arg(long, conflicts_with_all = ["runs", "stop_on_violation", "upgrade_from", "pcap", "live"])]
-    exact: bool,
 
     /// Only record the run; the calling process checks the history and identifies the program
     #[arg(long, hide = true)]
@@ -132,7 +99,7 @@ pub(super) struct RunArgs {
 impl RunArgs {
     /// Reads or generates the plan of the first run.
     pub(super) fn plan_for_first_run(&self) -> Result<RunPlan> {
-        if self.exact || self.upgrade.upgrade_from.is_some() {
+        if self.mode.exact || self.upgrade.upgrade_from.is_some() {
             self.plan_args.keep_default_faults_at_fixed_times();
         }
         match &self.plan {
@@ -174,7 +141,7 @@ impl RunArgs {
     /// Prints the default faults that the plan left out. Does so only with `--verbose`, and only if
     /// the user did not choose the faults.
     fn print_omitted_default_faults(&self, plan: &RunPlan) {
-        if self.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
+        if self.mode.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
             let options = self.typed_arguments().accepted_by::<PlanArgs>();
             self.plan_args.print_omitted_fault_kinds(plan, &options);
         }
@@ -184,7 +151,7 @@ impl RunArgs {
     /// them, or `None` without that option. The duration is 0 if stderr is not a terminal.
     fn freeze_duration_ms(&self) -> Option<u64> {
         let has_terminal = std::io::stderr().is_terminal();
-        self.stop_on_violation.then_some(if has_terminal { self.hold } else { 0 })
+        self.mode.stop_on_violation.then_some(if has_terminal { self.mode.hold } else { 0 })
     }
 
     /// Returns the user's choice of faults: either the value of `--faults` or the path of a plan
@@ -203,7 +170,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.supervised {
         enter::die_with_parent()?;
     }
-    if !args.verbose {
+    if !args.mode.verbose {
         stdout::enable_brief_output();
     }
     let mut first = args.plan_for_first_run()?;
@@ -212,7 +179,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.plan.is_none() {
         args.upgrade.add_to_plan(&mut first, program.as_ref())?;
     }
-    if args.runs > 1 {
+    if args.mode.runs > 1 {
         args.print_plan_notes(&first);
         let code = run_repeatedly(args, first.seed)?;
         args.print_omitted_default_faults(&first);
@@ -225,7 +192,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
         dir.save_typed_arguments(&args.typed_arguments());
         return check_run_and_print_verdict(dir);
     }
-    if args.exact {
+    if args.mode.exact {
         args.print_plan_notes(&first);
         let faults = args.plan.is_none().then_some(args.plan_args.faults_spec());
         return exact::record_and_check(exact::RecordRequest {
@@ -482,7 +449,7 @@ fn stop_host_diagnostics(process: Option<Child>) {
 fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
     let mut runs = VerdictTally::default();
     let mut pool = RunPool::new()?;
-    for number in 0..args.runs {
+    for number in 0..args.mode.runs {
         let plan = match &args.plan {
             Some(path) => args.plan_args.override_cluster_file(read_plan(path)?)?,
             None => {
@@ -493,7 +460,12 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
                 plan
             }
         };
-        stdout::print_note(&format!("run {} of {}, seed {}", number + 1, args.runs, plan.seed));
+        stdout::print_note(&format!(
+            "run {} of {}, seed {}",
+            number + 1,
+            args.mode.runs,
+            plan.seed
+        ));
         pool.spawn_with_inherited_output((), args.out.clone(), child_run_spec(&plan, args))?;
         let Some(ended) = pool.wait_next()? else { break };
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
@@ -505,19 +477,19 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
             Some(exit::VALID) => Verdict::Valid,
             Some(exit::UNKNOWN) => Verdict::Unknown,
             Some(exit::VACUOUS) => Verdict::Vacuous,
-            None if ended.was_cut_off_with_violation && !args.keep_going => {
+            None if ended.was_cut_off_with_violation && !args.mode.keep_going => {
                 return Ok(exit::INVALID);
             }
             None if ended.was_cut_off_with_violation => Verdict::Invalid,
             Some(exit::HARNESS_ERROR) | None => Verdict::HarnessError,
-            Some(exit::INVALID) if args.keep_going => Verdict::Invalid,
+            Some(exit::INVALID) if args.mode.keep_going => Verdict::Invalid,
             // Further runs would not change a violation, an interruption or a usage error.
             Some(code) => {
-                let left = args.runs - number - 1;
+                let left = args.mode.runs - number - 1;
                 if left > 0 {
                     stdout::print_note(&format!(
                         "skipped the remaining {left} of {} runs",
-                        args.runs
+                        args.mode.runs
                     ));
                 }
                 return Ok(code);
@@ -526,7 +498,7 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
         runs.record_run(verdict, plan.seed, &args.out);
     }
     stdout::print(&runs.summary());
-    if args.keep_going {
+    if args.mode.keep_going {
         stdout::print(&runs.describe_rate());
     }
     Ok(exit::code_for_verdict(runs.overall_verdict(), false))
@@ -536,20 +508,25 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
 /// own process.
 fn child_run_spec(plan: &RunPlan, args: &RunArgs) -> ChildRunSpec {
     let hold = args
+        .mode
         .stop_on_violation
-        .then(|| ["--stop-on-violation".to_owned(), format!("--hold={}ms", args.hold)]);
+        .then(|| ["--stop-on-violation".to_owned(), format!("--hold={}ms", args.mode.hold)]);
     let faults_arg =
         args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults_spec()));
     let program = args.program.program.as_deref().map(program::program_arg);
     let live = args.live.then(|| "--live".to_owned());
-    let verbose = args.verbose.then(|| "--verbose".to_owned());
+    let verbose = args.mode.verbose.then(|| "--verbose".to_owned());
     let run_args = hold.into_iter().flatten().chain(live).chain(verbose).chain(faults_arg);
     let typed = format!("--typed={}", codec::to_json(&args.typed_arguments()));
     let run_args = run_args.chain(program).chain(args.upgrade.to_run_args()).chain([typed]);
     ChildRunSpec {
         args: run_args.map(Into::into).collect(),
         plan: Some(plan.to_json()),
-        freeze_time: Duration::from_millis(if args.stop_on_violation { args.hold } else { 0 }),
+        freeze_time: Duration::from_millis(if args.mode.stop_on_violation {
+            args.mode.hold
+        } else {
+            0
+        }),
         ..ChildRunSpec::default()
     }
 }

@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use super::run::{self, RunArgs};
 use crate::codec;
 use crate::exit;
+use crate::options::usual::{first_paragraph, with_usual_options};
 use crate::plan::RunPlan;
 use crate::report::formatting::wrap_line;
 use crate::report::rerun::ClusterFileRun;
@@ -29,6 +30,7 @@ const PASSED_FILE: &str = ".examined";
 
 /// Arguments of the client self-test, which is a run without faults or load.
 #[derive(Debug, clap::Parser)]
+#[command(no_binary_name = true)]
 struct SelfTestCli {
     #[command(flatten)]
     run: RunArgs,
@@ -46,7 +48,7 @@ pub(super) fn run_self_test(
     wait_ms: Option<u64>,
     json: bool,
 ) -> Result<u8> {
-    let argv = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
+    let argv = ["--faults=none", "--time=2s", "--seed=1", "--examine"];
     let file = file
         .to_str()
         .ok_or_else(|| exit::usage("the path of the cluster file is not valid UTF-8", ""))?;
@@ -54,7 +56,9 @@ pub(super) fn run_self_test(
     let file =
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
     let argv = argv.into_iter().chain([file.as_str()]).chain(options.iter().map(String::as_str));
-    let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
+    let argv = with_usual_options::<RunArgs>(argv.map(Into::into).collect());
+    let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)
+        .map_err(|error| exit::usage(first_paragraph(&error), "see `squall doctor --help`"))?;
     let mut plan = run.plan_for_first_run()?;
     let allowance_ms =
         plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms);

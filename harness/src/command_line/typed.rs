@@ -135,6 +135,12 @@ impl TypedArguments {
         self.with_argument(name, Some(value.to_string()))
     }
 
+    /// Adds a value to the repeatable option `name`.
+    pub(crate) fn with_another(mut self, name: &str, value: String) -> TypedArguments {
+        self.arguments.push(TypedArgument { name: name.into(), value: Some(value), path: None });
+        self
+    }
+
     /// Sets the flag `name`.
     pub(crate) fn with_flag(self, name: &str) -> TypedArguments {
         self.with_argument(name, None)

@@ -6,4 +6,6 @@ pub(crate) mod history_file;
 pub(crate) mod near_misses;
 pub(crate) mod plan;
 pub(crate) mod program;
+pub(crate) mod run_mode;
 pub(crate) mod upgrade;
+pub(crate) mod usual;

@@ -1,10 +1,12 @@
 //! Defines the command-line options that determine a plan, and builds or reads the plan.
 
 mod cluster_file;
+mod conflicts;
 mod episodes;
 mod faults;
 mod file;
 mod recognize;
+mod settings;
 mod system;
 mod topology;
 mod values;
@@ -21,8 +23,10 @@ use squall_workloads::{self as workloads, RetryPolicy};
 
 pub(crate) use self::cluster_file::is_cluster_file;
 use self::cluster_file::read_cluster_file;
+pub(super) use self::cluster_file::{default_system, read_usual_table};
 pub(crate) use self::file::read_text;
 use self::recognize::InputFileKind;
+pub(crate) use self::settings::{parse_setting, setting_arg};
 use self::topology::TopologyArgs;
 use self::values::{
     DurationRange, PercentRange, parse_clock_offset, parse_duration_range, parse_network,
@@ -31,6 +35,7 @@ use self::values::{
 use super::near_misses::intended_argument;
 use super::program::ProgramArgs;
 use super::upgrade::UpgradeArgs;
+use super::usual::with_usual_options;
 use crate::exit::usage;
 use crate::parse::duration::parse_time_ms;
 use crate::plan::feeds;
@@ -246,6 +251,11 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", help_heading = "System")]
     nodes: Option<u32>,
 
+    /// For a cluster file: the value of one of its `[settings]`; can be repeated [default: the
+    /// first value of each setting]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting, help_heading = "System")]
+    set: Vec<(String, String)>,
+
     /// For the `raft` and `etcd` stores: number of spare nodes that membership faults can add to
     /// the cluster. Spares are numbered after the initial members and start when first needed
     /// [default: as many as the planned membership faults need, up to 4]
@@ -357,7 +367,7 @@ impl From<DurabilityRulesArg> for DurabilityRules {
 /// Size limit for a plan file, enough for 100,000 injections.
 const PLAN_BYTES_MAX: u64 = 32 << 20;
 
-/// The clap IDs of all options in [`PlanArgs`].
+/// The clap IDs of all options in [`PlanArgs`] except `--set`, which also applies to a saved plan.
 ///
 /// All but the first conflict with `--plan`. The first, `system`, is allowed so that the user can
 /// run a saved plan with an updated cluster file.
@@ -439,7 +449,9 @@ pub(crate) fn plan_and_program_path_from_args(
         let program = program.program_from_flag(&plan.system)?;
         upgrade.add_to_plan(&mut plan, program.as_ref())?;
     }
-    Ok((plan, program.program))
+    // A program from `[usual]` must give way to that of a campaign.
+    let is_named = args.iter().any(|arg| arg.split('=').next() == Some("--program"));
+    Ok((plan, program.program.filter(|_| is_named)))
 }
 
 /// The arguments of `squall run` that determine the plan and the program.
@@ -450,12 +462,13 @@ pub(crate) struct ParsedRunArgs {
     #[command(flatten)]
     program: ProgramArgs,
     #[command(flatten)]
-    upgrade: UpgradeArgs,
+    pub(crate) upgrade: UpgradeArgs,
 }
 
 /// Parses the arguments of `squall run` that determine the plan and the program.
 pub(crate) fn parse_run_args(args: &[String]) -> Result<ParsedRunArgs> {
-    let args = std::iter::once("plan").chain(args.iter().map(String::as_str));
+    let args = with_usual_options::<ParsedRunArgs>(args.iter().map(Into::into).collect());
+    let args = std::iter::once("plan".into()).chain(args);
     <ParsedRunArgs as clap::Parser>::try_parse_from(args).map_err(|error| {
         let message = error.to_string();
         let first = message.lines().next().unwrap_or_default().trim_start_matches("error: ");
@@ -501,7 +514,8 @@ pub(crate) fn read_plan(path: &Path) -> Result<RunPlan> {
     })
 }
 
-/// Replaces the plan's copy of the cluster file with `file`, keeping its faults and workload.
+/// Replaces the plan's copy of the cluster file with `file`, keeping its faults, its workload
+/// and what the command line chose.
 ///
 /// # Errors
 /// A usage error if the plan is for another kind of system or is incompatible with the file.
@@ -516,13 +530,12 @@ pub(crate) fn with_cluster_file(mut plan: RunPlan, file: &Path) -> Result<RunPla
             "remove the cluster file from the command line",
         ));
     };
-    let flushes = old.cluster.usual.flush_after_setup;
-    plan.system = read_cluster_file(file, old.nodes)?;
-    // Preserve `--flush-after-setup` from the command line that created the plan.
-    if let SystemPlan::ClusterFile(new) = &mut plan.system {
-        new.cluster.usual.flush_after_setup |= flushes;
-    }
-    plan.validate().map_err(|error| usage(format!("{}: {error}", file.display()), ""))?;
+    let wrong = |error: String| usage(format!("{}: {error}", file.display()), "");
+    let mut new = read_cluster_file(file, old.nodes)?;
+    new.cluster.usual.flush_after_setup |= old.cluster.usual.flush_after_setup;
+    new.cluster.keep_settings_of(&old.cluster).map_err(wrong)?;
+    plan.system = SystemPlan::ClusterFile(Box::new(new));
+    plan.validate().map_err(wrong)?;
     Ok(plan)
 }
 
@@ -541,10 +554,9 @@ pub(crate) fn read_or_generate_plan(args: &[String]) -> Result<RunPlan> {
         return plan_from_args(args);
     };
     let plan = read_plan(Path::new(plan))?;
-    match args.first().filter(|arg| !arg.starts_with('-')) {
-        Some(file) => with_cluster_file(plan, Path::new(file)),
-        None => Ok(plan),
-    }
+    let file = args.first().filter(|arg| !arg.starts_with('-'));
+    let changes = file.into_iter().chain(args.iter().filter(|arg| arg.starts_with("--set=")));
+    parse_run_args(&changes.cloned().collect::<Vec<_>>())?.plan.override_cluster_file(plan)
 }
 
 /// Warns about settings that have no effect, and about faults that leave no majority for too long.
@@ -646,12 +658,13 @@ impl PlanArgs {
         DeploymentFeatures { topology, balancer: self.topology.lb, spares: self.spares != Some(0) }
     }
 
-    /// If the command line names a cluster file, replaces the copy stored in `plan` with it.
+    /// If the command line names a cluster file, replaces the copy stored in `plan` with it. Then
+    /// applies `--set`.
     ///
     /// # Errors
     /// A usage error if the named system is not a cluster file or is incompatible with the plan.
     pub(crate) fn override_cluster_file(&self, plan: RunPlan) -> Result<RunPlan> {
-        match self.system.as_deref() {
+        let mut plan = match self.system.as_deref() {
             Some(file) if is_cluster_file(file) => with_cluster_file(plan, Path::new(file)),
             Some(system) => Err(usage(
                 format!(
@@ -662,6 +675,8 @@ impl PlanArgs {
                  replaces the copy of the cluster file stored in the plan",
             )),
             None => Ok(plan),
-        }
+        }?;
+        self.choose_settings(&mut plan.system)?;
+        Ok(plan)
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn find_cluster_file(
         let is_same = current.is_some_and(|mut current| {
             // The command line can set this field.
             current.usual.flush_after_setup |= settings.cluster.usual.flush_after_setup;
-            current == settings.cluster
+            current.keep_settings_of(&settings.cluster).is_ok() && current == settings.cluster
         });
         (path, is_same)
     });

@@ -71,7 +71,7 @@ impl ClusterFileRun {
 
     /// Returns the command of the client self-test, which needs a cluster that Squall starts.
     pub(crate) fn self_test_command(&self) -> Option<SquallCommand> {
-        let options = self.options.clone().only(&["--nodes", "--program"]);
+        let options = self.options.clone().only(&["--nodes", "--set", "--program"]);
         (!self.settings.cluster.describes_existing_cluster())
             .then(|| SquallCommand::new("doctor").path(&self.file).typed(&options))
     }
@@ -100,14 +100,18 @@ fn options_from_plan(
             options = options.with("--program", program.release.clone().unwrap_or_else(path));
         }
     }
+    for (name, value) in settings.cluster.changed_settings() {
+        options = options.with_another("--set", format!("{name}={value}"));
+    }
     match workload.name() {
         MIXED => return options,
         "register" if usual.workload.is_none() => {}
         name => options = options.with("--workload", name),
     }
     let (load, default) = (workload.options(), Options::default());
+    let usual_clients = usual.options.get("clients").and_then(|it| codec::from_value(it).ok());
     let numbers = [
-        ("--clients", load.clients, default.clients),
+        ("--clients", load.clients, usual_clients.unwrap_or(default.clients)),
         ("--rate", load.rate, usual.rate.unwrap_or(default.rate)),
     ];
     let changed = numbers.into_iter().filter(|(_, value, default)| value != default);

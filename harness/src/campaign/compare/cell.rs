@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::combinations::SettingCombination;
 use super::load::RequestRate;
 use super::measurements::{RunMeasurements, SavedWitnessSummary};
 use super::theory::PredictedGuarantees;
@@ -43,6 +44,9 @@ pub(crate) struct ComparisonCell {
     pub(crate) setting: String,
     pub(crate) faults: String,
     pub(crate) theory: PredictedGuarantees,
+    /// Set in a comparison of the `[settings]` of cluster files.
+    #[serde(flatten)]
+    pub(crate) combination: Option<SettingCombination>,
     pub(crate) runs: Vec<RunMeasurements>,
     /// The directory of a run with a violation, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -171,6 +175,7 @@ pub(crate) mod tests {
             faults: "storm".into(),
             theory: quorum_prediction(3, quorums, quorums, true),
             runs,
+            combination: None,
             example: None,
             trouble: None,
         }

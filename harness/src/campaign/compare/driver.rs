@@ -7,7 +7,8 @@ use anyhow::Result;
 use serde::Serialize;
 
 use super::cell::{ComparisonCell, MetricRange};
-use super::measurements::{RunMeasurements, measure_latest_run};
+use super::combinations::SettingCombination;
+use super::measurements::{RunMeasurements, anomaly_of_latest_run, measure_latest_run};
 use super::predict;
 use super::theory::{ScalingLawParameters, ScalingPoint};
 use crate::campaign::{ChildRunSpec, RunPool};
@@ -37,6 +38,10 @@ pub(crate) struct CompareOptions {
     /// number, without faults or a rate limit.
     pub(crate) client_counts: Vec<u32>,
     pub(crate) time_ms: u64,
+    /// The length of runs without faults.
+    pub(crate) calm_time_ms: u64,
+    /// Whether all configurations are cluster files, of which some have `[settings]`.
+    pub(crate) compares_settings: bool,
     pub(crate) repetitions: u32,
     pub(crate) seed: u64,
     pub(crate) out: PathBuf,
@@ -78,12 +83,14 @@ enum ComparisonRun {
     Scaling(usize, u32),
 }
 
-/// Executes all runs of a comparison.
+/// Executes all runs of a comparison, and adds them to the empty `results`.
 ///
 /// # Errors
 /// If a setting cannot be run or its directory cannot be written.
-pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResults> {
-    let mut results = ComparisonResults::new(options)?;
+pub(crate) fn run_comparison(
+    options: &CompareOptions,
+    mut results: ComparisonResults,
+) -> Result<ComparisonResults> {
     let loads = |index| {
         options.client_counts.iter().map(move |clients| ComparisonRun::Scaling(index, *clients))
     };
@@ -111,6 +118,8 @@ pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResul
             }
             let mut measured = measure_latest_run(&out);
             measured.folder = options.keep_runs.then(|| out.join(LATEST).display().to_string());
+            measured.anomaly =
+                options.compares_settings.then(|| anomaly_of_latest_run(&out)).flatten();
             let summary = results.record_run(job, measured, &out);
             stdout::print_note(&format!("{number:>3} of {total}  {summary}"));
         }
@@ -124,7 +133,7 @@ pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResul
 impl ComparisonResults {
     /// Creates empty results: one table cell per setting and fault profile, and one scaling series
     /// per setting if client counts were given.
-    fn new(options: &CompareOptions) -> Result<ComparisonResults> {
+    pub(crate) fn new(options: &CompareOptions) -> Result<ComparisonResults> {
         let mut results = ComparisonResults::default();
         for variant in &options.variants {
             for faults in &options.faults {
@@ -133,6 +142,8 @@ impl ComparisonResults {
                     setting: variant.name.clone(),
                     faults: faults.clone(),
                     theory: predict(&plan.system),
+                    combination: SettingCombination::from_plan(&plan)
+                        .filter(|_| options.compares_settings),
                     runs: Vec::new(),
                     example: None,
                     trouble: None,
@@ -153,7 +164,7 @@ impl ComparisonResults {
     /// Adds a finished run's measurements to the results, and returns a one-line summary.
     ///
     /// Deletes the run's directory, unless the user asked to keep all runs or it is the first run
-    /// with a violation in its table cell.
+    /// with a violation or an anomaly in its table cell.
     fn record_run(&mut self, job: ComparisonRun, measured: RunMeasurements, out: &Path) -> String {
         let index = match job {
             ComparisonRun::Cell(index) => index,
@@ -180,6 +191,7 @@ impl ComparisonResults {
         let cell = &mut self.cells[index];
         let summary = match measured.violated {
             Some(true) => "violation found".to_owned(),
+            Some(false) if measured.anomaly.is_some() => "valid, with allowed anomalies".to_owned(),
             Some(false) => "valid".to_owned(),
             None => {
                 let reason = measured.reason.clone().unwrap_or_default();
@@ -192,7 +204,9 @@ impl ComparisonResults {
                 }
             }
         };
-        if measured.violated == Some(true) && cell.example.is_none() {
+        let is_first_violation =
+            measured.violated == Some(true) && cell.count_violating_and_conclusive_runs().0 == 0;
+        if is_first_violation || (measured.anomaly.is_some() && cell.example.is_none()) {
             cell.example = Some(out.join(LATEST).display().to_string());
         } else if measured.folder.is_none() {
             // Delete runs that are not needed as an example, to save disk space.
@@ -232,16 +246,23 @@ impl ComparisonRun {
 }
 
 impl CompareOptions {
+    /// Returns the length of a run with `faults`.
+    pub(crate) fn run_time_ms(&self, faults: &str) -> u64 {
+        if faults == "none" { self.calm_time_ms } else { self.time_ms }
+    }
+
     /// Returns how long the slowest configuration would run by default, without `--time`.
     ///
-    /// Only configurations whose cluster file declares a restart or failover time count; without
-    /// any, the result is 0. Invalid configurations are skipped here and reported when they run.
+    /// Only cluster files with settings, or with a restart or failover time, count; without any,
+    /// the result is 0. Invalid configurations are skipped here and reported when they run.
     pub(crate) fn longest_default_duration_ms(&self) -> u64 {
         let default_ms = |variant: &ComparedConfiguration, faults: &String| {
             let mut args = build_run_args(self, variant, faults, 0);
             args.retain(|arg| !arg.starts_with("--time="));
             let plan = plan_from_args(&args).ok().filter(|plan| !plan.schedule.is_empty())?;
-            plan.system.settings().recovery_times().map(|_| plan.timing.total_ms())
+            let counts =
+                self.compares_settings || plan.system.settings().recovery_times().is_some();
+            counts.then(|| plan.timing.total_ms())
         };
         let variant_times =
             |variant| self.faults.iter().filter_map(move |it| default_ms(variant, it));
@@ -260,7 +281,7 @@ fn build_run_args(
     let seed = seed_for_run(options.seed, repetition.into());
     let common = [
         format!("--faults={faults}"),
-        format!("--time={}ms", options.time_ms),
+        format!("--time={}ms", options.run_time_ms(faults)),
         format!("--seed={seed}"),
     ];
     // Default to the register workload, which the theory covers. A cluster file selects its own.

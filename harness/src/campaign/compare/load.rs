@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::Value;
+use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
@@ -83,6 +84,8 @@ pub(crate) struct NodeUptime {
 /// For example, an operation that blocks a client for 1 s at 10 requests per second has weight 10.
 pub(super) struct WeightedOperations<'a> {
     history: &'a History,
+    /// Tells reads from writes if the history has no operation named `write`, as with sets.
+    other_workloads: Option<WorkloadTable<'a>>,
     timeline: Timeline,
     nodes: Vec<String>,
     /// Scheduled interval between one client's operations; `None` if the rate is unlimited.
@@ -142,8 +145,10 @@ impl<'a> WeightedOperations<'a> {
                 operations.push((*operation, due));
             }
         }
+        let has_writes = history.operations.iter().any(|it| history.function(it) == "write");
         WeightedOperations {
             history,
+            other_workloads: (!has_writes).then(|| WorkloadTable::from_history(history)),
             timeline,
             nodes,
             interval_ns,
@@ -159,7 +164,10 @@ impl<'a> WeightedOperations<'a> {
     }
 
     fn is_op_of_function(&self, function: Option<&str>, operation: &Operation) -> bool {
-        function.is_none_or(|function| self.history.function(operation) == function)
+        function.is_none_or(|function| match &self.other_workloads {
+            Some(table) => table.object_access(operation).is_write() == (function == "write"),
+            None => self.history.function(operation) == function,
+        })
     }
 
     /// Returns the latencies of the successful `function` operations, such as reads, in the fault

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::staleness::{
@@ -11,6 +12,7 @@ use squall_checker::staleness::{
 };
 use squall_checker::verdict::Verdict;
 
+use super::anomalies::{SetAnomalies, find_allowed_anomaly};
 use super::load::{
     AvailabilityWindow, NodeUptime, OpSuccessCounts, RequestRate, WeightedOperations,
 };
@@ -42,6 +44,16 @@ pub(crate) struct RunMeasurements {
     /// The witness of the violation, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) witness: Option<SavedWitnessSummary>,
+    /// The violation, or an anomaly that the guarantee allows. Only comparisons of a cluster
+    /// file's settings look for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) anomaly: Option<String>,
+    /// Number of failovers; `None` if leaders were not watched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) leader_changes: Option<u64>,
+    /// Whether a fault killed, paused or cut off a node.
+    #[serde(skip)]
+    pub(crate) lost_a_node: bool,
     pub(crate) operations: u64,
     /// Whether the run used an unoptimised build.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -164,13 +176,14 @@ impl StalenessMetrics {
             reads: range.reads,
             stale: range.stale,
         });
+        let sets = SetAnomalies::from_history(history, timeline);
         StalenessMetrics {
             violations: gaps.gamma_ns.len() as u64 + gaps.lost_writes + impossible_reads,
-            reads: reads.all,
-            stale_reads: reads.stale,
+            reads: reads.all + sets.reads,
+            stale_reads: reads.stale + sets.stale_reads,
             missed: reads.missed,
             visibility: buckets.collect(),
-            lost_writes: count_lost_writes(history, timeline),
+            lost_writes: count_lost_writes(history, timeline) + sets.lost_elements,
             unseen_writes: gaps.lost_writes,
             impossible_reads,
             k: match atomicity(&registers) {
@@ -211,11 +224,21 @@ pub(crate) fn measure_latest_run(out: &Path) -> RunMeasurements {
     })
 }
 
-fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
-    let text = fs::read_to_string(dir.verdict()).ok()?;
-    let file: VerdictFileFields = codec::from_json(&text).ok()?;
+/// Describes the violation of the latest run in `out`, or else an anomaly that its guarantee allows.
+pub(super) fn anomaly_of_latest_run(out: &Path) -> Option<String> {
+    let (file, history) = read_run(&RunDirectory::from_path(out.join(LATEST)))?;
+    let violation = file.findings.into_iter().find(|it| it.verdict == Verdict::Invalid);
+    violation.map(|finding| finding.message).or_else(|| find_allowed_anomaly(history))
+}
+
+fn read_run(dir: &RunDirectory) -> Option<(VerdictFileFields, History)> {
+    let file = codec::from_json(&fs::read_to_string(dir.verdict()).ok()?).ok()?;
     let history = std::io::BufReader::new(File::open(dir.history()).ok()?);
-    let history = History::read(history).ok()?;
+    Some((file, History::read(history).ok()?))
+}
+
+fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
+    let (file, history) = read_run(dir)?;
     let violated = match file.verdict {
         Verdict::Invalid => Some(true),
         Verdict::Valid => Some(false),
@@ -257,6 +280,11 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         reason: None,
         unstarted: None,
         witness: None,
+        anomaly: None,
+        leader_changes: RunEvidence::from_history(history, &timeline)
+            .and_then(|it| it.leader_changes),
+        lost_a_node: load.uptime().is_some_and(|uptime| uptime.replica < 1.0)
+            && numbers.faults.iter().any(|fault| fault.bit),
         operations,
         debug_build: debug_build::is_from_debug_build(history.header.as_ref()),
         staleness: StalenessMetrics::from_history(history, &timeline),

@@ -6,9 +6,13 @@
 //! runs would disturb each other's latencies.
 //!
 //! [`measurements`] extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
-//! compares the two, and [`recommendation`] picks a setting.
+//! compares the two, and [`recommendation`] picks a setting. For the `[settings]` of a cluster
+//! file, [`combinations`] crosses the values and [`declared`] picks a combination.
 
+mod anomalies;
 mod cell;
+mod combinations;
+mod declared;
 mod driver;
 mod load;
 mod lost_writes;
@@ -22,6 +26,8 @@ mod trace_metrics;
 #[cfg(test)]
 pub(crate) use self::cell::tests as samples;
 pub(crate) use self::cell::{ComparisonCell, MetricRange};
+pub(crate) use self::combinations::cross_settings;
+pub(crate) use self::declared::WantedGuarantees;
 pub(crate) use self::driver::{
     ClientScalingSeries, CompareOptions, ComparedConfiguration, ComparisonResults, run_comparison,
 };

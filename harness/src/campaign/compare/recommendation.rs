@@ -201,7 +201,7 @@ fn cells_for_setting<'a>(
 
 /// Adds the median read latency and the median write latency of each run, and returns the range of
 /// these sums.
-fn read_plus_write_latency<'a>(
+pub(super) fn read_plus_write_latency<'a>(
     cells: impl Iterator<Item = &'a ComparisonCell>,
 ) -> Option<MetricRange> {
     let runs = cells.flat_map(|cell| &cell.runs);

@@ -2,15 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::run_args::strip_bug_flags;
 use crate::codec::SourceDocument;
 use crate::download;
 use crate::image::is_image_reference;
-use crate::options::plan::{plan_from_args, read_plan, read_text};
+use crate::options::plan::{plan_from_args, read_or_generate_plan, read_plan, read_text};
 use crate::parse::typo;
 use crate::statistics::runs_to_detect_bug;
+use crate::systems::cluster_file::setting_table::{ChosenSettings, setting_value_text};
 
 /// Format version of the gate file.
 const FORMAT: u32 = 1;
@@ -61,6 +62,9 @@ pub(crate) struct GateCheck {
     /// Plan file or run directory whose plan is repeated, as an alternative to `run`.
     #[serde(default)]
     pub(crate) plan: Option<PathBuf>,
+    /// Values for the settings of the cluster file.
+    #[serde(default, alias = "set", deserialize_with = "deserialize_settings")]
+    pub(crate) settings: ChosenSettings,
     /// Fraction of runs in which the plan reproduced its bug before the fix. The lower it is, the
     /// more runs the check performs.
     #[serde(default)]
@@ -98,6 +102,12 @@ pub(crate) struct GateCheck {
     pub(crate) max_read_p99_ratio: Option<f64>,
     #[serde(default)]
     pub(crate) max_write_p99_ratio: Option<f64>,
+}
+
+fn deserialize_settings<'de, D: Deserializer<'de>>(input: D) -> Result<ChosenSettings, D::Error> {
+    let written = serde_json::Map::deserialize(input)?.into_iter();
+    let text = |value| setting_value_text(&value).map_err(serde::de::Error::custom);
+    written.map(|(name, value)| Ok((name, text(value)?))).collect()
 }
 
 /// The verdict that a gate check expects from its runs.
@@ -254,6 +264,10 @@ impl GateCheck {
         match self.plan_file() {
             Some(_) if !self.run.is_empty() => {
                 Err("`run` and `plan` cannot be used together".into())
+            }
+            Some(_) if !self.settings.is_empty() => {
+                let plan = read_or_generate_plan(&self.run_args(1, TestedVersion::New));
+                plan.map(drop).map_err(|error| format!("`plan`: {error:#}"))
             }
             Some(plan) => {
                 read_plan(&plan).map(|_| ()).map_err(|error| format!("`plan`: {error:#}"))

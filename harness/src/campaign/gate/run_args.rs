@@ -6,7 +6,9 @@ use super::file::{GateCheck, TestedVersion};
 use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::download::is_release_spec;
 use crate::image::is_image_reference;
-use crate::options::plan::{cluster_file_path, plan_from_args, read_plan};
+use crate::options::plan::{
+    cluster_file_path, parse_run_args, plan_from_args, read_plan, setting_arg,
+};
 use crate::options::program;
 use crate::plan::schedule::profiles::DEFAULT;
 use crate::seed::seed_for_run;
@@ -18,7 +20,12 @@ const SCHEMA_BUG: &str = "--schema-bug";
 impl GateCheck {
     /// Returns the program that the nodes run before a rolling upgrade.
     pub(crate) fn upgrade_from_program(&self) -> Option<PathBuf> {
-        option_value(self.run.split_whitespace(), UPGRADE_FROM).map(PathBuf::from)
+        let from_usual_table = || {
+            let args: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
+            parse_run_args(&args).ok()?.upgrade.upgrade_from.filter(|_| self.plan.is_none())
+        };
+        let named = option_value(self.run.split_whitespace(), UPGRADE_FROM);
+        named.map(PathBuf::from).or_else(from_usual_table)
     }
 
     /// Returns the arguments of `squall run` for one run.
@@ -32,6 +39,7 @@ impl GateCheck {
             args.push(format!("--seed={seed}"));
             args.extend(self.needs_single_faults(&args).then(|| format!("--faults={DEFAULT}")));
         }
+        args.extend(self.settings.iter().map(|(name, value)| setting_arg(name, value)));
         let old = self.old_version_program().filter(|_| version == TestedVersion::Old);
         if old.is_some() {
             args = without_option(strip_bug_flags(args), PROGRAM);

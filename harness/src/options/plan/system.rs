@@ -7,42 +7,39 @@ use anyhow::Result;
 use squall_nemeses::Topology;
 
 use super::PlanArgs;
-use super::cluster_file::{DEFAULT_FILE, DEFAULT_NODES, is_cluster_file, read_cluster_file};
+use super::cluster_file::{DEFAULT_NODES, default_system, is_cluster_file, read_cluster_file};
 use crate::exit::usage;
 use crate::parse::database;
 use crate::spelling::{did_you_mean, suggest_or_list};
+use crate::systems::cluster_file::ClusterFile;
 use crate::systems::{SYSTEMS, SystemPlan, etcd, quorum, raft};
 
 impl PlanArgs {
     /// Returns the system named on the command line, else ./squall.toml if it exists, else
     /// `quorum`.
     pub(crate) fn system_name(&self) -> &str {
-        let default_file = Path::new(DEFAULT_FILE).is_file().then_some(DEFAULT_FILE);
-        self.system.as_deref().or(default_file).unwrap_or("quorum")
+        self.system.as_deref().unwrap_or(default_system())
+    }
+
+    /// Reads the cluster file, or returns `None` for a built-in system.
+    pub(crate) fn cluster_file(&self) -> Result<Option<ClusterFile>> {
+        let name = Some(self.system_name()).filter(|name| is_cluster_file(name));
+        name.map(|name| Ok(read_cluster_file(Path::new(name), DEFAULT_NODES)?.cluster)).transpose()
     }
 
     pub(super) fn system_plan(&self, topology: Option<&Topology>) -> Result<SystemPlan> {
         let nodes = |default| self.topology.node_count(topology, self.nodes, default);
-        let system = match self.system_name() {
+        let mut system = match self.system_name() {
             name if is_cluster_file(name) => {
-                let mut flags = [
-                    self.quorum_only_cli_flags(),
-                    self.raft_only_cli_flags(),
-                    self.etcd_only_cli_flags(),
-                ]
-                .concat();
-                flags.push(("--bug", self.bug.is_some()));
-                let mut system = read_cluster_file(Path::new(name), nodes(DEFAULT_NODES)?)?;
-                if let SystemPlan::ClusterFile(settings) = &mut system {
-                    let default = &settings.cluster.usual;
-                    self.usual.get_or_init(|| default.clone());
-                    if let Some(faults) = &default.faults {
-                        self.usual_faults.get_or_init(|| faults.clone());
-                    }
-                    settings.nodes = default.nodes.map_or(Ok(settings.nodes), nodes)?;
+                let mut file = read_cluster_file(Path::new(name), nodes(DEFAULT_NODES)?)?;
+                let default = &file.cluster.usual;
+                self.usual.get_or_init(|| default.clone());
+                if let Some(faults) = &default.faults {
+                    self.usual_faults.get_or_init(|| faults.clone());
                 }
-                self.reject_inapplicable_flags("a cluster file", &flags)?;
-                system
+                file.nodes = default.nodes.map_or(Ok(file.nodes), nodes)?;
+                self.reject_flags_of_built_in_systems()?;
+                SystemPlan::ClusterFile(Box::new(file))
             }
             "quorum" => {
                 self.reject_inapplicable_flags(
@@ -107,6 +104,7 @@ impl PlanArgs {
             let name = if is_file { "a cluster file without `http.delete`" } else { system.name() };
             self.reject_inapplicable_flags(name, &[("--deletes", true)])?;
         }
+        self.choose_settings(&mut system)?;
         system.validate().map_err(|error| usage(error, ""))?;
         if system.settings().is_existing_cluster()
             && self.nodes.is_some_and(|n| n != system.nodes())
@@ -116,6 +114,25 @@ impl PlanArgs {
             return Err(usage(what, ""));
         }
         Ok(system)
+    }
+
+    /// Checks options from the `[usual]` table of `file`.
+    pub(crate) fn check_for_cluster_file(&self, file: &ClusterFile) -> Result<(), String> {
+        self.reject_flags_of_built_in_systems().map_err(|error| error.to_string())?;
+        let settings = &file.extensions().settings;
+        self.set.iter().try_for_each(|(name, value)| settings.check_value(name, value))?;
+        self.contradiction().map_or(Ok(()), |why| Err(format!("{why}; remove one of them")))
+    }
+
+    fn reject_flags_of_built_in_systems(&self) -> Result<()> {
+        let bug = vec![("--bug", self.bug.is_some())];
+        let flags = [
+            self.quorum_only_cli_flags(),
+            self.raft_only_cli_flags(),
+            self.etcd_only_cli_flags(),
+            bug,
+        ];
+        self.reject_inapplicable_flags("a cluster file", &flags.concat())
     }
 
     /// Returns the flags specific to the `quorum` store, each with whether it was given.

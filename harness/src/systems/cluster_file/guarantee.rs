@@ -243,7 +243,7 @@ pub(super) const LINEARIZABLE: &str = "linearizable";
 
 /// The value in a cluster file's `promises` table that claims no guarantee for a workload. The
 /// workload still runs, but its anomalies do not count as violations.
-pub(super) const NO_GUARANTEE: &str = "nothing";
+pub(crate) const NO_GUARANTEE: &str = "nothing";
 
 impl TryFrom<String> for StoreGuarantee {
     type Error = String;

@@ -94,8 +94,22 @@ impl HttpRequestTemplate {
             headers.insert(name, variables.expand(value).parse().map_err(|_| wrong())?);
         }
         let (path, body) = (variables.expand(&self.path), variables.expand(&self.body));
-        connection.encode(self.method.clone(), &path, headers, body.into())
+        connection.encode(self.method.clone(), &encode_path(&path), headers, body.into())
     }
+}
+
+/// Percent-encodes the characters of a setting's value that would end or invalidate a request path.
+pub(super) fn encode_path(path: &str) -> String {
+    let mut encoded = String::with_capacity(path.len());
+    for character in path.chars() {
+        match character {
+            ' ' | '"' | '#' | '<' | '>' | '`' => {
+                encoded += &format!("%{:02X}", u32::from(character))
+            }
+            _ => encoded.push(character),
+        }
+    }
+    encoded
 }
 
 /// A store's request templates and the rules for interpreting its responses.

@@ -2,9 +2,16 @@
 
 use serde_json::{Value, json};
 
+use super::ClusterFile;
 use super::defaults::RunDefaults;
 use super::fields::TOP_LEVEL_FIELDS;
 use crate::codec;
+
+impl ClusterFile {
+    pub(crate) fn has_top_level_field(name: &str) -> bool {
+        TOP_LEVEL_FIELDS.contains(&name)
+    }
+}
 
 /// Rewrites `error`, from deserialising `file`, if it is about a field that belongs elsewhere.
 pub(super) fn explain_misplaced_field(error: String, file: &Value) -> String {
@@ -19,8 +26,10 @@ pub(super) fn explain_misplaced_field(error: String, file: &Value) -> String {
     }
     let field = message.strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
     let Some(field) = field else { return error };
-    let is_default =
-        |value: &Value| codec::from_value::<RunDefaults>(&json!({ field: value })).is_ok();
+    let is_default = |value: &Value| {
+        codec::from_value::<RunDefaults>(&json!({ field: value }))
+            .is_ok_and(|it| it.options.is_empty())
+    };
     let mut tables = file.as_object().into_iter().flat_map(|fields| fields.values());
     if file.get(field).is_some_and(is_default)
         || tables.any(|it| it.get(field).is_some_and(is_default))
@@ -61,16 +70,13 @@ mod tests {
 
     #[test]
     fn a_name_from_another_place_is_never_proposed() {
-        for bottom in
-            ["[env]", "[roles.a]", "kil = 1", "[usual]\npase = 1", "[usual]\nbind = 'kil'"]
-        {
+        for bottom in ["[env]", "[roles.a]", "kil = 1", "[usual]\nbind = 'kil'"] {
             let error = error("", bottom);
             assert!(
                 error.contains("expected one of") && !error.contains("did you mean"),
                 "{error}"
             );
         }
-        assert!(error("", "[usual]\nrat = 1").ends_with("did you mean `rate`?"));
         assert!(error("disclaims = ['crash']", "").ends_with("did you mean `kill`?"));
     }
 }

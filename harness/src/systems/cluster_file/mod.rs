@@ -59,6 +59,7 @@ pub(crate) use self::feeds::{ChangeFeedCommand, ChangeFeedProcess};
 use self::format::CommandVariables;
 pub use self::format::{ClusterFile, HttpFailure, HttpTable};
 pub use self::guarantee::{LockLease, StoreGuarantee};
+pub(crate) use self::guarantee::{NO_GUARANTEE, is_valid_guarantee};
 pub(crate) use self::http_client::ERROR_IN_RESPONSE;
 use self::http_client::{HttpClient, HttpProtocol};
 use self::leaders::LeaderTracker;

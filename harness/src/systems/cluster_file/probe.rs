@@ -108,7 +108,7 @@ impl NodeProber {
 /// Succeeds if a GET of `url` returns status 200.
 async fn probe_url(url: &str, timeout: Duration) -> NodeProbeResult {
     let (host, path) = split_url(url).map_err(ProbeError::Failed)?;
-    match http::get(host, path, timeout).await {
+    match http::get(host, &super::http_client::encode_path(path), timeout).await {
         Ok(response) if response.status == 200 => Ok(()),
         Ok(response) => {
             Err(ProbeError::Failed(format!("{url} responded with status {}", response.status)))

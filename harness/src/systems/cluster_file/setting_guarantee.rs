@@ -89,6 +89,14 @@ impl ClusterFile {
         }
     }
 
+    /// Returns the name of the guarantee that `workload` is checked against.
+    pub(crate) fn guarantee_word(&self, workload: &str) -> String {
+        let guarantee = self.current_guarantee(workload);
+        let declared = guarantee.guarantee_for(workload).unwrap_or(NO_GUARANTEE);
+        let mut words = [declared, LINEARIZABLE, EXACTLY_ONCE].into_iter();
+        words.find(|word| is_valid_guarantee(workload, word)).unwrap_or(NO_GUARANTEE).to_owned()
+    }
+
     /// Returns the isolation level with the current settings, if one is declared. If workloads have
     /// different levels, it is that of the first in alphabetical order.
     pub(super) fn current_isolation_level(&self) -> Option<String> {

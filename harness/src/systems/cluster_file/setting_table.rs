@@ -207,12 +207,51 @@ impl SettingTable {
 }
 
 impl ClusterFile {
-    /// Returns each setting's name and its chosen value, or else its first one.
+    /// Returns each setting's name and its chosen value, or else its default.
     fn current_values(&self) -> impl Iterator<Item = (&String, &SettingValue)> {
-        self.extensions().settings.0.iter().map(|(SettingName(name), SettingValues(values))| {
+        self.extensions().settings.0.iter().map(|(SettingName(name), values)| {
             let chosen = self.extensions().chosen_settings.get(name);
-            (name, values.iter().find(|it| Some(&it.text) == chosen).unwrap_or(&values[0]))
+            let chosen = values.0.iter().find(|it| Some(&it.text) == chosen);
+            (name, chosen.unwrap_or_else(|| self.default_value(name, values)))
         })
+    }
+
+    /// Returns the value that `[usual]` chooses, or else the first.
+    fn default_value<'a>(&self, name: &str, values: &'a SettingValues) -> &'a SettingValue {
+        let usual = self.usual.option_values("set").unwrap_or_default();
+        let is_usual = |value: &&SettingValue| usual.contains(&format!("{name}={}", value.text));
+        values.0.iter().find(is_usual).unwrap_or(&values.0[0])
+    }
+
+    /// Returns the settings that do not have their default value.
+    pub(crate) fn changed_settings(&self) -> ChosenSettings {
+        let mut settings = self.current_settings();
+        for (SettingName(name), values) in &self.extensions().settings.0 {
+            if settings[name] == self.default_value(name, values).text {
+                settings.remove(name);
+            }
+        }
+        settings
+    }
+
+    /// Changes the settings in `chosen`, and records the values of all.
+    ///
+    /// # Errors
+    /// If `[settings]` does not list one of the values.
+    pub(crate) fn choose_settings(&mut self, chosen: ChosenSettings) -> Result<(), String> {
+        self.usual.extensions.chosen_settings =
+            self.current_settings().into_iter().chain(chosen).collect();
+        self.validate_settings()
+    }
+
+    /// Chooses the values of `earlier`, another version of this file, for the settings that remain.
+    ///
+    /// # Errors
+    /// If a setting has lost its value.
+    pub(crate) fn keep_settings_of(&mut self, earlier: &ClusterFile) -> Result<(), String> {
+        let mut chosen = earlier.current_settings();
+        chosen.retain(|name, _| self.extensions().settings.values_of(name).is_ok());
+        self.choose_settings(chosen)
     }
 
     /// Returns the value of every setting.

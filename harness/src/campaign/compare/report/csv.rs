@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::ComparisonReport;
+use super::{ComparisonReport, combinations};
 use crate::campaign::compare::{ComparisonCell, RunMeasurements};
 
 /// A CSV column: its name and the function that formats a cell's value.
@@ -103,10 +103,12 @@ fn parse_n_r_or_w(cell: &ComparisonCell, letter: char) -> String {
 /// Renders the comparison as CSV. Each row has all metrics, the names of the metrics that deviate
 /// from their prediction, and the quorum parameters N, R and W.
 pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
+    let more = if report.compares_settings() { &combinations::CSV_COLUMNS[..] } else { &[] };
     let names: Vec<&str> = COLUMNS
         .iter()
         .map(|(name, _)| *name)
         .chain(["parts", "n", "r", "w", "unseen_writes"])
+        .chain(more.iter().map(|(name, _)| *name))
         .collect();
     let mut text = names.join(",") + "\n";
     for (cell, comparisons) in report.results.cells.iter().zip(report.comparisons) {
@@ -116,6 +118,7 @@ pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
         let numbers = ['N', 'R', 'W'].map(|name| parse_n_r_or_w(cell, name));
         let unseen = cell.sum_over_runs(|run| run.staleness.unseen_writes).to_string();
         let fields = fields.chain([deviating.join("; ")]).chain(numbers).chain([unseen]);
+        let fields = fields.chain(more.iter().map(|(_, value)| value(cell)));
         let fields: Vec<String> = fields.map(|field| encode_field(&field)).collect();
         let _ = writeln!(text, "{}", fields.join(","));
     }

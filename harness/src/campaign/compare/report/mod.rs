@@ -3,6 +3,7 @@
 //! [`csv`](mod@csv) and [`page`](mod@page) render the same data as CSV and HTML.
 
 mod charts;
+mod combinations;
 mod csv;
 mod heat_map;
 mod page;
@@ -42,6 +43,11 @@ pub(crate) struct ComparisonReport<'a> {
 }
 
 impl ComparisonReport<'_> {
+    /// Returns whether the rows are combinations of a cluster file's settings.
+    fn compares_settings(&self) -> bool {
+        self.results.cells.iter().any(|cell| cell.combination.is_some())
+    }
+
     /// Returns a warning if any run used a debug build.
     fn debug_build_warning(&self) -> Option<&'static str> {
         let mut runs = self.results.cells.iter().flat_map(|cell| &cell.runs);
@@ -80,14 +86,18 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     let cells = &report.results.cells;
     let mut text = wrap_text(&recommendation_sentence(report.recommendation), "", "") + "\n";
     let is_marked = |index: usize| report.comparisons[index].iter().any(|it| it.parts);
-    append_table(&mut text, cells, &MAIN_COLUMNS, &|index, _| is_marked(index));
-    text.push_str(
-        "  failed: runs that were not linearizable; theory: is linearizability expected?\n  \
+    if report.compares_settings() {
+        combinations::append_text(&mut text, cells);
+    } else {
+        append_table(&mut text, cells, &MAIN_COLUMNS, &|index, _| is_marked(index));
+        text.push_str(
+            "  failed: runs that were not linearizable; theory: is linearizability expected?\n  \
          stale: share of reads that definitely missed a newer write\n  read, write, p99: p50 and \
          p99 latency in ms (median over all runs)\n  served: share of the operations that \
          succeeded; under faults, those that\n    blocked clients could not send count as not \
          served\n",
-    );
+        );
+    }
     text.extend(unreached_rate_notes(cells).iter().map(|note| wrap_text(note, "  ", "    ")));
     if cells.iter().any(|cell| cell.sum_over_runs(|run| run.staleness.violations) > 0) {
         let has_violations =

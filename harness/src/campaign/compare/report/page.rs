@@ -10,7 +10,7 @@ use super::{
     display_name, format_measured_and_predicted, format_percent, recommendation_sentence,
     unreached_rate_notes,
 };
-use super::{charts, heat_map};
+use super::{charts, combinations, heat_map};
 use crate::campaign::compare::{
     ComparisonCell, MetricComparison, PredictionKind, quorum_availability, stale_read_curve,
 };
@@ -129,6 +129,9 @@ fn outage_table(report: &ComparisonReport<'_>) -> Markup {
 }
 
 fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
+    if report.compares_settings() {
+        return combinations::measurements_section(report);
+    }
     let titles =
         ["setting", "faults"].into_iter().chain(MAIN_COLUMNS.iter().map(|(title, _)| *title));
     let titles: [&str; 10] = std::array::from_fn(|index| titles.clone().nth(index).unwrap_or(""));
@@ -243,6 +246,8 @@ fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
 fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
     let mut stale: Vec<&ComparisonCell> =
         all_cells.iter().filter(|cell| cell.stale_read_share() > Some(0.0)).collect();
+    // Only registers have these curves.
+    stale.retain(|cell| cell.sum_over_runs(|run| run.staleness.violations) > 0);
     stale.light_sort_by(|one, other| {
         other
             .stale_read_share()

@@ -1,0 +1,192 @@
+//! Recommends a combination of a cluster file's settings. It must declare the wanted guarantee,
+//! never violate its own, and be valid in a run with a failover.
+
+use std::collections::BTreeMap;
+
+use super::combinations::format_guarantees;
+use super::recommendation::read_plus_write_latency;
+use super::{ComparisonCell, MetricRange, Recommendation, RunMeasurements};
+use crate::report::formatting::plural;
+use crate::systems::cluster_file::setting_guarantee::guarantee_implies;
+use crate::systems::cluster_file::{NO_GUARANTEE, is_valid_guarantee};
+
+/// The guarantee that a recommended combination must declare, by workload.
+pub(crate) struct WantedGuarantees(BTreeMap<String, String>);
+
+impl WantedGuarantees {
+    /// Wants `word` for each workload of `cells` to which it applies. The default is the strongest
+    /// guarantee that any combination declares.
+    ///
+    /// # Errors
+    /// If `word` applies to none of the workloads.
+    pub(crate) fn new(cells: &[ComparisonCell], word: Option<&str>) -> Result<Self, String> {
+        let mut wanted: BTreeMap<String, String> = BTreeMap::new();
+        let declared = cells.iter().flat_map(|cell| &cell.combination).flat_map(|it| &it.promises);
+        for (workload, declared) in declared {
+            if wanted.get(workload).is_none_or(|it| guarantee_implies(declared, it)) {
+                wanted.insert(workload.clone(), declared.clone());
+            }
+        }
+        let strongest = format_guarantees(&wanted);
+        if let Some(word) = word {
+            wanted.retain(|workload, _| is_valid_guarantee(workload, word));
+            wanted.values_mut().for_each(|it| word.clone_into(it));
+        }
+        wanted.retain(|_, word| word != NO_GUARANTEE);
+        match word {
+            Some(word) if wanted.is_empty() => Err(format!(
+                "--guarantee {word}: no workload of this comparison can have this guarantee; the \
+                 strongest that the settings declare is `{strongest}`"
+            )),
+            _ => Ok(WantedGuarantees(wanted)),
+        }
+    }
+
+    fn are_declared_by(&self, cell: &ComparisonCell) -> bool {
+        self.0.iter().all(|(workload, wanted)| {
+            let declared = cell.combination.as_ref().and_then(|it| it.promises.get(workload));
+            declared.is_some_and(|declared| guarantee_implies(declared, wanted))
+        })
+    }
+
+    /// Picks the fastest combination that qualifies. Among equally fast ones, the first wins, as a
+    /// file lists its preferred values first.
+    pub(crate) fn recommend(&self, cells: &[ComparisonCell]) -> Recommendation {
+        let candidates = match self.qualifying(cells) {
+            Ok(candidates) => candidates,
+            Err(why) => {
+                let reason = format!("no combination can be recommended: {why}");
+                return Recommendation { setting: None, reason, runs: 0 };
+            }
+        };
+        let latencies: Vec<MetricRange> = candidates.iter().filter_map(|it| latency(it)).collect();
+        let mut tied = candidates.clone();
+        tied.retain(|it| {
+            latency(it)
+                .is_none_or(|own| !latencies.iter().any(|it| it.is_significantly_below(&own)))
+        });
+        let (best, others) = tied.split_first().expect("nothing is faster than the fastest");
+        let runs = count_runs(best, |_, run| run.violated == Some(false));
+        let mut reason = format!(
+            "it declares `{}` and was valid in {}, {} of them with {}",
+            format_guarantees(&self.0),
+            plural(runs.into(), "run"),
+            count_runs(best, survived_failover),
+            match fails_over(&best[0]) {
+                true => "a failover",
+                false => "the loss of a node (the cluster file names no leader)",
+            },
+        );
+        let others: Vec<&str> = others.iter().map(|cells| cells[0].setting.as_str()).collect();
+        reason += &match (candidates.len(), others.join("; ")) {
+            (1, _) => ". No other combination qualifies".to_owned(),
+            (_, others) if others.is_empty() => ". It is the fastest that qualifies".to_owned(),
+            (_, others) => {
+                format!(". These also qualify, with no proven difference in speed: {others}")
+            }
+        };
+        let n_inconclusive = count_runs(best, |_, run| run.violated.is_none());
+        if n_inconclusive > 0 {
+            reason +=
+                &format!(". It also had {}", plural(n_inconclusive.into(), "inconclusive run"));
+        }
+        Recommendation { setting: Some(best[0].setting.clone()), reason, runs }
+    }
+
+    /// Returns the cells of each combination that may be recommended, or why there is none.
+    fn qualifying<'a>(
+        &self,
+        cells: &'a [ComparisonCell],
+    ) -> Result<Vec<&'a [ComparisonCell]>, String> {
+        if self.0.is_empty() {
+            return Err("none declares a guarantee (`promises`)".into());
+        }
+        let wanted = format_guarantees(&self.0);
+        let mut left: Vec<_> = cells.chunk_by(|one, other| one.setting == other.setting).collect();
+        left.retain(|cells| cells.iter().all(|cell| self.are_declared_by(cell)));
+        if left.is_empty() {
+            return Err(format!("none declares `{wanted}`; choose another `--guarantee`"));
+        }
+        left.retain(|cells| count_runs(cells, |_, run| run.violated == Some(true)) == 0);
+        if left.is_empty() {
+            return Err(format!("each one that declares `{wanted}` had a violation"));
+        }
+        left.retain(|cells| count_runs(cells, survived_failover) > 0);
+        if left.is_empty() {
+            return Err(format!(
+                "those that declare `{wanted}` and had no violation had no valid run with a \
+                 failover. Check `leader` and `takes_over` in the cluster file, and use the \
+                 default `--time` and `--profiles`"
+            ));
+        }
+        Ok(left)
+    }
+}
+
+fn fails_over(cell: &ComparisonCell) -> bool {
+    cell.combination.as_ref().is_none_or(|combination| combination.fails_over)
+}
+
+/// Returns whether the leader changed in `run`, or else, in a store without leaders, whether a
+/// fault took a node away.
+pub(super) fn had_failover(cell: &ComparisonCell, run: &RunMeasurements) -> bool {
+    if fails_over(cell) { run.leader_changes > Some(0) } else { run.lost_a_node }
+}
+
+fn survived_failover(cell: &ComparisonCell, run: &RunMeasurements) -> bool {
+    run.violated == Some(false) && had_failover(cell, run)
+}
+
+fn count_runs(
+    cells: &[ComparisonCell],
+    counts: fn(&ComparisonCell, &RunMeasurements) -> bool,
+) -> u32 {
+    cells.iter().flat_map(|cell| cell.runs.iter().map(|run| u32::from(counts(cell, run)))).sum()
+}
+
+fn latency(cells: &[ComparisonCell]) -> Option<MetricRange> {
+    read_plus_write_latency(cells.iter())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::combinations::SettingCombination;
+    use super::super::samples::{sample_cell, sample_run};
+    use super::*;
+
+    fn cell(promises: &str, violated: Option<bool>, changes: u64, p50_ms: f64) -> ComparisonCell {
+        let run = RunMeasurements {
+            leader_changes: Some(changes),
+            lost_a_node: true,
+            ..sample_run(violated, p50_ms)
+        };
+        let combination = Some(SettingCombination {
+            settings: BTreeMap::new(),
+            promises: [("set".into(), promises.into())].into(),
+            fails_over: true,
+        });
+        ComparisonCell { combination, ..sample_cell(promises, true, vec![run; 4]) }
+    }
+
+    fn choice(cells: &[ComparisonCell], word: Option<&str>) -> Option<String> {
+        WantedGuarantees::new(cells, word).unwrap().recommend(cells).setting
+    }
+
+    #[test]
+    fn the_fastest_combination_that_declares_the_guarantee_wins() {
+        let speeds = [("linearizable", 3.0), ("durable", 2.0), ("nothing", 1.0)];
+        let cells = speeds.map(|(promises, p50_ms)| cell(promises, Some(false), 1, p50_ms));
+        assert_eq!(choice(&cells, None).as_deref(), Some("linearizable"));
+        assert_eq!(choice(&cells, Some("durable")).as_deref(), Some("durable"));
+        assert_eq!(choice(&cells[1..], Some("linearizable")), None);
+        assert_eq!(choice(&cells[2..], None), None);
+        assert!(WantedGuarantees::new(&cells, Some("si")).is_err());
+    }
+
+    #[test]
+    fn a_recommendation_needs_a_valid_run_with_a_failover_and_no_violation() {
+        let durable = |violated, changes| cell("durable", violated, changes, 1.0);
+        assert_eq!(choice(&[durable(Some(false), 0), durable(None, 1)], None), None);
+        assert_eq!(choice(&[durable(Some(false), 1), durable(Some(true), 0)], None), None);
+    }
+}

@@ -1,0 +1,35 @@
+//! Finds options whose values contradict each other, so that a default from `[usual]` can give way
+//! to the command line.
+
+use squall_workloads::{TransactionWorkloadKind, WorkloadKind};
+
+use super::{PlanArgs, RetryPolicyArg};
+use crate::plan::schedule::episode::EPISODES;
+use crate::plan::{MIXED, feeds};
+
+impl PlanArgs {
+    /// Describes a contradiction that clap cannot detect, if there is one.
+    pub(crate) fn contradiction(&self) -> Option<&'static str> {
+        let faults = self.faults_spec().split('@').next().unwrap_or_default();
+        let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
+        let workload = self.workload.as_deref().unwrap_or(MIXED);
+        let with_registers = [MIXED, WorkloadKind::Register.name(), feeds::FEED_WORKLOAD.name];
+        let needs_registers = self.cas.or(self.deletes).or(self.feeds).is_some();
+        let topology = self.topology.load_topology().ok().flatten();
+        if !self.overlap.is_empty() && faults != EPISODES {
+            Some("`overlap` conflicts with `faults`")
+        } else if is_timed && [EPISODES, "none"].contains(&faults) {
+            Some("fixed fault times conflict with `overlap` or `faults`")
+        } else if needs_registers && !with_registers.contains(&workload) {
+            Some("an option for registers conflicts with `workload`")
+        } else if self.retry != RetryPolicyArg::None
+            && TransactionWorkloadKind::from_name(workload).is_some()
+        {
+            Some("`retry` conflicts with `workload`")
+        } else if self.topology.node_count(topology.as_ref(), self.nodes, 0).is_err() {
+            Some("`topology` conflicts with `nodes`")
+        } else {
+            None
+        }
+    }
+}

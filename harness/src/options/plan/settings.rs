@@ -1,0 +1,49 @@
+//! Applies `--set`, which chooses values for the settings of a cluster file.
+
+use anyhow::Result;
+
+use super::PlanArgs;
+use crate::exit::usage;
+use crate::systems::SystemPlan;
+use crate::systems::cluster_file::setting_table::ChosenSettings;
+
+/// Parses `NAME=VALUE`. The value may be empty, or contain `=` and commas.
+pub(crate) fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) =
+        text.split_once('=').ok_or("expected NAME=VALUE, such as `write_concern=1`")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Formats a setting as an argument of `squall run`.
+pub(crate) fn setting_arg(name: &str, value: &str) -> String {
+    format!("--set={name}={value}")
+}
+
+impl PlanArgs {
+    /// Returns whether `--set` names the setting `name`.
+    pub(crate) fn sets(&self, name: &str) -> bool {
+        self.set.iter().any(|(set, _)| set == name)
+    }
+
+    /// Records the value of every setting in `system`.
+    ///
+    /// # Errors
+    /// A usage error if the system has no such setting or value, or a setting is given two values.
+    pub(super) fn choose_settings(&self, system: &mut SystemPlan) -> Result<()> {
+        let SystemPlan::ClusterFile(file) = system else {
+            let hint = "see the \"System\" section of `squall run --help` for its options";
+            let what = || format!("--set needs a cluster file, but {} is built in", system.name());
+            return if self.set.is_empty() { Ok(()) } else { Err(usage(what(), hint)) };
+        };
+        let mut chosen = ChosenSettings::new();
+        for (name, value) in &self.set {
+            if chosen.insert(name.clone(), value.clone()).is_some_and(|earlier| earlier != *value) {
+                return Err(usage(
+                    format!("--set gives the setting `{name}` two values"),
+                    "remove one of them; `squall compare` runs several values",
+                ));
+            }
+        }
+        file.cluster.choose_settings(chosen).map_err(|why| usage(format!("--set: {why}"), ""))
+    }
+}
