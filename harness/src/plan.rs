@@ -14,6 +14,7 @@ mod mixed;
 mod node_order;
 mod replay;
 pub mod schedule;
+pub(crate) mod scope;
 mod script;
 mod settings;
 mod site;
@@ -203,6 +204,22 @@ pub struct FaultInjection {
     /// heal. Needs `aimed_clients`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub quiet: bool,
+    /// The role whose nodes the fault targets. Leaders, minorities, majorities and partitions are then
+    /// those of this role. Defaults to all nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    /// For `kill`, `pause`, `restart-storm` and `stutter`: the program to hit on each target node.
+    /// Defaults to the whole node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<String>,
+    /// The group whose leader the fault means, as the cluster file's `leads` prints it. By default,
+    /// the fault's `id` chooses a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// For a partition: the roles from which to cut the target of `isolate-one`, or, with `halves`,
+    /// all nodes of `role`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cut_from: Vec<String>,
 }
 
 impl FaultInjection {
@@ -217,6 +234,10 @@ impl FaultInjection {
             struck: None,
             episode: None,
             quiet: false,
+            role: None,
+            program: None,
+            group: None,
+            cut_from: Vec::new(),
         }
     }
 }
@@ -277,7 +298,12 @@ impl RunPlan {
         }
         let scheduled: BTreeSet<&str> =
             sorting::collect_set(schedule.iter().map(|injection| injection.fault.kind()));
-        let appears = |kind: &String| scheduled.contains(kind.as_str());
+        let mut requested: Vec<String> = Vec::new();
+        for (kind, _) in faults.kinds.iter().map(|kind| schedule::aim::split_aim(kind)) {
+            if scheduled.contains(kind) && requested.iter().all(|known| known != kind) {
+                requested.push(kind.to_owned());
+            }
+        }
         Ok(RunPlan {
             squall_plan: FORMAT,
             version: current_version(),
@@ -298,7 +324,7 @@ impl RunPlan {
             overlay: None,
             network,
             pcap,
-            requested: faults.kinds.into_iter().filter(appears).collect(),
+            requested,
             schedule,
         })
     }
@@ -584,10 +610,12 @@ impl RunPlan {
                  {INJECTIONS_MAX}"
             ));
         }
-        let mut ids = BTreeSet::new();
+        let (mut ids, roles) = (BTreeSet::new(), self.system.roles());
         for injection in &self.schedule {
             let id = injection.id;
-            injection.validate(self, ground).map_err(|error| format!("injection {id}: {error}"))?;
+            injection
+                .validate(self, ground, &roles)
+                .map_err(|error| format!("injection {id}: {error}"))?;
             if !ids.insert(id) {
                 return Err(format!("injection {id}: another injection has the same `id`"));
             }

@@ -12,9 +12,11 @@ use anyhow::Result;
 use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 
+use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exit::{self, usage};
 use crate::report::stdout;
+use crate::systems::cluster_file::ClusterFile;
 
 /// Arguments of `squall init`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +30,9 @@ pub(super) struct InitArgs {
     /// Directory to write the files to
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
+    /// Print the JSON schema of cluster files instead, for use in editors
+    #[arg(long, conflicts_with_all = ["kind", "out"])]
+    schema: bool,
 }
 
 /// The starting point for a new cluster file: a template or a container image.
@@ -81,6 +86,10 @@ enum ClusterTemplate {
     Postgres,
     /// PostgreSQL with failover to a standby
     Standby,
+    /// PostgreSQL with Patroni and etcd: several programs on each node
+    Patroni,
+    /// SeaweedFS: masters, volume servers and a filer
+    Seaweedfs,
     /// MariaDB with Galera
     Galera,
     /// ZooKeeper
@@ -144,6 +153,8 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
             vec![file!("postgres.toml"), file!("postgres-client.py")]
         }
         Some(ClusterTemplate::Standby) => vec![file!("standby.toml"), file!("postgres-client.py")],
+        Some(ClusterTemplate::Patroni) => vec![file!("patroni.toml"), file!("postgres-client.py")],
+        Some(ClusterTemplate::Seaweedfs) => vec![file!("seaweedfs.toml")],
         Some(ClusterTemplate::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
         Some(ClusterTemplate::Zookeeper) => {
             vec![file!("zookeeper.toml"), file!("zookeeper-client.py")]
@@ -171,6 +182,10 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
 
 /// Writes the starter files. Fails if one already exists with different contents.
 pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
+    if args.schema {
+        stdout::print(&(codec::to_pretty_json(&ClusterFile::schema()) + "\n"));
+        return Ok(exit::VALID);
+    }
     let template = match &args.kind {
         Some(InitSource::Image(image)) => {
             let (name, text) = from_image::generate_cluster_file(image, &args.out)?;
@@ -233,8 +248,11 @@ mod tests {
         let templates = ClusterTemplate::value_variants().iter().copied().map(Some).chain([None]);
         for template in templates {
             let folder = tempfile::tempdir().unwrap();
-            let args =
-                InitArgs { kind: template.map(InitSource::Template), out: folder.path().into() };
+            let args = InitArgs {
+                kind: template.map(InitSource::Template),
+                out: folder.path().into(),
+                schema: false,
+            };
             assert_eq!(run_init(&args).unwrap(), exit::VALID, "{template:?}");
             let (name, text) = template_files(template)[0];
             let path = folder.path().join(name);

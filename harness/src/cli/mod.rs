@@ -177,6 +177,18 @@ enum CliCommand {
         /// What to run, as JSON
         task: String,
     },
+    #[command(name = "__programs", hide = true)]
+    Programs {
+        /// The programs of a node, as JSON
+        spec: String,
+    },
+    #[command(name = "__program", hide = true)]
+    Program {
+        /// The name of the program
+        name: String,
+        /// What to run, as JSON
+        command: String,
+    },
     #[command(name = "__live", hide = true)]
     Live {
         /// Heal leftover faults instead of starting a run
@@ -383,6 +395,12 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         }
         CliCommand::User { task } => {
             forward_exit_code(crate::sandbox::user::exec_as_node_user(&task))
+        }
+        CliCommand::Programs { spec } => {
+            forward_exit_code(crate::sandbox::programs::run_programs(&spec))
+        }
+        CliCommand::Program { name, command } => {
+            forward_exit_code(crate::sandbox::programs::supervise_program(&name, &command))
         }
         CliCommand::Container { spec } => {
             forward_exit_code(crate::sandbox::container::exec_container(&spec))

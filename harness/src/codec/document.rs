@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::locate::{line_and_column, offset_in_json, offset_in_toml};
+use super::locate::{line_and_column, offset_in_json, offset_in_toml, offset_of_toml_path};
 use super::tree::{self, TreeError, ValuePathSegment};
 use super::unique::UniqueKeysValue;
 
@@ -89,7 +89,14 @@ impl<'a> SourceDocument<'a> {
             DocumentSyntax::Json => offset_in_json(self.text, &error),
             DocumentSyntax::Toml => offset_in_toml(self.text, &error),
         };
-        let message = self.error_message(&error);
+        let message = match error.path() {
+            [ValuePathSegment::Field(table), ValuePathSegment::Field(name), _, ..]
+                if table == "role" =>
+            {
+                format!("`role.{name}`: {}", self.error_message(&error))
+            }
+            _ => self.error_message(&error),
+        };
         match found {
             Some(offset) => prefix_location(line_and_column(self.text, offset), &message),
             None => message,
@@ -126,6 +133,25 @@ impl<'a> SourceDocument<'a> {
             Some(offset) => prefix_location(line_and_column(self.text, offset), error),
             None => error.to_owned(),
         }
+    }
+
+    /// Prefixes `error` with the line and column of the TOML field that it starts with, as in
+    /// "`role.db`: `port` is missing". For a missing field, this is the location of its table.
+    pub(crate) fn prefix_error_with_field_location(&self, error: &str) -> String {
+        let (mut path, mut rest) = (Vec::new(), error);
+        while let Some((name, after)) = rest.strip_prefix('`').and_then(|it| it.split_once('`')) {
+            path.push(name.trim_matches(['[', ']']));
+            rest = after.strip_prefix(": ").unwrap_or_default();
+        }
+        match offset_of_toml_path(self.text, &path.join(".")) {
+            Some(offset) => prefix_location(line_and_column(self.text, offset), error),
+            None => error.to_owned(),
+        }
+    }
+
+    /// Returns the byte offset of a TOML field, given by its dotted path.
+    pub(crate) fn offset_of_field(&self, path: &str) -> Option<usize> {
+        offset_of_toml_path(self.text, path)
     }
 
     /// Returns the byte offset in the document of the item that `error` mentions. It looks for an

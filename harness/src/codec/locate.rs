@@ -100,3 +100,16 @@ fn skip_value(text: &str, begin: usize) -> Option<usize> {
     }
     (depth == 0 && !in_string).then_some(text.len())
 }
+
+/// Returns the offset of the deepest key of the dotted `path` that the TOML text has.
+pub(super) fn offset_of_toml_path(text: &str, path: &str) -> Option<usize> {
+    let document = DeTable::parse(text).ok()?;
+    let (mut table, mut offset) = (document.get_ref(), None);
+    for name in path.split('.') {
+        let Some((key, value)) = table.iter().find(|(key, _)| key.get_ref() == name) else { break };
+        offset = Some(key.span().start);
+        let DeValue::Table(inner) = value.get_ref() else { break };
+        table = inner;
+    }
+    offset
+}

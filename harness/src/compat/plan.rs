@@ -130,8 +130,20 @@ impl TryFrom<FaultInjection> for Injection {
     type Error = String;
 
     fn try_from(injection: FaultInjection) -> Result<Injection, String> {
-        let FaultInjection { id, at_ms, for_ms, when, fault, struck, episode: None, quiet: false } =
-            injection
+        if let Some(field) = injection.scope().first_field() {
+            return Err(newer_field(field));
+        }
+        let FaultInjection {
+            id,
+            at_ms,
+            for_ms,
+            when,
+            fault,
+            struck,
+            episode: None,
+            quiet: false,
+            ..
+        } = injection
         else {
             return Err(newer_field(if injection.quiet { "quiet" } else { "episode" }));
         };

@@ -82,7 +82,7 @@ impl RunPlan {
 
     /// Returns the number of aimed clients.
     pub(crate) fn n_aimed_clients(&self) -> u32 {
-        let n_nodes = self.system.nodes().min(NODES_MAX);
+        let n_nodes = self.system.n_nodes_for_clients().min(NODES_MAX);
         u32::from(self.aimed_clients) * (2 * n_nodes + BURST_WRITERS + RESUME_READERS)
     }
 
@@ -96,7 +96,7 @@ impl RunPlan {
             next += count;
             next - count..next
         };
-        let n_nodes = self.system.nodes().min(NODES_MAX);
+        let n_nodes = self.system.n_nodes_for_clients().min(NODES_MAX);
         let sends_cas = |part: &&WorkloadPlan| {
             part.declared_operations(&self.system).contains(&OptionalOperation::Cas)
         };

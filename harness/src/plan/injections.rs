@@ -6,6 +6,7 @@ use squall_nemeses::{Capability, ClusterLayout, NodeRoleQuery};
 use super::kinds::unsupported_reason;
 use super::{FaultInjection, RunPlan};
 use crate::plan::schedule::trigger::FaultTrigger;
+use crate::systems::roles::NodeRole;
 
 impl FaultInjection {
     /// Returns the information, such as the leader, that must be looked up to choose this
@@ -18,7 +19,12 @@ impl FaultInjection {
     }
 
     /// Checks this injection's fault, targets, trigger and timing against the plan.
-    pub(super) fn validate(&self, plan: &RunPlan, layout: ClusterLayout<'_>) -> Result<(), String> {
+    pub(super) fn validate(
+        &self,
+        plan: &RunPlan,
+        layout: ClusterLayout<'_>,
+        roles: &[NodeRole],
+    ) -> Result<(), String> {
         let kind = self.fault.kind();
         if let Some(why) =
             unsupported_reason(self.fault.info(), &plan.system, plan.deployment_features())
@@ -26,7 +32,13 @@ impl FaultInjection {
             return Err(format!("{kind}: {why}"));
         }
         self.check_roles(plan).map_err(|error| format!("{kind}: {error}"))?;
-        self.fault.validate(layout)?;
+        self.validate_scope(roles)?;
+        self.fault
+            .validate(ClusterLayout { nodes: &self.nodes_in_scope(roles), ..layout })
+            .map_err(|error| match &self.role {
+                Some(role) => format!("in the role `{role}`: {error}"),
+                None => error,
+            })?;
         if let Some(targets) = &self.struck {
             let all = plan.node_names();
             let unknown =

@@ -1,7 +1,7 @@
 //! Fills in the node orders that a hand-written plan omits, which rank the candidate targets of a
 //! fault. They are generated from the seed when the plan is read, and stored with the run.
 
-use super::{RunPlan, node_names};
+use super::RunPlan;
 use crate::seed::{generator, shuffle};
 
 impl RunPlan {
@@ -12,11 +12,12 @@ impl RunPlan {
         if self.system.validate().is_err() {
             return;
         }
-        let nodes = node_names(self.system.nodes());
+        let roles = self.system.roles();
         for injection in &mut self.schedule {
+            let nodes = injection.nodes_in_scope(&roles);
             let Some(order) = injection.fault.unset_target_order_mut() else { continue };
             let mut rng = generator(self.seed, &format!("order.{}", injection.id));
-            order.clone_from(&nodes);
+            *order = nodes;
             shuffle(order, &mut rng);
         }
     }

@@ -190,6 +190,7 @@ mod tests {
             named: true,
             release: None,
             starts: None,
+            other_images: Default::default(),
         };
         let versions =
             RollingUpgrade { from, schema_bug: false }.initial_node_versions(&plan).unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Value, json};
 use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
 use squall_checker::history::mark::{HistoryHeader, LEFT_OUT};
 
@@ -14,6 +15,7 @@ use crate::results::RunDirectory;
 use crate::run::faults::network::RunNetwork;
 use crate::systems::System;
 use crate::systems::program::PROGRAM_FIELD;
+use crate::systems::roles::NodeRole;
 
 /// Builds the history header. `description` describes the system for humans, and
 /// `unsupported_faults` maps each fault kind that this machine cannot inject to the reason.
@@ -35,6 +37,9 @@ pub(super) fn build_header(
         extra.insert(EVERY_NODE_SERVES.into(), true.into());
         extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
     }
+    if plan.system.has_roles() {
+        extra.insert("roles".into(), plan.system.roles().iter().map(describe_role).collect());
+    }
     if !unsupported_faults.is_empty() {
         extra.insert(LEFT_OUT.into(), codec::to_value(unsupported_faults));
     }
@@ -55,6 +60,16 @@ pub(super) fn build_header(
         traces: has_traces,
         extra,
     }
+}
+
+fn describe_role(role: &NodeRole) -> Value {
+    json!({
+        "name": role.name,
+        "nodes": role.nodes,
+        "clients": role.serves_clients,
+        "has_leader": role.has_leader,
+        "takes_over_ms": role.times.map(|times| times.failover_ms).filter(|ms| *ms > 0),
+    })
 }
 
 /// Describes the system and its network. A non-default network is named because performance figures
@@ -83,7 +98,7 @@ pub(super) fn total_client_count(plan: &RunPlan) -> u32 {
 }
 
 /// Returns how many clients perform the final reads on each node: the workload's client count
-/// divided by the number of nodes, rounded up.
+/// divided by the number of nodes that serve clients, rounded up.
 pub(super) fn final_readers_per_node(plan: &RunPlan) -> u32 {
-    plan.workload.clients().div_ceil(plan.system.nodes().max(1)).max(1)
+    plan.workload.clients().div_ceil(plan.system.n_nodes_for_clients().max(1)).max(1)
 }

@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::network::RunNetwork;
+use crate::systems::Member;
 use crate::tasks;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,12 +26,17 @@ pub(super) fn spawn_health_checks(
     network.balancer_address()?;
     let (cluster, network) = (Arc::clone(cluster), Arc::clone(network));
     Some(tasks::spawn(async move {
-        let all = || cluster.members().iter().map(|member| member.id.clone());
+        let backends = || {
+            let is_backend =
+                |it: &&Member| cluster.role_of(&it.id).is_none_or(|role| role.serves_clients);
+            cluster.members().iter().filter(is_backend)
+        };
+        let all = || backends().map(|member| member.id.clone());
         let mut serving: BTreeSet<String> = sorting::collect_set(all());
         let mut misses: BTreeMap<String, u32> = sorting::collect_map(all().map(|node| (node, 0)));
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let checks = cluster.members().iter().map(|member| {
+            let checks = backends().map(|member| {
                 let (cluster, member) = (Arc::clone(&cluster), member.clone());
                 tasks::spawn(async move {
                     let status = cluster.system().status(&member).await;

@@ -1,5 +1,6 @@
 //! Records which nodes claim to lead, so that the checker can count leader changes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,9 +39,15 @@ impl LeaderWatch {
             json!({ "takes_over_ms": takes_over_ms, "described": settings.is_from_cluster_file() });
         history.record_info(LEADER_WATCH.into(), watch);
         let mut tasks = JoinSet::new();
+        let roles = plan.system.roles();
         for node in nodes {
             let (system, is_running) = (Arc::clone(system), is_running.clone());
-            tasks.spawn(watch_node(system, node.clone(), is_running, history.clone()));
+            let role = roles.iter().find(|role| role.contains(&node.id)).unwrap_or(&roles[0]);
+            if role.has_groups {
+                tasks.spawn(watch_groups(system, node.clone(), is_running, history.clone()));
+            } else if role.has_leader {
+                tasks.spawn(watch_node(system, node.clone(), is_running, history.clone()));
+            }
         }
         Some(LeaderWatch { _tasks: tasks })
     }
@@ -58,6 +65,27 @@ async fn watch_node(
         if recorded.replace(leads) != Some(leads) {
             history.record_info(LEADER_CLAIM.into(), json!({ "node": node.id, "leads": leads }));
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn watch_groups(
+    system: Arc<dyn System>,
+    node: Member,
+    is_running: impl Fn(&str) -> bool,
+    history: RecorderHandle,
+) {
+    let mut recorded = BTreeSet::new();
+    loop {
+        let mut groups = BTreeSet::new();
+        if is_running(&node.id) {
+            groups.extend(system.led_groups(&node).await);
+        }
+        for group in groups.symmetric_difference(&recorded) {
+            let claim = json!({ "node": node.id, "leads": groups.contains(group), "group": group });
+            history.record_info(LEADER_CLAIM.into(), claim);
+        }
+        recorded = groups;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -223,6 +223,7 @@ async fn execute_and_record(
         history.clone(),
         clock.clone(),
     )?;
+    cluster.set_roles(plan.system.roles());
     if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
         cluster.set_versions(upgrade.initial_node_versions(&plan)?);
     }

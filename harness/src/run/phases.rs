@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use squall_checker::check::evidence::WITHOUT_CLIENTS;
 use squall_checker::check::serving::NEED_NOT_SERVE;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::info;
@@ -210,7 +211,8 @@ impl SandboxedRun {
         let (cluster, run_dir) = (Arc::clone(&self.cluster), self.dir.clone());
         tasks::spawn(async move {
             tasks::run_blocking(move || {
-                let names = cluster.member_names().into_iter();
+                let serves = |node: &String| cluster.system().serves_clients(cluster.member(node));
+                let names = cluster.member_names().into_iter().filter(serves);
                 let mut found =
                     names.filter_map(|node| Some((cluster.listening_process(&node)?, node)));
                 if let Some((serving, node)) = found.next()
@@ -263,22 +265,21 @@ impl SandboxedRun {
     }
 
     async fn start_cluster(&self, timeout: Duration) -> Result<(), RunStopReason> {
-        let mut starts = JoinSet::new();
+        let (mut starts, results) = (JoinSet::new(), watch::Sender::default());
         for member in self.cluster.members() {
             let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
+            let results = results.clone();
             starts.spawn(async move {
-                let ready = match cluster.start(&node).await {
-                    Ok(()) => cluster.wait_ready(&node, "start", timeout).await,
-                    Err(error) => return Err((node, format!("{error:#}"))),
-                };
-                ready.ok_or_else(|| (node.clone(), format!("{node} never became ready")))
+                let status = cluster.start_in_order(&node, &results, timeout).await;
+                status.transpose().map_err(|error| (node, format!("{error:#}")))
             });
         }
         let mut failures = BTreeSet::new();
         let all = async {
             while let Some(start) = starts.join_next().await {
                 match start {
-                    Ok(Ok(status)) => info!(status = status.said, "ready"),
+                    Ok(Ok(Some(status))) => info!(status = status.said, "ready"),
+                    Ok(Ok(None)) => {}
                     Ok(Err(failure)) => drop(failures.insert(failure)),
                     Err(panic) => drop(failures.insert((String::new(), panic.to_string()))),
                 }

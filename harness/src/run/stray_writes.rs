@@ -15,6 +15,7 @@ use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 use crate::sandbox::container::{WRITABLE_LAYER_DIR, upper_dir};
+use crate::systems::Member;
 use crate::systems::program::sha256;
 use crate::tasks;
 
@@ -26,8 +27,14 @@ type FileHashes = BTreeMap<PathBuf, String>;
 
 /// The files in each node's writable layer before the workload starts.
 pub(super) struct FileBaseline {
-    nodes: Vec<(String, PathBuf, FileHashes)>,
+    nodes: Vec<NodeBaseline>,
+}
+
+struct NodeBaseline {
+    node: String,
     image_root: PathBuf,
+    writable_layer: PathBuf,
+    hashes: FileHashes,
 }
 
 impl FileBaseline {
@@ -37,16 +44,22 @@ impl FileBaseline {
         cluster: &Arc<NodeCluster>,
         run_dir: &RunDirectory,
     ) -> Option<FileBaseline> {
-        let image_root = cluster.system().first_files()?;
         let written = |node: &str| upper_dir(&run_dir.node(node).root().join(WRITABLE_LAYER_DIR));
-        let nodes = cluster.nodes().iter().map(|node| (node.id.clone(), written(&node.id)));
-        let nodes: Vec<_> = nodes.collect();
+        let with_image = |node: &Member| {
+            Some((node.id.clone(), cluster.system().image_root(node)?, written(&node.id)))
+        };
+        let nodes: Vec<_> = cluster.nodes().iter().filter_map(with_image).collect();
+        if nodes.is_empty() {
+            return None;
+        }
         let task = tasks::run_blocking(move || {
-            let nodes = nodes.into_iter().map(|(node, written)| {
-                let files = hash_files(&written);
-                (node, written, files)
+            let nodes = nodes.into_iter().map(|(node, image_root, writable_layer)| NodeBaseline {
+                node,
+                image_root,
+                hashes: hash_files(&writable_layer),
+                writable_layer,
             });
-            FileBaseline { nodes: nodes.collect(), image_root }
+            FileBaseline { nodes: nodes.collect() }
         });
         task.await.ok()
     }
@@ -55,9 +68,7 @@ impl FileBaseline {
     /// captured, by directory. Call this after all nodes have exited.
     pub(super) async fn record_changes(self, history: &RecorderHandle) {
         let found = tasks::run_blocking(move || {
-            let node_changes = |(node, written, before): &(String, PathBuf, FileHashes)| {
-                (node.clone(), self.count_changed_files(written, before))
-            };
+            let node_changes = |it: &NodeBaseline| (it.node.clone(), it.count_changed_files());
             self.nodes.iter().map(node_changes).collect::<Vec<_>>()
         });
         for (node, counters) in found.await.unwrap_or_default() {
@@ -66,18 +77,16 @@ impl FileBaseline {
             }
         }
     }
+}
 
-    fn count_changed_files(
-        &self,
-        writable_layer: &Path,
-        initial_hashes: &FileHashes,
-    ) -> BTreeMap<String, u64> {
+impl NodeBaseline {
+    fn count_changed_files(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
-        for (path, hash) in hash_files(writable_layer) {
+        for (path, hash) in hash_files(&self.writable_layer) {
             let is_jvm_perf_data = path.to_string_lossy().starts_with(JVM_PERF_DATA_PREFIX);
             // Changing a file's owner copies it to the writable layer with the same contents.
             let matches_image = || sha256(&self.image_root.join(&path)).is_ok_and(|it| it == hash);
-            if initial_hashes.get(&path) == Some(&hash) || is_jvm_perf_data || matches_image() {
+            if self.hashes.get(&path) == Some(&hash) || is_jvm_perf_data || matches_image() {
                 continue;
             }
             let dir = Path::new("/").join(path.parent().unwrap_or(Path::new("")));
@@ -118,8 +127,13 @@ mod tests {
             fs::create_dir_all(written.path().join(folder)).unwrap();
             fs::write(written.path().join(folder).join("7"), "x").unwrap();
         }
-        let before = FileBaseline { nodes: Vec::new(), image_root: written.path().join("image") };
-        let changed = before.count_changed_files(written.path(), &FileHashes::new());
+        let before = NodeBaseline {
+            node: "n1".into(),
+            image_root: written.path().join("image"),
+            writable_layer: written.path().into(),
+            hashes: FileHashes::new(),
+        };
+        let changed = before.count_changed_files();
         assert_eq!(Vec::from_iter(changed.into_keys()), [format!("{OUT_OF_REACH}/tmp/store")]);
     }
 }

@@ -36,6 +36,7 @@ use super::account::ContainerUser;
 use super::id_namespace;
 use super::launch::NodeCommandLine;
 use super::mounts::LAUNCHER_PATH;
+use super::programs::NodeProgramsSpec;
 use super::user::{self, sync_tree};
 use crate::codec;
 use crate::image::id_map::IdSubstitutes;
@@ -104,6 +105,9 @@ pub(crate) struct ContainerSpec {
     pub(crate) folder: PathBuf,
     /// The command to run in the container: a program and its arguments.
     pub(crate) run: Vec<String>,
+    /// Configuration files to write before the first start, by their path in the container.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) config: BTreeMap<String, String>,
 }
 
 impl ContainerSpec {
@@ -115,6 +119,10 @@ impl ContainerSpec {
 
     /// Extracts the container settings from `command`; `None` if it does not run a container.
     pub(super) fn from_command(command: &NodeCommandLine) -> Result<Option<ContainerSpec>> {
+        // All programs of a node share one container.
+        let several = NodeProgramsSpec::from_command(command);
+        let command =
+            several.as_ref().and_then(|it| it.programs.first()).map_or(command, |(_, first)| first);
         match &command.args[..] {
             [subcommand, spec]
                 if subcommand == SUBCOMMAND && command.program == Path::new(LAUNCHER_PATH) =>
@@ -196,10 +204,22 @@ impl ContainerSpec {
                 .context("cannot map the image's user and group IDs")?;
         }
         if is_new {
+            self.write_config_files(&tree)?;
             fs::write(&self.begun, "")
                 .context("cannot record that the data directories are initialized")?;
         }
         Ok(())
+    }
+
+    fn write_config_files(&self, rootfs: &ImageRootfs) -> Result<()> {
+        for (path, text) in &self.config {
+            let write = |file: OwnedFd| fs::write(fd_path(&file), text);
+            rootfs
+                .open_or_create_file(relative_to_root(&self.folder.join(path)))
+                .and_then(write)
+                .with_context(|| format!("cannot write the configuration file {path}"))?;
+        }
+        sync_tree(&self.data).context("cannot sync the configuration files to disk")
     }
 
     /// Mounts a fresh tmpfs on `/run`, so that a killed process leaves no stale locks or sockets.

@@ -25,6 +25,7 @@ use super::container::ContainerSpec;
 use super::disks::{DiskMountSpec, PendingDiskMount};
 use super::enter::die_with_parent;
 use super::mounts::{self, MountTreeSpec, SQUALL_PATH};
+use super::programs::NodeProgramsSpec;
 use super::{scratch, time, user};
 use crate::codec;
 use crate::supervise::spawn_unblocked;
@@ -91,6 +92,10 @@ impl NodeCommandLine {
 
     /// Returns the command line for display, without the environment.
     pub fn display_line(&self) -> String {
+        if let Some(NodeProgramsSpec { programs, .. }) = NodeProgramsSpec::from_command(self) {
+            let lines = programs.iter().map(|(name, it)| format!("{name}: {}", it.display_line()));
+            return lines.collect::<Vec<_>>().join("\n");
+        }
         if let Ok(Some(container)) = ContainerSpec::from_command(self) {
             return container.run.join(" ");
         }

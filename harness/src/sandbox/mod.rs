@@ -32,6 +32,7 @@ pub mod network;
 pub(crate) mod node_files;
 pub mod overlay;
 pub mod pids;
+pub(crate) mod programs;
 pub(crate) mod scratch;
 pub mod time;
 pub mod user;

@@ -14,6 +14,7 @@ pub mod quorum;
 pub mod quorum_extras;
 pub mod raft;
 pub(crate) mod recovery_times;
+pub(crate) mod roles;
 mod settings;
 pub(crate) mod store_client;
 mod transaction;
@@ -226,6 +227,24 @@ pub trait System: Send + Sync {
         self.is_leader(member)
     }
 
+    /// Returns the groups, such as shards, that `member` leads. The leader of a system without
+    /// groups leads one group with an empty name.
+    fn led_groups<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let leads = matches!(self.is_leader(member).await, Ok(Some(true)));
+            Vec::from_iter(leads.then(String::new))
+        })
+    }
+
+    /// Checks whether one of the named programs on `member` is ready. The error says why it is not.
+    fn check_program_ready<'a>(
+        &'a self,
+        _member: &'a Member,
+        _program: &'a str,
+    ) -> SystemFuture<'a, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Returns how many clients can be replaced at once after a timeout, or `None` if replacing a
     /// client costs nothing.
     fn n_spare_clients(&self) -> Option<usize> {
@@ -323,6 +342,11 @@ pub trait System: Send + Sync {
         None
     }
 
+    /// Like [`System::port`], for a system whose nodes may have different ports.
+    fn port_of(&self, _member: &Member) -> Option<u16> {
+        self.port()
+    }
+
     /// Issues a new TLS certificate, which `member` uses after its next restart. With
     /// `issue_expired`, the certificate is already expired.
     ///
@@ -364,6 +388,11 @@ pub trait System: Send + Sync {
     /// an image. A node's changes to the image's files are stored outside its data directory.
     fn first_files(&self) -> Option<PathBuf> {
         None
+    }
+
+    /// Like [`System::first_files`], for a system whose nodes may run from different images.
+    fn image_root(&self, _member: &Member) -> Option<PathBuf> {
+        self.first_files()
     }
 
     /// Returns whether the nodes write event traces.

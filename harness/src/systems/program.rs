@@ -52,6 +52,9 @@ pub(crate) struct TestedProgram {
     /// serve the clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) starts: Option<WrappedProgram>,
+    /// The unpacked images of those roles that do not run this program, by image name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) other_images: BTreeMap<String, PathBuf>,
 }
 
 /// A program that was launched by the program under test, such as by a wrapper script.
@@ -77,6 +80,26 @@ pub(crate) struct ListeningProcess {
 pub(crate) const SERVING_FORMAT: &str = "squall_serving";
 
 impl TestedProgram {
+    fn new(
+        (path, version, sha256): (PathBuf, String, String),
+        named: bool,
+        system: &SystemPlan,
+    ) -> Result<TestedProgram> {
+        let other_images = match system {
+            SystemPlan::ClusterFile(settings) => settings.unpack_other_images(&path)?,
+            _ => BTreeMap::new(),
+        };
+        Ok(TestedProgram {
+            path,
+            version,
+            sha256,
+            named,
+            release: None,
+            starts: None,
+            other_images,
+        })
+    }
+
     /// Identifies the program at `path`, which the user specified for `system`.
     ///
     /// # Errors
@@ -106,7 +129,7 @@ impl TestedProgram {
             Some(unpacked) => unpacked.image.id,
             None => sha256(&path)?,
         };
-        Ok(TestedProgram { path, version, sha256, named: false, release: None, starts: None })
+        TestedProgram::new((path, version, sha256), false, system)
     }
 
     /// Reads the program that a run tested from its run directory.
@@ -272,7 +295,7 @@ impl UnvalidatedProgram {
             )
         })?;
         let (path, sha256) = (path.clone(), sha256.clone());
-        Ok(TestedProgram { path, version, sha256, named: true, release: None, starts: None })
+        TestedProgram::new((path, version, sha256), true, system)
     }
 }
 
@@ -478,6 +501,7 @@ mod tests {
             named,
             release: None,
             starts: None,
+            other_images: BTreeMap::new(),
         };
         let served = |named, path: &str, args: &[&str]| {
             let args = args.iter().map(|arg| (*arg).to_owned()).collect();

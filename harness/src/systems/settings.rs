@@ -260,9 +260,9 @@ impl SystemPlan {
         self.settings().port()
     }
 
-    /// Returns whether the nodes run from a container image.
+    /// Returns whether any node runs from a container image.
     pub(crate) fn has_image(&self) -> bool {
-        matches!(self, SystemPlan::ClusterFile(settings) if settings.cluster.image.is_some())
+        matches!(self, SystemPlan::ClusterFile(settings) if !settings.cluster.images().is_empty())
     }
 
     /// Checks the settings, for example that quorums fit and node names exist.

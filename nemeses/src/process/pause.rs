@@ -64,7 +64,18 @@ pub fn pause_with_callback(
     timeout: Duration,
     on_quiescent: impl FnOnce(),
 ) -> Result<PauseReport> {
-    signal_until_stopped_or_resumed(init_pid, Signal::STOP, runnable_pids, timeout, on_quiescent)
+    pause_listed((init_pid, &namespace_processes), timeout, on_quiescent)
+}
+
+/// A node's init process, and a function that lists those of its processes that are to be signalled.
+pub(super) type ProcessListing<'a> = (u32, &'a dyn Fn(u32) -> Result<Vec<ProcessEntry>>);
+
+pub(super) fn pause_listed(
+    listing: ProcessListing<'_>,
+    timeout: Duration,
+    on_quiescent: impl FnOnce(),
+) -> Result<PauseReport> {
+    signal_until_stopped_or_resumed(listing, Signal::STOP, runnable_pids, timeout, on_quiescent)
 }
 
 /// Resumes every process in the PID namespace of `init_pid`, and waits up to `timeout` until none
@@ -73,9 +84,16 @@ pub fn pause_with_callback(
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
 pub fn resume(init_pid: u32, timeout: Duration) -> Result<PauseReport> {
+    resume_listed((init_pid, &namespace_processes), timeout)
+}
+
+pub(super) fn resume_listed(
+    (init_pid, list): ProcessListing<'_>,
+    timeout: Duration,
+) -> Result<PauseReport> {
     // Signal all processes regardless of state, because SIGCONT also cancels a pending SIGSTOP.
-    signal_processes(&pids(&namespace_processes(init_pid)?), init_pid, Signal::CONT)?;
-    signal_until_stopped_or_resumed(init_pid, Signal::CONT, stopped_pids, timeout, || ())
+    signal_processes(&pids(&list(init_pid)?), init_pid, Signal::CONT)?;
+    signal_until_stopped_or_resumed((init_pid, list), Signal::CONT, stopped_pids, timeout, || ())
 }
 
 /// Returns whether the node has processes and all of them are stopped.
@@ -95,7 +113,7 @@ pub fn is_paused(init_pid: u32) -> Result<bool> {
 /// Calls `on_quiescent` once: when all processes are stopped or in uninterruptible sleep, or else
 /// just before returning.
 fn signal_until_stopped_or_resumed(
-    init_pid: u32,
+    (init_pid, list): ProcessListing<'_>,
     signal: Signal,
     pids_to_signal: impl Fn(&[ProcessEntry]) -> Vec<u32>,
     timeout: Duration,
@@ -106,7 +124,7 @@ fn signal_until_stopped_or_resumed(
     let mut found_before = None;
     let mut on_quiescent = Some(on_quiescent);
     for rounds in 1.. {
-        let family = namespace_processes(init_pid)?;
+        let family = list(init_pid)?;
         let (processes, pids_to_signal) = (pids(&family), pids_to_signal(&family));
         if rounds > 1 && family.iter().all(is_quiescent) {
             on_quiescent.take().into_iter().for_each(|act| act());

@@ -8,6 +8,7 @@ use super::PlanArgs;
 use super::faults::parse_fault_kinds;
 use super::values::PercentRange;
 use crate::exit::usage;
+use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::generate::EpisodeRecipe;
 use crate::plan::schedule::episode::mix::survives_concurrent_kills;
@@ -65,7 +66,11 @@ impl PlanArgs {
         }
         let pairs = self.overlap.iter().map(|pair| parse_pair(pair, system, deployment));
         let pairs: Vec<[String; 2]> = pairs.collect::<Result<_>>()?;
-        let mut kinds = kinds.to_vec();
+        let aims =
+            self.faults_and_aim().1.map_or(Ok(Vec::new()), |aim| FaultAim::parse(aim, system));
+        let aims = aims.map_err(|why| usage(format!("--faults: {why}"), ""))?;
+        let mut kinds: Vec<String> =
+            kinds.iter().map(|kind| split_aim(kind).0.to_owned()).collect();
         for kind in pairs.iter().flatten() {
             kinds.extend((!kinds.contains(kind)).then(|| kind.clone()));
         }
@@ -75,7 +80,7 @@ impl PlanArgs {
         let intensity =
             self.fault_intensity.as_ref().map_or(0..=100, |PercentRange(it)| it.clone());
         let concurrent_kills = survives_concurrent_kills(system);
-        Ok(Some(EpisodeRecipe { kinds, pairs, concurrent_kills, intensity }))
+        Ok(Some(EpisodeRecipe { kinds, pairs, concurrent_kills, intensity, aims }))
     }
 
     /// Gives `plan` its episodes and, if its workload allows, aimed clients.

@@ -11,6 +11,7 @@ use super::values::{DurationRange, PercentRange};
 use crate::command_line::{SquallCommand, TypedArguments};
 use crate::exit::usage;
 use crate::parse::fault::unknown_fault_message;
+use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::mix::claimed_kinds;
 use crate::plan::schedule::profiles::{self, FaultProfile};
@@ -23,10 +24,41 @@ use crate::report::stdout;
 use crate::systems::SystemPlan;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 
+/// Time that each further role or program adds to a run of default length.
+const TIME_PER_ROLE_MS: u64 = 7_000;
+
 impl PlanArgs {
     /// Returns the fault selection, such as `all` or a profile name. `--faults` takes precedence,
     /// then the cluster file (if already read), then the default profile.
     pub(crate) fn faults_spec(&self) -> &str {
+        self.faults_and_aim().0
+    }
+
+    /// Returns the fault selection and, for a profile or another set of kinds, the text after `@`.
+    pub(super) fn faults_and_aim(&self) -> (&str, Option<&str>) {
+        match split_aim(self.faults_as_written()) {
+            (set, aim) if describe_fault_set(set).is_some() => (set, aim),
+            _ => (self.faults_as_written(), None),
+        }
+    }
+
+    /// Aims the `kinds` of a profile at the role or program after its `@`, and drops those that cannot
+    /// hit it.
+    fn aim_kinds(&self, kinds: Vec<String>, system: &SystemPlan) -> Result<Vec<String>> {
+        let (set, Some(aim)) = self.faults_and_aim() else { return Ok(kinds) };
+        let policy = FaultProfile::named(set).map_or(TargetPolicy::Drawn, |profile| profile.aim);
+        let mut kinds: Vec<String> = kinds.iter().map(|kind| format!("{kind}@{aim}")).collect();
+        let mut error = None;
+        kinds.retain(|kind| {
+            FaultAim::for_kind(kind, system, policy).map_err(|why| error = Some(why)).is_ok()
+        });
+        match error.filter(|_| kinds.is_empty()) {
+            Some(why) => Err(usage(format!("--faults {set}@{aim}: {why}"), "")),
+            None => Ok(kinds),
+        }
+    }
+
+    fn faults_as_written(&self) -> &str {
         let implied = (!self.overlap.is_empty()).then_some(EPISODES);
         let usual = self.usual_faults.get().map(String::as_str);
         self.faults.as_deref().or(implied).or(usual).unwrap_or(profiles::DEFAULT)
@@ -168,11 +200,18 @@ impl PlanArgs {
         let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
         let rhythm =
             system.settings().recovery_times().filter(|_| !recipe.kinds.is_empty() && !is_timed);
-        let default_ms = RunTiming::default().total_ms();
-        let n_kinds = if recipe.all { recipe.kinds.len() } else { 0 };
+        let n_aims = match self.faults_and_aim() {
+            (EPISODES, None) => FaultAim::each_role_and_program(system).len(),
+            _ if recipe.kinds.iter().all(|kind| split_aim(kind).1.is_some()) => 1,
+            _ => system.roles().len(),
+        };
+        let default_ms = RunTiming::default().total_ms() + TIME_PER_ROLE_MS * (n_aims as u64 - 1);
+        let n_kinds = n_aims.max(if recipe.all { recipe.kinds.len() } else { 0 });
         let storm_ms = |total_ms| RunTiming::from_total(total_ms, self.operation_timeout).storm_ms;
         self.chosen_time_ms().unwrap_or_else(|| {
-            rhythm.map_or(default_ms, |rhythm| rhythm.min_run_duration_ms(n_kinds, storm_ms))
+            rhythm.map_or(default_ms, |rhythm| {
+                rhythm.min_run_duration_ms(n_kinds, storm_ms).max(default_ms)
+            })
         })
     }
 
@@ -235,7 +274,8 @@ impl PlanArgs {
             .fault_kinds_in_selected_set(system)
             .into_iter()
             .filter(|info| self.is_injectable(info, system, deployment));
-        let possible: Vec<String> = possible.map(|info| info.name.to_owned()).collect();
+        let possible =
+            self.aim_kinds(possible.map(|info| info.name.to_owned()).collect(), system)?;
         let implicit = |kinds| ScheduleRecipe { all: false, ..ScheduleRecipe::from(kinds) };
         let mut recipe = match (self.faults_spec(), FaultProfile::named(self.faults_spec())) {
             ("none", _) => ScheduleRecipe::from(Vec::new()),
@@ -335,7 +375,8 @@ pub(super) fn parse_fault_kinds(
     deployment: DeploymentFeatures<'_>,
 ) -> Result<Vec<String>> {
     let mut kinds: Vec<String> = Vec::new();
-    for name in list.split(',').map(str::trim) {
+    for aimed in list.split(',').map(str::trim) {
+        let name = if flag == "--faults" { split_aim(aimed).0 } else { aimed };
         if let Some(what) = describe_fault_set(name) {
             return Err(usage(
                 format!(
@@ -361,8 +402,10 @@ pub(super) fn parse_fault_kinds(
         if let Some(why) = unsupported_reason(info, system, deployment) {
             return Err(usage(format!("{flag} {name}: {why}"), ""));
         }
-        if !kinds.iter().any(|kind| kind == name) {
-            kinds.push(name.to_owned());
+        FaultAim::for_kind(aimed, system, TargetPolicy::Drawn)
+            .map_err(|why| usage(format!("{flag} {aimed}: {why}"), ""))?;
+        if !kinds.iter().any(|kind| kind == aimed) {
+            kinds.push(aimed.to_owned());
         }
     }
     Ok(kinds)

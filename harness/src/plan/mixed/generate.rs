@@ -137,7 +137,7 @@ fn workload_with_pinned_clients(
             && system.settings().claims_guarantee_for_workload(kind.name())
     };
     let kind = [WorkloadKind::Set, WorkloadKind::Register].into_iter().find(has)?;
-    let clients = 2 * system.nodes().min(PINNED_NODES_MAX);
+    let clients = 2 * system.n_nodes_for_clients().min(PINNED_NODES_MAX);
     let options = Options {
         clients,
         clients_per_key: clients,
@@ -145,7 +145,8 @@ fn workload_with_pinned_clients(
         rate: (rate / 100 * PINNED_RATE_PERCENT * clients).max(RATE_MIN),
         ..Options::default()
     };
-    let is_needed = system.nodes() > 1 && NodeBinding::default_for(system) != NodeBinding::Node;
+    let is_needed =
+        system.n_nodes_for_clients() > 1 && NodeBinding::default_for(system) != NodeBinding::Node;
     is_needed.then(|| MixedPart { workload: WorkloadPlan::from_kind(kind, options), posted: true })
 }
 

@@ -12,9 +12,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use squall_nemeses::Fault;
 
+use super::TargetPolicy;
+use super::aim::{FaultAim, split_aim};
 use super::trigger::FaultTrigger;
 use crate::codec::{self, SourceDocument};
-use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming, node_names};
+use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming};
 use crate::seed::{generator, shuffle};
 use crate::systems::SystemPlan;
 
@@ -99,9 +101,13 @@ pub(super) fn generate(
     timing: &RunTiming,
     kinds: &[String],
 ) -> Result<Vec<FaultInjection>, String> {
-    let (percent, capabilities) = (time_scale_percent(system, settle_ms), system.capabilities());
+    // Most combinations need a leader, so the seed chooses among the roles that have one.
+    let mut aims = FaultAim::for_kind(&kinds[0], system, TargetPolicy::Combined)?;
+    aims.truncate(aims.iter().filter(|aim| aim.role.has_leader).count().max(1));
+    let aim = &aims[generator(seed, "schedule.aims").random_range(0..aims.len())];
+    let (percent, capabilities) = (time_scale_percent(system, settle_ms), aim.capabilities(system));
     let is_possible = |fault: &Fault| {
-        kinds.iter().any(|kind| kind == fault.kind())
+        kinds.iter().any(|kind| split_aim(kind).0 == fault.kind())
             && fault
                 .role_query()
                 .required_capabilities()
@@ -113,7 +119,7 @@ pub(super) fn generate(
         all.filter(is_possible).collect::<Vec<Fault>>()
     };
     let fits = |combo: &&FaultCombo| {
-        system.nodes() >= combo.nodes_min.unwrap_or(3)
+        aim.role.nodes.len() >= combo.nodes_min.unwrap_or(3) as usize
             && combo.step.iter().all(|step| !possible_faults(step).is_empty())
     };
     let all: Vec<&FaultCombo> = COMBOS.iter().filter(fits).collect();
@@ -140,12 +146,13 @@ pub(super) fn generate(
             let mut faults = possible_faults(step);
             let mut fault = faults.swap_remove(rng.random_range(0..faults.len()));
             if let Some(order) = fault.unset_target_order_mut() {
-                *order = node_names(system.nodes());
+                order.clone_from(&aim.role.nodes);
                 shuffle(order, &mut rng);
             }
             let (id, when) = (schedule.len() as u64, step.when.clone());
-            schedule
-                .push(FaultInjection { when, ..FaultInjection::new(id, start_ms, for_ms, fault) });
+            let injection =
+                FaultInjection { when, ..FaultInjection::new(id, start_ms, for_ms, fault) };
+            schedule.push(aim.apply(injection, &mut rng));
             at_ms = at_ms.max(start_ms + for_ms);
         }
         at_ms += rng.random_range(GAP_MS) + returns_ms.max(combo.rests_ms * percent / 100);

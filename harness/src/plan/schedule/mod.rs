@@ -5,6 +5,7 @@
 //! intervals does not change the kinds, and vice versa. [`profiles`] has the named recipes, and
 //! [`outage`] computes a schedule's effect on the cluster's majority.
 
+pub(crate) mod aim;
 mod combos;
 pub(crate) mod crash_points;
 pub mod episode;
@@ -15,14 +16,16 @@ pub mod profiles;
 mod tests;
 pub mod trigger;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope};
-use squall_nemeses::{Capability, Fault, FaultRng, TargetChoice, Topology};
+use squall_nemeses::{Fault, FaultRng, TargetChoice, Topology};
 
-use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming, node_names};
+use self::aim::{FaultAim, split_aim};
+use crate::plan::{FaultInjection, INJECTIONS_MAX, RunTiming};
 pub use crate::seed::generator;
 use crate::seed::shuffle;
 use crate::systems::SystemPlan;
@@ -38,7 +41,8 @@ const DEFAULT_DURATION_MS: RangeInclusive<u64> = 750..=1_700;
 /// The parameters from which a fault schedule is generated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScheduleRecipe {
-    /// Fault kinds to inject; every kind is used once before any is repeated.
+    /// Fault kinds to inject; every kind is used once before any is repeated. A kind may name a role
+    /// or a program, as in `kill@master`.
     pub kinds: Vec<String>,
     /// Whether every entry of `kinds` must be injected, as when the user listed them explicitly. If
     /// false, kinds that do not fit into the fault phase are left out.
@@ -140,38 +144,51 @@ pub fn generate(
             recipe.kinds.len()
         ));
     }
-    let nodes = node_names(system.nodes());
-    let capabilities = system.capabilities();
+    let aims = recipe
+        .kinds
+        .iter()
+        .map(|kind| Ok((split_aim(kind).0, FaultAim::for_kind(kind, system, recipe.aim)?)));
+    let kinds: Vec<(&str, Vec<FaultAim>)> = aims.collect::<Result<_, String>>()?;
     let mut kind_rng = generator(seed, "schedule.kinds");
     let mut target_rng = generator(seed, "schedule.aims");
     let mut parameter_rng = generator(seed, "schedule.targets");
-    let mut fault_rng = FaultRng::new(&nodes, &capabilities, &mut parameter_rng);
-    fault_rng.topology = topology;
-    fault_rng.intensity = recipe.intensity.clone();
-    let one_node = nodes[target_rng.random_range(0..nodes.len())].clone();
-    // For a store with a known failover time, aim most faults at the leader to exercise failover.
-    let targets_leader = recipe.aim == TargetPolicy::Drawn
-        && rhythm.is_some_and(|rhythm| rhythm.failover_ms > 0)
-        && capabilities.contains(&Capability::Leader);
-    let mut round: Vec<&String> = Vec::new();
+    let one_node = target_rng.random_range(0..system.nodes() as usize);
+    let mut n_faults_by_role: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut round = Vec::new();
     let mut schedule = Vec::new();
-    for (index, (at_ms, for_ms)) in periods.into_iter().enumerate() {
+    for (at_ms, for_ms) in periods {
         if round.is_empty() {
-            round = recipe.kinds.iter().collect();
+            round = kinds.iter().collect();
             shuffle(&mut round, &mut kind_rng);
         }
-        let kind = round.pop().expect("an empty round was just refilled");
+        let (kind, aims) = round.pop().expect("an empty round was just refilled");
+        let aim = aims
+            .iter()
+            .min_by_key(|aim| n_faults_by_role.get(&*aim.role.name))
+            .expect("every kind has an aim");
+        let n_faults = n_faults_by_role.entry(&aim.role.name).or_default();
+        *n_faults += 1;
+        let (nodes, capabilities) = (&aim.role.nodes, aim.capabilities(system));
+        let mut fault_rng = FaultRng::new(nodes, &capabilities, &mut parameter_rng);
+        fault_rng.topology = topology;
+        fault_rng.intensity = recipe.intensity.clone();
+        // For a store with a known failover time, aim most faults at the leader to exercise failover.
+        let targets_leader = recipe.aim == TargetPolicy::Drawn
+            && aim.role.times.is_some_and(|times| times.failover_ms > 0)
+            && aim.role.has_leader;
         // A power failure loses the most data when it hits several nodes at once.
-        let is_blackout = matches!(kind.as_str(), "power" | "torn");
-        let aim = if targets_leader && index % 4 != 3 && !is_blackout {
+        let is_blackout = matches!(*kind, "power" | "torn");
+        let policy = if targets_leader && !n_faults.is_multiple_of(4) && !is_blackout {
             TargetPolicy::Leader
         } else {
             recipe.aim
         };
-        for aim in choose_concurrent_targets(aim, &nodes, &one_node, &mut target_rng) {
-            fault_rng.aim = aim;
+        let one_node = &nodes[one_node % nodes.len()];
+        for target in choose_concurrent_targets(policy, nodes, one_node, &mut target_rng) {
+            fault_rng.aim = target;
             let fault = apply_target_policy(recipe.aim, Fault::generate(kind, &mut fault_rng));
-            schedule.push(FaultInjection::new(schedule.len() as u64, at_ms, for_ms, fault));
+            let injection = FaultInjection::new(schedule.len() as u64, at_ms, for_ms, fault);
+            schedule.push(aim.apply(injection, &mut target_rng));
         }
         if schedule.len() > INJECTIONS_MAX {
             return Err(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::plan::RunPlan;
+use crate::systems::roles::NodeRole;
 
 /// If the cluster lacks a majority for at least this percentage of the fault phase, too few
 /// operations can succeed for the run to prove much.
@@ -68,10 +69,16 @@ pub fn excessive_quorum_loss_ms(plan: &RunPlan) -> Option<u64> {
     (without_ms * 100 >= plan.timing.storm_ms * OUTAGE_THRESHOLD_PERCENT).then_some(without_ms)
 }
 
-/// Returns the total time for which the schedule leaves no majority of nodes.
+/// Returns the total time for which the schedule leaves no majority, in the role that is hit worst.
 fn total_quorum_loss_ms(plan: &RunPlan) -> u64 {
-    let n_nodes = plan.system.nodes() as usize;
-    let mut events = outage_events(plan, n_nodes);
+    let roles = plan.system.roles().into_iter().filter(|role| !role.name.is_empty());
+    let roles = roles.chain([plan.system.all_nodes_as_one_role()]);
+    roles.map(|role| quorum_loss_of_role_ms(plan, &role)).max().unwrap_or(0)
+}
+
+fn quorum_loss_of_role_ms(plan: &RunPlan, role: &NodeRole) -> u64 {
+    let n_nodes = role.nodes.len();
+    let mut events = outage_events(plan, role);
     events.sort_unstable();
     let mut unavailable = UnavailableNodes::default();
     let (mut without_ms, mut since_ms) = (0, 0);
@@ -85,12 +92,17 @@ fn total_quorum_loss_ms(plan: &RunPlan) -> u64 {
     without_ms
 }
 
-fn outage_events(plan: &RunPlan, n_nodes: usize) -> Vec<OutageEvent> {
+fn outage_events(plan: &RunPlan, role: &NodeRole) -> Vec<OutageEvent> {
+    let n_nodes = role.nodes.len();
+    let own = plan
+        .schedule
+        .iter()
+        .filter(|it| it.role.as_deref().unwrap_or_default() == role.name && it.program.is_none());
     let mut domain_sizes: BTreeMap<&str, usize> = BTreeMap::new();
     let size = |name: &str| plan.topology.as_ref()?.domain(name).map(|(_, nodes)| nodes.len());
     let mut events = Vec::new();
     // The times of an episode are only bounds.
-    for injection in plan.schedule.iter().filter(|injection| injection.episode.is_none()) {
+    for injection in own.filter(|injection| injection.episode.is_none()) {
         let (from_ms, to_ms) = (injection.at_ms, injection.at_ms.saturating_add(injection.for_ms));
         let domain = injection.fault.isolated_domain();
         let domain_size = domain

@@ -1,12 +1,14 @@
 //! Copies a node's output to its log file, and keeps the last lines for findings about its exit.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use litemap::LiteMap;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::run::record::RunClock;
+use crate::sandbox::programs::{ProgramFiles, split_tagged_line};
 
 /// Number of log lines included in a finding.
 const TAIL_LINES: usize = 10;
@@ -17,18 +19,17 @@ const LINE_BYTES_MAX: u64 = 64 * 1024;
 pub(super) type LogTail = VecDeque<String>;
 
 /// Copies a node's output to its log and passes each line to `on_line`. Lines are stamped with the
-/// run's clock, because a skewed node's own timestamps cannot be correlated.
+/// run's clock, because a skewed node's own timestamps cannot be correlated. The lines of a named
+/// program also go to that program's own log.
 pub(super) async fn pump_log(
     output: impl AsyncRead + Unpin,
-    log: PathBuf,
+    (log, programs): (PathBuf, ProgramFiles),
     tail: Arc<Mutex<LogTail>>,
     clock: RunClock,
     on_line: impl Fn(&[u8]),
 ) {
-    let Ok(mut file) = tokio::fs::OpenOptions::new().create(true).append(true).open(&log).await
-    else {
-        return;
-    };
+    let Some(mut file) = open_log(log).await else { return };
+    let mut program_logs: LiteMap<String, Option<tokio::fs::File>> = LiteMap::new();
     let mut output = BufReader::new(output);
     let mut line = Vec::new();
     loop {
@@ -37,9 +38,18 @@ pub(super) async fn pump_log(
             Ok(0) | Err(_) => return,
             Ok(_) => {}
         }
+        let (program, line) = split_tagged_line(&line).unwrap_or(("", &line));
         on_line(line.trim_ascii_end());
-        let text = String::from_utf8_lossy(&line);
-        let stamped = format!("{:>12.6} {}\n", clock.now_ns() as f64 / 1e9, text.trim_end());
+        let (mut text, now_ns) = (String::from_utf8_lossy(line), clock.now_ns());
+        if !program.is_empty() {
+            if !program_logs.contains_key(program) {
+                program_logs.insert(program.to_owned(), open_log(programs.log(program)).await);
+            }
+            if let Some(Some(own)) = program_logs.get_mut(program) {
+                append_line(own, now_ns, &text).await;
+            }
+            text = format!("{program}: {text}").into();
+        }
         {
             let mut tail = tail.lock().expect("no holder of this lock panics");
             if tail.len() == TAIL_LINES {
@@ -47,8 +57,27 @@ pub(super) async fn pump_log(
             }
             tail.push_back(text.trim_end().to_owned());
         }
-        // The recorder already reports a full disk, so ignore write errors here.
-        let _ = file.write_all(stamped.as_bytes()).await;
-        let _ = file.flush().await;
+        append_line(&mut file, now_ns, &text).await;
     }
+}
+
+async fn open_log(path: PathBuf) -> Option<tokio::fs::File> {
+    tokio::fs::OpenOptions::new().create(true).append(true).open(path).await.ok()
+}
+
+async fn append_line(log: &mut tokio::fs::File, time_ns: u64, text: &str) {
+    let stamped = format!("{:>12.6} {}\n", time_ns as f64 / 1e9, text.trim_end());
+    // The recorder already reports a full disk, so ignore write errors here.
+    let _ = log.write_all(stamped.as_bytes()).await;
+    let _ = log.flush().await;
+}
+
+/// Reads the last lines of a log file, without their timestamps.
+pub(super) fn read_tail(log: &Path) -> LogTail {
+    let text = crate::codec::read_file(log).unwrap_or_default();
+    let mut tail = LogTail::new();
+    for line in text.lines().rev().take(TAIL_LINES) {
+        tail.push_front(line.trim_start().split_once(' ').unwrap_or_default().1.to_owned());
+    }
+    tail
 }

@@ -7,9 +7,11 @@ mod log_scanner;
 mod node_state;
 mod power;
 mod process;
+pub(crate) mod programs;
 mod ready;
 mod serving_program;
 mod sockets;
+mod startup;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -35,6 +37,7 @@ use crate::run::record::{RecorderHandle, RunClock};
 use crate::sandbox::SandboxNetwork;
 use crate::sandbox::disks::NodeDisks;
 use crate::sandbox::launch::NodeCommandLine;
+use crate::systems::roles::NodeRole;
 use crate::systems::{JoinMode, Member, NodeFiles, NodePeers, System};
 
 /// All nodes of the cluster under test: the initial members, and spare nodes that membership faults
@@ -60,6 +63,7 @@ pub struct NodeCluster {
     versions: OnceLock<NodeVersions>,
     /// Scans the nodes' logs, if the cluster file has log rules.
     log_scanner: OnceLock<LogScanner>,
+    roles: OnceLock<Vec<NodeRole>>,
 }
 
 /// A node's sandbox resources, files and runtime state.
@@ -127,6 +131,7 @@ impl NodeCluster {
             clock,
             versions: OnceLock::new(),
             log_scanner: OnceLock::new(),
+            roles: OnceLock::new(),
         });
         if cluster.system.joining() == JoinMode::Announced {
             cluster
@@ -256,6 +261,20 @@ impl NodeCluster {
     /// Returns which program version each node runs, if the run includes an upgrade.
     pub(crate) fn program_versions(&self) -> Option<&NodeVersions> {
         self.versions.get()
+    }
+
+    /// Assigns the nodes to their roles. Call it before starting any node.
+    pub(crate) fn set_roles(&self, roles: Vec<NodeRole>) {
+        self.roles.get_or_init(|| roles);
+    }
+
+    pub(crate) fn roles(&self) -> &[NodeRole] {
+        self.roles.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the role of `node`. Only a cluster with a single role has spare nodes.
+    pub(crate) fn role_of(&self, node: &str) -> Option<&NodeRole> {
+        self.roles().iter().find(|role| role.contains(node)).or(self.roles().first())
     }
 
     /// Returns the system under test.

@@ -48,6 +48,7 @@ impl NodeCluster {
         }
         let slot = self.node_resources(node);
         let member = self.member(node);
+        self.create_program_dir(node)?;
         let mut command = self.start_command(member);
         let nth = self.n_starts.fetch_add(1, Ordering::Relaxed) + 1;
         // Nodes that write traces use this number in their event timestamps.
@@ -73,7 +74,7 @@ impl NodeCluster {
         let (cluster, node_name) = (Arc::clone(self), node.to_owned());
         let pump = tasks::spawn(pump_log(
             stderr,
-            slot.log.clone(),
+            (slot.log.clone(), self.program_files(node)),
             Arc::clone(&slot.tail),
             self.clock.clone(),
             move |line| cluster.scan_log_line(&node_name, line),
@@ -207,8 +208,12 @@ impl NodeCluster {
             self.with_state(&node, |node| node.process = None);
             return;
         };
+        let status = match self.take_crashed_program(&node) {
+            Some(program) => format!("{} in the program `{program}`", describe_exit(code)),
+            None => describe_exit(code),
+        };
         let ended = self.with_state(&node, |node| {
-            node.exit_status = Some(describe_exit(code));
+            node.exit_status = Some(status.clone());
             node.process.take()
         });
         // `stop_all` has removed the process, so this exit is not recorded.
@@ -218,7 +223,7 @@ impl NodeCluster {
         let is_requested = ended.exit_expected || ended.is_being_removed;
         let disk_full = !is_requested && is_disk_full(&self.slots[&node].run_dir);
         let expected = is_requested || disk_full;
-        let status = describe_exit(code)
+        let status = status
             + if disk_full {
                 ", because the disk that holds the run directory is full"
             } else {

@@ -21,7 +21,7 @@ impl NodeCluster {
     /// Explains why a listening node is unreachable, or returns `None` if its address is not the
     /// cause.
     pub(super) fn find_listen_mismatch(&self, node: &str) -> Option<WrongListenAddress> {
-        let port = self.system.port()?;
+        let port = self.system.port_of(self.member(node))?;
         let target = self.target(node);
         let sockets =
             std::fs::read_to_string(format!("/proc/{}/net/tcp", target.init_pid?)).ok()?;

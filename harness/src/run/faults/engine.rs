@@ -146,7 +146,7 @@ impl FaultEngine {
         let event = match &injection.when {
             None if injection.roles_to_look_up().leader => {
                 // As with a trigger, wait only while the fault can still last its full duration.
-                self.targets.await_leader(end - duration).await;
+                self.targets.await_leader(&injection, end - duration).await;
                 None
             }
             None => None,
@@ -176,10 +176,11 @@ impl FaultEngine {
             event.iter_mut().for_each(FiredTrigger::unblock_node);
         }
         // Hold the turn until the heal, so that the nodes of an upgrade restart one at a time.
-        let turn = match self.targets.node_program_versions() {
-            Some(versions) => versions.begin_version_switch(&injection.fault).await,
-            None => None,
-        };
+        let turn =
+            match self.targets.node_program_versions().filter(|_| injection.program.is_none()) {
+                Some(versions) => versions.begin_version_switch(&injection.fault).await,
+                None => None,
+            };
         let due = Instant::now();
         self.triggers.notify_if_membership_change(&injection.fault);
         let injected = self.inject(injection, event.as_ref(), (last, end)).await?;
@@ -216,7 +217,8 @@ impl FaultEngine {
                     },
                     None => kept.await?,
                 }
-                let stranded = stranded_nodes(&resolved, &self.cluster.member_names());
+                let stranded =
+                    stranded_nodes(&resolved, &injection.nodes_in_scope(self.cluster.roles()));
                 self.activity.cues.announce_return(stranded).await;
                 self.heal(injection, &resolved, FaultObservations { pulses, packet, secession })
                     .await
@@ -252,7 +254,8 @@ impl FaultEngine {
             .n_active_faults
             .store(active_faults.active().count() as u64, Ordering::Relaxed);
         let after = active_faults.desired();
-        let change = self.membership.drop_unneeded_restarts(after.change_from(&before), &after);
+        let change = mechanism::programs::without_programs(after.change_from(&before));
+        let change = self.membership.drop_unneeded_restarts(change, &after);
         let mut update = FaultStateUpdate { before, after, change, ..FaultStateUpdate::default() };
         for mechanism in &self.mechanisms {
             mechanism.apply(&mut update).await?;

@@ -12,6 +12,7 @@ use super::membership::secession::SecessionRequest;
 use super::stages::{StageEvent, record_stage, to_json};
 use super::triggers::FiredTrigger;
 use crate::plan::FaultInjection;
+use crate::plan::scope::{FAULT_SCOPE_EVENT, PROGRAM_SEPARATOR};
 
 /// The outcome of an attempt to inject a fault.
 pub(super) enum InjectionOutcome {
@@ -44,6 +45,11 @@ impl FaultEngine {
         let (id, kind) = (injection.id, injection.fault.kind());
         let mechanism = self.injector_for(&injection.fault)?;
         record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
+        if injection.scope().first_field().is_some() {
+            let mut scope = to_json(injection.scope());
+            scope["id"] = id.into();
+            self.history.record_info(FAULT_SCOPE_EVENT.into(), scope);
+        }
         let requested_at = Instant::now();
         let (mut active_faults, resolved) =
             self.targets.choose_targets_with_retry(injection, event, last_deadline).await;
@@ -109,10 +115,11 @@ impl FaultEngine {
 
     /// Tells the aimed clients and the other steps of an episode that a fault has taken effect.
     fn announce_injection(&self, injection: &FaultInjection, resolved: &ResolvedFault) {
-        let stranded = stranded_nodes(resolved, &self.cluster.member_names());
+        let stranded = stranded_nodes(resolved, &injection.nodes_in_scope(self.cluster.roles()));
         if injection.episode.is_some() {
             let state = &resolved.state;
-            let disabled = stranded.iter().chain(&state.down).cloned().collect();
+            let down = state.down.iter().filter(|target| !target.contains(PROGRAM_SEPARATOR));
+            let disabled = stranded.iter().chain(down).cloned().collect();
             let restarts_nodes = !state.down.is_empty() || !state.disks.is_empty();
             self.progress.record_injection(
                 injection.id,

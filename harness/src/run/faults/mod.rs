@@ -28,6 +28,7 @@ mod crash_series;
 pub(crate) mod cues;
 mod engine;
 mod episodes;
+mod groups;
 mod heal;
 mod inject;
 pub(crate) mod mechanism;

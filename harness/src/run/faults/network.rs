@@ -534,7 +534,8 @@ fn open_balancer(
     plan: &RunPlan,
 ) -> Result<(LoadBalancer, BalancerProbe)> {
     // The load balancer does not know about nodes that join later.
-    let members = || sandbox.nodes.iter().take(plan.system.nodes() as usize);
+    let backends = plan.system.nodes_for_clients();
+    let members = || sandbox.nodes.iter().filter(|node| backends.contains(&node.id));
     let setup = BalancerConfig {
         router: netns::open(&sandbox.router.namespace)?,
         address: sandbox.balancer,

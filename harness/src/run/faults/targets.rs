@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::activity::ClientActivity;
 use super::engine::InjectionRetryDeadline;
+use super::groups::leaders_of_targeted_group;
 use super::membership::MembershipInjector;
 use super::membership::requests::RETRY_INTERVAL;
 use super::triggers::FiredTrigger;
@@ -114,14 +115,14 @@ impl TargetResolver {
         let mut roles = ObservedRoles::default();
         if query != NodeRoleQuery::default() {
             let state = self.current_state(&*self.active_faults.lock().await);
-            roles = self.wait_for_roles(query, &state.down).await;
+            roles = self.wait_for_roles(injection, query, &state.down).await;
         }
         let queried_at = Instant::now();
         let active_faults = self.active_faults.lock().await;
         let state = self.current_state(&active_faults);
         let nodes = self.all_nodes(&state);
         if query != NodeRoleQuery::default() && queried_at.elapsed() > MAX_ROLES_AGE {
-            roles = self.query_roles(query, &state.down).await;
+            roles = self.query_roles_in_scope(injection, query, &state.down).await;
         }
         roles.leader = leader.or(roles.leader);
         roles.source = event.and_then(|event| event.node.clone());
@@ -134,8 +135,9 @@ impl TargetResolver {
             spares: &self.membership.available_spare_nodes(&state),
             topology: self.topology.as_ref(),
         };
-        let resolved =
-            injection.fault.resolve(ground, &state, &roles).map_err(|skipped| skipped.to_string());
+        let resolved = injection
+            .resolve((ground, self.cluster.roles()), state, &roles)
+            .map_err(|skipped| skipped.to_string());
         (active_faults, resolved)
     }
 
@@ -157,11 +159,12 @@ impl TargetResolver {
 
     /// Waits for a leader until `deadline`. Does not lock the active faults, because an election
     /// may depend on a fault being healed.
-    pub(super) async fn await_leader(&self, deadline: Instant) {
+    pub(super) async fn await_leader(&self, injection: &FaultInjection, deadline: Instant) {
         loop {
             let down =
                 self.nodes.iter().filter(|node| !self.cluster.is_running(node)).cloned().collect();
-            let leader = self.query_roles(NodeRoleQuery::LEADER, &down).await.leader;
+            let leader =
+                self.query_roles_in_scope(injection, NodeRoleQuery::LEADER, &down).await.leader;
             if leader.is_some() || Instant::now() >= deadline {
                 return;
             }
@@ -174,12 +177,17 @@ impl TargetResolver {
     ///
     /// Frequent faults often leave the cluster without a leader. Without the wait, a fault kind
     /// that is planned only once could hit an election and go untested.
-    async fn wait_for_roles(&self, query: NodeRoleQuery, down: &BTreeSet<String>) -> ObservedRoles {
+    async fn wait_for_roles(
+        &self,
+        injection: &FaultInjection,
+        query: NodeRoleQuery,
+        down: &BTreeSet<String>,
+    ) -> ObservedRoles {
         let latency_us = self.topology.as_ref().map_or(0, Topology::max_latency_us);
         let latency = Duration::from_micros(latency_us) * ELECTION_LATENCY_FACTOR;
         let deadline = Instant::now() + ELECTION_TIMEOUT + latency;
         loop {
-            let roles = self.query_roles(query, down).await;
+            let roles = self.query_roles_in_scope(injection, query, down).await;
             let is_missing = (query.leader && roles.leader.is_none())
                 || (query.candidate && roles.candidate.is_none());
             if !is_missing || Instant::now() >= deadline {
@@ -189,11 +197,25 @@ impl TargetResolver {
         }
     }
 
-    pub(super) async fn query_roles(
+    /// Asks only the nodes of the fault's role, and means the leader of the fault's group.
+    pub(super) async fn query_roles_in_scope(
         &self,
+        injection: &FaultInjection,
         query: NodeRoleQuery,
         down: &BTreeSet<String>,
     ) -> ObservedRoles {
+        let skipped = down | &injection.nodes_out_of_scope(self.cluster.roles());
+        let mut nodes = self.nodes.clone();
+        nodes.retain(|node| !skipped.contains(node));
+        match leaders_of_targeted_group(&self.cluster, injection, &nodes).await {
+            Some(mut leaders) => {
+                ObservedRoles { leader: leaders.pop(), ..ObservedRoles::default() }
+            }
+            None => self.query_roles(query, &skipped).await,
+        }
+    }
+
+    async fn query_roles(&self, query: NodeRoleQuery, down: &BTreeSet<String>) -> ObservedRoles {
         let key = query.key_pick.and_then(|pick| self.activity.nth_key_in_use(pick));
         let mut requests = JoinSet::new();
         let is_up =

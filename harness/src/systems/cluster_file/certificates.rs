@@ -33,7 +33,6 @@ const NEW_KEY_ARGS: [&str; 5] =
 pub(super) struct CertificateAuthority {
     /// Directory of the authority's and the clients' files.
     dir: PathBuf,
-    port: u16,
     /// Each node's certificate directory.
     node_dirs: Mutex<LiteMap<String, PathBuf>>,
     /// The last serial number issued.
@@ -57,7 +56,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If `openssl` is missing or fails.
-    pub(super) fn create(dir: PathBuf, port: u16) -> Result<CertificateAuthority> {
+    pub(super) fn create(dir: PathBuf) -> Result<CertificateAuthority> {
         fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let days = VALID_DAYS.to_string();
         let args = ["req", "-x509", "-subj", "/CN=Squall", "-days", &days];
@@ -67,7 +66,6 @@ impl CertificateAuthority {
         )?;
         let authority = CertificateAuthority {
             dir: dir.clone(),
-            port,
             node_dirs: Mutex::default(),
             last_serial: Mutex::default(),
         };
@@ -144,8 +142,8 @@ impl CertificateAuthority {
     }
 
     /// Performs a TLS handshake with `node` as a client would, and checks its certificate.
-    pub(super) fn check_handshake(&self, node: &Member) -> CertificateStatus {
-        let address = format!("{}:{}", node.address, self.port);
+    pub(super) fn check_handshake(&self, node: &Member, port: u16) -> CertificateStatus {
+        let address = format!("{}:{}", node.address, port);
         // PostgreSQL needs STARTTLS before the handshake.
         for extra_args in [&[][..], &["-starttls", "postgres"]] {
             let result = Command::new("timeout")
@@ -168,7 +166,7 @@ impl CertificateAuthority {
         }
         CertificateStatus::Nothing(format!(
             "{} presented no TLS certificate on port {}",
-            node.id, self.port
+            node.id, port
         ))
     }
 }
@@ -192,8 +190,7 @@ impl ClusterFileAdapter {
         // A node's data directory is `nodes/n1/data` in the run directory.
         let tls_dir = files.data.ancestors().nth(3)?.join("tls");
         self.certificates.get_or_init(|| {
-            CertificateAuthority::create(tls_dir, self.settings.cluster.port)
-                .map_err(|error| format!("{error:#}"))
+            CertificateAuthority::create(tls_dir).map_err(|error| format!("{error:#}"))
         });
         let dir = files.data.with_file_name("tls");
         let issued = self

@@ -29,6 +29,9 @@ const RESERVED_DIRS: [&str; 4] = ["/proc", "/sys", "/dev", "/run"];
 /// The variables that Squall sets for every node in a container.
 const NODE_VARIABLES: [&str; 8] = ["FILES", "ID", "IP", "N", "NODE", "PEERS", "PROMISES", "STATE"];
 
+/// The further variables that Squall sets if the cluster file has roles.
+const ROLE_VARIABLES: [&str; 3] = ["INDEX", "PORT", "ROLE"];
+
 /// Prefix of a second name for each of Squall's variables, which an image is unlikely to use.
 const ALIAS_PREFIX: &str = "SQUALL_";
 
@@ -45,16 +48,19 @@ pub(crate) fn conflicting_image_variables(
 #[derive(Debug, Clone)]
 pub(super) struct NodeImage {
     unpacked: CachedImage,
-    /// The program and arguments that start a node. `None` if the cluster file's `run` command is
-    /// passed to the image's shell instead.
-    argv: Option<ArgvTemplate>,
+    /// The arguments for each of [`ClusterFile::start_commands`]. `None` if the command is passed to
+    /// the image's shell instead.
+    argv: Vec<Option<ArgvTemplate>>,
 }
 
 impl ClusterFile {
     /// Returns a warning if Squall overwrites variables of `image` and the file does not say
     /// whether it should.
     pub(crate) fn overwritten_variables_warning(&self, image: &ImageInfo) -> Option<String> {
-        let names = conflicting_image_variables(&image.config, self.tls);
+        let mut names = conflicting_image_variables(&image.config, self.tls);
+        let is_overwritten =
+            |name: &&str| self.has_roles() && image.config.variables().any(|(own, _)| own == *name);
+        names.extend(ROLE_VARIABLES.into_iter().filter(is_overwritten));
         let example = names.first().filter(|_| self.extensions().keep_image_env.is_none())?;
         Some(format!(
             "Squall overwrites `{}` in the environment of the image {}; to keep the image's \
@@ -112,16 +118,22 @@ impl ClusterFile {
 }
 
 impl ClusterFileSettings {
-    /// Opens the container image from which the nodes run, or returns `None` if the cluster file
-    /// sets no `image`. If `program` is given, it names an image to use in place of the cluster
-    /// file's.
+    /// Opens the container image of the role that `file` describes, or returns `None` if it has none.
+    /// If `program` is an image, it replaces the first of [`ClusterFile::images`].
     ///
     /// # Errors
     /// Returns a usage error, with a hint, if the image cannot be opened or cannot start a node.
-    pub(super) fn open_image(&self, program: Option<&TestedProgram>) -> Result<Option<NodeImage>> {
-        let Some(named) = &self.cluster.image else { return Ok(None) };
-        let unpacked = match program {
-            Some(TestedProgram { path, version, .. }) => {
+    pub(super) fn open_image(
+        &self,
+        file: &ClusterFile,
+        program: Option<&TestedProgram>,
+    ) -> Result<Option<NodeImage>> {
+        let Some(named) = &file.image else { return Ok(None) };
+        let cached = program.map(|it| {
+            it.other_images.get(named).map_or((&it.path, &it.version), |dir| (dir, named))
+        });
+        let unpacked = match cached {
+            Some((path, version)) => {
                 let unpacked = CachedImage::from_dir(path)
                     .with_context(|| format!("the image {version} is no longer in the cache"))?;
                 let image = ImageInfo { name: version.clone(), ..unpacked.image };
@@ -129,17 +141,27 @@ impl ClusterFileSettings {
             }
             None => image::open_image(named, &self.files)?,
         };
-        let argv = self.node_argv(&unpacked).map_err(|(what, hint)| {
+        let argv =
+            file.start_commands().into_iter().map(|(_, run)| Self::node_argv(run, &unpacked));
+        let argv = argv.collect::<Result<_, _>>().map_err(|(what, hint)| {
             usage(format!("image {}: {what}", unpacked.image.name), hint)
         })?;
         Ok(Some(NodeImage { unpacked, argv }))
     }
 
+    /// Unpacks the images that `program` does not replace, and returns their directories by name.
+    pub(crate) fn unpack_other_images(&self, program: &Path) -> Result<BTreeMap<String, PathBuf>> {
+        let images = self.cluster.images();
+        let replaced = images.first().filter(|_| CachedImage::from_dir(program).is_some());
+        let others = images.iter().filter(|name| Some(*name) != replaced);
+        others.map(|name| Ok((name.clone(), image::open_image(name, &self.files)?.dir))).collect()
+    }
+
     /// Returns the program and arguments that start a node in `image`. Returns `None` if the
     /// cluster file has a `run` command and the image has a shell to execute it. An error is a
     /// `(message, hint)` pair.
-    fn node_argv(&self, image: &CachedImage) -> Result<Option<ArgvTemplate>, (String, String)> {
-        let (run, config) = (&self.cluster.run, &image.image.config);
+    fn node_argv(run: &str, image: &CachedImage) -> Result<Option<ArgvTemplate>, (String, String)> {
+        let config = &image.image.config;
         let argv = if run.trim().is_empty() {
             ArgvTemplate::from_literals(config.argv().cloned())
         } else if image.contains(Path::new(SHELL)) {
@@ -220,14 +242,14 @@ impl NodeImage {
 }
 
 impl ClusterFileAdapter {
-    /// Returns the command that runs a node in a container. `init_marker` is a file whose existence
+    /// Returns the command of each program in a container. `init_marker` is a file whose existence
     /// shows that the node has already been initialised.
-    pub(super) fn container_command(
+    pub(super) fn container_commands(
         &self,
-        image: &NodeImage,
+        (file, image): (&ClusterFile, &NodeImage),
         variables: &CommandVariables,
         (files, init_marker, tls_dir): (&NodeFiles, PathBuf, Option<PathBuf>),
-    ) -> NodeCommandLine {
+    ) -> Vec<(String, NodeCommandLine)> {
         let config = &image.unpacked.image.config;
         let mut shared = BTreeMap::from([("files".to_owned(), self.settings.files.clone())]);
         if let Some(tls_dir) = tls_dir {
@@ -256,22 +278,16 @@ impl ClusterFileAdapter {
                 overrides.remove(name);
             }
         }
-        let run = match &image.argv {
-            None => vec![SHELL.into(), "-c".into(), self.settings.cluster.run.clone()],
-            Some(argv) => {
-                let all = environment.iter().fold(variables.clone(), |all, (name, value)| {
-                    if all.contains(name) { all } else { all.with(name, value.clone()) }
-                });
-                argv.expand(|text| all.expand(text))
-            }
-        };
-        let volumes = config.volumes.iter().chain(&self.settings.cluster.data);
+        let all = environment.iter().fold(variables, |all, (name, value)| {
+            if all.contains(name) { all } else { all.with(name, value.clone()) }
+        });
+        let volumes = config.volumes.iter().chain(&file.data);
         let mut volumes: Vec<PathBuf> =
             volumes.filter_map(|volume| normalise_volume(volume)).collect();
         // Sort, so that a parent volume is mounted before those nested in it.
         volumes.sort();
         volumes.dedup();
-        let container = ContainerSpec {
+        let mut container = ContainerSpec {
             files: image.unpacked.root(),
             written: files.data.with_file_name(WRITABLE_LAYER_DIR),
             data: files.data.clone(),
@@ -282,8 +298,21 @@ impl ClusterFileAdapter {
             environment,
             user: config.user.clone(),
             folder: config.folder.clone(),
-            run,
+            run: Vec::new(),
+            config: file
+                .render_config_files(&all.clone().with("PWD", config.folder.display().to_string())),
         };
-        container.to_command(overrides)
+        let commands =
+            file.start_commands().into_iter().zip(&image.argv).map(|((name, run), argv)| {
+                container.run = match argv {
+                    None => vec![SHELL.into(), "-c".into(), run.into()],
+                    Some(argv) => argv.expand(|text| all.expand(text)),
+                };
+                let command = container.to_command(overrides.clone());
+                // The first program's settings build the file system for all.
+                container.config.clear();
+                (name.to_owned(), command)
+            });
+        commands.collect()
     }
 }

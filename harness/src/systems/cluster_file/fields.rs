@@ -19,6 +19,8 @@ use super::format::HttpTable;
 use super::guarantee::{LockLease, StoreGuarantee};
 use super::http_table::{HttpExtensions, HttpTableDocument};
 use super::log_table::LogSection;
+use super::program_table::ProgramTable;
+use super::role_table::RoleTable;
 use super::setting_table::{ChosenSettings, SettingTable};
 use super::span::ClusterFileDuration;
 
@@ -220,6 +222,23 @@ cluster_file_fields! { released {
     /// `$SQUALL_ID`, `$SQUALL_PEERS` and so on. If omitted, Squall's values win, with a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     keep_image_env: Option<bool>,
+    /// A command that prints the groups, such as shards, that the node leads, one per line. Use this
+    /// instead of `leader` if several nodes lead at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    leads: Option<String>,
+    /// Further lists of all nodes: each entry gives the format for a variable `$PEERS_NAME`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    peer_lists: BTreeMap<String, String>,
+    /// Templates of configuration files, by their path in the node's directory. Squall fills in the
+    /// variables, and writes the files before the node first starts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    config: BTreeMap<String, String>,
+    /// The programs of each node, by name. Use this instead of `run`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    programs: BTreeMap<String, ProgramTable>,
+    /// The roles of a cluster whose nodes are not all alike, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    role: BTreeMap<String, RoleTable>,
 } }
 
 impl ClusterFile {
@@ -236,6 +255,9 @@ impl ClusterFile {
         extensions.operations.clear();
         extensions.survives.clear();
         extensions.every_node_serves = false;
+        for role in extensions.role.values_mut() {
+            (role.returns, role.takes_over) = (None, None);
+        }
         file
     }
 }

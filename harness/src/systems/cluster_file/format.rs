@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use squall_checker::sorting;
 
 use super::super::Member;
@@ -68,11 +69,22 @@ impl ClusterFile {
             ));
         }
         let written = written.without_fields(&[SCHEMA, "squall_cluster"])?;
-        let file: ClusterFile = written
+        let mut file: ClusterFile = written
             .deserialise()
             .map_err(|error| explain_misplaced_field(error, written.value()))?;
-        file.validate()?;
+        file.number_roles(&written);
+        file.validate().map_err(|error| written.prefix_error_with_field_location(&error))?;
         Ok(file)
+    }
+
+    /// Returns the JSON schema of cluster files (draft 2020-12).
+    pub(crate) fn schema() -> Value {
+        let mut schema = schemars::schema_for!(ClusterFile).to_value();
+        let about = "Path of this schema, for use by editors. Squall ignores this field.";
+        schema["properties"][SCHEMA] = json!({ "description": about, "type": "string" });
+        schema["properties"]["squall_cluster"] =
+            json!({ "description": "Version of the file format.", "const": FORMAT_VERSION });
+        schema
     }
 
     /// Checks constraints that the types cannot express.
@@ -103,6 +115,7 @@ impl ClusterFile {
         self.known.iter().try_for_each(KnownBug::validate)?;
         if self.describes_existing_cluster() {
             self.check_existing_cluster()?;
+            self.validate_image_settings()?;
         } else {
             if self.rate.is_some() {
                 return Err(
@@ -111,21 +124,8 @@ impl ClusterFile {
                         .into(),
                 );
             }
-            if self.image.is_none() && self.run.trim().is_empty() {
-                return Err(
-                    "`run` is missing; set it to the command that starts a node, or list the \
-                     nodes of an existing cluster in `nodes`"
-                        .into(),
-                );
-            }
-            if self.port == 0 {
-                return Err(
-                    "`port` is 0 or missing; set it to the port on which the nodes serve clients"
-                        .into(),
-                );
-            }
+            self.validate_nodes()?;
         }
-        self.validate_image_settings()?;
         self.check_run_uses_program()?;
         self.validate_http_table()?;
         let changes = [&self.members, &self.join, &self.leave].map(Option::is_some);
@@ -149,6 +149,10 @@ impl ClusterFile {
             ("image", self.image.is_some()),
             ("program", self.program.is_some()),
             ("init", self.init.is_some()),
+            ("role", self.has_roles()),
+            ("programs", !self.extensions().programs.is_empty()),
+            ("config", !self.extensions().config.is_empty()),
+            ("peer_lists", !self.extensions().peer_lists.is_empty()),
             ("members", self.members.is_some()),
             ("tls", self.tls),
             ("log", self.log.is_some()),
@@ -201,15 +205,19 @@ impl CommandVariables {
         n_nodes: usize,
         cluster_file_dir: &Path,
     ) -> CommandVariables {
-        let number = member.id.trim_start_matches(|character: char| !character.is_ascii_digit());
         let own = sorting::collect_map([
-            ("NODE".into(), member.id.clone()),
-            ("ID".into(), number.into()),
-            ("IP".into(), member.address.to_string()),
             ("N".into(), n_nodes.to_string()),
             ("FILES".into(), cluster_file_dir.display().to_string()),
         ]);
-        CommandVariables { own, inherited: BTreeMap::new() }
+        CommandVariables { own, inherited: BTreeMap::new() }.with_member(member)
+    }
+
+    /// Sets the name, number and address of `member`.
+    pub(super) fn with_member(self, member: &Member) -> CommandVariables {
+        let number = member.id.trim_start_matches(|character: char| !character.is_ascii_digit());
+        self.with("NODE", member.id.clone())
+            .with("ID", number.into())
+            .with("IP", member.address.to_string())
     }
 
     /// Creates variables in which only `name` is defined, as the empty string. Expanding a command

@@ -1,5 +1,5 @@
-//! Tracks the leader with the cluster file's `leader` probe. One task per node polls continuously
-//! and shares the result, because each probe may cost a process.
+//! Tracks the leaders with the cluster file's `leader` or `leads` probe. One task per node polls
+//! continuously and shares the result, because each probe may cost a process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use litemap::LiteMap;
+use squall_checker::escape::printable;
 use squall_nemeses::deadline::AdaptiveDeadline;
 
-use super::ClusterFileAdapter;
 use super::format::NodeProbe;
-use super::probe::{LEADER_TIMEOUT, NodeProbeResult, ProbeError};
+use super::probe::{self, LEADER_TIMEOUT, NodeProbeResult, ProbeError};
+use super::{ClusterFileAdapter, OpenRole};
 use crate::systems::Member;
 use crate::tasks;
 
@@ -32,14 +33,22 @@ const RESULT_TTL: Duration = Duration::from_secs(4);
 /// Timeout for the first probe result from any node.
 const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Limits on the output of `leads`, which is copied into the history.
+const GROUPS_MAX: usize = 4_096;
+const GROUP_CHARS_MAX: usize = 120;
+
 /// The latest leader probe result of each node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LeaderTracker {
     known: Arc<Mutex<LiteMap<String, (Instant, bool)>>>,
+    /// The latest output of `leads` on each node. A node that does not answer leads nothing.
+    groups: Arc<Mutex<LiteMap<String, Vec<String>>>>,
     /// Whether any probe has finished within its timeout.
     is_answered: Arc<AtomicBool>,
-    /// The members, for resolving redirect addresses to nodes.
+    /// The members that serve clients, for resolving redirect addresses to nodes.
     members: Arc<OnceLock<Vec<Member>>>,
+    /// The nodes whose role serves no clients.
+    without_clients: Arc<OnceLock<Vec<String>>>,
 }
 
 impl LeaderTracker {
@@ -49,11 +58,40 @@ impl LeaderTracker {
         known.get(node).filter(|(at, _)| at.elapsed() < RESULT_TTL).map(|(_, leads)| *leads)
     }
 
-    /// Returns the node that most recently claimed leadership, ignoring stale results.
+    /// Returns the groups that `node` leads, according to `leads`.
+    pub(super) fn groups(&self, node: &str) -> Vec<String> {
+        self.groups
+            .lock()
+            .expect("no holder of this lock panics")
+            .get(node)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    fn record_groups(&self, node: &str, output: &str) {
+        let lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
+        let groups = lines
+            .take(GROUPS_MAX)
+            .map(|line| printable(line, GROUP_CHARS_MAX).to_string())
+            .collect();
+        self.groups.lock().expect("no holder of this lock panics").insert(node.to_owned(), groups);
+    }
+
+    /// Returns whether clients may be sent to `node` because it leads. The leader of some groups may
+    /// not have their keys.
+    fn can_take_all_clients(&self, node: &str) -> bool {
+        self.without_clients.get().is_none_or(|nodes| nodes.iter().all(|it| it != node))
+            && self.groups(node).is_empty()
+    }
+
+    /// Returns the node for clients that most recently claimed leadership, ignoring stale results.
     pub(super) fn latest_leader(&self) -> Option<String> {
         let known = self.known.lock().expect("no holder of this lock panics");
         let leading = known.iter().filter(|(_, (at, leads))| *leads && at.elapsed() < RESULT_TTL);
-        leading.max_by_key(|(_, (at, _))| *at).map(|(node, _)| node.clone())
+        leading
+            .filter(|(node, _)| self.can_take_all_clients(node))
+            .max_by_key(|(_, (at, _))| *at)
+            .map(|(node, _)| node.clone())
     }
 
     pub(super) fn record(&self, node: &str, leads: bool) {
@@ -63,7 +101,8 @@ impl LeaderTracker {
 
     /// Records that `node` is not the leader.
     pub(super) fn record_follower(&self, node: &str) {
-        self.record(node, false);
+        // A node that leads some groups redirects the requests for all others.
+        self.record(node, !self.groups(node).is_empty());
     }
 
     /// Returns the node to which `node` redirected a request, given the response's `Location`
@@ -99,12 +138,19 @@ impl LeaderTracker {
 }
 
 impl ClusterFileAdapter {
-    /// Spawns a task per member that polls the `leader` probe, if the file has one.
+    /// Spawns a task per member that polls the leader probe of its role, if that has one.
     pub(super) fn watch_leaders(&self, members: &[Member]) {
-        // A second call has the same members, so ignore the error.
-        let _ = self.leaders.members.set(members.to_vec());
-        let Some(leader) = &self.settings.cluster.leader else { return };
+        let (serving, others): (Vec<Member>, Vec<Member>) =
+            members.iter().cloned().partition(|it| self.role_of(it).role.serves_clients);
+        self.leaders.members.get_or_init(|| serving);
+        self.leaders.without_clients.get_or_init(|| others.into_iter().map(|it| it.id).collect());
         for member in members {
+            let OpenRole { file, .. } = self.role_of(member);
+            if let Some(command) = &file.extensions().leads {
+                self.watch_groups(member, command);
+                continue;
+            }
+            let Some(leader) = &file.leader else { continue };
             let (probe, variables) = (NodeProbe::parse(leader), self.node_variables(member));
             let (path, files) = (self.path.clone(), self.settings.files.clone());
             let (prober, node) = (Arc::clone(&self.prober), member.id.clone());
@@ -120,19 +166,44 @@ impl ClusterFileAdapter {
         }
     }
 
+    fn watch_groups(&self, member: &Member, command: &str) {
+        let context = Arc::new((
+            command.to_owned(),
+            self.node_variables(member),
+            self.path.clone(),
+            self.settings.files.clone(),
+        ));
+        let (leaders, node) = (self.leaders.clone(), member.id.clone());
+        tasks::spawn(self.leaders.clone().poll_node(member.id.clone(), move || {
+            let (context, leaders, node) = (Arc::clone(&context), leaders.clone(), node.clone());
+            async move {
+                let (command, variables, path, files) = &*context;
+                let output =
+                    probe::run_command(command, variables, (path, files), LEADER_TIMEOUT).await;
+                leaders.record_groups(&node, output.as_deref().unwrap_or_default());
+                match output?.trim() {
+                    "" => Err(ProbeError::Failed("the node leads no group".into())),
+                    _ => Ok(()),
+                }
+            }
+        }));
+    }
+
     /// Waits until the `leader` probe has finished on some node.
     ///
     /// # Errors
     /// If the probe always times out, in which case no leader would ever be detected.
     pub(super) async fn wait_for_leader_probe(&self) -> Result<()> {
         let limit = AdaptiveDeadline::for_process_tree(FIRST_RESULT_TIMEOUT);
-        while self.settings.cluster.leader.is_some()
+        while self.roles.iter().any(|open| open.role.has_leader)
             && !self.leaders.is_answered.load(Ordering::Relaxed)
         {
             if limit.is_over() {
+                let field =
+                    if self.roles.iter().any(|it| it.role.has_groups) { "leads" } else { "leader" };
                 bail!(
-                    "the `leader` check did not finish within {} s on any node; make it faster, \
-                     or remove `leader` from the cluster file",
+                    "the `{field}` check did not finish within {} s on any node; make it faster, \
+                     or remove `{field}` from the cluster file",
                     LEADER_TIMEOUT.as_secs()
                 );
             }

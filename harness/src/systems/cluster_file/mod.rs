@@ -8,6 +8,8 @@ mod argv;
 mod certificates;
 mod claims;
 mod client_processes;
+mod commands;
+mod config_files;
 mod container;
 mod custom_faults;
 mod defaults;
@@ -23,12 +25,17 @@ mod leaders;
 mod log_table;
 mod members;
 mod misplaced;
+mod node_checks;
+mod node_command;
+mod peer_lists;
 mod prefixed;
 mod probe;
 mod program_client;
+mod program_table;
 mod program_under_test;
 mod readiness;
 mod response;
+mod role_table;
 pub(crate) mod setting_guarantee;
 pub(crate) mod setting_table;
 mod settings;
@@ -74,12 +81,12 @@ use self::readiness::ClientPortTracker;
 pub use self::settings::ClusterFileSettings;
 pub use self::span::ClusterFileDuration;
 use super::{
-    AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodeJoinInfo, NodePeers,
-    NodeStatus, System, SystemFuture, WorkloadRequirements,
+    AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
+    System, SystemFuture, WorkloadRequirements,
 };
 use crate::sandbox::launch::NodeCommandLine;
-use crate::sandbox::user::{UserTask, is_scratch};
-use crate::systems::maelstrom;
+use crate::sandbox::user::is_scratch;
+use crate::systems::roles::NodeRole;
 
 /// Timeout for nodes to become ready; some databases copy their data first.
 pub(crate) const START_TIMEOUT_MS: u64 = 60_000;
@@ -96,6 +103,14 @@ const SMOKE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// the same timeout. A store that is known to be slow gets extra time.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A role, with everything that is needed to start its nodes.
+struct OpenRole {
+    role: NodeRole,
+    /// The cluster file, with the role's fields applied.
+    file: ClusterFile,
+    image: Option<container::NodeImage>,
+}
+
 /// The [`System`] implementation for a cluster file.
 pub(super) struct ClusterFileAdapter {
     settings: ClusterFileSettings,
@@ -103,8 +118,9 @@ pub(super) struct ClusterFileAdapter {
     existing_nodes: Vec<ExistingNode>,
     /// Path of the program under test, which commands receive as `$PROGRAM`.
     program: Option<PathBuf>,
-    /// The container image from which the nodes run; `None` if they do not use one.
-    image: Option<container::NodeImage>,
+    roles: Vec<OpenRole>,
+    /// The initial members, once they are known.
+    founders: OnceLock<Vec<Member>>,
     /// The `PATH` for all commands.
     path: String,
     version: Option<String>,
@@ -124,6 +140,18 @@ pub(super) struct ClusterFileAdapter {
 }
 
 impl ClusterFileAdapter {
+    /// Returns the role of `member`. A spare node, a load balancer or a proxy counts as a node of the
+    /// first role that serves clients.
+    fn role_of(&self, member: &Member) -> &OpenRole {
+        let own = self.roles.iter().find(|open| open.role.contains(&member.id));
+        own.or_else(|| self.roles.iter().find(|open| open.role.serves_clients))
+            .expect("a valid cluster file has a role that serves clients")
+    }
+
+    fn members_for_clients(&self, members: &[Member]) -> Vec<Member> {
+        members.iter().filter(|it| self.role_of(it).role.serves_clients).cloned().collect()
+    }
+
     fn variables(&self, member: &Member, members: &[Member]) -> CommandVariables {
         let ClusterFileSettings { files, cluster, .. } = &self.settings;
         let variables = CommandVariables::new(
@@ -133,6 +161,7 @@ impl ClusterFileAdapter {
             cluster.peers.as_deref().unwrap_or("$IP"),
         )
         .with("PROMISES", cluster.current_guarantee_name());
+        let variables = self.with_role_variables(variables, member, members);
         let variables = cluster.add_setting_variables(variables);
         let variables = match &self.program {
             Some(program) => {
@@ -160,7 +189,7 @@ impl ClusterFileAdapter {
 
     /// Returns the address at which clients reach `member`.
     fn client_address(&self, member: &Member) -> SocketAddr {
-        let default = || SocketAddr::from((member.address, self.settings.cluster.port));
+        let default = || SocketAddr::from((member.address, self.role_of(member).file.port));
         self.find_existing_node(&member.id).map_or_else(default, |existing| existing.address)
     }
 
@@ -179,7 +208,7 @@ impl ClusterFileAdapter {
     /// Returns the shell variables, such as `$NODE`, for a command that runs against `member`
     /// alone. Variables that list the cluster's members contain only `member`.
     fn node_variables(&self, member: &Member) -> CommandVariables {
-        let nodes = self.settings.nodes.to_string();
+        let nodes = self.role_of(member).role.nodes.len().to_string();
         let variables = self.variables(member, std::slice::from_ref(member)).with("N", nodes);
         match self.certificates.get() {
             Some(Ok(made)) => variables.with("TLS", made.client_dir().display().to_string()),
@@ -234,42 +263,13 @@ impl System for ClusterFileAdapter {
         let path_dirs =
             std::env::split_paths(&self.path).filter(|dir| dir.is_dir() && !is_scratch(dir));
         let own = std::iter::once(self.settings.files.clone()).chain(self.program.clone());
-        let image = self.image.iter().map(container::NodeImage::cache_dir);
+        let image =
+            self.roles.iter().flat_map(|open| &open.image).map(container::NodeImage::cache_dir);
         own.chain(path_dirs).chain(image).collect()
     }
 
     fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine {
-        let init = self.settings.cluster.init.clone();
-        // A node that joins a running cluster starts with an empty data directory each time.
-        let (members, state, first) = match peers.entry {
-            Some(NodeJoinInfo { life, members }) => {
-                let marker = files.data.with_extension(format!("begun-{life}"));
-                (&members[..], "existing", Some((init.unwrap_or_else(|| ":".into()), marker)))
-            }
-            None => {
-                let marker = files.data.with_extension("begun");
-                (peers.founders, "new", init.map(|line| (line, marker)))
-            }
-        };
-        let variables = self.variables(member, members).with("STATE", state.into());
-        if let Some(source) = &self.image {
-            let begun = first.map_or_else(
-                || files.data.with_extension("begun"),
-                |(_, existing_marker)| existing_marker,
-            );
-            let tls = self.ensure_certificate(member, files);
-            return self.container_command(source, &variables, (files, begun, tls));
-        }
-        let run = self.settings.cluster.run.clone();
-        let task = UserTask { run, folder: Some(files.data.clone()), first };
-        let (program, args) = task.program_and_args();
-        let mut env = variables.environment(&self.path);
-        env.insert("HOME".into(), files.data.display().to_string());
-        let set = self.settings.cluster.client.as_deref().and_then(maelstrom::detect_set_workload);
-        env.extend(set.map(|set| (maelstrom::SET_VARIABLE.to_owned(), set.to_owned())));
-        let tls = self.ensure_certificate(member, files);
-        env.extend(tls.map(|dir| ("TLS".to_owned(), dir.display().to_string())));
-        NodeCommandLine { program, args, env }
+        self.node_command(member, peers, files)
     }
 
     fn status<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<NodeStatus>> {
@@ -278,10 +278,14 @@ impl System for ClusterFileAdapter {
 
     fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
-            let Some(leader) = &self.settings.cluster.leader else {
+            let OpenRole { role, file, .. } = self.role_of(member);
+            if role.has_groups {
+                return Ok(Some(!self.leaders.groups(&member.id).is_empty()));
+            }
+            let Some(leader) = &file.leader else {
                 // A node is known not to be the leader if it redirects or its client port never
                 // opened.
-                let serves_nobody = self.client_ports.is_ready_without_port(&member.id);
+                let serves_nobody = !self.serves_clients(member);
                 let leads = self.leaders.is_leader(&member.id).filter(|leads| !leads);
                 return Ok(if serves_nobody { Some(false) } else { leads });
             };
@@ -294,13 +298,32 @@ impl System for ClusterFileAdapter {
 
     fn is_leader_now<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
-            let Some(leader) = &self.settings.cluster.leader else {
+            let OpenRole { role, file, .. } = self.role_of(member);
+            let Some(leader) = file.leader.as_ref().filter(|_| !role.has_groups) else {
                 return self.is_leader(member).await;
             };
             let leads = self.probe_member(member, leader).await.is_ok();
             self.leaders.record(&member.id, leads);
             Ok(Some(leads))
         })
+    }
+
+    fn led_groups<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            if self.role_of(member).role.has_groups {
+                return self.leaders.groups(&member.id);
+            }
+            let leads = matches!(System::is_leader(self, member).await, Ok(Some(true)));
+            Vec::from_iter(leads.then(String::new))
+        })
+    }
+
+    fn check_program_ready<'a>(
+        &'a self,
+        member: &'a Member,
+        program: &'a str,
+    ) -> SystemFuture<'a, Result<(), String>> {
+        Box::pin(self.probe_program(member, program))
     }
 
     fn n_spare_clients(&self) -> Option<usize> {
@@ -314,7 +337,7 @@ impl System for ClusterFileAdapter {
     fn shown_certificate(&self, member: &Member) -> CertificateStatus {
         self.certificate_authority().map_or_else(
             |why| CertificateStatus::Nothing(format!("{why:#}")),
-            |made| made.check_handshake(member),
+            |made| made.check_handshake(member, self.role_of(member).file.port),
         )
     }
 
@@ -362,15 +385,24 @@ impl System for ClusterFileAdapter {
     }
 
     fn serves_clients(&self, member: &Member) -> bool {
-        !self.client_ports.is_ready_without_port(&member.id)
+        self.role_of(member).role.serves_clients
+            && !self.client_ports.is_ready_without_port(&member.id)
     }
 
     fn first_files(&self) -> Option<PathBuf> {
-        self.image.as_ref().map(container::NodeImage::root_dir)
+        self.roles.iter().find_map(|open| open.image.as_ref()).map(container::NodeImage::root_dir)
+    }
+
+    fn image_root(&self, member: &Member) -> Option<PathBuf> {
+        self.role_of(member).image.as_ref().map(container::NodeImage::root_dir)
     }
 
     fn port(&self) -> Option<u16> {
-        Some(self.settings.cluster.port)
+        self.roles.iter().find(|open| open.role.serves_clients).map(|open| open.file.port)
+    }
+
+    fn port_of(&self, member: &Member) -> Option<u16> {
+        Some(self.role_of(member).file.port).filter(|port| *port != 0)
     }
 
     fn try_more<'a>(
@@ -379,6 +411,7 @@ impl System for ClusterFileAdapter {
         work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async move {
+            let members = &self.members_for_clients(members);
             if work.declared_operations.is_empty() {
                 let test = smoke_test::run_quick_smoke_test(self, members, work);
                 let tried = tokio::time::timeout(SMOKE_TEST_TIMEOUT, test).await;
@@ -406,15 +439,16 @@ impl System for ClusterFileAdapter {
         work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async move {
+            let (all, members) = (members, &self.members_for_clients(members));
             let Some(first) = members.first() else { return Ok(()) };
             let timeout = self.settings.timeout_with_recovery_time(SETUP_TIMEOUT);
             if let Some(setup) = &self.settings.cluster.setup {
-                let variables = self.variables(first, members);
+                let variables = self.variables(first, all);
                 let paths = (&*self.path, &*self.settings.files);
                 let done = probe::run_command(setup, &variables, paths, timeout).await;
                 done.map_err(|error| anyhow!("`setup`: {error}"))?;
             }
-            self.watch_leaders(members);
+            self.watch_leaders(all);
             self.wait_for_client_port(members, timeout).await?;
             // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
@@ -447,7 +481,7 @@ impl ClusterFileAdapter {
                 protocol: Arc::clone(requests),
                 variables: self.node_variables(member),
                 leaders: self.leaders.clone(),
-                has_leader: self.settings.cluster.leader.is_some(),
+                has_leader: self.role_of(member).role.has_leader,
                 client_ports: self.client_ports.clone(),
                 connection: None,
             });

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use super::super::find_program;
+use super::commands::is_config_file;
 use super::{ClusterFile, ClusterFileSettings};
 use crate::download;
 use crate::image::CachedImage;
@@ -69,9 +70,10 @@ impl ClusterFileSettings {
     /// A message that says how to change the cluster file.
     pub(crate) fn check_nodes_would_run(&self, program: &Path) -> Result<(), String> {
         let is_image = CachedImage::from_dir(program).is_some();
-        match &self.cluster.image {
+        let lines = self.cluster.host_start_commands();
+        match self.cluster.images().first() {
             Some(_) if is_image => return Ok(()),
-            Some(_) => {
+            Some(_) if lines.is_empty() => {
                 return Err(format!(
                     "the nodes run from a container image, but {} is not an image; specify an \
                      image name such as `mystore:dev`, or an archive from `docker save`",
@@ -85,16 +87,16 @@ impl ClusterFileSettings {
                     self.name
                 ));
             }
-            None => {}
+            _ => {}
         }
-        let run = &self.cluster.run;
-        if uses_program_variable(&substitute_program(run, program)) {
+        let run = &lines[0];
+        if self.cluster.starts_program(program) {
             return Ok(());
         }
         // A downloaded release's programs take precedence over all others.
         let name = program.file_name().and_then(OsStr::to_str);
         if download::is_in_release_cache(program)
-            && candidate_programs(run).any(|word| Some(word) == name)
+            && lines.iter().flat_map(|line| candidate_programs(line)).any(|word| Some(word) == name)
         {
             return Ok(());
         }
@@ -118,10 +120,10 @@ impl ClusterFileSettings {
     /// Returns the file names under which to look for the server binary in a downloaded release,
     /// most likely first.
     pub(super) fn node_program_names(&self) -> Vec<String> {
-        let ClusterFile { program, run, version, .. } = &self.cluster;
+        let ClusterFile { program, version, .. } = &self.cluster;
         let own = program.as_deref().and_then(|path| Path::new(path).file_name()?.to_str());
-        let lines = [Some(run), version.as_ref()];
-        let words = lines.into_iter().flatten().flat_map(|line| candidate_programs(line));
+        let lines = self.cluster.host_start_commands();
+        let words = lines.iter().chain(version).flat_map(|line| candidate_programs(line));
         own.into_iter().chain(words.filter(|word| !word.contains('/'))).map(str::to_owned).collect()
     }
 
@@ -131,8 +133,9 @@ impl ClusterFileSettings {
     /// If `run` needs a program but the file names none, or the program is not found.
     pub(super) fn configured_program(&self) -> Result<Option<PathBuf>, String> {
         let Some(named) = &self.cluster.program else {
-            let line = &self.cluster.run;
-            return if uses_program_variable(line) && !line.contains("${PROGRAM:") {
+            let needs_it =
+                |line: &String| uses_program_variable(line) && !line.contains("${PROGRAM:");
+            return if self.cluster.host_start_commands().iter().any(needs_it) {
                 Err("`run` uses `$PROGRAM`, but no program is specified; pass `--program PATH`, \
                      or add `program = \"PATH\"` to the cluster file"
                     .into())
@@ -154,33 +157,27 @@ impl ClusterFileSettings {
 impl ClusterFile {
     /// Rewrites each command that starts with the bare name of `program` to use `$PROGRAM`.
     pub(super) fn with_program(mut self, program: &Path) -> ClusterFile {
-        let ClusterFile {
-            run,
-            client,
-            init,
-            setup,
-            ready,
-            leader,
-            members,
-            join,
-            leave,
-            version,
-            ..
-        } = &mut self;
-        let others = [client, init, setup, ready, leader, members, join, leave, version];
-        for line in std::iter::once(run).chain(others.into_iter().flatten()) {
-            *line = substitute_program(line, program);
+        let original = self.clone();
+        for (field, line) in self.templates_mut() {
+            if !is_config_file(&field) && !original.is_inside_image(&field) {
+                *line = substitute_program(line, program);
+            }
         }
         self
+    }
+
+    /// Returns whether a node would start `program`.
+    fn starts_program(&self, program: &Path) -> bool {
+        self.host_start_commands()
+            .iter()
+            .any(|line| uses_program_variable(&substitute_program(line, program)))
     }
 
     /// Checks that the cluster file's `run` command starts the binary named by its `program`
     /// setting.
     pub(super) fn check_run_uses_program(&self) -> Result<(), String> {
         match &self.program {
-            Some(program)
-                if !uses_program_variable(&substitute_program(&self.run, Path::new(program))) =>
-            {
+            Some(program) if !self.starts_program(Path::new(program)) => {
                 Err(format!("`program` is `{program}`, but `run` does not use `$PROGRAM`"))
             }
             _ => Ok(()),

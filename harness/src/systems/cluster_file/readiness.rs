@@ -106,10 +106,31 @@ impl ClientPortTracker {
 }
 
 impl ClusterFileAdapter {
-    /// Checks a node's client port and `ready` probe.
+    /// Checks a node's programs, its port and its `ready` probe.
     pub(super) async fn check_readiness(&self, member: &Member) -> NodeStatus {
-        let (node, ready) = (&*member.id, self.settings.cluster.ready.as_ref());
-        let result = match (self.try_connect(member).await, ready) {
+        let result = self.check_programs_and_port(member).await;
+        NodeStatus {
+            ready: result.is_ok(),
+            said: result.err().unwrap_or_else(|| "ready".into()),
+            ..NodeStatus::default()
+        }
+    }
+
+    /// Runs the `ready` probe of one of a node's programs, if it has one.
+    pub(super) async fn probe_program(&self, member: &Member, name: &str) -> Result<(), String> {
+        let program = self.role_of(member).file.extensions().programs.get(name);
+        let Some(ready) = program.and_then(|it| it.ready.as_ref()) else { return Ok(()) };
+        self.probe_member(member, ready).await.map_err(|why| format!("the program `{name}`: {why}"))
+    }
+
+    async fn check_programs_and_port(&self, member: &Member) -> Result<(), String> {
+        let file = &self.role_of(member).file;
+        for name in file.extensions().programs.keys() {
+            self.probe_program(member, name).await?;
+        }
+        let (node, ready) = (&*member.id, file.ready.as_ref());
+        let has_port = self.client_address(member).port() != 0;
+        match (if has_port { self.try_connect(member).await } else { Ok(()) }, ready) {
             (Ok(()), None) => Ok(()),
             (Ok(()), Some(ready)) => self.probe_member(member, ready).await,
             (Err(closed), Some(ready))
@@ -123,11 +144,6 @@ impl ClusterFileAdapter {
                 }
             }
             (Err(closed), _) => Err(closed),
-        };
-        NodeStatus {
-            ready: result.is_ok(),
-            said: result.err().unwrap_or_else(|| "ready".into()),
-            ..NodeStatus::default()
         }
     }
 
@@ -171,7 +187,7 @@ impl ClusterFileAdapter {
                 return Ok(());
             }
             if n_open == 0 && limit.is_over() {
-                let port = self.settings.cluster.port;
+                let port = self.client_address(&members[0]).port();
                 bail!(
                     "all nodes report that they are ready, but none accepts client connections on \
                      port {port}"

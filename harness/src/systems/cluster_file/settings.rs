@@ -14,7 +14,6 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
-use super::ClusterFileAdapter;
 use super::certificates::OPENSSL;
 use super::claims::OptionalOperation;
 use super::container::NodeImage;
@@ -25,7 +24,8 @@ use super::http_client::HttpProtocol;
 use super::leaders::LeaderTracker;
 use super::members::JoiningNodes;
 use super::readiness::ClientPortTracker;
-use super::span::ClusterFileDuration;
+use super::{ClusterFileAdapter, OpenRole};
+
 use crate::client::NodeBinding;
 use crate::image;
 use crate::sandbox::user::is_scratch;
@@ -65,6 +65,8 @@ impl ClusterFileSettings {
     /// Number of nodes if neither `--nodes` nor the cluster file sets it.
     pub(crate) const DEFAULT_NODES: u32 = 3;
 
+    pub(super) const NODES_MAX: u32 = 100;
+
     /// Parses `text`, the contents of the cluster file at `path`.
     ///
     /// # Errors
@@ -79,13 +81,12 @@ impl ClusterFileSettings {
         let nodes = if cluster.describes_existing_cluster() {
             u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX)
         } else {
-            nodes
+            cluster.n_nodes_in_roles().unwrap_or(nodes)
         };
-        // A command that runs inside an image is not a program on this machine.
-        let run = Some(&cluster.run).filter(|_| cluster.image.is_none());
-        let lines = [run, cluster.client.as_ref(), cluster.init.as_ref()];
-        let programs =
-            lines.into_iter().flatten().flat_map(|line| referenced_files(line, &files, find));
+        let mut lines = cluster.host_start_commands();
+        lines.extend(cluster.client.clone());
+        lines.extend(cluster.role_files().into_iter().filter_map(|(_, file)| file.init));
+        let programs = lines.iter().flat_map(|line| referenced_files(line, &files, find));
         let hashed = |path: PathBuf| Some((path.clone(), sha256(&path).ok()?));
         let programs = programs.filter_map(hashed).collect();
         let mut settings = ClusterFileSettings { name, nodes, programs, files, cluster };
@@ -142,7 +143,7 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn port(&self) -> u16 {
-        self.cluster.port
+        self.serving_files().next().map_or(0, |file| file.port)
     }
 
     fn supported_operations(&self) -> &'static [ClientFunction] {
@@ -224,26 +225,33 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn recovery_times(&self) -> Option<StoreRecoveryTimes> {
-        let ClusterFile { returns, takes_over, .. } = &self.cluster;
-        let is_known = returns.is_some() || takes_over.is_some();
-        is_known.then(|| StoreRecoveryTimes {
-            restart_ms: returns.map_or(0, ClusterFileDuration::as_ms),
-            failover_ms: takes_over.map_or(0, ClusterFileDuration::as_ms),
+        self.roles().into_iter().filter_map(|role| role.times).reduce(|slowest, times| {
+            StoreRecoveryTimes {
+                restart_ms: slowest.restart_ms.max(times.restart_ms),
+                failover_ms: slowest.failover_ms.max(times.failover_ms),
+            }
         })
     }
 
     fn validate(&self) -> Result<(), String> {
-        if !(1..=100).contains(&self.nodes) {
+        if !(1..=Self::NODES_MAX).contains(&self.nodes) {
             return Err(format!(
                 "--nodes {}: the number of nodes must be between 1 and 100",
                 self.nodes
             ));
         }
-        self.cluster.validate()
+        self.cluster.validate()?;
+        match self.cluster.n_nodes_in_roles().filter(|count| *count != self.nodes) {
+            Some(count) => Err(format!(
+                "the roles have {count} nodes, not {}; resize a role with `--nodes ROLE=COUNT`",
+                self.nodes
+            )),
+            None => Ok(()),
+        }
     }
 
     fn capabilities(&self) -> Vec<Capability> {
-        let leader = self.cluster.leader.as_ref().map(|_| Capability::Leader);
+        let leader = self.roles().iter().any(|role| role.has_leader).then_some(Capability::Leader);
         if self.cluster.describes_existing_cluster() {
             return leader.into_iter().collect();
         }
@@ -269,7 +277,8 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn default_client_node_binding(&self) -> NodeBinding {
-        if self.cluster.leader.is_some() { NodeBinding::Follow } else { NodeBinding::Node }
+        let has_leader = self.roles().iter().any(|it| it.serves_clients && it.has_leader);
+        if has_leader { NodeBinding::Follow } else { NodeBinding::Node }
     }
 
     /// Returns whether a healthy node may refuse client requests. That is possible in three cases:
@@ -277,8 +286,9 @@ impl SystemSettings for ClusterFileSettings {
     /// - It uses HTTP, where a node may answer with a redirect.
     /// - It has a `ready` command, which a node may pass without serving clients.
     fn followers_may_refuse_requests(&self) -> bool {
-        let ClusterFile { leader, http, ready, .. } = &self.cluster;
-        leader.is_some() || http.is_some() || ready.is_some()
+        self.roles_with_files().iter().any(|(role, file)| {
+            role.serves_clients && (role.has_leader || file.http.is_some() || file.ready.is_some())
+        })
     }
 
     fn is_from_cluster_file(&self) -> bool {
@@ -304,16 +314,17 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn default_program(&self) -> Result<(PathBuf, String)> {
-        if let Some(image) = &self.cluster.image {
+        if let Some(image) = self.cluster.images().first() {
             let unpacked = image::open_image(image, &self.files)?;
             return Ok((unpacked.dir, unpacked.image.name));
         }
         if let Some(own) = self.configured_program().map_err(|why| anyhow!(why))? {
             return Ok((own, String::new()));
         }
-        let line = if self.is_existing_cluster() { self.cluster.client.as_ref() } else { None };
-        let line = line.unwrap_or(&self.cluster.run);
-        let first = referenced_files(line, &self.files, find_program).into_iter().next();
+        let mut lines = self.cluster.host_start_commands();
+        lines.extend(self.cluster.client.clone().filter(|_| self.is_existing_cluster()));
+        let first =
+            lines.iter().flat_map(|line| referenced_files(line, &self.files, find_program)).next();
         let path = first
             .context("cannot identify the program under test from the cluster file's commands")?;
         Ok((path, String::new()))
@@ -423,8 +434,8 @@ impl ClusterFileSettings {
             ));
         }
         let path = std::env::var("PATH").unwrap_or_default();
-        let source = self.open_image(program)?;
-        let program = match program.filter(|_| source.is_none()) {
+        let (tested, has_images) = (program, !self.cluster.images().is_empty());
+        let program = match tested.filter(|it| !has_images || it.path.is_file()) {
             Some(program) => {
                 self.check_nodes_would_run(&program.path).map_err(|why| anyhow!(why))?;
                 Some(program.path.clone())
@@ -444,13 +455,20 @@ impl ClusterFileSettings {
             settings.cluster = settings.cluster.with_program(program);
         }
         let version = settings.query_version(&path, program.as_deref());
-        let version = version.or_else(|| source.as_ref().map(NodeImage::display_name));
+        let open =
+            |(role, file)| Ok(OpenRole { image: self.open_image(&file, tested)?, role, file });
+        let roles: Vec<OpenRole> =
+            settings.roles_with_files().into_iter().map(open).collect::<Result<_>>()?;
+        let version = version.or_else(|| {
+            roles.iter().find_map(|open| open.image.as_ref()).map(NodeImage::display_name)
+        });
         let places = self.cluster.resolve_nodes().map_err(|why| anyhow!(why))?;
         Ok(ClusterFileAdapter {
             settings,
             existing_nodes: places,
             program,
-            image: source,
+            roles,
+            founders: OnceLock::new(),
             path,
             version,
             requests,

@@ -9,13 +9,15 @@ use squall_nemeses::fault::clock::{ClockFault, ClockFaultKind};
 use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope, TornWriteFault};
 use squall_nemeses::fault::links::LinkSelector;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
-use squall_nemeses::{Capability, Fault, FaultMechanism, FaultRng, TargetChoice, Topology};
+use squall_nemeses::{Fault, FaultMechanism, FaultRng, TargetChoice, Topology};
 
 use super::{EpisodeStep, FaultMilestone, FaultMoment, StepTarget, can_end_on_event};
 use crate::codec;
+use crate::plan::schedule::aim::FaultAim;
 use crate::plan::schedule::trigger::FaultTrigger;
-use crate::plan::{FaultInjection, RunPlan, fault_info, node_names};
+use crate::plan::{FaultInjection, RunPlan, fault_info};
 use crate::seed::{generator, shuffle};
+use crate::systems::roles::NodeRole;
 
 /// Failover time that is assumed if the system declares none, as a fraction of its settle time.
 const SETTLE_TIMES_PER_FAILOVER: u64 = 3;
@@ -38,10 +40,15 @@ pub(crate) struct StorePace {
 }
 
 impl StorePace {
+    /// Returns the pace of the slowest role.
     pub(crate) fn from_plan(plan: &RunPlan) -> StorePace {
+        StorePace::for_role(plan, &plan.system.all_nodes_as_one_role())
+    }
+
+    pub(crate) fn for_role(plan: &RunPlan, role: &NodeRole) -> StorePace {
         let latency_ms = plan.topology.as_ref().map_or(0, Topology::max_latency_us).div_ceil(1_000);
         let settings = plan.system.settings();
-        match settings.recovery_times() {
+        match role.times.filter(|it| it.failover_ms > 0).or(settings.recovery_times()) {
             Some(times) if times.failover_ms > 0 => StorePace {
                 failover_ms: times.failover_ms,
                 patience_ms: times.fault_duration_ms().end() + 25 * latency_ms,
@@ -86,6 +93,8 @@ impl AddedStep {
 pub(super) struct EpisodeBuilder<'a> {
     plan: &'a RunPlan,
     intensity: RangeInclusive<u32>,
+    /// The role or program that the current episode targets.
+    aim: FaultAim,
     pub(super) pace: StorePace,
     pub(super) rng: ChaCha8Rng,
     schedule: Vec<FaultInjection>,
@@ -101,6 +110,7 @@ impl<'a> EpisodeBuilder<'a> {
         EpisodeBuilder {
             plan,
             intensity,
+            aim: FaultAim::whole_cluster(&plan.system),
             pace: StorePace::from_plan(plan),
             rng: generator(plan.seed, "schedule.episodes"),
             schedule: Vec::new(),
@@ -108,6 +118,12 @@ impl<'a> EpisodeBuilder<'a> {
             episode_start: 0,
             earliest_ms: plan.timing.warm_up_ms,
         }
+    }
+
+    /// Makes the following steps target a role or a program.
+    pub(super) fn aim_at(&mut self, aim: &FaultAim) {
+        self.pace = StorePace::for_role(self.plan, &aim.role);
+        self.aim = aim.clone();
     }
 
     /// Returns whether the fault phase could have time for another episode.
@@ -150,6 +166,7 @@ impl<'a> EpisodeBuilder<'a> {
         let first_id = self.schedule.len() as u64;
         let mut step =
             AddedStep { ids: first_id..first_id, scope, kind: "", forces_failover: false };
+
         for fault in self.draw_faults(kind, scope) {
             let on = match scope {
                 StepScope::One(target) if is_aimed_at_a_node(&fault) => Some(target),
@@ -159,11 +176,12 @@ impl<'a> EpisodeBuilder<'a> {
             step.forces_failover = on == Some(StepTarget::Leader) && self.forces_failover(&fault);
             let for_ms = if fault.is_momentary() { 0 } else { self.pace.patience_ms };
             let when = self.draw_trigger(&fault);
-            self.schedule.push(FaultInjection {
+            let injection = FaultInjection {
                 when,
                 episode: Some(EpisodeStep { number: self.episode_number, after, until: None, on }),
                 ..FaultInjection::new(step.ids.end, 0, for_ms, fault)
-            });
+            };
+            self.schedule.push(self.aim.apply(injection, &mut self.rng));
             step.ids.end += 1;
         }
         step
@@ -201,6 +219,22 @@ impl<'a> EpisodeBuilder<'a> {
                 delay.quality.jitter_us = delay.quality.jitter_us.min(delay_us / 4);
             }
         }
+    }
+
+    /// Makes the partition `step` cut the leader off from its role in both directions.
+    pub(super) fn isolate_leader(&mut self, step: &mut AddedStep) {
+        let fault = Fault::Partition(PartitionFault {
+            shape: PartitionShape::IsolateOne { target: TargetChoice::Leader },
+        });
+        step.forces_failover = self.forces_failover(&fault);
+        for injection in self.injections_mut(step) {
+            (injection.fault, injection.cut_from) = (fault.clone(), Vec::new());
+        }
+    }
+
+    /// Extends the power failure `step` from all nodes of a role to the whole cluster.
+    pub(super) fn extend_to_all_roles(&mut self, step: &AddedStep) {
+        self.injections_mut(step).for_each(|injection| injection.role = None);
     }
 
     /// Makes most clients stop writing during `step`.
@@ -245,9 +279,8 @@ impl<'a> EpisodeBuilder<'a> {
     }
 
     fn forces_failover(&self, fault: &Fault) -> bool {
-        let declares_failover =
-            self.plan.system.settings().recovery_times().is_some_and(|it| it.failover_ms > 0);
-        let has_successor = self.plan.system.nodes() >= if declares_failover { 2 } else { 3 };
+        let declares_failover = self.aim.role.times.is_some_and(|it| it.failover_ms > 0);
+        let has_successor = self.aim.role.nodes.len() >= if declares_failover { 2 } else { 3 };
         let disables_target = match fault {
             Fault::Partition(PartitionFault { shape }) => match shape {
                 PartitionShape::OneWay { muted } => muted.len() == 1,
@@ -269,9 +302,9 @@ impl<'a> EpisodeBuilder<'a> {
     /// Draws the faults of a step: usually one, or one per node if the kind has no form that
     /// targets all nodes.
     fn draw_faults(&mut self, kind: &str, scope: StepScope) -> Vec<Fault> {
-        let mut order = node_names(self.plan.system.nodes());
+        let mut order = self.aim.role.nodes.clone();
         shuffle(&mut order, &mut self.rng);
-        let has_leader = self.plan.system.capabilities().contains(&Capability::Leader);
+        let has_leader = self.aim.role.has_leader;
         let is_cluster_wide = matches!(kind, "power" | "torn")
             || fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Links);
         let targets = match scope {
@@ -293,7 +326,7 @@ impl<'a> EpisodeBuilder<'a> {
         target: TargetChoice,
         (scope, order): (StepScope, &[String]),
     ) -> Fault {
-        let capabilities = self.plan.system.capabilities();
+        let capabilities = self.aim.capabilities(&self.plan.system);
         let mut fault_rng = FaultRng::new(order, &capabilities, &mut self.rng);
         fault_rng.topology = self.plan.topology.as_ref();
         fault_rng.intensity = self.intensity.clone();

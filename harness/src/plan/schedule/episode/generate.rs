@@ -9,6 +9,8 @@
 //! and a partition that isolates a single node (Alquraan et al., "An Analysis of
 //! Network-Partitioning Failures in Cloud Systems", OSDI 2018).
 
+mod roles;
+
 use std::ops::RangeInclusive;
 
 use rand::RngExt;
@@ -19,6 +21,7 @@ use super::FaultMoment;
 pub(crate) use super::builder::StorePace;
 use super::builder::{AddedStep, EpisodeBuilder, FOLLOWER, LEADER, StepScope};
 use super::mix::{FaultMix, FaultPart};
+use crate::plan::schedule::aim::FaultAim;
 use crate::plan::{INJECTIONS_MAX, RunPlan, fault_info};
 use crate::seed::generator;
 
@@ -56,6 +59,8 @@ pub(crate) struct EpisodeRecipe {
     pub(crate) concurrent_kills: bool,
     /// Range from which each fault's intensity is drawn, from 0 to 100.
     pub(crate) intensity: RangeInclusive<u32>,
+    /// The roles and programs that the episodes target; all of them if empty.
+    pub(crate) aims: Vec<FaultAim>,
 }
 
 impl RunPlan {
@@ -66,7 +71,8 @@ impl RunPlan {
             steps: EpisodeBuilder::new(self, recipe.intensity.clone()),
             mix: FaultMix::generate(&recipe.kinds, &mut generator(self.seed, "schedule.mix")),
             concurrent_kills: recipe.concurrent_kills,
-            n_nodes: self.system.nodes(),
+            n_nodes: 0,
+            spans_roles: self.system.has_roles() && recipe.aims.is_empty(),
             start: None,
             last_kill: None,
             has_failed_over: false,
@@ -74,10 +80,14 @@ impl RunPlan {
         // Leave room for the largest episode: three faults on each of 100 nodes.
         let has_room = |steps: &EpisodeBuilder<'_>| steps.n_injections() + 300 <= INJECTIONS_MAX;
         let mut pairs = recipe.pairs.iter();
+        let mut turns = roles::EpisodeTurns::new(self, recipe);
         while composer.steps.has_time_left() && has_room(&composer.steps) {
             let last = match pairs.next() {
-                Some(pair) => Some(composer.overlap(pair)),
-                None => composer.compose(),
+                Some(pair) => {
+                    composer.aim_at(turns.random_role());
+                    Some(composer.overlap(pair))
+                }
+                None => composer.compose_turn(&mut turns),
             };
             let Some(last) = last else { break };
             composer.steps.finish_episode();
@@ -94,7 +104,10 @@ struct EpisodeComposer<'a> {
     steps: EpisodeBuilder<'a>,
     mix: FaultMix,
     concurrent_kills: bool,
-    n_nodes: u32,
+    /// Number of nodes in the role of the current episode.
+    n_nodes: usize,
+    /// Whether a power failure may hit several roles at once.
+    spans_roles: bool,
     /// The start of the next episode; `None` for the first.
     start: Option<FaultMoment>,
     /// The latest kill, for as long as another kill has to wait for it.
@@ -149,6 +162,13 @@ impl EpisodeComposer<'_> {
             None => after,
         };
         let step = self.steps.add(kind, scope, after);
+        if self.spans_roles
+            && scope == StepScope::All
+            && is_power_failure(kind)
+            && self.percent() < 50
+        {
+            self.steps.extend_to_all_roles(&step);
+        }
         if kind == "kill" && !self.concurrent_kills {
             self.last_kill = Some(step.clone());
         }

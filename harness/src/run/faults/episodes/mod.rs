@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use squall_nemeses::Capability;
+
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{Instrument, info_span};
 
 use self::targets::{StepVictim, point_at};
 use super::engine::{FaultEngine, FaultWindow};
+use super::groups::leaders_by_group;
 use super::inject::InjectionOutcome;
 use super::stages::to_json;
 use crate::plan::schedule::episode::FaultMilestone::{Healed, Injected, Recovered, Served};
@@ -43,24 +44,22 @@ const TIME_LEFT_MIN: Duration = Duration::from_millis(150);
 /// Runs the steps of all episodes.
 pub(super) struct EpisodeRunner {
     engine: Arc<FaultEngine>,
-    /// The store's typical failover time.
-    failover: Duration,
-    /// Time after which a failover is no longer awaited.
-    patience: Duration,
-    has_leader_probe: bool,
+    /// The pace of each role. `None` stands for the whole cluster.
+    paces: BTreeMap<Option<String>, StorePace>,
     window: FaultWindow,
 }
 
 impl EpisodeRunner {
     pub(super) fn new(engine: &Arc<FaultEngine>, plan: &RunPlan, window: FaultWindow) -> Arc<Self> {
-        let pace = StorePace::from_plan(plan);
-        Arc::new(EpisodeRunner {
-            engine: Arc::clone(engine),
-            failover: Duration::from_millis(pace.failover_ms),
-            patience: Duration::from_millis(pace.patience_ms),
-            has_leader_probe: plan.system.capabilities().contains(&Capability::Leader),
-            window,
-        })
+        let roles = engine.cluster.roles().iter();
+        let paces = roles.map(|role| (Some(role.name.clone()), StorePace::for_role(plan, role)));
+        let paces = paces.chain([(None, StorePace::from_plan(plan))]).collect();
+        Arc::new(EpisodeRunner { engine: Arc::clone(engine), paces, window })
+    }
+
+    /// Returns the time after which the failover that `step` causes is no longer awaited.
+    fn patience(&self, step: &FaultInjection) -> Duration {
+        Duration::from_millis(self.paces[&step.role].patience_ms)
     }
 
     /// Runs the episodes of `schedule` in order, until the fault phase ends. Steps for which no time
@@ -110,15 +109,14 @@ impl EpisodeRunner {
                     self.engine.record_skipped_fault(&planned, why, InjectionOutcome::Skipped);
                 }
                 Ok(victim) => {
-                    let is_leader_known = victim.as_ref().is_some_and(|it| it.is_leader_known);
                     let fault = async {
-                        self.inject_and_heal(planned, victim).await?;
+                        self.inject_and_heal(planned.clone(), victim.as_ref()).await?;
                         [Injected, Healed].into_iter().for_each(|it| progress.reach(id, it));
-                        let _ = timeout_at(end, self.wait_for_recovery(id)).await;
+                        let _ = timeout_at(end, self.wait_for_recovery(&planned)).await;
                         anyhow::Ok(())
                     };
                     let failover = async {
-                        self.wait_for_service(id, is_leader_known).await;
+                        self.wait_for_service(&planned, victim.as_ref()).await;
                         progress.reach(id, Served);
                         std::future::pending().await
                     };
@@ -148,7 +146,7 @@ impl EpisodeRunner {
             self.engine.progress.wait_for(other, Injected).await;
         }
         match step.on {
-            Some(target) => self.find_victim(target, planned.id).await.map(Some),
+            Some(target) => self.find_victim(target, planned).await.map(Some),
             None => Ok(None),
         }
     }
@@ -156,11 +154,12 @@ impl EpisodeRunner {
     async fn inject_and_heal(
         &self,
         mut injection: FaultInjection,
-        victim: Option<StepVictim>,
+        victim: Option<&StepVictim>,
     ) -> Result<()> {
         if let Some(StepVictim { node, .. }) = victim {
-            point_at(&mut injection, &node, &self.engine.cluster.member_names());
-            self.engine.progress.record_target(injection.id, Some(node));
+            let nodes = injection.nodes_in_scope(self.engine.cluster.roles());
+            point_at(&mut injection, node, &nodes);
+            self.engine.progress.record_target(injection.id, Some(node.clone()));
         }
         let event = match &injection.when {
             Some(when) => {
@@ -176,15 +175,22 @@ impl EpisodeRunner {
         self.engine.inject_and_heal(&injection, event, self.window).await
     }
 
-    /// Waits until the store has acknowledged a write despite step `id`, or after its heal.
-    async fn wait_for_service(&self, id: u64, is_leader_known: bool) {
-        let injected_at = self.engine.progress.wait_for(id, Injected).await;
+    /// Waits until the store has acknowledged a write despite a step, or after its heal.
+    async fn wait_for_service(&self, planned: &FaultInjection, victim: Option<&StepVictim>) {
+        let (id, failover) =
+            (planned.id, Duration::from_millis(self.paces[&planned.role].failover_ms));
+        let is_leader_known = victim.is_some_and(|it| it.is_leader_known);
+        let mut injected_at = self.engine.progress.wait_for(id, Injected).await;
+        if let Some(victim) = victim.filter(|victim| !victim.groups.is_empty()) {
+            self.wait_for_successors(planned, &victim.groups).await;
+            injected_at = Instant::now();
+        }
         loop {
             let step = self.engine.progress.step(id);
             let is_healed = step.reached_at(Healed).is_some();
             // Without a single known leader, other shards or other replicas may serve all along.
             let needs_time = !is_leader_known && !is_healed && !step.disabled.is_empty();
-            let since = if needs_time { injected_at + self.failover } else { injected_at };
+            let since = if needs_time { injected_at + failover } else { injected_at };
             let writers = self.engine.activity.writes.nodes_since(since);
             if writers.iter().any(|node| is_healed || !step.disabled.contains(node)) {
                 return;
@@ -193,21 +199,34 @@ impl EpisodeRunner {
         }
     }
 
-    /// Waits until the nodes that step `id` restarted are ready, and the store has acknowledged a
+    /// Waits until each of `groups` has a leader that no step has disabled, or the step is healed.
+    async fn wait_for_successors(&self, planned: &FaultInjection, groups: &[String]) {
+        while self.engine.progress.step(planned.id).reached_at(Healed).is_none() {
+            let leaders =
+                leaders_by_group(&self.engine.cluster, &self.unaffected_nodes(planned)).await;
+            if groups.iter().all(|group| leaders.contains_key(group)) {
+                return;
+            }
+            sleep(RESTART_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the nodes that a step restarted are ready, and the store has acknowledged a
     /// write since the heal.
-    async fn wait_for_recovery(&self, id: u64) {
+    async fn wait_for_recovery(&self, planned: &FaultInjection) {
+        let (id, patience) = (planned.id, self.patience(planned));
         let (step, cluster) = (self.engine.progress.step(id), &self.engine.cluster);
         let restarted: BTreeSet<&String> =
             step.disabled.iter().chain(&step.target).filter(|_| step.restarts_nodes).collect();
         for node in restarted {
             while !cluster.is_down_and_not_a_member(node)
-                && cluster.poll_until_ready(node, self.patience).await.is_err()
+                && cluster.poll_until_ready(node, patience).await.is_err()
             {
                 sleep(RESTART_POLL_INTERVAL).await;
             }
         }
         let healed_at = step.reached_at(Healed).unwrap_or_else(Instant::now);
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + patience;
         while self.engine.activity.has_no_successful_write_since(healed_at)
             && Instant::now() < deadline
         {

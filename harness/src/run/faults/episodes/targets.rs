@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::EpisodeRunner;
 use crate::plan::FaultInjection;
 use crate::plan::schedule::episode::{FaultMilestone, StepTarget};
+use crate::run::faults::groups::leaders_of_targeted_group;
 
 /// Minimum pause between two rounds of leader probes. A slow probe gets a pause of its own length.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -28,47 +29,57 @@ pub(super) struct StepVictim {
     /// Whether the store has exactly one leader, and Squall knows it. Only then does a write on
     /// another node prove that a failover is over or was not needed.
     pub(super) is_leader_known: bool,
+    /// The groups that the node leads, in a store with groups or roles. Such a store may acknowledge
+    /// writes throughout a failover, which is over only when these groups have new leaders.
+    pub(super) groups: Vec<String>,
 }
 
 impl EpisodeRunner {
-    /// Returns the node that `target` means now. `id` varies the choice among followers.
+    /// Returns the node that `target` means now. The step's id varies the choice among equals.
     ///
     /// # Errors
     /// The reason why there is no such node.
     pub(super) async fn find_victim(
         &self,
         target: StepTarget,
-        id: u64,
+        step: &FaultInjection,
     ) -> Result<StepVictim, String> {
-        let none_left = || "all nodes are stopped or cut off".to_owned();
-        match target {
+        let cluster = &self.engine.cluster;
+        let roles = step.roles_in_scope(cluster.roles());
+        let can_lead = roles.iter().any(|role| role.has_leader || role.serves_clients);
+        let leaders = match target {
             StepTarget::SameAs(other) => {
                 let node = self.engine.progress.step(other).target;
                 let node = node.ok_or_else(|| format!("fault {other} had no target"))?;
-                Ok(StepVictim { node, is_leader_known: false })
+                return Ok(StepVictim { node, is_leader_known: false, groups: Vec::new() });
             }
-            StepTarget::Leader => {
-                let leaders = self.wait_for_leaders().await;
-                let is_leader_known = leaders.len() == 1;
-                let node = leaders.into_iter().chain(self.unaffected_nodes()).next();
-                Ok(StepVictim { node: node.ok_or_else(none_left)?, is_leader_known })
-            }
+            _ if !can_lead => Vec::new(),
+            StepTarget::Leader => self.wait_for_leaders(step).await,
             StepTarget::Follower => {
-                let leaders = self.find_leaders(Instant::now() + self.patience).await;
-                let mut nodes = self.unaffected_nodes();
-                let turn = usize::try_from(id).unwrap_or(0).checked_rem(nodes.len());
-                nodes.rotate_left(turn.ok_or_else(none_left)?);
-                nodes.sort_by_key(|node| leaders.contains(node));
-                Ok(StepVictim { node: nodes.remove(0), is_leader_known: leaders.len() == 1 })
+                self.find_leaders(step, Instant::now() + self.patience(step)).await
             }
+        };
+        let mut nodes = self.unaffected_nodes(step);
+        if target == StepTarget::Leader && can_lead {
+            nodes.splice(..0, leaders.iter().cloned());
+        } else {
+            let turn = usize::try_from(step.id).unwrap_or(0).checked_rem(nodes.len());
+            nodes.rotate_left(turn.unwrap_or(0));
+            nodes.sort_by_key(|node| leaders.contains(node));
         }
+        let node = nodes.into_iter().next().ok_or("all nodes are stopped or cut off")?;
+        let groups = match cluster.roles().len() > 1 || roles.iter().any(|role| role.has_groups) {
+            true => cluster.system().led_groups(cluster.member(&node)).await,
+            false => Vec::new(),
+        };
+        Ok(StepVictim { node, is_leader_known: leaders.len() == 1, groups })
     }
 
-    /// Returns the running members that no step has stopped or cut off.
-    fn unaffected_nodes(&self) -> Vec<String> {
+    /// Returns the running members in the scope of `step` that no step has stopped or cut off.
+    pub(super) fn unaffected_nodes(&self, step: &FaultInjection) -> Vec<String> {
         let (active, outsiders) =
             (self.engine.progress.active_steps(), self.engine.cluster.non_member_names());
-        let mut nodes = self.engine.cluster.member_names();
+        let mut nodes = step.nodes_in_scope(self.engine.cluster.roles());
         nodes.retain(|node| {
             self.engine.cluster.is_running(node)
                 && !outsiders.contains(node)
@@ -78,11 +89,11 @@ impl EpisodeRunner {
     }
 
     /// Waits for an election, but no longer than a slow failover takes.
-    async fn wait_for_leaders(&self) -> Vec<String> {
-        let deadline = Instant::now() + self.patience;
+    async fn wait_for_leaders(&self, step: &FaultInjection) -> Vec<String> {
+        let deadline = Instant::now() + self.patience(step);
         loop {
             let began = Instant::now();
-            let leaders = self.find_leaders(deadline).await;
+            let leaders = self.find_leaders(step, deadline).await;
             if !leaders.is_empty() || Instant::now() >= deadline {
                 return leaders;
             }
@@ -92,13 +103,16 @@ impl EpisodeRunner {
 
     /// Returns the unaffected nodes that lead, starting with the one that acknowledged the latest
     /// write.
-    async fn find_leaders(&self, deadline: Instant) -> Vec<String> {
-        let candidates = self.unaffected_nodes();
+    async fn find_leaders(&self, step: &FaultInjection, deadline: Instant) -> Vec<String> {
+        let (cluster, candidates) = (&self.engine.cluster, self.unaffected_nodes(step));
+        if let Some(leaders) = leaders_of_targeted_group(cluster, step, &candidates).await {
+            return leaders;
+        }
         let active = self.engine.progress.active_steps();
         let injections = active.iter().filter_map(|step| step.reached_at(FaultMilestone::Injected));
         let since = injections.fold(Instant::now() - RECENT, Instant::max);
         let mut writers = self.engine.activity.writes.nodes_since(since);
-        if !self.has_leader_probe {
+        if step.roles_in_scope(cluster.roles()).iter().all(|role| !role.has_leader) {
             writers.retain(|node| candidates.contains(node));
             return writers;
         }

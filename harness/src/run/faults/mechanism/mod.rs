@@ -13,6 +13,7 @@ pub(super) mod disks;
 mod limits;
 mod links;
 pub(super) mod processes;
+pub(super) mod programs;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -8,14 +8,14 @@ use squall_nemeses::process::{self, PauseReport};
 use squall_nemeses::{FaultMechanism, ProbeEvidence};
 use tokio::time::Instant;
 
-use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture};
+use super::{FaultStateUpdate, FaultToVerify, Injector, InjectorFuture, programs};
 use crate::run::cluster::NodeCluster;
 use crate::run::faults::probe::{FaultObservation, FaultVerification};
 use crate::run::faults::run_blocking;
 
 /// Timeout for a signal's effect to show in `/proc`. It takes milliseconds on an idle machine; the
 /// rest allows for load.
-const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that restarted nodes get to confirm the restart by reporting their incarnation numbers. If
 /// another fault delays the response, a running process counts as confirmation.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -89,7 +89,7 @@ impl Injector for ProcessInjector {
             for node in &update.change.pause {
                 update.evidence.extend(self.pause(node).await?);
             }
-            Ok(())
+            programs::apply(&self.cluster, update).await
         })
     }
 
@@ -102,6 +102,9 @@ impl Injector for ProcessInjector {
                 // No process was resumed: the node has been killed, or another fault still pauses
                 // it.
                 return Ok(Some(fault.conclude_heal("the node is no longer paused by this fault")));
+            }
+            if let Some(restarts) = programs::verify_restarts(&self.cluster, fault).await? {
+                return Ok(Some(restarts));
             }
             Ok(Some(verify_restarts(&self.cluster, fault).await))
         })

@@ -88,7 +88,8 @@ impl FaultTriggers {
                 |_| "was not armed, because the store did not recover from the last crash in time",
             )?;
         }
-        let event = self.wait_for_event(&FaultTrigger::CrashPoint {}, Some(request), deadline);
+        let event =
+            self.wait_for_event(&crashes[0], &FaultTrigger::CrashPoint {}, Some(request), deadline);
         let mut event = std::pin::pin!(event);
         // `biased` marks the store as recovering before the trigger is armed.
         let event = tokio::select! {

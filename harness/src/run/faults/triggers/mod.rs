@@ -116,12 +116,13 @@ impl FaultTriggers {
     ) -> Result<FiredTrigger, &'static str> {
         let crash = (*when == FaultTrigger::CrashPoint {})
             .then(|| CrashRequest::from_injection(injection, deadline));
-        self.wait_for_event(when, crash, deadline).await
+        self.wait_for_event(injection, when, crash, deadline).await
     }
 
     /// Waits for the event `when`. `crash` must be set if the event is a crash point.
     async fn wait_for_event(
         &self,
+        injection: &FaultInjection,
         when: &FaultTrigger,
         crash: Option<CrashRequest>,
         deadline: Instant,
@@ -154,14 +155,14 @@ impl FaultTriggers {
             {
                 tokio::select! {
                     event = self.wait_for_watcher_event(when, crash, deadline) => event,
-                    never = self.poll_leader_forever() => match never {},
+                    never = self.poll_leader_forever(injection) => match never {},
                 }
             }
             FaultTrigger::BeforeFsync(_) | FaultTrigger::BeforePacket(_) => {
                 self.wait_for_watcher_event(when, crash, deadline).await
             }
             _ if traces => self.wait_for_watcher_event(when, crash, deadline).await,
-            _ => self.poll_for_leader_change(when, deadline).await,
+            _ => self.poll_for_leader_change(injection, when, deadline).await,
         };
         if let Some(crash) = event.as_ref().and_then(FiredTrigger::crash_point) {
             self.delay_crash(crash, deadline).await;
@@ -192,10 +193,13 @@ impl FaultTriggers {
     }
 
     /// Polls the leader forever, for systems whose traces do not report it.
-    async fn poll_leader_forever(&self) -> Infallible {
+    async fn poll_leader_forever(&self, injection: &FaultInjection) -> Infallible {
         loop {
-            let leader =
-                self.targets.query_roles(NodeRoleQuery::LEADER, &BTreeSet::new()).await.leader;
+            let leader = self
+                .targets
+                .query_roles_in_scope(injection, NodeRoleQuery::LEADER, &BTreeSet::new())
+                .await
+                .leader;
             self.watch.set_leaders(leader.into_iter().collect());
             sleep(LEADER_POLL_INTERVAL).await;
         }
@@ -243,6 +247,7 @@ impl FaultTriggers {
     /// match `when` count, and the initial leader is not a change.
     async fn poll_for_leader_change(
         &self,
+        injection: &FaultInjection,
         when: &FaultTrigger,
         deadline: Instant,
     ) -> Option<FiredTrigger> {
@@ -251,8 +256,11 @@ impl FaultTriggers {
         let mut since = Instant::now();
         while Instant::now() < deadline {
             let began = Instant::now();
-            let leader =
-                self.targets.query_roles(NodeRoleQuery::LEADER, &BTreeSet::new()).await.leader;
+            let leader = self
+                .targets
+                .query_roles_in_scope(injection, NodeRoleQuery::LEADER, &BTreeSet::new())
+                .await
+                .leader;
             if let Some(leader) = leader {
                 let is_new = known.as_ref().is_some_and(|known| *known != leader);
                 n_elected += u64::from(

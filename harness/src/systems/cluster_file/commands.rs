@@ -1,0 +1,101 @@
+//! Lists the commands of a cluster file, wherever in the file they are.
+
+use std::collections::BTreeMap;
+
+use super::ClusterFile;
+use super::program_table::ProgramTable;
+
+/// Text in which variables are replaced, with the path of its field, such as `role.db.run`.
+type NamedTemplates<'a> = Vec<(String, &'a mut String)>;
+
+fn named<'a>(table: &str, fields: Vec<(&str, Option<&'a mut String>)>) -> NamedTemplates<'a> {
+    fields.into_iter().filter_map(|(name, text)| Some((format!("{table}{name}"), text?))).collect()
+}
+
+fn of_programs_and_config<'a>(
+    table: &str,
+    programs: &'a mut BTreeMap<String, ProgramTable>,
+    config: &'a mut BTreeMap<String, String>,
+) -> NamedTemplates<'a> {
+    let commands = programs.iter_mut().flat_map(|(name, it)| {
+        named(
+            &format!("{table}programs.{name}."),
+            vec![("run", it.run.as_mut()), ("ready", it.ready.as_mut())],
+        )
+    });
+    commands
+        .chain(config.iter_mut().map(|(path, text)| (format!("{table}config.{path:?}"), text)))
+        .collect()
+}
+
+/// Returns whether a field of [`ClusterFile::templates_mut`] is a configuration file.
+pub(super) fn is_config_file(field: &str) -> bool {
+    field.ends_with('"')
+}
+
+impl ClusterFile {
+    /// Returns all commands and configuration files.
+    pub(crate) fn templates_mut(&mut self) -> NamedTemplates<'_> {
+        let more = &mut self.usual.extensions;
+        let own = vec![
+            ("init", self.init.as_mut()),
+            ("run", Some(&mut self.run).filter(|run| !run.is_empty())),
+            ("ready", self.ready.as_mut()),
+            ("setup", self.setup.as_mut()),
+            ("client", self.client.as_mut()),
+            ("leader", self.leader.as_mut()),
+            ("leads", more.leads.as_mut()),
+            ("members", self.members.as_mut()),
+            ("join", self.join.as_mut()),
+            ("leave", self.leave.as_mut()),
+            ("version", self.version.as_mut()),
+        ];
+        let mut all = named("", own);
+        all.extend(of_programs_and_config("", &mut more.programs, &mut more.config));
+        for (name, role) in &mut more.role {
+            let table = format!("role.{name}.");
+            let own = vec![
+                ("init", role.init.as_mut()),
+                ("run", role.run.as_mut()),
+                ("ready", role.ready.as_mut()),
+                ("leader", role.leader.as_mut()),
+                ("leads", role.leads.as_mut()),
+            ];
+            all.extend(named(&table, own));
+            all.extend(of_programs_and_config(&table, &mut role.programs, &mut role.config));
+        }
+        for (name, fault) in &mut self.fault {
+            let steps = vec![
+                ("start", Some(&mut fault.start)),
+                ("end", fault.end.as_mut()),
+                ("check", fault.check.as_mut()),
+            ];
+            all.extend(named(&format!("fault.{name}."), steps));
+        }
+        all
+    }
+
+    /// Returns whether the paths in a field of [`ClusterFile::templates_mut`] are those of an image.
+    pub(crate) fn is_inside_image(&self, field: &str) -> bool {
+        let role = field
+            .strip_prefix("role.")
+            .and_then(|rest| self.extensions().role.get(rest.split('.').next()?));
+        let has_image = self.image.is_some() || role.is_some_and(|role| role.image.is_some());
+        has_image && (field.rsplit('.').next() == Some("run") || is_config_file(field))
+    }
+
+    /// Returns the fields that name a program or an image.
+    pub(crate) fn program_paths_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let of_roles = self.usual.extensions.role.values_mut().flat_map(|role| &mut role.image);
+        self.program.iter_mut().chain(&mut self.image).chain(of_roles)
+    }
+
+    /// Returns the commands that start programs of the host, beginning with the roles that serve
+    /// clients.
+    pub(super) fn host_start_commands(&self) -> Vec<String> {
+        let mut files = self.role_files();
+        files.sort_by_key(|(name, _)| !self.role_serves_clients(name));
+        let on_host = files.iter().filter(|(_, file)| file.image.is_none());
+        on_host.flat_map(|(_, file)| file.start_commands()).map(|(_, it)| it.to_owned()).collect()
+    }
+}

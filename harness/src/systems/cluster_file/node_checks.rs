@@ -1,0 +1,126 @@
+//! Validates the fields of a cluster file that say how its nodes start, for each of its roles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ClusterFile, ClusterFileSettings};
+
+use crate::spelling::suggest_or_list;
+
+impl ClusterFile {
+    pub(super) fn validate_nodes(&self) -> Result<(), String> {
+        self.validate_role_tables()?;
+        for (name, file) in self.role_files() {
+            file.validate_one_role(self.role_serves_clients(&name)).map_err(|error| match name
+                .is_empty()
+            {
+                true => error,
+                false => format!("`role.{name}`: {error}"),
+            })?;
+        }
+        self.validate_peer_lists()
+    }
+
+    fn validate_one_role(&self, serves_clients: bool) -> Result<(), String> {
+        let programs = &self.extensions().programs;
+        if self.image.is_none() && self.run.trim().is_empty() && programs.is_empty() {
+            return Err("`run` is missing; set it to the command that starts a node, or list the \
+                        nodes of an existing cluster in `nodes`"
+                .into());
+        }
+        if self.port == 0 && serves_clients {
+            return Err(
+                "`port` is 0 or missing; set it to the port on which the nodes serve clients"
+                    .into(),
+            );
+        }
+        if self.port == 0 && self.ready.is_none() && programs.values().all(|it| it.ready.is_none())
+        {
+            return Err(
+                "`port` and `ready` are both missing; set one, so that Squall can tell when \
+                        a node has started"
+                    .into(),
+            );
+        }
+        self.validate_programs()?;
+        self.validate_config_files()?;
+        self.validate_image_settings()
+    }
+
+    fn validate_role_tables(&self) -> Result<(), String> {
+        let roles = &self.extensions().role;
+        let Some(first) = roles.keys().next() else { return Ok(()) };
+
+        for (name, role) in roles {
+            let invalid = |error: String| format!("`role.{name}`: {error}");
+            check_table_name(name).map_err(invalid)?;
+            let most = ClusterFileSettings::NODES_MAX;
+            if !(1..=most).contains(&role.n_nodes()) {
+                return Err(invalid(format!(
+                    "`count` is {}, but must be between 1 and {most}",
+                    role.n_nodes()
+                )));
+            }
+        }
+        if roles.len() > 1 && roles.values().all(|role| !role.clients) {
+            return Err(format!(
+                "`role.{first}`: neither this nor another role serves clients; add `clients = true` \
+                 to the roles that do"
+            ));
+        }
+        if self.members.is_some() {
+            return Err(
+                "`members`, `join` and `leave` cannot be used with roles; change the membership \
+                        with a `[fault.NAME]` table instead"
+                    .into(),
+            );
+        }
+        check_start_order(
+            "role",
+            &roles.iter().map(|(name, it)| (&**name, it.after.clone())).collect(),
+        )
+    }
+}
+
+/// Checks the name of a role, a program or a peer list, which becomes part of variables and options.
+pub(super) fn check_table_name(name: &str) -> Result<(), String> {
+    let is_allowed = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
+    match name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.chars().all(is_allowed)
+        && name.len() <= 40
+    {
+        true => Ok(()),
+        false => Err(
+            "choose a name of at most 40 letters, digits, `-` and `_` that starts with a letter"
+                .into(),
+        ),
+    }
+}
+
+/// Checks that the `after` fields in `table` name its entries and have no cycle.
+pub(super) fn check_start_order(
+    table: &str,
+    after: &BTreeMap<&str, Vec<String>>,
+) -> Result<(), String> {
+    let known: Vec<&str> = after.keys().copied().collect();
+    for (name, earlier) in after {
+        let invalid = |what: String| Err(format!("`{table}.{name}`: `after` {what}"));
+        if let Some(unknown) = earlier.iter().find(|it| !after.contains_key(it.as_str())) {
+            return invalid(format!(
+                "names `{unknown}`, which does not exist{}",
+                suggest_or_list(unknown, &known)
+            ));
+        }
+        let (mut seen, mut pending) = (BTreeSet::new(), Vec::from_iter(earlier));
+        while let Some(next) = pending.pop() {
+            if next == name {
+                return invalid(format!(
+                    "makes `{name}` wait for itself; remove an entry of the cycle"
+                ));
+            }
+            pending.extend(
+                after.get(next.as_str()).filter(|_| seen.insert(next)).into_iter().flatten(),
+            );
+        }
+    }
+    Ok(())
+}

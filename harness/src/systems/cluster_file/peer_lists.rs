@@ -1,0 +1,119 @@
+//! Computes the variables that describe a node's role and list other nodes: `$ROLE`, `$INDEX`,
+//! `$PORT`, `$PEERS`, `$PEERS_NAME` and `$N_NAME`.
+
+use std::collections::BTreeSet;
+
+use super::format::CommandVariables;
+use super::node_checks::check_table_name;
+use super::{ClusterFile, ClusterFileAdapter, OpenRole};
+use crate::spelling::suggest_or_list;
+use crate::systems::Member;
+
+const LIST_PREFIX: &str = "PEERS_";
+
+/// Turns the name of a role or a list into the end of a variable's name.
+fn variable_suffix(name: &str) -> String {
+    name.to_ascii_uppercase().replace('-', "_")
+}
+
+impl ClusterFile {
+    /// Checks that each `$PEERS_NAME` has one definition, and that the commands use no other.
+    pub(super) fn validate_peer_lists(&self) -> Result<(), String> {
+        let own =
+            self.extensions().peer_lists.keys().map(|name| (format!("peer_lists.{name}"), name));
+        let of_roles = self.extensions().role.iter().flat_map(|(role, table)| {
+            let lists =
+                table.peer_lists.keys().map(move |it| (format!("role.{role}.peer_lists.{it}"), it));
+            std::iter::once((format!("role.{role}"), role)).chain(lists)
+        });
+        let mut defined = BTreeSet::new();
+        for (field, name) in of_roles.chain(own) {
+            check_table_name(name).map_err(|error| format!("`{field}`: {error}"))?;
+            let variable = format!("{LIST_PREFIX}{}", variable_suffix(name));
+            if let Some(variable) = defined.replace(variable) {
+                return Err(format!(
+                    "`{field}`: `${variable}` is defined twice; choose another name"
+                ));
+            }
+        }
+        let defined: Vec<&str> = defined.iter().map(String::as_str).collect();
+        for (field, text) in
+            self.clone().templates_mut().into_iter().filter(|_| !defined.is_empty())
+        {
+            let text = text.replace("$$", "").replace("${", "$");
+            let is_in_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
+            let mut used =
+                text.split('$').skip(1).filter_map(|it| it.split(|char| !is_in_name(char)).next());
+            // A command may assign a shell variable of its own.
+            let is_unknown = |it: &&str| {
+                it.starts_with(LIST_PREFIX)
+                    && !defined.contains(it)
+                    && !text.contains(&format!("{it}="))
+            };
+            if let Some(name) = used.find(is_unknown) {
+                return Err(format!(
+                    "`{field}` uses the unknown list `${name}`{}",
+                    suggest_or_list(name, &defined)
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ClusterFileAdapter {
+    /// Adds the variables of the role of `member`, and the lists of `members`.
+    pub(super) fn with_role_variables(
+        &self,
+        variables: CommandVariables,
+        member: &Member,
+        members: &[Member],
+    ) -> CommandVariables {
+        // A command that runs against one node is given no other members.
+        let members = self
+            .founders
+            .get()
+            .filter(|_| members.len() == 1 || self.settings.cluster.has_roles())
+            .map_or(members, Vec::as_slice);
+        let list = |role: Option<&OpenRole>, format: &str| {
+            let listed =
+                members.iter().filter(|peer| role.is_none_or(|it| it.role.contains(&peer.id)));
+            let entry = |peer: &Member| self.with_identity(variables.clone(), peer).expand(format);
+            listed.map(entry).collect::<Vec<_>>().join(",")
+        };
+        let mut all = self.with_identity(variables.clone(), member);
+        let variable = |name: &str| format!("{LIST_PREFIX}{}", variable_suffix(name));
+        for (name, format) in &self.settings.cluster.extensions().peer_lists {
+            all = all.with(&variable(name), list(None, format));
+        }
+        for open in self.roles.iter().filter(|open| !open.role.name.is_empty()) {
+            let (name, count) = (&open.role.name, open.role.nodes.len().to_string());
+            let peers = list(Some(open), open.file.peers.as_deref().unwrap_or("$IP"));
+            if *name == self.role_of(member).role.name {
+                all = all.with("PEERS", peers.clone()).with("N", count.clone());
+            }
+            all = all
+                .with(&variable(name), peers)
+                .with(&format!("N_{}", variable_suffix(name)), count);
+            for (name, format) in &open.file.extensions().peer_lists {
+                all = all.with(&variable(name), list(Some(open), format));
+            }
+        }
+        all
+    }
+
+    /// Sets the variables that identify `member`. A file without roles gets no new ones, because its
+    /// programs may read a variable such as `PORT`.
+    fn with_identity(&self, variables: CommandVariables, member: &Member) -> CommandVariables {
+        let OpenRole { role, file, .. } = self.role_of(member);
+        let variables = variables.with_member(member);
+        if role.name.is_empty() {
+            return variables;
+        }
+        let index = role.nodes.iter().position(|node| *node == member.id).unwrap_or(0) + 1;
+        variables
+            .with("ROLE", role.name.clone())
+            .with("INDEX", index.to_string())
+            .with("PORT", file.port.to_string())
+    }
+}
