@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
+use super::roles::{RecordedRole, node_of};
 use super::timeline::{InjectionRecord, Timeline};
 use super::vacuity::is_conclusive;
 use crate::history::History;
@@ -105,7 +106,7 @@ fn longest_connected_majority_ns(header: &HistoryHeader, faults: &[InjectionInte
             && now
                 .map(|fault| parse_fault_effect(fault.injection))
                 .collect::<Option<Vec<NodeFaultEffect>>>()
-                .is_some_and(|effects| has_connected_majority(&header.nodes, &effects))
+                .is_some_and(|effects| has_connected_majority(header, &effects))
     });
     spans.map(|span| span[1] - span[0]).max().unwrap_or(0)
 }
@@ -115,9 +116,11 @@ pub(super) fn parse_fault_effect(injection: &InjectionRecord) -> Option<NodeFaul
     NodeFaultEffect::deserialize(injection.resolved.as_ref()?.get("resolved")?.get("state")?).ok()
 }
 
-/// Returns whether a majority of the nodes is up, unpaused and mutually connected. The search is
-/// greedy: it may miss a majority, but never reports a false one.
-pub(super) fn has_connected_majority(nodes: &[String], effects: &[NodeFaultEffect]) -> bool {
+/// Returns whether a majority of every role is up, unpaused and connected, to each other and to the
+/// other majorities. A node that lacks one of its programs does not count. The search is greedy: it
+/// may miss a majority, but never reports a false one.
+pub(super) fn has_connected_majority(header: &HistoryHeader, effects: &[NodeFaultEffect]) -> bool {
+    let (nodes, roles) = (&header.nodes, RecordedRole::from_header(header));
     let cuts: BTreeSet<(&str, &str)> = effects
         .iter()
         .flat_map(|effect| &effect.cuts)
@@ -126,7 +129,7 @@ pub(super) fn has_connected_majority(nodes: &[String], effects: &[NodeFaultEffec
     let unavailable: BTreeSet<&str> = effects
         .iter()
         .flat_map(|effect| effect.down.iter().chain(&effect.paused))
-        .map(String::as_str)
+        .map(|process| node_of(process))
         .collect();
     let named = |name: &str| nodes.iter().any(|node| node == name);
     if !cuts.iter().all(|(from, to)| named(from) && named(to)) {
@@ -144,7 +147,9 @@ pub(super) fn has_connected_majority(nodes: &[String], effects: &[NodeFaultEffec
                 clique.push(node);
             }
         }
-        2 * clique.len() > nodes.len()
+        roles.iter().filter(|role| !role.nodes.is_empty()).all(|role| {
+            2 * clique.iter().filter(|node| role.contains(node)).count() > role.nodes.len()
+        })
     })
 }
 

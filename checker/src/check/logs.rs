@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::crash::node_never_became_ready;
 use super::ending;
+use super::roles::RecordedRole;
 use super::timeline::Timeline;
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass};
@@ -131,9 +132,10 @@ impl LoggedLeaderConflict {
 }
 
 /// Returns each term with two leaders, once. A node that repeats its claim, after a restart or
-/// because its log was rewritten, is not a conflict.
+/// because its log was rewritten, is not a conflict. Each role has its own terms.
 fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
-    let mut first: BTreeMap<(Option<String>, u64), (String, u64, bool)> = BTreeMap::new();
+    let roles = history.header.as_ref().map(RecordedRole::from_header).unwrap_or_default();
+    let mut first: BTreeMap<_, (String, u64, bool)> = BTreeMap::new();
     let mut found = Vec::new();
     for mark in &history.marks {
         let Some(MatchedLogLine::LoggedLeader { node, group, term, decides }) =
@@ -142,8 +144,10 @@ fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
             continue;
         };
         let at_ns = mark.event.time;
-        let (before, before_ns, is_reported) =
-            first.entry((group.clone(), term)).or_insert_with(|| (node.clone(), at_ns, false));
+        let role = roles.iter().position(|role| role.contains(&node));
+        let (before, before_ns, is_reported) = first
+            .entry((role, group.clone(), term))
+            .or_insert_with(|| (node.clone(), at_ns, false));
         if *before == node || *is_reported {
             continue;
         }

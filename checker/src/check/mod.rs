@@ -27,6 +27,8 @@ mod outages;
 mod rare_states;
 mod readiness;
 #[doc(hidden)]
+pub mod roles;
+#[doc(hidden)]
 pub mod serving;
 mod siblings;
 #[cfg(test)]

@@ -95,7 +95,7 @@ fn fault_forces_election(
         2 * (header.nodes.len() - n_cut_off.min(header.nodes.len())) <= header.nodes.len();
     let is_unavailable = is_listed(&effect.down)
         || (outlasts_election_timeouts && (is_listed(&effect.paused) || is_isolated));
-    is_unavailable && has_connected_majority(&header.nodes, std::slice::from_ref(effect))
+    is_unavailable && has_connected_majority(header, std::slice::from_ref(effect))
 }
 
 /// Returns a warning if the run never exercised a successful retry, although retries were enabled

@@ -264,7 +264,11 @@ fn apply_completion(
     let mut operation = history.operations[index];
     check_same_operation(history, &operation, line)?;
     operation.complete_line = checked_line_number(line_number)?;
-    if operation.node.is_none() {
+    // After a redirect, the completion names the node that answered.
+    let has_moved = |node: &StringOrIntName<'_>| {
+        history.is_recorded_by_squall() && history.node(&operation) != Some(node.as_str())
+    };
+    if operation.node.is_none() || line.node.as_ref().is_some_and(has_moved) {
         operation.node = intern_node(history, line.node.as_ref())?;
     }
     let error = line.error.map(ParsedError::parse).unwrap_or_default();

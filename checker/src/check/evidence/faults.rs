@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{EvidenceCheckInputs, NAMES_MAX, RunEvidence};
+use super::{EvidenceCheckInputs, NAME_CHARS_MAX, NAMES_MAX, RunEvidence};
+use crate::check::roles::{RecordedFaultScope, RecordedRole, mentions, timeline_with_scopes};
 use crate::check::timeline::{InjectionRecord, Timeline};
 use crate::check::{idle, rare_states};
 use crate::history::mark::OUT_OF_REACH;
@@ -66,6 +67,36 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
                  the partition was tested",
             );
         }
+    }
+}
+
+/// Notes each role that no fault reached, although faults reached another role.
+pub(super) fn check_faults_reach_roles(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
+    let reaches = |fault: &InjectionRecord, role: &RecordedRole| {
+        let Some(receipt) = &fault.resolved else { return false };
+        let (resolved, scope) = (&receipt["resolved"], RecordedFaultScope::from_receipt(receipt));
+        if let Some(aimed_at) = scope.role {
+            return aimed_at == role.name || scope.cut_from.contains(&role.name);
+        }
+        let has_targets = resolved["nodes"].as_array().is_some_and(|nodes| !nodes.is_empty());
+        let targets = if has_targets { &resolved["nodes"] } else { resolved };
+        role.nodes.iter().any(|node| mentions(targets, node))
+    };
+    let roles = RecordedRole::from_header(context.header);
+    let timeline = timeline_with_scopes(context.history);
+    let (reached, spared): (Vec<_>, Vec<_>) =
+        roles.iter().partition(|role| timeline.injected().any(|it| reaches(it, role)));
+    let spared: Vec<String> =
+        spared.iter().map(|role| crate::escape::printable(&role.name, NAME_CHARS_MAX)).collect();
+    if let Some(first) = spared.first().filter(|_| !reached.is_empty()) {
+        let noun = if spared.len() == 1 { "role" } else { "roles" };
+        evidence.record_missing_minor_evidence(
+            format!("no fault reached the {noun} {}", spared.join(", ")),
+            format!("use a longer `--time`, or aim a fault, as in `--faults kill@{first}`"),
+        );
     }
 }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::{EvidenceCheckInputs, ObjectKind, RunEvidence, SLOW_RECOVERY_REMEDY, format_name_list};
+use crate::check::roles::nodes_with_clients;
 use crate::check::timeline::Timeline;
 use crate::check::vacuity::observes_state;
 use crate::history::History;
@@ -19,6 +20,15 @@ const FINAL_PHASE: &str = "final";
 
 /// The `f` of the harness event that lists the nodes whose client port never opened.
 pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
+
+/// The `f` of the harness event that says that a node redirected a final read, which then
+/// succeeded: `{"node": "n4", "to": "n1"}`. The read itself names only the node that answered.
+pub const REDIRECTED_READ: &str = "redirected-read";
+
+/// Returns the nodes that redirected a final read to a node that served it.
+pub(in crate::check) fn redirecting_nodes(history: &History) -> impl Iterator<Item = &str> {
+    history.harness_events(REDIRECTED_READ).filter_map(|event| event.value["node"].as_str())
+}
 
 /// How many objects one workload wrote, and how many of them the final reads missed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -171,7 +181,9 @@ pub(super) fn check_final_reads_cover_nodes(
     excused.extend(nodes_down_at(timeline, final_ns));
     let lists = history.harness_events(WITHOUT_CLIENTS).filter_map(|line| line.value.as_array());
     excused.extend(lists.flatten().filter_map(Json::as_str));
-    let nodes = header.nodes.iter().map(String::as_str);
+    excused.extend(redirecting_nodes(history));
+    let nodes = nodes_with_clients(header);
+    let nodes = nodes.iter().map(String::as_str);
     let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
     let one = "is running but did not respond to any final read";
     if let Some(message) =

@@ -10,6 +10,7 @@
 mod access;
 mod faults;
 mod final_reads;
+mod leader_claims;
 mod leaders;
 mod load;
 
@@ -20,11 +21,13 @@ pub use self::access::{OBJECTS_FIELD, ObjectKind, ReadWriteSet, WorkloadTable};
 pub(super) use self::faults::failed_fault_command_output;
 #[doc(hidden)]
 pub use self::faults::fault_rejection_message;
-pub(super) use self::final_reads::final_reads_start_ns;
 #[doc(hidden)]
-pub use self::final_reads::{WITHOUT_CLIENTS, WorkloadWriteCoverage};
+pub use self::final_reads::{REDIRECTED_READ, WITHOUT_CLIENTS, WorkloadWriteCoverage};
+pub(super) use self::final_reads::{final_reads_start_ns, redirecting_nodes};
 #[doc(hidden)]
-pub use self::leaders::{LEADER_CLAIM, LEADER_WATCH};
+pub use self::leader_claims::{LEADER_CLAIM, LeaderClaim, leader_claims};
+#[doc(hidden)]
+pub use self::leaders::{FailoverCount, LEADER_WATCH};
 #[doc(hidden)]
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
@@ -39,6 +42,9 @@ use crate::history::mark::HistoryHeader;
 /// Maximum number of objects or nodes that a message lists.
 const NAMES_MAX: usize = 5;
 
+/// Maximum length of the name of a role or group in a message, in characters.
+const NAME_CHARS_MAX: usize = 40;
+
 /// A summary of what a run actually tested, such as writes, final reads and leader changes, and of
 /// what it failed to test.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -52,6 +58,9 @@ pub struct RunEvidence {
     /// Number of leader changes; `None` if leaders were not watched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_changes: Option<u64>,
+    /// The leader changes of each role and group; empty if the cluster has neither.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failovers: Vec<FailoverCount>,
     /// Number of conclusive operations invoked before the final reads. An operation is conclusive
     /// if it succeeded, or failed and reported the value that it found.
     pub answered_operations: u64,
@@ -102,6 +111,7 @@ impl RunEvidence {
         final_reads::check_final_reads_cover_nodes(&context, &mut evidence);
         faults::check_fault_effects(&context, &mut evidence);
         leaders::check_failover(&context, &mut evidence);
+        faults::check_faults_reach_roles(&context, &mut evidence);
         load::check_concurrency(&context, &mut evidence);
         if fault_notes::clock_fault_limitation_note(history).is_some() {
             for gap in

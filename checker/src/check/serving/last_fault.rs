@@ -1,7 +1,6 @@
 //! Finds the fault that most likely made a node stop serving.
 
-use serde_json::Value;
-
+use crate::check::roles::mentions;
 use crate::check::timeline::{InjectionRecord, Timeline};
 
 /// Returns the last fault on `node`. A fault that targeted the node and was not over when the node
@@ -22,13 +21,4 @@ pub(super) fn last_fault_on<'a>(
         let was_over = fault.healed_ns.is_some_and(|healed_ns| healed_ns < served_ns);
         (is_target(fault) && !was_over, fault.began_ns())
     })
-}
-
-fn mentions(value: &Value, node: &str) -> bool {
-    match value {
-        Value::String(text) => text == node,
-        Value::Array(items) => items.iter().any(|item| mentions(item, node)),
-        Value::Object(fields) => fields.iter().any(|(key, it)| key == node || mentions(it, node)),
-        _ => false,
-    }
 }

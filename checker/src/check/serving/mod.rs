@@ -15,8 +15,9 @@ use self::requests::RequestToNode;
 pub use self::requests::{ReplyClass, SERVICE_PROBE, ServiceProbe};
 use self::window::RecoveryWindow;
 use super::ending;
-use super::evidence::{WITHOUT_CLIENTS, final_reads_start_ns};
+use super::evidence::{WITHOUT_CLIENTS, final_reads_start_ns, redirecting_nodes};
 use super::readiness::STALL_MS;
+use super::roles::nodes_with_clients;
 use super::timeline::{InjectionRecord, ReadinessWaitReason, Timeline};
 use crate::escape::printable;
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
@@ -47,7 +48,7 @@ pub(super) fn check_nodes_serve(
     timeline: &Timeline,
 ) -> (Vec<RuleFinding>, Vec<String>) {
     let Some(run) = ServiceHistory::new(history, timeline) else { return Default::default() };
-    let obliged = (0..run.header.nodes.len()).filter(|node| run.must_serve(*node));
+    let obliged = (0..run.nodes.len()).filter(|node| run.must_serve(*node));
     let findings = obliged.filter_map(|node| run.violation(node).or_else(|| run.suspicion(node)));
     let note = run.first_refusing_node().filter(|_| run.window.is_some()).map(|node| {
         format!(
@@ -59,11 +60,13 @@ pub(super) fn check_nodes_serve(
 }
 
 /// The requests to each node of a complete run whose faults were all healed. Nodes are identified
-/// by their index in the header.
+/// by their index in `nodes`.
 struct ServiceHistory<'a> {
     history: &'a History,
     header: &'a HistoryHeader,
     timeline: &'a Timeline,
+    /// The nodes of the roles that serve clients.
+    nodes: Vec<String>,
     requests: Vec<Vec<RequestToNode>>,
     /// The start of the first fault or, in a run without faults, of the recovery phase.
     faults_ns: u64,
@@ -89,14 +92,16 @@ impl<'a> ServiceHistory<'a> {
             RecoveryWindow { start_ns: recovery_ns, bound_ns: bound_ms.saturating_mul(1_000_000) }
         });
         let final_ns = final_reads_start_ns(timeline);
-        // A retried operation names only the node of its first attempt, so it proves nothing.
+        // A retried operation names only one of the nodes that it tried, so it proves nothing.
         let from_ns = if window.is_some() && is_set(header, "retries") { final_ns } else { 0 };
         let first_fault_ns = timeline.injected().filter_map(InjectionRecord::began_ns).min();
+        let nodes = nodes_with_clients(header);
         Some(ServiceHistory {
             history,
             header,
             timeline,
-            requests: requests::requests_by_node(history, &header.nodes, from_ns),
+            requests: requests::requests_by_node(history, &nodes, from_ns),
+            nodes,
             faults_ns: first_fault_ns.unwrap_or(recovery_ns),
             recovery_ns,
             final_ns,
@@ -107,7 +112,7 @@ impl<'a> ServiceHistory<'a> {
     /// Returns whether the node is an intact member that said that it was ready after the faults,
     /// and kept running. Other rules report a node that is not ready or has crashed.
     fn must_serve(&self, node: usize) -> bool {
-        let name = self.header.nodes[node].as_str();
+        let name = self.nodes[node].as_str();
         let is_listed = |f: &str| {
             let lists = self.history.harness_events(f).filter_map(|event| event.value.as_array());
             lists.flatten().any(|listed| listed.as_str() == Some(name))
@@ -123,7 +128,7 @@ impl<'a> ServiceHistory<'a> {
     /// Returns when the node became ready in the recovery phase.
     fn ready_ns(&self, node: usize) -> Option<u64> {
         let mut waits = self.timeline.readiness.iter().filter(|wait| wait.ok);
-        let name = &self.header.nodes[node];
+        let name = &self.nodes[node];
         let wait = waits.find(|it| it.node == *name && it.after == ReadinessWaitReason::Recovery);
         wait.map(|wait| wait.time_ns)
     }
@@ -142,7 +147,7 @@ impl<'a> ServiceHistory<'a> {
             !self.replied_before_faults(*node, ReplyClass::Served)
                 && self.replied_before_faults(*node, ReplyClass::Refused)
         });
-        node.map(|node| self.header.nodes[node].as_str())
+        node.map(|node| self.nodes[node].as_str())
     }
 
     fn requests_to_others(&self, node: usize) -> impl Iterator<Item = &RequestToNode> {
@@ -189,7 +194,7 @@ impl<'a> ServiceHistory<'a> {
                 RuleFinding::new(SERVING_RULE, Verdict::Unknown, message)
             }
         };
-        let name = &self.header.nodes[node];
+        let name = &self.nodes[node];
         let proof = format!(
             "{name} said that it was ready, but served none of {n_requests} requests in the {} \
              after the last heal, while other nodes served",
@@ -209,6 +214,7 @@ impl<'a> ServiceHistory<'a> {
         let has = |from_ns: u64, reply: ReplyClass| since(from_ns).any(|it| it.reply == reply);
         if since(self.final_ns).next().is_none()
             || has(self.final_ns, ReplyClass::Served)
+            || redirecting_nodes(self.history).any(|name| name == self.nodes[node])
             || self.refuses_as_follower(node)
         {
             return None;
@@ -233,7 +239,7 @@ impl<'a> ServiceHistory<'a> {
 
     /// Names the node, the last time up to `until_ns` at which it served, and the last fault on it.
     fn describe_outage(&self, node: usize, until_ns: u64) -> String {
-        let name = &self.header.nodes[node];
+        let name = &self.nodes[node];
         let last_ns = |reply: ReplyClass| {
             let replies = self.requests[node].iter().filter(|it| it.reply == reply);
             replies.filter(|it| it.began_ns <= until_ns).map(|it| it.ended_ns).max()

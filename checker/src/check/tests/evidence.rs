@@ -11,13 +11,13 @@ use crate::check::timeline::Timeline;
 use crate::history::History;
 use crate::verdict::Verdict;
 
-fn run_evidence(run: &RunHistoryFixture) -> RunEvidence {
+pub(super) fn run_evidence(run: &RunHistoryFixture) -> RunEvidence {
     let history = History::read(run.to_json_lines().as_bytes()).unwrap();
     RunEvidence::from_history(&history, &Timeline::from_history(&history)).unwrap()
 }
 
 /// Asserts that the run is `VACUOUS` with a remedy, and returns the decisive message.
-fn vacuous_message(run: &RunHistoryFixture) -> String {
+pub(super) fn vacuous_message(run: &RunHistoryFixture) -> String {
     let result = check_run(run);
     assert_eq!(result.verdict, Verdict::Vacuous, "{:?}", result.findings);
     let first = result.most_severe_finding().unwrap();
@@ -26,14 +26,14 @@ fn vacuous_message(run: &RunHistoryFixture) -> String {
 }
 
 /// Asserts that the run is `VALID`, and returns its notes.
-fn valid_notes(run: &RunHistoryFixture) -> String {
+pub(super) fn valid_notes(run: &RunHistoryFixture) -> String {
     let result = check_run(run);
     assert_eq!(result.verdict, Verdict::Valid, "{:?}", result.findings);
     result.notes.join("\n")
 }
 
 /// Adds an operation that lasts half a millisecond and has its own process.
-fn add_operation(
+pub(super) fn add_operation(
     run: &mut RunHistoryFixture,
     time_ms: u64,
     (f, key): (&str, &str),

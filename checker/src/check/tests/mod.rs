@@ -15,6 +15,7 @@ mod mixed;
 mod raft;
 mod reading;
 mod results;
+mod roles;
 mod rules;
 mod serving;
 mod times;

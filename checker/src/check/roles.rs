@@ -1,0 +1,126 @@
+//! Reads from a history the roles of its nodes, and the role, program or group at which each fault
+//! was aimed (docs/internals/history.md).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::timeline::Timeline;
+use crate::history::History;
+use crate::history::mark::HistoryHeader;
+
+/// Header field that lists the [`RecordedRole`]s of a cluster that has roles.
+pub const ROLES_FIELD: &str = "roles";
+
+/// The `f` of the harness event that records a [`RecordedFaultScope`].
+pub const FAULT_SCOPE: &str = "fault-scope";
+
+/// A set of nodes that run the same programs.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct RecordedRole {
+    /// Name of the role; empty in a cluster without roles.
+    pub name: String,
+    /// Names of the role's nodes.
+    pub nodes: Vec<String>,
+    /// Whether the nodes serve clients.
+    pub clients: bool,
+    /// Whether the nodes report a leader, or one for each group.
+    #[serde(default)]
+    pub has_leader: bool,
+    /// The declared failover time in milliseconds.
+    pub takes_over_ms: Option<u64>,
+}
+
+impl RecordedRole {
+    /// Returns the roles in `header`. A cluster without roles has one, with an empty name.
+    pub fn from_header(header: &HistoryHeader) -> Vec<RecordedRole> {
+        let listed = header.extra.get(ROLES_FIELD).and_then(|it| Vec::deserialize(it).ok());
+        listed.filter(|roles| !roles.is_empty()).unwrap_or_else(|| {
+            let (name, nodes) = (String::new(), header.nodes.clone());
+            vec![RecordedRole { name, nodes, clients: true, has_leader: true, takes_over_ms: None }]
+        })
+    }
+
+    /// Returns whether `node` has this role. In a cluster without roles, spare nodes have it too.
+    pub fn contains(&self, node: &str) -> bool {
+        self.name.is_empty() || self.nodes.iter().any(|own| own == node)
+    }
+}
+
+/// The part of the cluster at which a fault was aimed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RecordedFaultScope {
+    /// The role from which the targets were chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    /// The program that the fault hit, if not the whole node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub program: Option<String>,
+    /// The group whose leader the fault looked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The roles from which a partition separated `role`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cut_from: Vec<String>,
+}
+
+impl RecordedFaultScope {
+    /// Reads the scope from the receipt of a fault in a [`timeline_with_scopes`].
+    pub fn from_receipt(receipt: &Value) -> RecordedFaultScope {
+        RecordedFaultScope::deserialize(&receipt["scope"]).unwrap_or_default()
+    }
+}
+
+/// Builds a timeline for reports, in which the receipt of each fault has its `scope`. A fault that
+/// was not aimed at a role gets the role that all its targets have.
+pub fn timeline_with_scopes(history: &History) -> Timeline {
+    let mut timeline = Timeline::from_history(history);
+    let roles = history.header.as_ref().map(RecordedRole::from_header).unwrap_or_default();
+    let events = history.harness_events(FAULT_SCOPE).map(|event| &event.value);
+    let by_id: BTreeMap<_, _> = events.map(|value| (value["id"].as_u64(), value)).collect();
+    for injection in &mut timeline.injections {
+        let Some(receipt) = injection.resolved.as_mut().filter(|it| it.is_object()) else {
+            continue;
+        };
+        let recorded = by_id.get(&Some(injection.id));
+        let mut scope =
+            recorded.and_then(|it| RecordedFaultScope::deserialize(*it).ok()).unwrap_or_default();
+        let targets = &receipt["resolved"]["nodes"];
+        let mut hit = roles.iter().filter(|it| it.nodes.iter().any(|node| mentions(targets, node)));
+        if let (None, Some(role), None) = (&scope.role, hit.next(), hit.next()) {
+            scope.role = Some(role.name.clone());
+        }
+        scope.role.take_if(|name| name.is_empty());
+        scope.group.take_if(|name| name.is_empty());
+        if scope != RecordedFaultScope::default() {
+            receipt["scope"] = serde_json::to_value(scope).unwrap_or_default();
+        }
+    }
+    timeline
+}
+
+/// Returns the node of `process`, which is a node (`n1`) or one of its programs (`n1/etcd`).
+pub fn node_of(process: &str) -> &str {
+    process.split_once('/').map_or(process, |(node, _)| node)
+}
+
+/// Returns the nodes of all roles that serve clients.
+pub fn nodes_with_clients(header: &HistoryHeader) -> Vec<String> {
+    let roles = RecordedRole::from_header(header);
+    let is_exempt = |node: &str| roles.iter().any(|role| !role.clients && role.contains(node));
+    header.nodes.iter().filter(|node| !is_exempt(node)).cloned().collect()
+}
+
+/// Returns whether a part of a resolved fault names `node` or one of its programs.
+pub(super) fn mentions(value: &Value, node: &str) -> bool {
+    match value {
+        Value::String(text) => node_of(text) == node,
+        Value::Array(items) => items.iter().any(|item| mentions(item, node)),
+        Value::Object(fields) => fields.iter().any(|(key, it)| key == node || mentions(it, node)),
+        _ => false,
+    }
+}
