@@ -15,8 +15,8 @@ use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exit::{self, usage};
+use crate::options::usual::cluster_file_schema;
 use crate::report::stdout;
-use crate::systems::cluster_file::ClusterFile;
 
 /// Arguments of `squall init`.
 #[derive(Debug, clap::Args)]
@@ -183,7 +183,7 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
 /// Writes the starter files. Fails if one already exists with different contents.
 pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
     if args.schema {
-        stdout::print(&(codec::to_pretty_json(&ClusterFile::schema()) + "\n"));
+        stdout::print(&(codec::to_pretty_json(&cluster_file_schema()) + "\n"));
         return Ok(exit::VALID);
     }
     let template = match &args.kind {

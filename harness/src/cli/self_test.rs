@@ -143,7 +143,12 @@ fn client_fingerprint(settings: &ClusterFileSettings) -> String {
     const FIELDS: [&str; 7] = ["client", "http", "port", "tls", "ready", "leader", "image"];
     let file = codec::to_value(&settings.cluster);
     let programs: BTreeSet<&String> = settings.programs.values().collect();
-    hash(&codec::to_json(&(FIELDS.map(|name| &file[name]), programs)))
+    let mut fields = FIELDS.map(|name| &file[name]).to_vec();
+    fields.extend(file.get("leads"));
+    for role in file["role"].as_object().into_iter().flat_map(|roles| roles.values()) {
+        fields.extend(FIELDS.into_iter().chain(["leads", "clients"]).map(|name| &role[name]));
+    }
+    hash(&codec::to_json(&(fields, programs)))
 }
 
 /// Returns the hash under which earlier releases recorded a self-test.

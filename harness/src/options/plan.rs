@@ -5,6 +5,7 @@ mod conflicts;
 mod episodes;
 mod faults;
 mod file;
+mod nodes;
 mod recognize;
 mod settings;
 mod system;
@@ -25,6 +26,7 @@ pub(crate) use self::cluster_file::is_cluster_file;
 use self::cluster_file::read_cluster_file;
 pub(super) use self::cluster_file::{default_system, read_usual_table};
 pub(crate) use self::file::read_text;
+use self::nodes::{NodeCount, parse_node_count};
 use self::recognize::InputFileKind;
 pub(crate) use self::settings::{parse_setting, setting_arg};
 use self::topology::TopologyArgs;
@@ -69,7 +71,9 @@ pub(crate) struct PlanArgs {
     time: Option<u64>,
 
     /// Faults to inject: a comma-separated list of fault kinds, a fault profile (a named set of
-    /// kinds), `all`, `none`, or `swarm` (a random subset of all kinds); see `squall list faults`
+    /// kinds), `all`, `none`, or `swarm` (a random subset of all kinds); see `squall list faults`.
+    /// With roles or programs, `kill@NAME` or `PROFILE@NAME` aims at one, and `partition@A:B`
+    /// separates two roles
     /// [default: the faults that the cluster file sets, otherwise the `episodes` profile for a
     /// cluster file and the `storm` profile for a built-in system]
     #[arg(long, value_name = "KINDS", help_heading = "Faults")]
@@ -247,9 +251,15 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "POLICY", value_enum, help_heading = "Clients")]
     bind: Option<NodeBinding>,
 
-    /// Number of nodes in the cluster [default: 5 for quorum; 3 for raft, etcd and cluster files]
-    #[arg(long, value_name = "NUM", help_heading = "System")]
-    nodes: Option<u32>,
+    /// Number of nodes in the cluster, or in roles of a cluster file: `5`, or `master=5,volume=2`
+    /// [default: 5 for quorum; 3 for raft, etcd and cluster files]
+    #[
+        arg(
+            long, value_name = "[ROLE=]NUM", value_delimiter = ',', value_parser = parse_node_count,
+            help_heading = "System"
+        )
+    ]
+    nodes: Vec<NodeCount>,
 
     /// For a cluster file: the value of one of its `[settings]`; can be repeated [default: the
     /// first value of each setting]
@@ -531,9 +541,8 @@ pub(crate) fn with_cluster_file(mut plan: RunPlan, file: &Path) -> Result<RunPla
         ));
     };
     let wrong = |error: String| usage(format!("{}: {error}", file.display()), "");
-    let mut new = read_cluster_file(file, old.nodes)?;
-    new.cluster.usual.flush_after_setup |= old.cluster.usual.flush_after_setup;
-    new.cluster.keep_settings_of(&old.cluster).map_err(wrong)?;
+    let mut new = read_cluster_file(file)?;
+    new.keep_choices_of(old).map_err(wrong)?;
     plan.system = SystemPlan::ClusterFile(Box::new(new));
     plan.validate().map_err(wrong)?;
     Ok(plan)

@@ -3,11 +3,13 @@
 //! Both steps read clap's description of the options, so a new option of `squall run` works in
 //! `[usual]` without any change here.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::Path;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use serde_json::{Value, json};
 
 use super::plan::{ParsedRunArgs, PlanArgs, default_system, is_cluster_file, read_usual_table};
 use super::run_mode::RunModeArgs;
@@ -42,6 +44,34 @@ fn options_by_field(command: &Command) -> impl Iterator<Item = (String, &Arg)> {
 /// Returns whether `[usual]` has a field of this name.
 pub(super) fn is_usual_field(field: &str) -> bool {
     options_by_field(&usual_command()).any(|(name, _)| name == field)
+}
+
+/// Returns the JSON schema of cluster files, with every option of `[usual]`.
+pub(crate) fn cluster_file_schema() -> Value {
+    let mut schema = ClusterFile::schema();
+    let usual = &mut schema["$defs"]["Usual"];
+    usual["additionalProperties"] = false.into();
+    let built_in = PlanArgs::flags_of_built_in_systems();
+    for (field, option) in options_by_field(&usual_command()) {
+        let is_built_in = built_in.iter().any(|flag| Some(&**flag) == option.get_long());
+        if is_built_in || usual["properties"].get(&field).is_some() {
+            continue;
+        }
+        let words = option.get_possible_values();
+        let words: Vec<&str> = words.iter().map(|word| word.get_name()).collect();
+        let mut property = match option.get_action().takes_values() {
+            false => json!({ "type": "boolean" }),
+            true if !words.is_empty() => json!({ "enum": words }),
+            true if option.get_value_parser().type_id() == TypeId::of::<u32>() => {
+                json!({ "type": "integer", "minimum": 0 })
+            }
+            true => json!({ "type": ["string", "integer", "array", "object"] }),
+        };
+        property["description"] =
+            option.get_help().map(ToString::to_string).unwrap_or_default().into();
+        usual["properties"][field] = property;
+    }
+    schema
 }
 
 /// Converts a field to arguments. A path is relative to `dir` if it exists there.

@@ -32,10 +32,9 @@ pub(crate) fn find_cluster_file(
     let paths = std::iter::once(format!("{}.toml", settings.name)).chain(default);
     let files = paths.map(|name| dir.join(name)).filter(|path| path.is_file()).map(|path| {
         let current = codec::read_file(&path).ok().and_then(|it| ClusterFile::from_toml(&it).ok());
-        let is_same = current.is_some_and(|mut current| {
-            // The command line can set this field.
-            current.usual.flush_after_setup |= settings.cluster.usual.flush_after_setup;
-            current.keep_settings_of(&settings.cluster).is_ok() && current == settings.cluster
+        let is_same = current.is_some_and(|cluster| {
+            let mut current = ClusterFileSettings { cluster, ..settings.clone() };
+            current.keep_choices_of(settings).is_ok() && current.cluster == settings.cluster
         });
         (path, is_same)
     });

@@ -92,7 +92,11 @@ fn options_from_plan(
     if settings.cluster.describes_existing_cluster() {
         options = options.with_flag("--live");
     } else {
-        if settings.nodes != usual.nodes.unwrap_or(ClusterFileSettings::DEFAULT_NODES) {
+        let roles = settings.role_sizes().into_iter().map(|(role, n)| format!("{role}={n}"));
+        if let Some(sizes) = roles.reduce(|all, size| format!("{all},{size}")) {
+            // The plan does not say which sizes are the file's own.
+            options = options.with("--nodes", sizes);
+        } else if settings.nodes != usual.nodes.unwrap_or(ClusterFileSettings::DEFAULT_NODES) {
             options = options.with("--nodes", settings.nodes);
         }
         if let Some(program) = program.filter(|program| program.named) {

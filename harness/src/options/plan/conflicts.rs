@@ -26,7 +26,7 @@ impl PlanArgs {
             && TransactionWorkloadKind::from_name(workload).is_some()
         {
             Some("`retry` conflicts with `workload`")
-        } else if self.topology.node_count(topology.as_ref(), self.nodes, 0).is_err() {
+        } else if self.topology.node_count(topology.as_ref(), self.total_nodes(), 0).is_err() {
             Some("`topology` conflicts with `nodes`")
         } else {
             None

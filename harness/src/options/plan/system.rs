@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
+use clap::{Args, Parser};
 use squall_nemeses::Topology;
 
-use super::PlanArgs;
-use super::cluster_file::{DEFAULT_NODES, default_system, is_cluster_file, read_cluster_file};
+use super::cluster_file::{default_system, is_cluster_file, read_cluster_file};
+use super::{ParsedRunArgs, PlanArgs};
 use crate::exit::usage;
 use crate::parse::database;
 use crate::spelling::{did_you_mean, suggest_or_list};
 use crate::systems::cluster_file::ClusterFile;
+use crate::systems::quorum_extras::QuorumAdvancedOptions;
 use crate::systems::{SYSTEMS, SystemPlan, etcd, quorum, raft};
 
 impl PlanArgs {
@@ -24,20 +26,21 @@ impl PlanArgs {
     /// Reads the cluster file, or returns `None` for a built-in system.
     pub(crate) fn cluster_file(&self) -> Result<Option<ClusterFile>> {
         let name = Some(self.system_name()).filter(|name| is_cluster_file(name));
-        name.map(|name| Ok(read_cluster_file(Path::new(name), DEFAULT_NODES)?.cluster)).transpose()
+        name.map(|name| Ok(read_cluster_file(Path::new(name))?.cluster)).transpose()
     }
 
     pub(super) fn system_plan(&self, topology: Option<&Topology>) -> Result<SystemPlan> {
-        let nodes = |default| self.topology.node_count(topology, self.nodes, default);
+        self.check_node_counts(is_cluster_file(self.system_name()))?;
+        let nodes = |default| self.topology.node_count(topology, self.total_nodes(), default);
         let mut system = match self.system_name() {
             name if is_cluster_file(name) => {
-                let mut file = read_cluster_file(Path::new(name), nodes(DEFAULT_NODES)?)?;
+                let mut file = read_cluster_file(Path::new(name))?;
                 let default = &file.cluster.usual;
                 self.usual.get_or_init(|| default.clone());
                 if let Some(faults) = &default.faults {
                     self.usual_faults.get_or_init(|| faults.clone());
                 }
-                file.nodes = default.nodes.map_or(Ok(file.nodes), nodes)?;
+                self.resize_cluster(&mut file, topology)?;
                 self.reject_flags_of_built_in_systems()?;
                 SystemPlan::ClusterFile(Box::new(file))
             }
@@ -106,13 +109,6 @@ impl PlanArgs {
         }
         self.choose_settings(&mut system)?;
         system.validate().map_err(|error| usage(error, ""))?;
-        if system.settings().is_existing_cluster()
-            && self.nodes.is_some_and(|n| n != system.nodes())
-        {
-            let what = "--nodes cannot change the size of a running cluster, whose nodes are listed in \
-                 the cluster file";
-            return Err(usage(what, ""));
-        }
         Ok(system)
     }
 
@@ -124,7 +120,20 @@ impl PlanArgs {
         self.contradiction().map_or(Ok(()), |why| Err(format!("{why}; remove one of them")))
     }
 
+    /// Returns the names, without dashes, of the options that do not apply to a cluster file.
+    pub(crate) fn flags_of_built_in_systems() -> Vec<String> {
+        let flags = ParsedRunArgs::parse_from(["run"]).plan.built_in_only_cli_flags();
+        let extras = QuorumAdvancedOptions::augment_args(clap::Command::new("run"));
+        let extras = extras.get_arguments().filter_map(clap::Arg::get_long);
+        let names = flags.iter().map(|(flag, _)| flag.trim_start_matches('-'));
+        names.chain(extras).chain(["schema-bug"]).map(str::to_owned).collect()
+    }
+
     fn reject_flags_of_built_in_systems(&self) -> Result<()> {
+        self.reject_inapplicable_flags("a cluster file", &self.built_in_only_cli_flags())
+    }
+
+    fn built_in_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
         let bug = vec![("--bug", self.bug.is_some())];
         let flags = [
             self.quorum_only_cli_flags(),
@@ -132,7 +141,7 @@ impl PlanArgs {
             self.etcd_only_cli_flags(),
             bug,
         ];
-        self.reject_inapplicable_flags("a cluster file", &flags.concat())
+        flags.concat()
     }
 
     /// Returns the flags specific to the `quorum` store, each with whether it was given.

@@ -124,3 +124,33 @@ fn a_combination_is_held_to_its_weakest_value() {
         }
     }
 }
+
+#[test]
+fn roles_are_resized_by_name() {
+    let roles = "[role.a]\nclients = true\n[role.b]\ncount = 2\n[usual]\n";
+    let size =
+        |usual, options| plan(&format!("{roles}{usual}"), options).map(|it| it.system.nodes());
+    assert_eq!(size("", "--nodes a=3,b=4"), Ok(7));
+    assert_eq!(size("nodes = { a = 3, b = 4 }", "--nodes b=1"), Ok(4));
+    for (usual, options, expected) in [
+        ("", "--nodes 5", "`--nodes a=5`"),
+        ("nodes = 5", "", "line 9"),
+        ("nodes = 'c=1'", "", "unknown role `c`"),
+        ("", "--nodes a=1 --nodes a=2", "twice"),
+        ("", "--topology 3x2", "the roles have"),
+    ] {
+        let error = size(usual, options).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    let resized = plan(roles, "--nodes a=4").unwrap();
+    let reread = with_cluster_file(resized.clone(), write_file(roles).1.as_ref()).unwrap();
+    assert_eq!((cluster(&reread), reread.system.nodes()), (cluster(&resized), 6));
+}
+
+#[test]
+fn the_schema_lists_the_options_that_a_file_may_set() {
+    let fields = &cluster_file_schema()["$defs"]["Usual"]["properties"];
+    assert_eq!(fields["clients"]["type"], "integer");
+    assert!(["nodes", "set", "topology", "runs"].iter().all(|it| fields.get(it).is_some()));
+    assert!(["live", "out", "plan", "r", "no_hints"].iter().all(|it| fields.get(it).is_none()));
+}

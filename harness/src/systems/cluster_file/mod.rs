@@ -6,6 +6,7 @@
 
 mod argv;
 mod certificates;
+mod choices;
 mod claims;
 mod client_processes;
 mod commands;

@@ -244,16 +244,6 @@ impl ClusterFile {
         self.validate_settings()
     }
 
-    /// Chooses the values of `earlier`, another version of this file, for the settings that remain.
-    ///
-    /// # Errors
-    /// If a setting has lost its value.
-    pub(crate) fn keep_settings_of(&mut self, earlier: &ClusterFile) -> Result<(), String> {
-        let mut chosen = earlier.current_settings();
-        chosen.retain(|name, _| self.extensions().settings.values_of(name).is_ok());
-        self.choose_settings(chosen)
-    }
-
     /// Returns the value of every setting.
     pub(crate) fn current_settings(&self) -> ChosenSettings {
         self.current_values().map(|(name, value)| (name.clone(), value.text.clone())).collect()

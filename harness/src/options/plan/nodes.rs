@@ -1,0 +1,102 @@
+//! Applies `--nodes`, which sets the size of a cluster or of some of its roles.
+
+use anyhow::Result;
+use squall_nemeses::Topology;
+
+use super::PlanArgs;
+use crate::exit::usage;
+use crate::systems::cluster_file::ClusterFileSettings;
+
+/// One value of `--nodes`: `5` or `master=5`.
+#[derive(Debug, Clone)]
+pub(super) struct NodeCount {
+    role: Option<String>,
+    count: u32,
+}
+
+pub(super) fn parse_node_count(text: &str) -> Result<NodeCount, String> {
+    let (role, count) = text.split_once('=').map_or((None, text), |(role, it)| (Some(role), it));
+    let count = count.parse().map_err(|_| "expected a number, or ROLE=NUM such as `master=5`")?;
+    if role.is_some() && !(1..=100).contains(&count) {
+        return Err("a role must have between 1 and 100 nodes".into());
+    }
+    Ok(NodeCount { role: role.map(str::to_owned), count })
+}
+
+fn resize(file: &mut ClusterFileSettings, counts: &[NodeCount]) -> Result<(), String> {
+    for NodeCount { role, count } in counts {
+        match (role, &file.role_sizes()[..]) {
+            (Some(role), _) | (None, [(role, _)]) => {
+                file.resize_roles(&[(role.clone(), *count)])?
+            }
+            (None, []) => file.nodes = *count,
+            (None, roles) => {
+                let names: Vec<&str> = roles.iter().map(|(name, _)| name.as_str()).collect();
+                return Err(format!(
+                    "the cluster file has the roles {}; name the one to resize, as in `--nodes \
+                     {role}={count}`, or `nodes = {{ {role} = {count} }}` in `[usual]`",
+                    names.join(", "),
+                    role = names[0]
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Applies `nodes` from the `[usual]` table.
+pub(super) fn apply_usual_nodes(file: &mut ClusterFileSettings) -> Result<(), String> {
+    let mut values = file.cluster.usual.option_values("nodes")?;
+    values.extend(file.cluster.usual.nodes.map(|count| count.to_string()));
+    if !values.is_empty() && file.cluster.describes_existing_cluster() {
+        return Err("Squall cannot resize a running cluster; remove the field".into());
+    }
+    let counts = values.iter().flat_map(|value| value.split(',')).map(parse_node_count);
+    resize(file, &counts.collect::<Result<Vec<_>, _>>()?)
+}
+
+impl PlanArgs {
+    /// Returns the value of `--nodes` that names no role.
+    pub(super) fn total_nodes(&self) -> Option<u32> {
+        self.nodes.iter().find(|it| it.role.is_none()).map(|it| it.count)
+    }
+
+    /// Checks that `--nodes` sets no size twice, and names roles only for a cluster file.
+    pub(super) fn check_node_counts(&self, is_cluster_file: bool) -> Result<()> {
+        for (index, NodeCount { role, count }) in self.nodes.iter().enumerate() {
+            if self.nodes[..index].iter().any(|earlier| earlier.role == *role) {
+                return Err(usage("--nodes sets the same size twice", "remove one of the values"));
+            }
+            if role.is_some() && !is_cluster_file {
+                let what = format!("--nodes: {} has no roles", self.system_name());
+                return Err(usage(what, format!("use `--nodes {count}`")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a cluster that Squall starts the size that `--nodes` or the topology asks for.
+    pub(super) fn resize_cluster(
+        &self,
+        file: &mut ClusterFileSettings,
+        topology: Option<&Topology>,
+    ) -> Result<()> {
+        let wrong = |why: String| usage(format!("--nodes: {why}"), "");
+        let listed = file.nodes;
+        resize(file, &self.nodes).map_err(wrong)?;
+        let count = self.topology.node_count(topology, self.total_nodes(), file.nodes)?;
+        match (file.cluster.describes_existing_cluster(), file.role_sizes().is_empty()) {
+            (true, _) if file.nodes != listed => Err(usage(
+                "--nodes cannot change the size of a running cluster, whose nodes are listed in \
+                 the cluster file",
+                "",
+            )),
+            (false, true) => resize(file, &[NodeCount { role: None, count }]).map_err(wrong),
+            (false, false) if count != file.nodes => Err(usage(
+                format!("the topology has {count} nodes, but the roles have {}", file.nodes),
+                "change `--topology`, or resize a role with `--nodes ROLE=NUM`",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
