@@ -12,6 +12,7 @@ use super::exact;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::report::formatting::{escape_text, format_count, ns_as_seconds};
+use crate::report::roles::node_with_role;
 use crate::report::{operation_at, stdout};
 use crate::results::RunDirectory;
 
@@ -121,7 +122,7 @@ fn describe_operation(history: &History, number: u32, operation: &Operation) -> 
         ("invoked", Some(moment(operation.invoked_ns))),
         ("returned", operation.returned_ns().map(moment)),
         ("process", Some(history.process_name(operation.process).into_owned())),
-        ("node", history.node(operation).map(str::to_owned)),
+        ("node", history.node(operation).map(|it| node_with_role(history.header.as_ref(), it))),
         ("lines", Some(lines.join(", "))),
     ];
     let present = facts.into_iter().filter_map(|(name, value)| Some((name, value?)));

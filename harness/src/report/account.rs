@@ -1,8 +1,10 @@
 //! Summarises in one sentence the evidence that a run's verdict rests on.
 
-use squall_checker::check::evidence::{ObjectKind, RunEvidence, WorkloadWriteCoverage};
+use squall_checker::check::evidence::{
+    FailoverCount, ObjectKind, RunEvidence, WorkloadWriteCoverage,
+};
 
-use super::formatting::{format_count, percent, plural};
+use super::formatting::{escape_text, format_count, percent, plural};
 
 /// Returns a summary such as `4 812 acknowledged writes on 126 keys, all keys covered by the final
 /// reads; 3 leader changes; 61 % of operations were concurrent`.
@@ -13,12 +15,34 @@ pub(super) fn summarize_run_evidence(evidence: &RunEvidence) -> String {
             .writes_after_last_heal
             .map(|it| format!("{} after the last heal", plural(it, "write"))),
     );
-    facts.extend(evidence.leader_changes.map(|changes| plural(changes, "leader change")));
+    facts.extend(evidence.leader_changes.map(|changes| {
+        plural(changes, "leader change") + &describe_failovers(&evidence.failovers)
+    }));
     if evidence.answered_operations > 0 {
         let share = percent(evidence.overlapping_operations, evidence.answered_operations);
         facts.push(format!("{share} of operations were concurrent"));
     }
     facts.join("; ")
+}
+
+/// Returns text such as ` (master: 2, store group a: 1)`, or nothing without roles and groups. Of
+/// many groups, it lists those with the most changes.
+fn describe_failovers(counts: &[FailoverCount]) -> String {
+    const LISTED_MAX: usize = 6;
+    let describe = |count: &&FailoverCount| {
+        let group = count.group.as_ref().map(|group| format!("group {group}"));
+        let names: Vec<String> =
+            count.role.iter().chain(&group).map(|it| escape_text(it)).collect();
+        format!("{}: {}", names.join(" "), count.leader_changes)
+    };
+    let mut counts = Vec::from_iter(counts);
+    if counts.len() > LISTED_MAX {
+        counts.sort_by_key(|it| (it.group.is_some(), std::cmp::Reverse(it.leader_changes)));
+    }
+    let mut listed: Vec<String> = counts.iter().take(LISTED_MAX).map(describe).collect();
+    listed
+        .extend((counts.len() > LISTED_MAX).then(|| format!("{} more", counts.len() - LISTED_MAX)));
+    if listed.is_empty() { String::new() } else { format!(" ({})", listed.join(", ")) }
 }
 
 fn describe_writes(workloads: &[WorkloadWriteCoverage]) -> String {

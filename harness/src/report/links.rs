@@ -1,6 +1,7 @@
 //! Builds links from an HTML page to nearby files. The links are relative, so they work wherever
 //! the directories are kept together: on disk, in a CI artifact or under `squall serve`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Component, Path};
@@ -9,6 +10,7 @@ use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
 use crate::results::RunDirectory;
+use crate::sandbox::programs::ProgramFiles;
 
 /// Maximum number of nodes whose logs are linked.
 const NODES_MAX: usize = 20;
@@ -44,6 +46,16 @@ fn percent_encode(name: &std::ffi::OsStr) -> String {
         }
     }
     url
+}
+
+/// Returns the programs of `node` that have a log, each with the log's URL in the run directory.
+pub(super) fn program_logs(run_dir: &RunDirectory, node: &str) -> BTreeMap<String, String> {
+    let files = ProgramFiles::in_node_dir(run_dir.node(node).root());
+    let logs = fs::read_dir(files.dir()).into_iter().flatten().flatten().filter_map(|entry| {
+        let program = entry.file_name().to_str()?.strip_suffix(".log")?.to_owned();
+        Some((program, relative_url(run_dir.root(), &entry.path())?))
+    });
+    logs.collect()
 }
 
 /// Renders links to a run's report page and node logs, omitting those that do not exist.

@@ -31,6 +31,7 @@ mod palette;
 #[doc(hidden)]
 pub mod progress;
 pub(crate) mod rerun;
+pub(crate) mod roles;
 pub(crate) mod run_page;
 pub(crate) mod runs_page;
 mod sandbox_notes;

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::Value;
+use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
@@ -137,7 +138,7 @@ pub struct FaultImpact {
 impl RunStats {
     /// Computes the statistics of `history`. Including latencies roughly doubles the cost.
     pub fn from_history(history: &History, with_latencies: bool) -> RunStats {
-        let timeline = Timeline::from_history(history);
+        let timeline = timeline_with_scopes(history);
         let OperationTotals { outcomes, load_ms, kinds } = OperationTotals::from_history(history);
         let mut nodes = timeline.counters.clone();
         let clients = nodes.remove(CLIENTS).unwrap_or_default();

@@ -1,6 +1,7 @@
 //! Formats the statistics of a run as a compact block of text.
 
 use serde_json::Value;
+use squall_checker::check::roles::RecordedFaultScope;
 use squall_checker::sorting::LightSort as _;
 
 use super::evidence::ReportEvidence;
@@ -9,10 +10,13 @@ use super::formatting::{
 };
 use super::stats::{FaultImpact, FaultStats, LatencyRow, RunStats, TimeToFirstSuccess};
 use super::table::TextTable;
-use super::{TextReportLimits, crash_points};
+use super::{TextReportLimits, crash_points, roles};
 
 /// Maximum length of an operation kind, phase or error name, which may come from another tool.
 const NAME_CHARS_MAX: usize = 20;
+
+/// Additional room for the role, program and group of a fault's target.
+const SCOPE_CHARS: usize = 20;
 
 /// Formats the statistics, returning one string per output line.
 pub(super) fn format_stats(
@@ -133,7 +137,11 @@ fn format_first_success(first: TimeToFirstSuccess) -> String {
 /// Describes a fault's resolved target, shortened to fit `limits`.
 fn format_fault_target(fault: &FaultStats, limits: &TextReportLimits) -> String {
     let text = describe_fault_target(&fault.kind, fault.asked.as_ref(), fault.resolved.as_ref());
-    truncate_chars(&escape_text(&text), limits.fault_chars)
+    let has_scope = fault.resolved.as_ref().is_some_and(|receipt| receipt.get("scope").is_some());
+    truncate_chars(
+        &escape_text(&text),
+        limits.fault_chars + if has_scope { SCOPE_CHARS } else { 0 },
+    )
 }
 
 /// Formats a fault's target and any problem with it, such as `n1, not healed`. For a skipped fault,
@@ -173,7 +181,18 @@ fn describe_fault_problem(fault: &FaultStats) -> Option<String> {
 /// - the partition shape or failure domain, and the target nodes (`isolate-one n3`, `rack2`, `n1`);
 /// - the number of links, the stopped nodes, or the removed members (`without n2, n3`);
 /// - all of `resolved`, flattened to text.
+///
+/// The label also names the role, program and group in the `scope` of `resolved`.
 pub(super) fn describe_fault_target(
+    kind: &str,
+    request: Option<&Value>,
+    resolved: Option<&Value>,
+) -> String {
+    let scope = resolved.map(RecordedFaultScope::from_receipt).unwrap_or_default();
+    roles::targets_with_scope(&describe_nodes_and_shape(kind, request, resolved), &scope)
+}
+
+fn describe_nodes_and_shape(
     kind: &str,
     request: Option<&Value>,
     resolved: Option<&Value>,

@@ -19,7 +19,7 @@ use super::formatting::{
 };
 use super::stats::{FaultStats, RunStats};
 use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
-use super::{Report, TextReportLimits, WitnessLocation, account, known_bugs, losses};
+use super::{Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles};
 use crate::systems::program::TestedProgram;
 
 /// Maximum number of lines of a witness to print when it was not saved to a file. This fits six
@@ -66,6 +66,9 @@ pub(super) fn verdict_paragraphs(
         ParagraphImportance::Context,
         &[truncate_chars(&describe_run(header, &report.numbers), limits.line_chars)],
     );
+    if let Some(roles) = roles::describe_roles(header) {
+        add(ParagraphImportance::Counts, &[format!("  roles: {}", escape_text(&roles))]);
+    }
     if let Some(program) = header.and_then(TestedProgram::from_header) {
         add(
             ParagraphImportance::Note,

@@ -5,9 +5,12 @@ use squall_checker::check::timeline::InjectionRecord;
 use squall_checker::seconds::seconds;
 
 use super::downtime::node_downtimes;
+use super::leadership::{LeaderSpan, leader_spans};
 use super::logs::{LogSeverity, NodeLogs};
 use super::{AxisBar, AxisSources, LaneChart, TimeAxis, display_text};
+use crate::report::formatting::truncate_chars;
 use crate::report::markup::strip_backticks;
+use crate::report::roles::named_roles;
 use crate::report::stats_text::describe_fault_target;
 
 /// Maximum number of fault kinds that get a row.
@@ -17,16 +20,10 @@ const FAULT_KINDS_MAX: usize = 20;
 const CLIENTS_PX: (u32, u32) = (240, 4);
 /// Labels of the logarithmic latency scale, from top to bottom.
 const LATENCY_LABELS: [&str; 6] = ["10 s", "1 s", "100 ms", "10 ms", "1 ms", "0.1 ms"];
+/// Room for a role's name in the margin, before the name of a node.
+const ROLE_CHARS_MAX: usize = 9;
 /// Clock offset that reaches the edge of the lane.
 const OFFSET_MS_MAX: f64 = 100_000.0;
-
-/// A period during which a node was leader, in nanoseconds on the history's time axis.
-struct LeaderSpan {
-    node: usize,
-    term: u64,
-    from_ns: u64,
-    to_ns: u64,
-}
 
 /// Adds all lanes to `axis`. Per-node lanes are added only if there are nodes.
 pub(super) fn add_lanes(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &NodeLogs) {
@@ -44,7 +41,7 @@ pub(super) fn add_lanes(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &N
     }
     if !nodes.is_empty() {
         let top = axis.add_lane("Availability", 13 * n_nodes, Some(LaneChart::Availability));
-        label_rows(axis, top, 13, &nodes);
+        label_rows(axis, sources, top, 13, &nodes);
     }
     if is_run {
         add_leader_lane(axis, sources, logs, &nodes);
@@ -60,10 +57,23 @@ pub(super) fn add_lanes(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &N
     }
 }
 
-/// Labels the rows of the lane that starts at `top`. Each row is `height` pixels high.
-fn label_rows(axis: &mut TimeAxis, top: u32, height: u32, names: &[String]) {
-    for (name, y) in names.iter().zip((top + height / 2..).step_by(height as usize)) {
-        axis.add_label(y, name, "ink-2");
+/// Labels the rows of the lane that starts at `top` with the nodes' `names`. Each row is `height`
+/// pixels high. The first node of each role gets the role's name, and a line above it.
+fn label_rows(
+    axis: &mut TimeAxis,
+    sources: &AxisSources<'_>,
+    top: u32,
+    height: u32,
+    names: &[String],
+) {
+    let roles = named_roles(sources.history.header.as_ref());
+    for (name, y) in names.iter().zip((top..).step_by(height as usize)) {
+        let mut label = name.clone();
+        if let Some(role) = roles.iter().find(|role| role.nodes.first() == Some(name)) {
+            label = format!("{} {name}", truncate_chars(&role.name, ROLE_CHARS_MAX));
+            axis.add_horizontal_line(y, "line");
+        }
+        axis.add_label(y + height / 2, &label, "ink-2");
     }
 }
 
@@ -132,9 +142,13 @@ fn add_leader_lane(
         return;
     }
     let height = 18 * u32::try_from(nodes.len()).unwrap_or(u32::MAX);
-    let name = if spans.is_empty() { "Nodes that were down" } else { "Leader and term" };
+    let name = match spans.first() {
+        None => "Nodes that were down",
+        Some(LeaderSpan { term: None, .. }) => "Leaders",
+        Some(_) => "Leader and term",
+    };
     let top = axis.add_lane(name, height, None);
-    label_rows(axis, top, 18, nodes);
+    label_rows(axis, sources, top, 18, nodes);
     let y_of = |node: usize| top + 18 * node as u32 + 1;
     for (exit, back_ns) in node_downtimes(sources.history, sources.timeline) {
         let Some(node) = nodes.iter().position(|node| *node == exit.node) else { continue };
@@ -152,40 +166,20 @@ fn add_leader_lane(
             tip,
         });
     }
-    for LeaderSpan { node, term, from_ns, to_ns } in spans {
+    for LeaderSpan { node, term, groups, from_ns, to_ns } in spans {
         // A leader that is killed cannot log that it stepped down, so the bar ends at the exit.
         let killed = exits.iter().filter(|exit| exit.node == nodes[node]);
         let killed_ns = killed.map(|exit| exit.time_ns).find(|time_ns| *time_ns > from_ns);
         let (from, to) =
             (axis.offset_us(from_ns), axis.offset_us(killed_ns.unwrap_or(u64::MAX).min(to_ns)));
-        let label = format!("leader, term {term}");
-        let tip = format!("{} was leader in term {term}", display_text(&nodes[node]));
+        let (label, detail) = match (term, display_text(&groups)) {
+            (Some(term), _) => (format!("leader, term {term}"), format!(" in term {term}")),
+            (None, groups) if groups.is_empty() => ("leader".into(), groups),
+            (None, groups) => (format!("leader of {groups}"), format!(" of {groups}")),
+        };
+        let tip = format!("{} was leader{detail}", display_text(&nodes[node]));
         axis.bars.push(AxisBar { from, to, y: y_of(node), height: 15, color: "ink", label, tip });
     }
-}
-
-/// Returns the leadership periods from the nodes' Raft traces or, without traces, from their logs.
-fn leader_spans(sources: &AxisSources<'_>, logs: &NodeLogs, nodes: &[String]) -> Vec<LeaderSpan> {
-    let origin_ns = sources.history.header.as_ref().map_or(0, |header| header.clock.origin_ns);
-    if let Some(raft) = sources.traces.and_then(|traces| traces.raft()) {
-        let from_trace = |(name, reign): (&str, squall_checker::trace::raft::LeadershipPeriod)| {
-            let until_ns = reign.until_ns.unwrap_or(u64::MAX);
-            Some(LeaderSpan {
-                node: nodes.iter().position(|node| node == name)?,
-                term: reign.term,
-                from_ns: reign.from_ns.saturating_sub(origin_ns),
-                to_ns: until_ns.saturating_sub(origin_ns),
-            })
-        };
-        return raft.leader_tenures().filter_map(from_trace).collect();
-    }
-    let elected = logs.roles.iter().enumerate().filter(|(_, role)| role.is_leader);
-    let from_log = |(index, role): (usize, &super::logs::LoggedRoleChange)| {
-        let next = logs.roles[index + 1..].iter().find(|next| next.node == role.node);
-        let to_ns = next.map_or(u64::MAX, |next| next.time_ns);
-        LeaderSpan { node: role.node, term: role.term, from_ns: role.time_ns, to_ns }
-    };
-    elected.map(from_log).collect()
 }
 
 /// Adds the clock offset lane. Its logarithmic scale shows both milliseconds and minutes.
@@ -243,7 +237,7 @@ fn add_log_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>, logs: &NodeLogs,
     }
     let height = 12 * u32::try_from(nodes.len()).unwrap_or(u32::MAX);
     let top = axis.add_lane("Logs and violations", height + 18, None);
-    label_rows(axis, top, 12, nodes);
+    label_rows(axis, sources, top, 12, nodes);
     axis.add_label(top + height + 9, "rules", "ink-2");
     for line in &logs.lines {
         // The colours belong to the outcomes of operations, so severity is shown by height.

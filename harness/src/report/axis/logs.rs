@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 
 use squall_checker::sorting::LightSort as _;
 
+use crate::report::links::program_logs;
 use crate::results::RunDirectory;
 
 /// Maximum number of bytes read from one node's log.
@@ -49,6 +50,8 @@ pub(super) struct LoggedRoleChange {
 pub(super) struct NodeLogs {
     pub(super) lines: Vec<NodeLogLine>,
     pub(super) roles: Vec<LoggedRoleChange>,
+    /// Whether some node runs named programs.
+    pub(super) has_programs: bool,
 }
 
 impl NodeLogs {
@@ -56,6 +59,7 @@ impl NodeLogs {
     pub(super) fn read(run_dir: &RunDirectory, nodes: &[String]) -> NodeLogs {
         let mut logs = NodeLogs::default();
         for (node, name) in nodes.iter().enumerate() {
+            logs.has_programs |= !program_logs(run_dir, name).is_empty();
             if let Ok(file) = File::open(run_dir.node(name).log()) {
                 logs.add_log(node, BufReader::new(file.take(BYTES_MAX)));
             }

@@ -11,7 +11,7 @@ mod tests;
 use std::path::Path;
 
 use maud::{Markup, html};
-use squall_checker::check::timeline::Timeline;
+use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::verdict::Verdict;
 
 use super::axis::{AxisSources, TimeAxis};
@@ -20,7 +20,9 @@ use super::formatting::{format_count, ns_as_seconds, plural};
 use super::markup::{data_element, script_element};
 use super::page::{PageKind, breadcrumb, render_document, to_sentence};
 use super::summary::ReportSummary;
-use super::{HtmlReportInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
+use super::{
+    HtmlReportInputs, Report, account, known_bugs, losses, roles, spacetime, stats_text, text,
+};
 use crate::results::RenderedReport;
 use crate::systems::program::TestedProgram;
 
@@ -35,7 +37,7 @@ const LOST_FILES_MAX: usize = 5;
 
 /// Renders `report.html` and its JSON counterpart, `report.json`.
 pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
-    let timeline = Timeline::from_history(inputs.history);
+    let timeline = timeline_with_scopes(inputs.history);
     let summary = ReportSummary::new(report, inputs, &timeline);
     let show = FollowUpCommands::new(report, Path::new(inputs.named), inputs.folder).show();
     let mut axis = TimeAxis::from_sources(&AxisSources {
@@ -63,6 +65,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
         ),
         ("Rules", "rules", tables::render_rule_verdicts_table(&summary)),
         ("Faults", "faults", tables::faults_table(&summary)),
+        ("Leader changes", "leaders", tables::failovers_table(&summary)),
         ("Latency by phase", "latency", tables::latency_table(&summary)),
         ("Configuration and files", "everything", tables::files_section(report, inputs, &summary)),
     ];
@@ -134,6 +137,9 @@ fn page_header(
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
             @for line in summary.cause.lines() { li { (to_sentence(line)) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
+            @if let Some(roles) = roles::describe_roles(inputs.history.header.as_ref()) {
+                li { "Roles: " (roles) "." }
+            }
             @if let Some(account) = summary.account {
                 li { "Observed: " (account::summarize_run_evidence(account)) "." }
                 @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid) {

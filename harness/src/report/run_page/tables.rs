@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use maud::{Markup, html};
+use squall_checker::check::roles::RecordedRole;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
@@ -13,7 +14,9 @@ use crate::report::crash_points;
 use crate::report::formatting::{
     format_count, ns_as_seconds, percent, truncate_chars, us_as_millis,
 };
+use crate::report::links::program_logs;
 use crate::report::page::{html_table, text_cells};
+use crate::report::roles::node_with_role;
 use crate::report::serve::RUN_FILES;
 use crate::report::stats::{FaultImpact, FaultStats, TimeToFirstSuccess};
 use crate::report::summary::ReportSummary;
@@ -100,6 +103,19 @@ fn fault_impact_cells(impact: &FaultImpact) -> [Markup; 4] {
     ])
 }
 
+/// Renders the leader changes of each role and group, if the cluster has any roles or groups.
+pub(super) fn failovers_table(summary: &ReportSummary<'_>) -> Markup {
+    let Some(account) = summary.account.filter(|it| !it.failovers.is_empty()) else {
+        return html! {};
+    };
+    let rows = account.failovers.iter().take(ROWS_MAX).map(|count| {
+        let [role, group] =
+            [&count.role, &count.group].map(|it| it.as_deref().unwrap_or("-").to_owned());
+        (text_cells([role, group, format_count(count.leader_changes)]), false)
+    });
+    html_table(["role", "group", "leader changes"], rows)
+}
+
 pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Markup {
     if summary.latency.is_empty() {
         return html! {};
@@ -150,25 +166,33 @@ pub(super) fn files_section(
             @for node in header.iter().flat_map(|header| &header.nodes).take(100) {
                 (
                     collapsible_file(
-                        &format!("Start command of {node}"), &run_dir.node(node).command()
+                        &format!("Start command of {}", node_with_role(header, node)),
+                        &run_dir.node(node).command()
                     )
                 )
             }
-            (log_links(run_dir, header.map(|header| header.nodes.as_slice()).unwrap_or_default()))
+            @for role in header.into_iter().flat_map(RecordedRole::from_header) {
+                (log_links(run_dir, &role))
+            }
             (file_list(run_dir.root()))
         }
     }
 }
 
-/// Renders links to the node logs that exist.
-fn log_links(run_dir: &RunDirectory, nodes: &[String]) -> Markup {
+/// Renders links to the logs of a role's nodes and of their programs.
+fn log_links(run_dir: &RunDirectory, role: &RecordedRole) -> Markup {
     let has_log = |node: &&String| run_dir.node(node).log().is_file();
-    let nodes: Vec<&String> = nodes.iter().filter(has_log).take(100).collect();
+    let nodes: Vec<&String> = role.nodes.iter().filter(has_log).take(100).collect();
     html! {
         @if !nodes.is_empty() {
             p.note {
-                "Node logs:"
-                @for node in nodes { " " a href=(format!("nodes/{node}/log.txt")) { (node) } }
+                @if role.name.is_empty() { "Node logs:" } @else { "Logs of " (role.name) ":" }
+                @for node in nodes {
+                    " " a href=(format!("nodes/{node}/log.txt")) { (node) }
+                    @for (program, url) in program_logs(run_dir, node) {
+                        " " a href=(url) { (node) "/" (program) }
+                    }
+                }
             }
         }
     }

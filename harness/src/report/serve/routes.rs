@@ -154,7 +154,9 @@ fn route(
         return serve_progress_page(&run, name).unwrap_or_else(not_found);
     }
     let file = if file.is_empty() { page } else { file };
-    let is_log = file == "log.txt" && dir.parent().is_some_and(|it| it.ends_with("nodes"));
+    let is_in_nodes = |depth| dir.ancestors().nth(depth).is_some_and(|it| it.ends_with("nodes"));
+    let is_log = (file == "log.txt" && is_in_nodes(1))
+        || (file.ends_with(".log") && dir.ends_with("programs") && is_in_nodes(2));
     let run_file_type =
         RUN_FILES.into_iter().find(|(known, _)| *known == file).map(|(_, kind)| kind);
     let job_file_type = || match file.rsplit('.').next() {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
@@ -144,7 +145,7 @@ impl<'a> DiagramCandidates<'a> {
             witness_ops,
             conflict,
             context: nearest.into_values().collect(),
-            timeline: Timeline::from_history(history),
+            timeline: timeline_with_scopes(history),
         })
     }
 
