@@ -36,7 +36,7 @@ pub struct ClientDriver {
     history: RecorderHandle,
     operation_timeout: Duration,
     retry_state: ClientOperationTracker,
-    /// Name of the node last contacted, shared by the history lines that mention it.
+    /// The node at which the last attempt began, shared by the history lines that mention it.
     node: Arc<str>,
 }
 
@@ -68,6 +68,11 @@ impl ClientDriver {
     pub async fn attempt(&mut self, request: &StoreRequest) -> Result<ClientOutcome, RecorderGone> {
         let prepared = self.begin_operation(request).await;
         self.execute_with_retries(request, prepared).await
+    }
+
+    /// Returns the first and the last node of the latest attempt, if a redirect made them differ.
+    pub(super) fn last_redirect(&self) -> Option<(&str, &str)> {
+        Some((&*self.node, self.client.node())).filter(|(first, last)| first != last)
     }
 
     /// Sends all further operations through `client`.
@@ -122,6 +127,9 @@ impl ClientDriver {
         loop {
             let was_prepared = prepared.is_ok();
             let ((outcome, observed), returned_ns) = self.send_once(request, prepared).await;
+            if self.last_redirect().is_some() || matches!(outcome, ClientOutcome::Ok(_)) {
+                pending.set_answering_node(self.client.node());
+            }
             let elapsed_ns = returned_ns.saturating_sub(first_ns);
             match self.retry_state.record_attempt(request, outcome, was_prepared, elapsed_ns) {
                 AttemptDecision::Complete { recorded, outcome } => {

@@ -6,13 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use litemap::LiteMap;
+use serde_json::json;
+use squall_checker::check::evidence::REDIRECTED_READ;
 use squall_checker::history::mark::REFUSED;
-use squall_workloads::{ClientOutcome, RetryPolicy, StoreRequest};
+use squall_workloads::{ClientOutcome, OperationError, RetryPolicy, StoreRequest};
 
 use super::clients::{self, ClientDriver, ClientIndex};
 use crate::client::final_reads::{NodeFinalReads, OPTIONAL_READS_BUDGET};
 use crate::plan::FINAL_PHASE;
-use crate::run::record::RecorderHandle;
+use crate::run::record::{RecorderGone, RecorderHandle};
 use crate::systems::{Member, System};
 use crate::tasks;
 
@@ -81,9 +83,11 @@ pub(super) async fn run_final_reads(
         let client = system.client(member, &format!("final-{number}"));
         let settings =
             clients::DriverSettings { operation_timeout, seed: 0, retry: RetryPolicy::None };
-        ClientDriver::new(client, history.clone(), ClientIndex { number, of: first.of }, settings)
+        let index = ClientIndex { number, of: first.of };
+        let driver = ClientDriver::new(client, history.clone(), index, settings);
+        FinalReader { driver, history: history.clone(), has_recorded_redirect: false }
     };
-    let mut drivers: LiteMap<String, ClientDriver> =
+    let mut drivers: LiteMap<String, FinalReader> =
         live_nodes.iter().map(|member| (member.id.clone(), open(member))).collect();
     let limits = FinalReadRetryPolicy {
         began: Instant::now(),
@@ -133,11 +137,38 @@ pub(super) async fn run_final_reads(
     // A shard may have moved to another node, or a node may have lost leadership since the probe.
     let leftovers =
         Arc::new(RemainingReads { unread, all_reads, limits, count: Arc::clone(progress) });
-    let spawn_reader = |(node, driver): (String, ClientDriver)| {
+    let spawn_reader = |(node, driver): (String, FinalReader)| {
         tasks::spawn(Arc::clone(&leftovers).retry_reads_on_node(driver, !silent.contains(&node)))
     };
     for reader in drivers.into_iter().map(spawn_reader).collect::<Vec<_>>() {
         let _ = reader.await;
+    }
+}
+
+/// A client that sends final reads to one node.
+struct FinalReader {
+    driver: ClientDriver,
+    history: RecorderHandle,
+    has_recorded_redirect: bool,
+}
+
+impl FinalReader {
+    /// Performs one read. The first redirect that leads to a result is recorded, because nothing
+    /// else shows that a node without keys of its own responded.
+    async fn attempt(&mut self, read: &StoreRequest) -> Result<ClientOutcome, RecorderGone> {
+        let outcome = self.driver.attempt(read).await?;
+        if let (ClientOutcome::Ok(_), Some((node, to))) = (&outcome, self.driver.last_redirect())
+            && !self.has_recorded_redirect
+        {
+            self.has_recorded_redirect = true;
+            self.history.record_info(REDIRECTED_READ.into(), json!({ "node": node, "to": to }));
+        }
+        Ok(outcome)
+    }
+
+    /// Returns whether `error` is a refusal by this reader's node, not by the target of a redirect.
+    fn is_own_refusal(&self, error: &OperationError) -> bool {
+        error.kind == REFUSED && self.driver.last_redirect().is_none()
     }
 }
 
@@ -158,10 +189,10 @@ impl FinalReadRetryPolicy {
 
     /// Returns whether `outcome` proves that the node is available. A success does, and so does a
     /// refusal if the store lets followers refuse reads.
-    fn shows_node_is_responsive(self, outcome: &ClientOutcome) -> bool {
+    fn shows_node_is_responsive(self, reader: &FinalReader, outcome: &ClientOutcome) -> bool {
         match outcome {
             ClientOutcome::Ok(_) => true,
-            ClientOutcome::Failed(note) => self.may_be_refused && note.kind == REFUSED,
+            ClientOutcome::Failed(note) => self.may_be_refused && reader.is_own_refusal(note),
             ClientOutcome::Unknown(_) => false,
         }
     }
@@ -183,7 +214,7 @@ impl RemainingReads {
     /// reading until this node has answered at least once. Gives up at the timeout.
     async fn retry_reads_on_node(
         self: Arc<Self>,
-        mut driver: ClientDriver,
+        mut driver: FinalReader,
         mut node_has_answered: bool,
     ) {
         let is_pending =
@@ -192,7 +223,7 @@ impl RemainingReads {
         while self.unread.iter().any(|read| is_pending(&read)) {
             for (read, is_done) in self.unread.iter().filter(is_pending) {
                 let Ok(outcome) = driver.attempt(read).await else { return };
-                node_has_answered |= self.limits.shows_node_is_responsive(&outcome);
+                node_has_answered |= self.limits.shows_node_is_responsive(&driver, &outcome);
                 if matches!(outcome, ClientOutcome::Ok(_)) {
                     let is_new = !is_done.swap(true, Ordering::Relaxed);
                     self.count.done.fetch_add(u64::from(is_new), Ordering::Relaxed);
@@ -208,7 +239,7 @@ impl RemainingReads {
                 return;
             }
             let Ok(outcome) = driver.attempt(read).await else { return };
-            node_has_answered = self.limits.shows_node_is_responsive(&outcome);
+            node_has_answered = self.limits.shows_node_is_responsive(&driver, &outcome);
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -218,7 +249,7 @@ impl RemainingReads {
 /// serves it; returns an empty set if none does before `timeout`.
 async fn find_nodes_that_refuse_reads(
     (system, live_nodes): (&Arc<dyn System>, &[Member]),
-    drivers: &mut LiteMap<String, ClientDriver>,
+    drivers: &mut LiteMap<String, FinalReader>,
     test_reads: &[StoreRequest],
     timeout: Duration,
 ) -> BTreeSet<String> {
@@ -229,7 +260,7 @@ async fn find_nodes_that_refuse_reads(
         for ((node, driver), probe) in drivers.iter_mut().zip(test_reads.iter().cycle()) {
             match driver.attempt(probe).await {
                 Ok(ClientOutcome::Ok(_)) => serves = true,
-                Ok(ClientOutcome::Failed(note)) if note.kind == REFUSED => {
+                Ok(ClientOutcome::Failed(note)) if driver.is_own_refusal(&note) => {
                     let Some(member) = live_nodes.iter().find(|member| member.id == *node) else {
                         continue;
                     };
@@ -253,7 +284,7 @@ async fn find_nodes_that_refuse_reads(
 
 /// The result of the final reads that were assigned to one node.
 struct AssignedReadsResult {
-    driver: ClientDriver,
+    driver: FinalReader,
     has_answered: bool,
     /// Reads that have not succeeded yet.
     remaining: Vec<StoreRequest>,
@@ -261,7 +292,7 @@ struct AssignedReadsResult {
 
 /// Performs the final reads that are assigned to one node, giving up if a read keeps failing.
 async fn run_final_reads_on_node(
-    driver: ClientDriver,
+    driver: FinalReader,
     reads: NodeFinalReads,
     limits: FinalReadRetryPolicy,
     progress: Arc<FinalReadProgress>,
@@ -282,7 +313,7 @@ async fn run_final_reads_on_node(
         let first_attempt = Instant::now();
         loop {
             let Ok(outcome) = result.driver.attempt(task).await else { return result };
-            result.has_answered |= limits.shows_node_is_responsive(&outcome);
+            result.has_answered |= limits.shows_node_is_responsive(&result.driver, &outcome);
             if matches!(outcome, ClientOutcome::Ok(_)) {
                 progress.done.fetch_add(1, Ordering::Relaxed);
                 break;

@@ -14,7 +14,7 @@ impl ClientSelfTest<'_> {
         reads: &SelfTestOutcome,
     ) -> Vec<SelfTestStep> {
         let operations = self.check_optional_operations(file).await;
-        let survives = propose_survives(file, self.times.restart.get().is_some());
+        let survives = propose_survives(file, self.full_restart.get().is_some());
         let steps = [
             ("the operations that the client implements", Some(operations)),
             ("the faults that the store survives", Some(survives)),

@@ -6,9 +6,12 @@
 //! correct clients follow redirects and some stores persist nothing.
 
 mod claims;
+mod failover;
+mod latency;
 mod operations;
 mod relay;
 mod restarts;
+mod routing;
 mod steps;
 mod times;
 mod write_errors;

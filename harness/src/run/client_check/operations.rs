@@ -12,7 +12,7 @@ use squall_workloads::{
     StoreClient,
 };
 
-use super::steps::{ClientSelfTest, POLL_INTERVAL, SETTLE_TIMEOUT};
+use super::steps::{ClientSelfTest, POLL_INTERVAL, SETTLE_TIMEOUT, execute};
 use super::{SelfTestOutcome, format_proposal};
 use crate::systems::Member;
 use crate::systems::cluster_file::{ClusterFile, OptionalOperation};
@@ -96,10 +96,10 @@ impl ClientSelfTest<'_> {
         let (members, write) = (self.cluster.members(), ClientOperation::write("squall-ready", 1));
         let mut has_restarted = false;
         loop {
-            let running = members.iter().filter(|member| self.cluster.is_running(&member.id));
+            let running = self.serving.iter().filter(|member| self.cluster.is_running(&member.id));
             for member in running.collect::<Vec<_>>() {
                 let mut client = self.new_client(member, "operations");
-                if matches!(self.execute(&mut *client, &write).await, ClientOutcome::Ok(_)) {
+                if matches!(execute(&mut *client, &write).await, ClientOutcome::Ok(_)) {
                     return Some(member);
                 }
             }
@@ -202,7 +202,7 @@ impl OperationTrial<'_> {
 
     async fn send(&mut self, f: ClientFunction, argument: OperationArgument) -> ClientOutcome {
         let operation = ClientOperation::new(f, &*self.key, argument);
-        self.test.execute(&mut *self.client, &operation).await
+        execute(&mut *self.client, &operation).await
     }
 
     async fn write(&mut self, value: i64) -> Result<(), OperationDefect> {

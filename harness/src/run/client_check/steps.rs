@@ -2,10 +2,9 @@
 //! file.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use squall_checker::sorting::LightSort as _;
 use squall_nemeses::Capability;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
@@ -13,7 +12,7 @@ use squall_workloads::{
 };
 
 use super::relay::{RELAY_ADDRESS, RelayResponseAction, TcpRelay};
-use super::times::RecoveryTimes;
+use super::routing::RedirectSurvey;
 use super::{SelfTestOutcome, SelfTestStep};
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
@@ -21,35 +20,29 @@ use crate::systems::cluster_file::OPERATION_TIMED_OUT;
 use crate::systems::{Member, SystemPlan};
 
 /// The operation timeout that is passed to the client.
-const OP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const OP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time allowed for a client to become ready to send a request.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time allowed for a written value to become visible.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Latency that the client may add to each operation before the self-test warns. A slower client
-/// can miss consistency violations that last only briefly.
-const CLIENT_OVERHEAD_MAX: Duration = Duration::from_millis(10);
-
-/// Number of operations in each latency measurement.
-const N_TIMED_OPS: u64 = 15;
-
-/// Latencies typical of Nagle's algorithm waiting for Linux's 40 ms delayed ACK (`TCP_DELACK_MIN`,
-/// RFC 896 and RFC 1122).
-const DELAYED_ACK_RANGE: std::ops::RangeInclusive<Duration> =
-    Duration::from_millis(39)..=Duration::from_millis(48);
-
 /// Runs the client self-test against a running cluster. A restart and a failover may each take as
 /// long as the plan's recovery bound.
 pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &RunPlan) -> Vec<SelfTestStep> {
-    let (port, declared) = (plan.system.port(), plan.system.settings().recovery_times());
     let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
     let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
-    let member = pick_serving_member(cluster).await;
+    let mut serving = cluster.members().to_vec();
+    serving.retain(|member| cluster.system().serves_clients(member));
+    let redirects = RedirectSurvey::run(cluster, &serving).await;
+    let member = match &redirects.owner {
+        Some(owner) => owner.clone(),
+        None => pick_serving_member(cluster).await,
+    };
+    let port = cluster.system().port_of(&member).unwrap_or_else(|| plan.system.port());
     let address = SocketAddr::from((member.address, port));
     let relay = match TcpRelay::open(address).await {
         Ok(relay) => relay,
@@ -66,9 +59,10 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &RunPlan) ->
         member,
         via_relay,
         relay,
-        times: RecoveryTimes::default(),
+        serving,
+        full_restart: OnceLock::new(),
         recovery_timeout: wait,
-        has_leaders,
+        has_redirects: redirects.owner.is_some(),
     };
     let mut steps = vec![
         self_test_step(
@@ -80,6 +74,9 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &RunPlan) ->
             bench.check_write_errors().await,
         ),
     ];
+    if let Some(result) = redirects.outcome(has_leaders) {
+        steps.push(self_test_step("redirects lead to the node that owns the key", result));
+    }
     let routing = bench.check_client_contacts_assigned_node().await;
     let can_intercept = routing == SelfTestOutcome::Fine;
     steps.push(super::SelfTestStep {
@@ -124,23 +121,34 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &RunPlan) ->
         tried: "an acknowledged write survives killing and restarting all nodes".into(),
         result: bench.check_durability().await,
     });
-    let failover =
-        bench.check_failover(declared.is_some_and(|declared| declared.failover_ms > 0)).await;
-    let needs_takeover = failover.is_some();
-    if let Some(result) = failover {
-        steps.push(super::SelfTestStep {
-            tried: "another node becomes leader after the leader is killed".into(),
-            result,
-        });
+    for role in cluster.roles() {
+        steps.extend(bench.check_recovery_of_role(role).await);
     }
-    steps.push(super::SelfTestStep {
-        tried: "faults last long enough for the store to restart and fail over".into(),
-        result: bench.times.compare_with_cluster_file(declared, needs_takeover),
-    });
     if let SystemPlan::ClusterFile(settings) = &plan.system {
         steps.extend(bench.check_claims(&settings.cluster, &reads).await);
     }
     steps
+}
+
+/// Sends `operation` once.
+pub(super) async fn execute(
+    client: &mut dyn StoreClient,
+    operation: &ClientOperation,
+) -> ClientOutcome {
+    let request = StoreRequest::from(operation);
+    match tokio::time::timeout(
+        PREPARE_TIMEOUT,
+        client.prepare(&request, IdempotencyKey(1), PREPARE_TIMEOUT),
+    )
+    .await
+    {
+        Ok(Ok(())) => client.perform(&request, OP_TIMEOUT).await.0,
+        Ok(Err(note)) => ClientOutcome::Failed(note),
+        Err(_) => ClientOutcome::Failed(squall_workloads::OperationError::new(
+            "client",
+            "the client did not become ready in time",
+        )),
+    }
 }
 
 fn self_test_step(description: &str, result: SelfTestOutcome) -> SelfTestStep {
@@ -165,40 +173,22 @@ pub(super) struct ClientSelfTest<'a> {
     pub(super) cluster: &'a Arc<NodeCluster>,
     pub(super) member: Member,
     /// The same node as `member`, but addressed through the relay.
-    via_relay: Member,
-    relay: TcpRelay,
-    pub(super) times: RecoveryTimes,
+    pub(super) via_relay: Member,
+    pub(super) relay: TcpRelay,
+    /// The members that serve clients.
+    pub(super) serving: Vec<Member>,
+    /// Time from restarting all nodes until one of them serves.
+    pub(super) full_restart: OnceLock<Duration>,
     /// Time allowed for a restart or a failover.
     pub(super) recovery_timeout: Duration,
-    /// Whether the cluster file sets `leader`.
-    pub(super) has_leaders: bool,
+    /// Whether some node redirects writes.
+    pub(super) has_redirects: bool,
 }
 
 impl ClientSelfTest<'_> {
     /// Creates a fresh client, so that no step inherits connections or state from another.
     pub(super) fn new_client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
         self.cluster.system().client(member, name)
-    }
-
-    pub(super) async fn execute(
-        &self,
-        client: &mut dyn StoreClient,
-        operation: &ClientOperation,
-    ) -> ClientOutcome {
-        let request = StoreRequest::from(operation);
-        match tokio::time::timeout(
-            PREPARE_TIMEOUT,
-            client.prepare(&request, IdempotencyKey(1), PREPARE_TIMEOUT),
-        )
-        .await
-        {
-            Ok(Ok(())) => client.perform(&request, OP_TIMEOUT).await.0,
-            Ok(Err(note)) => ClientOutcome::Failed(note),
-            Err(_) => ClientOutcome::Failed(squall_workloads::OperationError::new(
-                "client",
-                "the client did not become ready in time",
-            )),
-        }
     }
 
     /// Reads `key` directly from `member` until it has `value`. On timeout, returns the last
@@ -212,7 +202,7 @@ impl ClientSelfTest<'_> {
         let mut client = self.new_client(member, "examiner");
         let limit = AdaptiveDeadline::for_process_tree(SETTLE_TIMEOUT);
         loop {
-            let last_result = match self.execute(&mut *client, &ClientOperation::read(key)).await {
+            let last_result = match execute(&mut *client, &ClientOperation::read(key)).await {
                 ClientOutcome::Ok(ObservedValue::Number(seen)) if seen == value => return Ok(()),
                 ClientOutcome::Ok(seen) => format!("{seen:?}"),
                 ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) => note.to_string(),
@@ -233,7 +223,8 @@ impl ClientSelfTest<'_> {
             {
                 return SelfTestOutcome::NotExamined(format!(
                     "a write to {} failed although the cluster is healthy: {note}; if only the \
-                     leader accepts writes, set `leader` in the cluster file",
+                     leader accepts writes, set `leader` in the cluster file; if another node \
+                     owns the key, respond with `redirect` (with `[http]`, set `leads`)",
                     self.member.id
                 ));
             }
@@ -249,7 +240,7 @@ impl ClientSelfTest<'_> {
 
     /// Checks that the client sends its requests to the address that it is given, here the relay's.
     async fn check_client_contacts_assigned_node(&self) -> SelfTestOutcome {
-        let key = "squall-way";
+        let key = &*self.key_owned_by(&self.member, "squall-way").await;
         self.relay.intercept_key(key, RelayResponseAction::Forward);
         let mut client = self.new_client(&self.via_relay, "way");
         let outcome = self.write_with_retries(&mut *client, key, 1).await;
@@ -273,10 +264,11 @@ impl ClientSelfTest<'_> {
     async fn check_lost_response(&self, action: RelayResponseAction) -> SelfTestOutcome {
         let key =
             if action == RelayResponseAction::Discard { "squall-lost" } else { "squall-cut-off" };
+        let key = &*self.key_owned_by(&self.member, key).await;
         self.relay.intercept_key(key, action);
         let mut client = self.new_client(&self.via_relay, key);
         let began = Instant::now();
-        let outcome = self.execute(&mut *client, &ClientOperation::write(key, 5)).await;
+        let outcome = execute(&mut *client, &ClientOperation::write(key, 5)).await;
         let took = began.elapsed();
         // Keep the client alive briefly, to catch a retry in the background.
         tokio::time::sleep(OP_TIMEOUT).await;
@@ -320,14 +312,15 @@ impl ClientSelfTest<'_> {
 
     /// Checks that a response that arrives after its timeout is not taken for the next response.
     async fn check_late_response(&self) -> SelfTestOutcome {
-        for (key, value) in [("squall-late", 11), ("squall-next", 22)] {
+        let late = &*self.key_owned_by(&self.member, "squall-late").await;
+        let next = &*self.key_owned_by(&self.member, "squall-next").await;
+        for (key, value) in [(late, 11), (next, 22)] {
             let mut client = self.new_client(&self.member, "late-writer");
             self.write_with_retries(&mut *client, key, value).await;
         }
-        self.relay
-            .intercept_key("squall-late", RelayResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
+        self.relay.intercept_key(late, RelayResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
         let mut client = self.new_client(&self.via_relay, "late");
-        let first = self.execute(&mut *client, &ClientOperation::read("squall-late")).await;
+        let first = execute(&mut *client, &ClientOperation::read(late)).await;
         if matches!(first, ClientOutcome::Ok(_)) {
             return SelfTestOutcome::Note(
                 "the client keeps waiting for a response after the operation's timeout has expired"
@@ -340,7 +333,7 @@ impl ClientSelfTest<'_> {
             ));
         }
         tokio::time::sleep(OP_TIMEOUT).await;
-        match self.execute(&mut *client, &ClientOperation::read("squall-next")).await {
+        match execute(&mut *client, &ClientOperation::read(next)).await {
             ClientOutcome::Ok(ObservedValue::Number(22)) => SelfTestOutcome::Fine,
             ClientOutcome::Ok(ObservedValue::Number(11)) => SelfTestOutcome::Wrong(
                 "after a timeout, the client mistook the late response for the response to the \
@@ -354,69 +347,6 @@ impl ClientSelfTest<'_> {
         }
     }
 
-    /// Checks how much latency the client adds to the node's own response time.
-    async fn check_client_overhead(&self) -> SelfTestOutcome {
-        let mut client = self.new_client(&self.via_relay, "timed");
-        let mut overheads = Vec::new();
-        for number in 0..N_TIMED_OPS {
-            let key = format!("squall-timed-{number}");
-            self.relay.intercept_key(&key, RelayResponseAction::Forward);
-            let operation = ClientOperation::read(&*key).into();
-            if client.prepare(&operation, IdempotencyKey(1), PREPARE_TIMEOUT).await.is_err() {
-                return SelfTestOutcome::NotExamined(
-                    "the client is not able to send requests".into(),
-                );
-            }
-            let began = Instant::now();
-            client.perform(&operation, OP_TIMEOUT).await;
-            let took = began.elapsed();
-            overheads
-                .extend(self.relay.first_response_latency().map(|node| took.saturating_sub(node)));
-        }
-        overheads.light_sort();
-        match overheads.get(overheads.len() / 2) {
-            Some(overhead) if *overhead > CLIENT_OVERHEAD_MAX => SelfTestOutcome::Note(format!(
-                "the client adds {} ms to each operation, which can hide consistency violations \
-                 that last less than that time",
-                overhead.as_millis()
-            )),
-            Some(_) => SelfTestOutcome::Fine,
-            None => {
-                SelfTestOutcome::NotExamined("no response passed through Squall's proxy".into())
-            }
-        }
-    }
-
-    /// Checks whether reads take the 40 ms of a TCP delayed acknowledgement.
-    async fn check_tcp_delayed_ack_latency(&self) -> SelfTestOutcome {
-        let mut client = self.new_client(&self.member, "delayed");
-        let mut times = Vec::new();
-        for number in 0..N_TIMED_OPS {
-            let operation = ClientOperation::read(format!("squall-delayed-{number}")).into();
-            if client.prepare(&operation, IdempotencyKey(1), PREPARE_TIMEOUT).await.is_err() {
-                return SelfTestOutcome::NotExamined(
-                    "the client is not able to send requests".into(),
-                );
-            }
-            let began = Instant::now();
-            if let (ClientOutcome::Ok(_), _) = client.perform(&operation, OP_TIMEOUT).await {
-                times.push(began.elapsed());
-            }
-        }
-        if times.is_empty() {
-            return SelfTestOutcome::NotExamined("no read succeeded".into());
-        }
-        match suggests_delayed_acks(&times) {
-            false => SelfTestOutcome::Fine,
-            true => SelfTestOutcome::Note(
-                "each read takes about 40 ms, which suggests TCP delayed acknowledgements caused \
-                 by a message sent in two parts; set TCP_NODELAY in the client and the store, or \
-                 send each message with a single write"
-                    .into(),
-            ),
-        }
-    }
-
     async fn check_write_visible_on_all_nodes(&self) -> SelfTestOutcome {
         let key = "squall-everywhere";
         let mut client = self.new_client(&self.member, "everywhere");
@@ -427,8 +357,11 @@ impl ClientSelfTest<'_> {
         }
         let (mut redirecting, mut silent) = (Vec::new(), Vec::new());
         for member in self.cluster.members() {
+            if self.cluster.role_of(&member.id).is_some_and(|role| !role.serves_clients) {
+                continue;
+            }
             let mut reader = self.new_client(member, "reader");
-            match self.execute(&mut *reader, &ClientOperation::read(key)).await {
+            match execute(&mut *reader, &ClientOperation::read(key)).await {
                 ClientOutcome::Ok(_) => {}
                 ClientOutcome::Failed(note) if note.leader.is_some() => {
                     redirecting.push(&*member.id);
@@ -464,26 +397,5 @@ impl ClientSelfTest<'_> {
             ));
         }
         SelfTestOutcome::Fine
-    }
-}
-
-/// Returns whether the latencies point to TCP delayed ACKs: at least 80 % of them are close to
-/// Linux's 40 ms ACK delay. A program that is just slow has more varied latencies.
-fn suggests_delayed_acks(times: &[Duration]) -> bool {
-    let n_delayed = times.iter().filter(|took| DELAYED_ACK_RANGE.contains(took)).count();
-    !times.is_empty() && n_delayed * 5 >= times.len() * 4
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn forty_milliseconds_again_and_again_are_a_delayed_acknowledgement() {
-        let times = |ms: &[u64]| ms.iter().copied().map(Duration::from_millis).collect::<Vec<_>>();
-        assert!(suggests_delayed_acks(&times(&[44, 41, 40, 43, 1])));
-        assert!(!suggests_delayed_acks(&times(&[44, 41, 12, 43, 1])));
-        assert!(!suggests_delayed_acks(&times(&[50, 70, 55, 61, 49])));
-        assert!(!suggests_delayed_acks(&[]));
     }
 }

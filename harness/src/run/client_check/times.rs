@@ -1,7 +1,6 @@
 //! Compares a store's measured restart and failover times with those in its cluster file, which
 //! determine how long faults last.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::SelfTestOutcome;
@@ -16,9 +15,9 @@ const ROUNDING_MS: u64 = 500;
 #[derive(Debug, Default)]
 pub(super) struct RecoveryTimes {
     /// Time from restarting the killed nodes until one of them serves.
-    pub(super) restart: OnceLock<Duration>,
+    pub(super) restart: Option<Duration>,
     /// Time from killing the leader until a write succeeds again.
-    pub(super) failover: OnceLock<Duration>,
+    pub(super) failover: Option<Duration>,
 }
 
 impl RecoveryTimes {
@@ -27,15 +26,16 @@ impl RecoveryTimes {
     /// store has a leader, and so needs a failover time.
     pub(super) fn compare_with_cluster_file(
         &self,
+        role: &str,
         configured: Option<StoreRecoveryTimes>,
         has_leader: bool,
     ) -> SelfTestOutcome {
         let fields = [
-            ("returns", &self.restart, configured.map(|configured| configured.restart_ms)),
-            ("takes_over", &self.failover, configured.map(|configured| configured.failover_ms)),
+            ("returns", self.restart, configured.map(|configured| configured.restart_ms)),
+            ("takes_over", self.failover, configured.map(|configured| configured.failover_ms)),
         ];
         let missing = fields.iter().filter_map(|(name, measured, configured)| {
-            let measured_ms = u64::try_from(measured.get()?.as_millis()).ok()?;
+            let measured_ms = u64::try_from((*measured)?.as_millis()).ok()?;
             // A declared time is sufficient if it is at least the measured one.
             let is_covered =
                 configured.is_some_and(|configured| configured > 0 && measured_ms <= configured);
@@ -43,13 +43,13 @@ impl RecoveryTimes {
                 .then(|| format!("{name} = \"{}\"", format_suggested_recovery_time(measured_ms)))
         });
         let missing: Vec<String> = missing.collect();
-        if self.restart.get().is_none() && self.failover.get().is_none() {
+        if self.restart.is_none() && self.failover.is_none() {
             return SelfTestOutcome::NotExamined(
                 "the store did not resume serving requests".into(),
             );
         }
         if missing.is_empty() {
-            return match (self.restart.get(), self.failover.get()) {
+            return match (self.restart, self.failover) {
                 (None, _) => {
                     SelfTestOutcome::NotObserved("the restart time could not be measured".into())
                 }
@@ -59,8 +59,12 @@ impl RecoveryTimes {
                 _ => SelfTestOutcome::Fine,
             };
         }
+        let place = match role {
+            "" => "above the first `[table]`".to_owned(),
+            role => format!("in `[role.{role}]`"),
+        };
         SelfTestOutcome::Note(format!(
-            "add these measured times to the cluster file, above the first `[table]`, so that \
+            "add these measured times to the cluster file, {place}, so that \
              faults last long enough:\n               {}",
             missing.join("\n               ")
         ))
@@ -79,14 +83,14 @@ mod tests {
 
     #[test]
     fn missing_or_short_times_are_suggested() {
-        let times = RecoveryTimes::default();
+        let mut times = RecoveryTimes::default();
         assert!(matches!(
-            times.compare_with_cluster_file(None, false),
+            times.compare_with_cluster_file("", None, false),
             SelfTestOutcome::NotExamined(_)
         ));
-        times.restart.set(Duration::from_millis(1_500)).expect("it is new");
-        times.failover.set(Duration::from_millis(4_700)).expect("it is new");
-        let SelfTestOutcome::Note(note) = times.compare_with_cluster_file(None, false) else {
+        times.restart = Some(Duration::from_millis(1_500));
+        times.failover = Some(Duration::from_millis(4_700));
+        let SelfTestOutcome::Note(note) = times.compare_with_cluster_file("", None, false) else {
             panic!("it is to be told")
         };
         assert!(
@@ -97,11 +101,11 @@ mod tests {
             Some(StoreRecoveryTimes { restart_ms: returns_ms, failover_ms: takes_over_ms })
         };
         assert_eq!(
-            times.compare_with_cluster_file(rhythm(2_000, 6_000), false),
+            times.compare_with_cluster_file("", rhythm(2_000, 6_000), false),
             SelfTestOutcome::Fine
         );
         let SelfTestOutcome::Note(note) =
-            times.compare_with_cluster_file(rhythm(2_000, 1_000), false)
+            times.compare_with_cluster_file("", rhythm(2_000, 1_000), false)
         else {
             panic!("too short")
         };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use squall_workloads::{ClientOperation, ClientOutcome, OperationError, StoreClient};
 
 use super::SelfTestOutcome;
-use super::steps::ClientSelfTest;
+use super::steps::{ClientSelfTest, execute};
 use crate::systems::cluster_file::ERROR_IN_RESPONSE;
 
 /// Number of test writes; enough to see an intermittent error.
@@ -43,12 +43,12 @@ impl ClientSelfTest<'_> {
         key: &str,
         value: i64,
     ) -> ClientOutcome {
-        let mut outcome = self.execute(client, &ClientOperation::write(key, value)).await;
+        let mut outcome = execute(client, &ClientOperation::write(key, value)).await;
         for _ in 1..WRITE_ATTEMPTS {
             if matches!(outcome, ClientOutcome::Ok(_)) {
                 break;
             }
-            outcome = self.execute(client, &ClientOperation::write(key, value)).await;
+            outcome = execute(client, &ClientOperation::write(key, value)).await;
         }
         outcome
     }
@@ -63,7 +63,7 @@ impl ClientSelfTest<'_> {
                 break;
             }
             let write = ClientOperation::write(format!("squall-told-{}", number % 5), number);
-            match self.execute(&mut *client, &write).await {
+            match execute(&mut *client, &write).await {
                 ClientOutcome::Ok(_) => any_succeeded = true,
                 ClientOutcome::Unknown(note) => {
                     errors.entry(note.message.clone()).or_insert(note);

@@ -223,6 +223,13 @@ impl InvokedOperation<'_> {
         self.invoked_ns
     }
 
+    /// Makes the completion name `node`, which answered in place of the node that was asked first.
+    pub(crate) fn set_answering_node(&mut self, node: &str) {
+        if *self.node != *node {
+            self.node = node.into();
+        }
+    }
+
     /// Enqueues the completion without blocking. The caller takes `returned_ns` right after reading
     /// the response.
     pub fn complete(self, returned_ns: u64, outcome: ClientOutcome) {

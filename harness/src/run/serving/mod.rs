@@ -72,7 +72,7 @@ impl ServiceWatch {
         if !pool.plan.system.declares_that_every_node_serves() {
             return watch;
         }
-        // The history does not show which node served a retried operation.
+        // The history does not show all nodes that a retried operation tried.
         let has_retries = (0..pool.plan.workload.clients())
             .any(|client| !pool.plan.client_retry(client).is_none());
         let shared = Arc::new(ServiceWatchState {

@@ -58,7 +58,10 @@ impl ServiceProber {
             },
             Some(Ok(())) => {
                 began_ns = self.history.clock().now_ns();
-                self.send(&mut *client, &request).await
+                let (reply, error) = self.send(&mut *client, &request).await;
+                // A node is not to blame if the target of its redirect does not serve.
+                let is_elsewhere = reply != ReplyClass::Served && client.node() != node.id;
+                (if is_elsewhere { ReplyClass::Unsent } else { reply }, error)
             }
         };
         let probe = ServiceProbe::new(&node.id, began_ns, reply, error);

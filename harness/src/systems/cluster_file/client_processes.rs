@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use litemap::LiteMap;
@@ -75,6 +75,8 @@ pub(super) struct ClientProcessPool {
     spare: Mutex<SpareProcesses>,
     /// The node that most recently gave a prompt response.
     responsive_node: Mutex<Option<String>>,
+    /// The first node that serves clients.
+    first_node: OnceLock<String>,
     /// Processes with no request in flight, keyed by the client that last used them.
     idle: Mutex<LiteMap<String, Box<ClientProcess>>>,
 }
@@ -107,6 +109,7 @@ impl ClientProcessPool {
             first_transaction: None,
             spare: Mutex::default(),
             responsive_node: Mutex::default(),
+            first_node: OnceLock::new(),
             idle: Mutex::default(),
         }
     }
@@ -151,6 +154,7 @@ impl ClientProcessPool {
     ) -> Result<(), String> {
         let mut starts = JoinSet::new();
         for node in nodes.iter().cycle().take(n) {
+            self.first_node.get_or_init(|| node.id.clone());
             let (programs, node) = (Arc::clone(self), node.id.clone());
             starts.spawn(async move { programs.start(&node, FIRST_REQUEST_TIMEOUT).await });
             if starts.len() >= MAX_CONCURRENT_STARTS {
@@ -214,7 +218,8 @@ impl ClientProcessPool {
             spare.n_starting += 1;
             let pool = Arc::clone(self);
             tasks::spawn(async move {
-                let started = pool.start_replacement("n1").await;
+                let fallback = pool.first_node.get().map_or("n1", String::as_str);
+                let started = pool.start_replacement(fallback).await;
                 let is_started = started.is_ok();
                 let mut spare = lock(&pool.spare);
                 spare.n_starting -= 1;

@@ -273,6 +273,8 @@ pub(super) struct HttpClient {
     pub(super) leaders: LeaderTracker,
     /// Whether the cluster file has a `leader` probe.
     pub(super) has_leader: bool,
+    /// Whether the cluster file has `leads`, so that a redirect concerns only the requested key.
+    pub(super) is_sharded: bool,
     pub(super) client_ports: ClientPortTracker,
     pub(super) connection: Option<HttpConnection>,
 }
@@ -303,6 +305,11 @@ impl HttpClient {
             ClientOutcome::Failed(note) if note.kind != MISMATCH => note,
             other => return other,
         };
+        if let (true, 307 | 308, Some(location)) =
+            (self.is_sharded, response.status, &response.location)
+        {
+            return super::redirects::redirect_to(location);
+        }
         let leader = self.leaders.resolve_redirect(&self.node, response.location.as_deref());
         let is_replica_refusal = leader.is_some() || self.has_leader;
         let kind = if is_replica_refusal { REFUSED.into() } else { note.kind };

@@ -35,6 +35,8 @@ mod program_client;
 mod program_table;
 mod program_under_test;
 mod readiness;
+mod redirect_targets;
+mod redirects;
 mod response;
 mod role_table;
 pub(crate) mod setting_guarantee;
@@ -69,7 +71,7 @@ pub use self::format::{ClusterFile, HttpFailure, HttpTable};
 pub use self::guarantee::{LockLease, StoreGuarantee};
 pub(crate) use self::guarantee::{NO_GUARANTEE, is_valid_guarantee};
 pub(crate) use self::http_client::ERROR_IN_RESPONSE;
-use self::http_client::{HttpClient, HttpProtocol};
+use self::http_client::HttpProtocol;
 use self::leaders::LeaderTracker;
 pub(crate) use self::log_table::LogRules;
 pub use self::log_table::{LeaderLogPattern, LogPattern, LogSection};
@@ -77,8 +79,9 @@ use self::members::JoiningNodes;
 use self::prefixed::KeyPrefixingClient;
 use self::probe::NodeProber;
 pub(crate) use self::program_client::OPERATION_TIMED_OUT;
-use self::program_client::ProgramClient;
 use self::readiness::ClientPortTracker;
+use self::redirect_targets::RedirectTargets;
+pub(crate) use self::redirects::{BAD_REDIRECT, REDIRECT_LIMIT};
 pub use self::settings::ClusterFileSettings;
 pub use self::span::ClusterFileDuration;
 use super::{
@@ -129,6 +132,7 @@ pub(super) struct ClusterFileAdapter {
     prober: Arc<NodeProber>,
     leaders: LeaderTracker,
     client_ports: ClientPortTracker,
+    redirect_targets: RedirectTargets,
     newcomers: JoiningNodes,
     /// TLS certificates, created when the first node starts if TLS is enabled.
     certificates: OnceLock<Result<CertificateAuthority, String>>,
@@ -270,6 +274,9 @@ impl System for ClusterFileAdapter {
     }
 
     fn command(&self, member: &Member, peers: NodePeers<'_>, files: &NodeFiles) -> NodeCommandLine {
+        if peers.entry.is_some() {
+            self.allow_redirects_to(member);
+        }
         self.node_command(member, peers, files)
     }
 
@@ -451,6 +458,7 @@ impl System for ClusterFileAdapter {
             }
             self.watch_leaders(all);
             self.wait_for_client_port(members, timeout).await?;
+            members.iter().for_each(|member| self.allow_redirects_to(member));
             // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
             let _ = self.transaction_workload.set(work.transactions);
@@ -469,25 +477,6 @@ impl System for ClusterFileAdapter {
             programs.keep_spares(work.spare_clients as usize);
             self.wait_for_leader_probe().await
         })
-    }
-}
-
-impl ClusterFileAdapter {
-    /// Creates a client that does not prefix its keys.
-    fn client_without_key_prefix(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
-        if let Some(requests) = &self.requests {
-            return Box::new(HttpClient {
-                node: member.id.clone(),
-                address: self.client_address(member),
-                protocol: Arc::clone(requests),
-                variables: self.node_variables(member),
-                leaders: self.leaders.clone(),
-                has_leader: self.role_of(member).role.has_leader,
-                client_ports: self.client_ports.clone(),
-                connection: None,
-            });
-        }
-        Box::new(ProgramClient::new(self.client_process_pool(member), name, &member.id))
     }
 }
 

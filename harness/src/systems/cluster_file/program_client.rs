@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 
 use super::client_processes::{ClientProcess, ClientProcessPool, ProcessStartResult};
 use super::http_client::{add_leader_hint_or_fail_read, parse_json_value};
+use super::redirects::redirect_to;
 use super::response::ProgramResponse;
 use super::transactions;
 use crate::tasks;
@@ -42,7 +43,7 @@ enum ClientProgramState {
 pub(super) struct ProgramClient {
     programs: Arc<ClientProcessPool>,
     name: String,
-    node: String,
+    pub(super) node: String,
     worker: ClientProgramState,
     /// Whether the process is a replacement that has had no request from this client yet.
     is_replacement_unused: bool,
@@ -241,6 +242,7 @@ fn to_outcome(operation: &ClientOperation, answer: ProgramResponse) -> ClientOut
             "the response `differs` is valid only for a `cas` operation",
         )),
         ProgramResponse::Failed(why) => ClientOutcome::Failed(OperationError::new(REFUSED, why)),
+        ProgramResponse::Redirect(target) => redirect_to(target),
         ProgramResponse::Unknown(why) => {
             ClientOutcome::Unknown(OperationError::new("unknown", why))
         }

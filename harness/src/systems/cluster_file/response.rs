@@ -13,6 +13,8 @@ pub(super) enum ProgramResponse {
     Failed(String),
     /// The operation may or may not have taken effect.
     Unknown(String),
+    /// The operation did not take effect, and is to be sent to this node.
+    Redirect(String),
 }
 
 impl ProgramResponse {
@@ -38,6 +40,7 @@ impl ProgramResponse {
                 "differs" => Some(ProgramResponse::Differs(value)),
                 "failed" => Some(ProgramResponse::Failed(text(value))),
                 "unknown" => Some(ProgramResponse::Unknown(text(value))),
+                "redirect" => Some(ProgramResponse::Redirect(text(value))),
                 _ => None,
             };
             if let Some(response) = response {
@@ -45,8 +48,8 @@ impl ProgramResponse {
             }
         }
         Err(format!(
-            "the response `{short}` must have exactly one of the fields `ok`, `differs`, `failed` \
-             and `unknown`"
+            "the response `{short}` must have exactly one of the fields `ok`, `differs`, `failed`, \
+             `unknown` and `redirect`"
         ))
     }
 }
@@ -58,10 +61,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_has_exactly_one_of_four_fields() {
+    fn a_response_has_exactly_one_of_five_fields() {
         let unknown = || ProgramResponse::Unknown("reset".into());
         for (line, response, keep) in [
             (r#"{"ok": 17}"#, ProgramResponse::Ok(json!(17)), false),
+            (r#"{"redirect": "n3"}"#, ProgramResponse::Redirect("n3".into()), false),
             (r#"{"unknown": "reset"}"#, unknown(), false),
             (r#"{"unknown": "reset", "keep": true}"#, unknown(), true),
             (r#"{"unknown": "reset", "keep": false}"#, unknown(), false),

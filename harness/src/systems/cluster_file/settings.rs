@@ -475,6 +475,7 @@ impl ClusterFileSettings {
             prober: Arc::default(),
             leaders: LeaderTracker::default(),
             client_ports: ClientPortTracker::default(),
+            redirect_targets: Default::default(),
             newcomers: JoiningNodes::default(),
             certificates: OnceLock::new(),
             client_pool: OnceLock::new(),

@@ -11,6 +11,7 @@ use squall_workloads::{
 };
 
 use super::http_client::parse_json_value;
+use super::redirects::redirect_to;
 use super::response::ProgramResponse;
 use crate::seed::generator;
 
@@ -121,6 +122,7 @@ pub(super) fn to_completion(
         ProgramResponse::Failed(why) => {
             ClientOutcome::Failed(OperationError::new(super::REFUSED, why))
         }
+        ProgramResponse::Redirect(target) => redirect_to(target),
         ProgramResponse::Unknown(why) => {
             ClientOutcome::Unknown(OperationError::new("unknown", why))
         }

@@ -1,0 +1,231 @@
+//! Follows redirects within one operation (docs/shards.md).
+//!
+//! A redirect guarantees that the request had no effect, so it is safe to send it again. Every
+//! operation starts at the client's own node: a client that remembered the owner of a key would
+//! never ask a deposed leader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use litemap::LiteMap;
+use squall_workloads::{
+    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
+    StoreRequest,
+};
+
+use super::ClusterFileAdapter;
+use super::http_client::HttpClient;
+use super::program_client::ProgramClient;
+use super::redirect_targets::{RedirectTarget, RedirectTargets};
+use crate::systems::Member;
+use crate::systems::http::HttpConnection;
+
+/// Error kind with which the wrapped client reports a redirect. The message is the target.
+const REDIRECT: &str = "redirect";
+
+/// Error kind of an operation that was redirected to something other than a node for clients.
+pub(crate) const BAD_REDIRECT: &str = "bad-redirect";
+
+/// Error kind of an operation that ran out of redirects, or of time to follow one.
+pub(crate) const REDIRECT_LIMIT: &str = "redirect-limit";
+
+const REDIRECTS_MAX: usize = 5;
+
+/// Returns the outcome that makes a [`RedirectFollowingClient`] repeat the request at `target`.
+pub(super) fn redirect_to(target: impl Into<String>) -> ClientOutcome {
+    ClientOutcome::Failed(OperationError::new(REDIRECT, target))
+}
+
+impl ClusterFileAdapter {
+    /// Creates a client that follows redirects and does not prefix its keys.
+    pub(super) fn client_without_key_prefix(
+        &self,
+        member: &Member,
+        name: &str,
+    ) -> Box<dyn StoreClient> {
+        let home = self.to_redirect_target(member);
+        let client = match &self.requests {
+            None => MovableClient::Program(ProgramClient::new(
+                self.client_process_pool(member),
+                name,
+                &member.id,
+            )),
+            Some(requests) => {
+                let client = HttpClient {
+                    node: home.node.clone(),
+                    address: home.address,
+                    protocol: Arc::clone(requests),
+                    variables: home.variables.clone(),
+                    leaders: self.leaders.clone(),
+                    has_leader: self.role_of(member).role.has_leader,
+                    is_sharded: self.roles.iter().any(|open| open.role.has_groups),
+                    client_ports: self.client_ports.clone(),
+                    connection: None,
+                };
+                MovableClient::Http(Box::new(client), LiteMap::new())
+            }
+        };
+        Box::new(RedirectFollowingClient::new(client, home, self.redirect_targets.clone()))
+    }
+}
+
+/// A client that can change its node and keep its connections.
+enum MovableClient {
+    Program(ProgramClient),
+    /// The map holds the idle connections to other nodes.
+    Http(Box<HttpClient>, LiteMap<String, HttpConnection>),
+}
+
+impl MovableClient {
+    fn at(&mut self, target: &RedirectTarget) -> &mut dyn StoreClient {
+        match self {
+            MovableClient::Program(client) => {
+                client.node.clone_from(&target.node);
+                client
+            }
+            MovableClient::Http(client, idle) => {
+                if client.node != target.node {
+                    if let Some(connection) = client.connection.take() {
+                        idle.insert(client.node.clone(), connection);
+                    }
+                    client.connection = idle.remove(&target.node);
+                    (client.node, client.address) = (target.node.clone(), target.address);
+                    client.variables = target.variables.clone();
+                }
+                &mut **client
+            }
+        }
+    }
+}
+
+/// A client that repeats a redirected request at the target. After an operation,
+/// [`StoreClient::node`] is the last node that was asked.
+struct RedirectFollowingClient {
+    client: MovableClient,
+    targets: RedirectTargets,
+    home: Arc<RedirectTarget>,
+    current: Arc<RedirectTarget>,
+    stamp: IdempotencyKey,
+}
+
+impl RedirectFollowingClient {
+    fn new(client: MovableClient, home: RedirectTarget, targets: RedirectTargets) -> Self {
+        let home = Arc::new(home);
+        let current = Arc::clone(&home);
+        RedirectFollowingClient { client, targets, home, current, stamp: IdempotencyKey(0) }
+    }
+
+    /// Sends the prepared request and follows its redirects. An error is a definite failure.
+    async fn follow(
+        &mut self,
+        request: &StoreRequest,
+        timeout: Duration,
+    ) -> Result<RequestResult, OperationError> {
+        let (began, mut remaining, mut route) = (Instant::now(), timeout, Vec::new());
+        loop {
+            let target = match self.client.at(&self.current).perform(request, remaining).await {
+                (ClientOutcome::Failed(error), _) if error.kind == REDIRECT => error.message,
+                result => return Ok(result),
+            };
+            let next = self.targets.resolve(&target).ok_or_else(|| {
+                let message = format!(
+                    "{} redirected to `{target}`, which is not a node that serves clients; name \
+                     a node as `n2`, by its IP address or as `HOST:PORT`",
+                    self.current.node
+                );
+                OperationError::new(BAD_REDIRECT, message)
+            })?;
+            route.push(self.current.node.clone());
+            // Whole milliseconds, because many drivers take a timeout of 0 ms for no timeout.
+            remaining =
+                Duration::from_millis(timeout.saturating_sub(began.elapsed()).as_millis() as u64);
+            if route.len() > REDIRECTS_MAX || remaining.is_zero() {
+                let message = format!("gave up after redirects from {}", route.join(", "));
+                return Err(OperationError::new(REDIRECT_LIMIT, message));
+            }
+            self.current = next;
+            self.client.at(&self.current).prepare(request, self.stamp, remaining).await?;
+        }
+    }
+}
+
+impl StoreClient for RedirectFollowingClient {
+    fn prepare<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        stamp: IdempotencyKey,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
+        (self.current, self.stamp) = (Arc::clone(&self.home), stamp);
+        self.client.at(&self.home).prepare(request, stamp, deadline)
+    }
+
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
+        Box::pin(async move {
+            let result = self.follow(request, deadline).await;
+            result.unwrap_or_else(|error| (ClientOutcome::Failed(error), Vec::new()))
+        })
+    }
+
+    fn node(&self) -> &str {
+        &self.current.node
+    }
+
+    fn abandon(&mut self) {
+        self.client.at(&self.current).abandon();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_workloads::{ClientMicroOp, ClientOperation, ClientTransaction};
+
+    use super::super::client_processes::ClientProcessPool;
+    use super::super::redirect_targets::tests::targets;
+    use super::*;
+
+    /// A client program that only prints responses, and opens no connections.
+    const SCRIPT: &str = r#"while read -r line; do case $line in
+        *loop*) echo '{"redirect": "n2"}' ;;
+        *stray*) echo '{"redirect": "n9"}' ;;
+        *n1*) echo '{"redirect": "127.0.0.2:80"}' ;;
+        *lost*) echo '{"unknown": "reset"}' ;;
+        *txn*) echo '{"ok": [["r", "k", 1]]}' ;;
+        *) echo '{"ok": null}' ;;
+    esac; done"#;
+
+    #[tokio::test]
+    async fn each_request_starts_at_home_and_ends_at_the_last_node_asked() {
+        let place = ("/usr/bin:/bin".into(), "/".into());
+        let pool = ClientProcessPool::new(
+            SCRIPT.into(),
+            Default::default(),
+            place,
+            None,
+            Default::default(),
+        );
+        let program = MovableClient::Program(ProgramClient::new(Arc::new(pool), "c", "n1"));
+        let all = targets(&[("127.0.0.1:80", None), ("127.0.0.2:80", None)]);
+        let home = Arc::unwrap_or_clone(all.resolve("n1").unwrap());
+        let mut client = RedirectFollowingClient::new(program, home, all);
+        let write = |key| StoreRequest::from(ClientOperation::write(key, 1));
+        let transaction = ClientTransaction::new([ClientMicroOp::Read { key: "k".into() }]);
+        for (request, node, expected) in [
+            (write("k"), "n2", "Ok("),
+            (transaction.into(), "n2", "Number(1)"),
+            (write("loop"), "n2", "from n1, n2, n2, n2, n2, n2\""),
+            (write("stray"), "n1", BAD_REDIRECT),
+            (write("lost"), "n2", "Unknown("),
+        ] {
+            let timeout = Duration::from_secs(60);
+            client.prepare(&request, IdempotencyKey(1), timeout).await.unwrap();
+            assert_eq!(client.node(), "n1");
+            let result = format!("{:?}", client.perform(&request, timeout).await);
+            assert!(result.contains(expected) && client.node() == node, "{result}");
+        }
+    }
+}
