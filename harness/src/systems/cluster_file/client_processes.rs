@@ -9,6 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use litemap::LiteMap;
+use rustix::io::Errno;
+use rustix::process::{Pid, WaitOptions, waitpgid};
 use serde_json::{Value, json};
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
@@ -16,6 +18,7 @@ use squall_workloads::{
 };
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
 use super::format::CommandVariables;
@@ -75,6 +78,8 @@ pub(super) struct ClientProcessPool {
     spare: Mutex<SpareProcesses>,
     /// The node that most recently gave a prompt response.
     responsive_node: Mutex<Option<String>>,
+    /// Limits the starts for clients that found no spare process.
+    start_permits: Semaphore,
     /// The first node that serves clients.
     first_node: OnceLock<String>,
     /// Processes with no request in flight, keyed by the client that last used them.
@@ -109,6 +114,7 @@ impl ClientProcessPool {
             first_transaction: None,
             spare: Mutex::default(),
             responsive_node: Mutex::default(),
+            start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             first_node: OnceLock::new(),
             idle: Mutex::default(),
         }
@@ -167,7 +173,7 @@ impl ClientProcessPool {
         Ok(())
     }
 
-    fn add_spare_process(
+    pub(super) fn add_spare_process(
         &self,
         join_result: Option<Result<ProcessStartResult, JoinError>>,
     ) -> Result<(), String> {
@@ -233,9 +239,19 @@ impl ClientProcessPool {
         }
     }
 
+    /// Waits for its turn and starts a process, unless a spare one has appeared by then. Unlimited
+    /// starts would cause further timeouts on a busy machine, and so further starts.
+    pub(super) async fn obtain_replacement(self: &Arc<Self>, node: &str) -> ProcessStartResult {
+        let _permit = self.start_permits.acquire().await;
+        match self.take_spare() {
+            Some(spare) => Ok(spare),
+            None => self.start_replacement(node).await,
+        }
+    }
+
     /// Starts a process during the run. Its test request goes to a node that responds, or else to
     /// `fallback_node`, so that the process does not wait for the node that timed out.
-    pub(super) async fn start_replacement(&self, fallback_node: &str) -> ProcessStartResult {
+    async fn start_replacement(&self, fallback_node: &str) -> ProcessStartResult {
         let responsive = lock(&self.responsive_node).clone();
         match responsive {
             Some(node) => self.start(&node, REPLACEMENT_REQUEST_TIMEOUT).await,
@@ -333,6 +349,14 @@ pub(super) struct ClientProcess {
 impl Drop for ClientProcess {
     fn drop(&mut self) {
         user::kill_group(self.child.id());
+        // In the sandbox, Squall is process 1 and inherits the children of the killed shell.
+        if let Some(group) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let reap = move || {
+                while let Ok(_) | Err(Errno::INTR) = waitpgid(group, WaitOptions::empty()) {}
+            };
+            // Without the thread, only zombies remain.
+            let _ = std::thread::Builder::new().spawn(reap);
+        }
     }
 }
 

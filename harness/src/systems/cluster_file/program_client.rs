@@ -15,6 +15,7 @@ use squall_workloads::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
     OperationArgument, OperationError, RequestResult, StoreClient, StoreRequest,
 };
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::client_processes::{ClientProcess, ClientProcessPool, ProcessStartResult};
@@ -72,7 +73,7 @@ impl ProgramClient {
         self.worker = match programs.take_spare() {
             Some(spare) => ClientProgramState::Ready(spare),
             None => ClientProgramState::Starting(tasks::spawn(async move {
-                programs.start_replacement(&node).await
+                programs.obtain_replacement(&node).await
             })),
         };
     }
@@ -141,10 +142,16 @@ impl ProgramClient {
 
 impl Drop for ProgramClient {
     fn drop(&mut self) {
-        if let ClientProgramState::Ready(process) =
-            std::mem::replace(&mut self.worker, ClientProgramState::Missing)
-        {
-            self.programs.return_idle(std::mem::take(&mut self.name), process);
+        match std::mem::replace(&mut self.worker, ClientProgramState::Missing) {
+            ClientProgramState::Ready(process) => {
+                self.programs.return_idle(std::mem::take(&mut self.name), process)
+            }
+            // A client that moves to another node still needs a process, so this one becomes a spare.
+            ClientProgramState::Starting(start) if Handle::try_current().is_ok() => {
+                let programs = Arc::clone(&self.programs);
+                tasks::spawn(async move { programs.add_spare_process(Some(start.await)) });
+            }
+            _ => {}
         }
     }
 }
