@@ -1,7 +1,40 @@
 //! Describes the roles of a run's nodes, and the role, program or group that a fault hit.
 
-use squall_checker::check::roles::{RecordedFaultScope, RecordedRole};
+use std::collections::BTreeSet;
+
+use squall_checker::check::evidence::leader_claims;
+use squall_checker::check::roles::{RecordedFaultScope, RecordedRole, timeline_with_scopes};
+use squall_checker::check::timeline::Timeline;
+use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
+
+/// Builds a timeline whose faults have their scopes. A fault that was not aimed at a group gets the
+/// groups that its targets led when it began.
+pub(super) fn report_timeline(history: &History) -> Timeline {
+    const LISTED_MAX: usize = 3;
+    let (mut timeline, claims) = (timeline_with_scopes(history), leader_claims(history));
+    for fault in &mut timeline.injections {
+        let began_ns = fault.began_ns().unwrap_or_default();
+        let Some(receipt) = &mut fault.resolved else { continue };
+        let Some(targets) = receipt["resolved"]["nodes"].as_array() else { continue };
+        let mut led = BTreeSet::new();
+        for (_, claim) in claims.iter().take_while(|(time_ns, _)| *time_ns <= began_ns) {
+            match claim.group.filter(|_| targets.iter().any(|node| node == claim.node)) {
+                Some(group) if claim.leads => led.insert((group, claim.node)),
+                Some(group) => led.remove(&(group, claim.node)),
+                None => continue,
+            };
+        }
+        let mut groups: Vec<&str> = led.iter().take(LISTED_MAX).map(|it| it.0).collect();
+        groups.extend((led.len() > LISTED_MAX).then_some("…"));
+        let mut scope = RecordedFaultScope::from_receipt(receipt);
+        if scope.group.is_none() && !groups.is_empty() {
+            scope.group = Some(groups.join(", "));
+            receipt["scope"] = crate::codec::to_value(&scope);
+        }
+    }
+    timeline
+}
 
 /// Returns the roles in `header`; empty if the cluster has none.
 pub(super) fn named_roles(header: Option<&HistoryHeader>) -> Vec<RecordedRole> {

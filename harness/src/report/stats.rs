@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::Value;
-use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
@@ -28,6 +27,7 @@ use self::success::SuccessIndex;
 pub use self::success::{SuccessRatio, TimeToFirstSuccess};
 use super::crash_points::UnsyncedDataLoss;
 use crate::plan::PINNED_CLIENTS_FIELD;
+use crate::report::roles::report_timeline;
 
 /// Pseudo node name under which the history records the clients' counters.
 const CLIENTS: &str = "clients";
@@ -138,7 +138,7 @@ pub struct FaultImpact {
 impl RunStats {
     /// Computes the statistics of `history`. Including latencies roughly doubles the cost.
     pub fn from_history(history: &History, with_latencies: bool) -> RunStats {
-        let timeline = timeline_with_scopes(history);
+        let timeline = report_timeline(history);
         let OperationTotals { outcomes, load_ms, kinds } = OperationTotals::from_history(history);
         let mut nodes = timeline.counters.clone();
         let clients = nodes.remove(CLIENTS).unwrap_or_default();

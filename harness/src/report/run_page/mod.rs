@@ -11,7 +11,6 @@ mod tests;
 use std::path::Path;
 
 use maud::{Markup, html};
-use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::verdict::Verdict;
 
 use super::axis::{AxisSources, TimeAxis};
@@ -23,6 +22,7 @@ use super::summary::ReportSummary;
 use super::{
     HtmlReportInputs, Report, account, known_bugs, losses, roles, spacetime, stats_text, text,
 };
+use crate::report::roles::report_timeline;
 use crate::results::RenderedReport;
 use crate::systems::program::TestedProgram;
 
@@ -37,7 +37,7 @@ const LOST_FILES_MAX: usize = 5;
 
 /// Renders `report.html` and its JSON counterpart, `report.json`.
 pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
-    let timeline = timeline_with_scopes(inputs.history);
+    let timeline = report_timeline(inputs.history);
     let summary = ReportSummary::new(report, inputs, &timeline);
     let show = FollowUpCommands::new(report, Path::new(inputs.named), inputs.folder).show();
     let mut axis = TimeAxis::from_sources(&AxisSources {

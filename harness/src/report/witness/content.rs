@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use squall_checker::check::roles::timeline_with_scopes;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
@@ -14,6 +13,7 @@ use super::conflict::{WitnessConflict, conflict_from_failing_operation, find_reg
 use super::labels::{generic_label, register_label, register_value, untruncated_value};
 use super::linearize::{DiagramRegisterOp, RegisterOpEffect, find_linearization};
 use super::short_text::{abbreviate, process_name, truncate_long};
+use crate::report::roles::report_timeline;
 use crate::report::stats_text;
 
 /// Maximum number of nearby operations drawn in addition to those of the witness. More would be
@@ -145,7 +145,7 @@ impl<'a> DiagramCandidates<'a> {
             witness_ops,
             conflict,
             context: nearest.into_values().collect(),
-            timeline: timeline_with_scopes(history),
+            timeline: report_timeline(history),
         })
     }
 
