@@ -189,6 +189,8 @@ pub(super) fn describe_fault_target(
     resolved: Option<&Value>,
 ) -> String {
     let scope = resolved.map(RecordedFaultScope::from_receipt).unwrap_or_default();
+    // A partition between roles has no shape of its own.
+    let request = request.filter(|_| scope.cut_from.is_empty());
     roles::targets_with_scope(&describe_nodes_and_shape(kind, request, resolved), &scope)
 }
 

@@ -34,6 +34,9 @@ impl ClientSelfTest<'_> {
             restart = restart.max(measured.as_ref().ok().copied());
             let result = measured.err().unwrap_or(SelfTestOutcome::Fine);
             steps.push(SelfTestStep { tried: "a killed node restarts".into(), result });
+        } else if role.has_groups {
+            // Later steps need the keys of all groups, and report it if the cluster does not serve.
+            let _ = self.restore_cluster().await;
         }
         let times = RecoveryTimes { restart, failover };
         steps.push(SelfTestStep {
