@@ -9,6 +9,7 @@ its disk: a power failure may undo it, so move `power` and `torn` from `survives
 
 import json
 import re
+import signal
 import subprocess
 import sys
 import time
@@ -58,13 +59,20 @@ def connect(op):
 
 
 def ask(node, sql):
+    # Giving up in time lets Squall keep this process, instead of starting another.
+    signal.signal(signal.SIGALRM, lambda *_: node.kill())
+    if deadline:
+        signal.setitimer(signal.ITIMER_REAL, max(deadline - time.monotonic(), 0.001))
     node.stdin.write(f"{sql}\n\\echo {END}\n")
     said = []
     for line in node.stdout:
         if line.strip() == END:
+            signal.setitimer(signal.ITIMER_REAL, 0)
             return said
         said.append(line.strip())
-    raise EOFError(" ".join(said))
+    node.kill()
+    node.wait()
+    raise EOFError(" ".join(said) or "no answer in time")
 
 
 def operate(node, op):
@@ -171,6 +179,7 @@ def number(lsn):
 nodes = {}
 for line in sys.stdin:
     op = json.loads(line)
+    deadline = op["f"] != "watch" and "timeout" in op and time.monotonic() + 0.9 * op["timeout"]
     if op["f"] == "watch":
         try:
             for said in watch(op):
@@ -189,5 +198,5 @@ for line in sys.stdin:
         try:
             outcome = (transact if op["f"] == "txn" else operate)(nodes[op["node"]], op)
         except (OSError, EOFError) as error:
-            outcome = {"unknown": repr(error)}  # It may have happened.
+            outcome = {"unknown": repr(error), "keep": True}  # It may have happened.
     print(json.dumps(outcome), flush=True)
