@@ -262,3 +262,6 @@ impl FaultInjection {
         ResolvedFault { nodes, key: None, state }
     }
 }
+
+#[cfg(test)]
+mod tests;

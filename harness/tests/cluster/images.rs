@@ -310,3 +310,41 @@ fn an_ordinary_user_runs_an_image_with_large_ids() {
         assert_eq!(inaccessible_files(&squall.dir().join("results"), 65_534), [] as [PathBuf; 0]);
     }
 }
+
+#[test]
+#[ignore = "needs a C compiler with a static libc"]
+fn each_role_runs_its_own_image_or_a_program_of_the_host() {
+    let Some(squall) = setup_or_skip() else { return };
+    let program = fs::read(squall.dir().join("store")).expect("it is built");
+    let files = build_layer(&[("other", 0o755, 0, File(&program))]);
+    save_docker_archive(
+        &squall.dir().join("other.tar"),
+        &[files],
+        host_architecture(),
+        &json!({}),
+        <[u8]>::to_vec,
+    );
+    let roles = r#"
+[role.front]
+image = "store.tar"
+clients = true
+[role.back]
+image = "other.tar"
+data = ["/kept"]
+programs.other.run = "/other /kept"
+config."/kept/conf" = "$ROLE $N_FRONT"
+[role.host]
+run = "sleep 1000"
+port = 0
+ready = "true"
+"#;
+    let file = CLUSTER_FILE.replace("image = \"store.tar\"", "") + roles;
+    fs::write(squall.dir().join("store.toml"), file).expect("a file");
+    let output =
+        run_with_cache(&squall, &["run", "store.toml", "--time=4s", "--faults=kill@other"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    let read =
+        |path| fs::read_to_string(squall.latest().join("nodes/n2").join(path)).expect("a file");
+    assert_eq!(read("programs/other.log").matches("serves /kept").count(), 2);
+    assert_eq!(read("data/kept/conf"), "back 1");
+}

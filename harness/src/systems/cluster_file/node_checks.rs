@@ -124,3 +124,30 @@ pub(super) fn check_start_order(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_name_the_line_the_role_and_the_fix() {
+        for (fields, line, fix) in [
+            ("port = 1", 6, "set it to the command"),
+            ("run = 'x'", 6, "set one"),
+            ("count = 0", 7, "between 1 and 100"),
+            ("cuont = 2", 7, "did you mean `count`"),
+            ("after = ['gatewya']", 7, "did you mean `gateway`"),
+            ("after = ['db']", 7, "remove an entry"),
+            ("port = 1\nrun = 'x $PEERS_GATEWY'", 8, "did you mean `PEERS_GATEWAY`"),
+            ("port = 1\nrun = 'x'\nconfig.'../a' = ''", 9, "use a relative path"),
+            ("port = 1\nprograms.a.started_by = 'b'", 8, "a program that has `run`"),
+            ("port = 1\nprograms.a.run = 'x'\nrun = 'y'", 9, "table of its own"),
+        ] {
+            let gateway = "[role.gateway]\nport = 1\nrun = 'x'\nclients = true";
+            let text = format!("client = 'x'\n{gateway}\n[role.db]\n{fields}");
+            let error = ClusterFile::from_toml(&text).unwrap_err();
+            assert!(error.starts_with(&format!("line {line},")), "{error}");
+            assert!(error.contains("`role.db") && error.contains(fix), "{error}");
+        }
+    }
+}
