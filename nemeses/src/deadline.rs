@@ -61,6 +61,14 @@ impl AdaptiveDeadline {
         AdaptiveDeadline { start: Instant::now(), timeout, watched, initial_waits }
     }
 
+    /// Like [`AdaptiveDeadline::for_processes`], for a process that has just been spawned. It has not
+    /// waited yet, which saves a scan of the process table.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_new_process(timeout: Duration, pid: Option<u32>) -> AdaptiveDeadline {
+        AdaptiveDeadline { watched: Vec::from_iter(pid), ..AdaptiveDeadline::new(timeout) }
+    }
+
     /// Returns the time left, or zero once the deadline has expired. Call it again after sleeping
     /// that long, because CPU waits may have extended the deadline.
     #[must_use]

@@ -268,7 +268,7 @@ impl ClientProcessPool {
             Some(transaction) => transactions::encode_request(transaction, node, timeout),
             None => encode_operation(&ClientOperation::read(UNWRITTEN_KEY), node, timeout),
         };
-        let limit = AdaptiveDeadline::for_processes(START_TIMEOUT, process.child.id());
+        let limit = AdaptiveDeadline::for_new_process(START_TIMEOUT, process.child.id());
         match await_with_deadline(&limit, process.send_request(&first)).await {
             None => Err(process.diagnose_timeout().await),
             Some(Err(error)) => Err(match self.last_stderr_line() {

@@ -146,7 +146,7 @@ pub(super) async fn run_command(
     shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = shell.spawn().map_err(spawn_error)?;
     let group = child.id();
-    let limit = AdaptiveDeadline::for_processes(timeout, group);
+    let limit = AdaptiveDeadline::for_new_process(timeout, group);
     let ended = await_with_deadline(&limit, child.wait_with_output()).await;
     // Kill leftover background processes, which would keep the pipes open.
     user::kill_group(group);
@@ -179,7 +179,7 @@ pub(super) async fn run_admin_command(
     let mut child = shell.spawn().map_err(spawn_error)?;
     let (group, watchdog) = (child.id(), child.stdin.take());
     let ended =
-        await_with_deadline(&AdaptiveDeadline::for_processes(timeout, group), child.wait()).await;
+        await_with_deadline(&AdaptiveDeadline::for_new_process(timeout, group), child.wait()).await;
     match watchdog.filter(|_| ended.is_some()) {
         // Release the watchdog. A write error means that it has already exited.
         Some(mut watchdog) => drop(watchdog.write_all(b"\n").await),
