@@ -197,7 +197,7 @@ fn a_wrapper_is_reported_with_the_program_that_it_starts() {
     assert_eq!(exit_code(&output), 0, "{}", output.text());
     let named = format!("{files}/store.py, SHA-256 ");
     assert!(
-        output.stdout.contains("new-store itself, but by a program that it started"),
+        output.stdout.contains("new-store, but by another program on the node"),
         "{}",
         output.text()
     );
