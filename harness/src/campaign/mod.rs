@@ -18,6 +18,7 @@ mod pool;
 pub(crate) mod replay;
 mod reproduce;
 pub(crate) mod shrink;
+mod target_symptom;
 pub(crate) mod trends;
 pub mod zoo;
 
@@ -26,3 +27,4 @@ pub(crate) use self::child::{ChildRun, ChildRunSpec};
 pub(crate) use self::duration::expected_duration;
 pub(crate) use self::pool::{ExitedRun, RunPool};
 pub(crate) use self::reproduce::{AttemptOutcome, FinishedAttempt, Reproducer};
+pub(crate) use self::target_symptom::{SymptomArgs, TargetSymptom};

@@ -9,7 +9,7 @@ use std::thread;
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
-use super::{ChildRunSpec, RunPool};
+use super::{ChildRunSpec, RunPool, TargetSymptom};
 use crate::checking;
 use crate::plan::RunPlan;
 use crate::results::group;
@@ -30,6 +30,7 @@ pub(crate) struct Reproducer {
     /// Whether runs are simulated instead of spawned as processes.
     simulated: bool,
     target: TargetFailure,
+    symptom: TargetSymptom,
     /// Number of attempts completed so far.
     pub(crate) runs: u32,
 }
@@ -97,14 +98,14 @@ pub(crate) struct FinishedAttempt {
 }
 
 impl Reproducer {
-    /// Prepares attempts under `out` to reproduce the failure group `target`.
+    /// Prepares attempts under `out` to reproduce the failure group `target` with `symptom`.
     ///
     /// # Errors
     /// Fails if signal handling cannot be set up.
-    pub(crate) fn new(out: &Path, run_args: Vec<OsString>, target: String) -> Result<Reproducer> {
+    pub(crate) fn new(out: &Path, run_args: Vec<OsString>, target: String, symptom: TargetSymptom) -> Result<Reproducer> {
         let out = out.join("running");
         let target = TargetFailure { name: target, is_name_confirmed: false };
-        Ok(Reproducer { pool: RunPool::new()?, out, run_args, simulated: false, target, runs: 0 })
+        Ok(Reproducer { pool: RunPool::new()?, out, run_args, simulated: false, target, symptom, runs: 0 })
     }
 
     /// Switches to the simulator, where each attempt gets its own seed.
@@ -201,6 +202,10 @@ impl Reproducer {
         let dir = run.and_then(|run| run.run_dir().cloned());
         let stored = dir.as_ref().and_then(SavedVerdict::from_run_dir);
         let outcome = self.target.classify_run(stored.as_ref(), plan.system.name());
+        let outcome = match (outcome, self.symptom.mismatch(dir.as_ref())) {
+            (AttemptOutcome::Hit, Some(other)) => AttemptOutcome::Other(other.append_to(&self.target.name)),
+            (outcome, _) => outcome,
+        };
         FinishedAttempt { outcome, dir, last_error: read_last_error_line(out_dir) }
     }
 

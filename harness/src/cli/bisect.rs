@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
+use crate::campaign::SymptomArgs;
 use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
 use crate::campaign::replay::levels;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
@@ -41,6 +42,9 @@ pub(super) struct BisectArgs {
 
     #[command(flatten)]
     cluster_dir: ClusterDirArgs,
+
+    #[command(flatten)]
+    symptom: SymptomArgs,
 
     /// Git repository of the store
     #[arg(long, value_name = "DIR", default_value = ".")]
@@ -84,7 +88,8 @@ pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = BisectOptions {
         target_group: violation.failure_group_name(&original.plan),
-        plan: original.plan,
+symptom: args.symptom.target(input.run_dir(), original.plan.system.name()),
+plan: original.plan,
         repository: args.repository.clone(),
         good: args.good.clone(),
         bad: args.bad.clone(),

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
+use crate::campaign::TargetSymptom;
 use crate::checking;
 use crate::codec;
 use crate::command_line::SquallCommand;
@@ -284,13 +285,14 @@ pub(super) fn extract_node_files_at(run: &RunDirectory, out: &Path, at_ms: u64) 
 }
 
 /// Records runs with successive seeds until one violates `target_rule`, or any rule if that is
-/// `None`.
+/// `None`, with `symptom`.
 ///
 /// The VM has a single CPU, which rarely produces the interleavings that expose bugs. So from the
 /// second attempt on, one node is also paused repeatedly for a few milliseconds.
 pub(super) fn record_until_violation(
     request: RecordRequest<'_>,
     target_rule: Option<&str>,
+symptom: &TargetSymptom,
     max_attempts: u32,
 ) -> Result<u8> {
     let began = Instant::now();
@@ -312,12 +314,14 @@ pub(super) fn record_until_violation(
         let is_hit = target_rule
             .map_or(!rules.is_empty(), |target_rule| rules.iter().any(|it| it == target_rule));
         let seen = if rules.is_empty() { "no violation".into() } else { rules.join(", ") };
+let other = symptom.mismatch(Some(&dir));
+let seen = other.as_ref().map(|other| other.append_to(&seen)).unwrap_or(seen);
         let took_s = began.elapsed().as_secs();
         stdout::print_note(&format!(
             "attempt {} of {max_attempts}: {seen}, after {took_s} s",
             number + 1
         ));
-        if is_hit {
+        if is_hit && other.is_none() {
             let run = dir.display_path();
             let code = super::run::check_run_and_print_verdict(dir)?;
             stdout::print(&format!(

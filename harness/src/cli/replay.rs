@@ -17,7 +17,7 @@ use crate::campaign::replay::levels::{self, ReplayLevel};
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
 use crate::campaign::replay::tally::ReplayTally;
-use crate::campaign::{ChildRun, ChildRunSpec, Reproducer};
+use crate::campaign::{ChildRun, ChildRunSpec, Reproducer, SymptomArgs, TargetSymptom};
 use crate::command_line::SquallCommand;
 use crate::exact::VmRecording;
 use crate::exit::{self, usage};
@@ -116,6 +116,9 @@ pub(super) struct ReplayArgs {
 
     #[command(flatten)]
     cluster_dir: ClusterDirArgs,
+
+    #[command(flatten)]
+    symptom: SymptomArgs,
 
     /// Directory to save runs in
     #[arg(long, value_name = "DIR", default_value = "results")]
@@ -227,6 +230,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         let target = ViolationToReproduce::from_run(&input, &args.history)?;
         return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
     }
+let symptom = args.symptom.target(input.run_dir(), plan.system.name());
     if args.exact {
         let program = original.program_to_test(&args.program)?;
         let request = exact::RecordRequest { plan, program, faults: None, out: &args.out };
@@ -242,17 +246,17 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         let target =
             ViolationToReproduce::from_run(&input, &args.history)?.map(|violation| violation.rule);
         let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
-        return exact::record_until_violation(request, target.as_deref(), max_runs);
+        return exact::record_until_violation(request, target.as_deref(), &symptom, max_runs);
     }
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
     run_args.extend(original.upgrade_args());
     run_args.extend(is_live.then(|| "--live".into()));
     let mut replay =
-        ReplaySession { args, plan, run_args, level, target_rule: None, signals: None };
+        ReplaySession { args, plan, run_args, level, target_rule: None, symptom, signals: None };
     if level == ReplayLevel::Best {
         let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
         let group = violation.failure_group_name(&original.plan);
-        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), group)?;
+        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), group, replay.symptom.clone())?;
         let best =
             levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
@@ -365,6 +369,7 @@ struct ReplaySession<'a> {
     level: ReplayLevel,
     /// The rule that the original run violated, if any.
     target_rule: Option<String>,
+symptom: TargetSymptom,
     signals: Option<SignalReceiver>,
 }
 
@@ -397,7 +402,9 @@ impl ReplaySession<'_> {
                 let is_found = tally.hits + tally.n_other_violations > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
-            let is_hit = tally.add_verdict(stored, target_rule.as_deref());
+            let is_hit = if stored.is_some() && self.latest_run_has_other_symptom() {
+tally.add_other_symptom();
+false } else { tally.add_verdict(stored, target_rule.as_deref()) };
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
@@ -458,9 +465,11 @@ impl ReplaySession<'_> {
                     let violation = stored.iter().flat_map(SavedVerdict::violations).next();
                     let message = violation.map_or("", |violation| &violation.message);
                     let number = valid + inconclusive + 1;
-                    stdout::print(&format!(
-                        "not fixed: run {number} found a violation: {message}\n"
-                    ));
+let (result, found) = match self.latest_run_has_other_symptom() {
+true => ("cannot confirm the fix", "a different violation"),
+false => ("not fixed", "a violation"),
+};
+stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
                     return Ok(exit::INVALID);
                 }
                 Some(Verdict::Valid) => valid += 1,
@@ -510,6 +519,11 @@ impl ReplaySession<'_> {
         // If the run made no directory, `latest` is an earlier run, perhaps the original one.
         let stored = (latest() != previous).then(|| SavedVerdict::from_latest_run(out));
         Ok((ended.interrupted, stored.flatten()))
+    }
+
+    fn latest_run_has_other_symptom(&self) -> bool {
+        let latest = RunDirectory::from_path(self.args.out.join(LATEST));
+        self.symptom.mismatch(Some(&latest)).is_some()
     }
 
     fn spawn_child_run(&self, output: Option<File>) -> Result<ChildRun> {

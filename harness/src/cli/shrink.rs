@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use crate::campaign::SymptomArgs;
+use crate::results::coverage::short_hash;
 use crate::campaign::replay::levels;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
@@ -61,6 +63,9 @@ pub(super) struct ShrinkArgs {
     #[command(flatten)]
     cluster_dir: ClusterDirArgs,
 
+    #[command(flatten)]
+    symptom: SymptomArgs,
+
     /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
@@ -112,7 +117,12 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let n_cpus = std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
-    let to = args.to.clone().unwrap_or_else(|| args.out.join(format!("shrink-{run}")));
+    // Each failure of a run is shrunk in a directory of its own.
+    let suffix = args.symptom.named().map(|it| format!("-{}", short_hash(&it.to_string())));
+    let name = format!("shrink-{run}{}", suffix.unwrap_or_default());
+    let to = args.to.clone().unwrap_or_else(|| args.out.join(name));
+    let choice = args.symptom.or_named(shrink::read_progress(&to).and_then(|it| it.0.symptom));
+    let symptom = choice.target(input.run_dir(), original.plan.system.name());
     let first_group = violation.failure_group_name(&original.plan);
     let stored = input.run_dir().and_then(SavedVerdict::from_run_dir);
     let root_group =
@@ -128,6 +138,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         std::mem::swap(&mut original.plan, episodes);
     }
     let hint = match input.run_dir() {
+        Some(dir) if symptom.unreported_violation(dir).is_some() => ShrinkHint::default(),
         Some(dir) => ShrinkHint::from_run(dir, &original.plan),
         None => {
             let history = history_file::read_history(&input.history_path(), &args.history)?;
@@ -148,7 +159,9 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
             root_group
         },
         triggered_variants,
-        hint,
+hint,
+symptom,
+named_symptom: choice.named().cloned(),
         run_args,
         simulated: args.simulator,
         plan: original.plan,

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Squall, disks_or_skip, exit_code, require_python};
+use crate::common::{Squall, disks_or_skip, exit_code, require_python, sandbox_or_skip};
 
 /// Each bug, the faults that expose it, and what its failure is said to need.
 const BUGS: [(&str, &str, &str); 5] = [
@@ -16,14 +16,18 @@ const BUGS: [(&str, &str, &str); 5] = [
     ("garbage", "none", "unwritten value; needs no fault"),
 ];
 
-/// Runs a campaign on the store with `bugs`, and returns its failures.
-fn fuzz(squall: &Squall, bugs: &[&str], options: &str, run_options: &str) -> Vec<Value> {
+fn write_store(squall: &Squall, bugs: &[&str]) {
     require_python();
     let write = |name, text: &str| fs::write(squall.dir().join(name), text).expect("a test file");
     write("store.py", include_str!("../data/five_bugs_store.py"));
     let run = format!("exec python3 $FILES/store.py $IP $PEERS {}", bugs.join(" "));
     let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
     write("store.toml", &format!("port = 8080\nrun = '{run}'\n{http}"));
+}
+
+/// Runs a campaign on the store with `bugs`, and returns its failures.
+fn fuzz(squall: &Squall, bugs: &[&str], options: &str, run_options: &str) -> Vec<Value> {
+write_store(squall, bugs);
     let args = format!("fuzz store.toml {options} -- --nodes 3 --rate 200 {run_options}");
     let args: Vec<&str> = args.split_whitespace().collect();
     let output = squall.run(&args);
@@ -60,4 +64,27 @@ fn one_bug_makes_at_most_three_failures_in_twenty_runs() {
         let failures = fuzz(&squall, &[bug], &format!("--seed 7 --runs 20 --out {bug}"), "");
         assert!(failures.len() <= 3, "{bug}: {:#?}", names(&failures));
     }
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn another_bug_of_the_same_rule_is_not_a_reproduction() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    write_store(&squall, &["race"]);
+    let frequent = include_str!("../data/five_bugs_store.py").replace("% 100 == 0", "% 3 == 0");
+    let script = squall.dir().join("store.py");
+    fs::write(&script, &frequent).expect("a script");
+    let expect = |args: &str, text: &str| {
+        let args: Vec<String> = args.split(' ').map(|arg| arg.replace('_', " ")).collect();
+        let output = squall.run(&args.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(exit_code(&output) == 1 && output.stdout.contains(text), "{}", output.text());
+    };
+    expect("run store.toml --nodes 1 --faults none --time 1s --rate 300", "INVALID");
+    fs::rename(squall.latest(), squall.dir().join("stale")).expect("a run directory");
+    let garbage = frequent.replace("previous.get(key, values.get(key))", "b'-7'");
+    fs::write(&script, garbage).expect("a script");
+    expect("replay stale --until-fail --runs 1", "recurred in 0 of 1 run (");
+    expect("replay stale --fixed=1/1", "found a different violation");
+    expect("shrink stale --runs 1", "the violation did not reproduce");
+    expect("shrink stale --runs 1 --symptom unwritten_value;_needs_no_fault", "minimized to");
 }

@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::worktree::list_revisions;
 use super::{BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision};
-use crate::campaign::{AttemptOutcome, Reproducer};
+use crate::campaign::{AttemptOutcome, Reproducer, TargetSymptom};
 use crate::options::program;
 use crate::plan::RunPlan;
 use crate::report::stdout;
@@ -28,6 +28,7 @@ pub(crate) struct BisectOptions {
     /// Identifies the failure to look for. A run reproduces it if the run's failure has the same
     /// group name, which consists of the system, the violated rule and the normalised message.
     pub(crate) target_group: String,
+    pub(crate) symptom: TargetSymptom,
     pub(crate) repository: PathBuf,
     pub(crate) good: String,
     pub(crate) bad: String,
@@ -63,7 +64,7 @@ pub(crate) enum BisectOutcome {
 pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
     stdout::print_note(&format!("bisecting {} revisions", revisions.len()));
-    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target_group.clone())?;
+    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target_group.clone(), options.symptom.clone())?;
     let tree = BuildWorktree::create(
         &options.repository,
         &options.out_dir,

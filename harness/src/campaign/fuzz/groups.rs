@@ -8,6 +8,8 @@ use squall_checker::sorting::LightSort as _;
 use super::batch::{BatchPurpose, BatchRecord, FailedSimulation};
 use super::shrink_record::MinimisedPlan;
 use super::{RunPurpose, RunRecord};
+use super::identify::distinguishing_symptom;
+use crate::results::symptom::Symptom;
 use crate::command_line::SquallCommand;
 use crate::report::page::to_sentence;
 use crate::statistics::wilson_interval;
@@ -54,9 +56,18 @@ pub(crate) struct FailureGroup {
     /// missing or may not be minimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) how_far: Option<String>,
+    /// The failure's symptom, if the campaign has other failures of the same rule.
+    #[serde(skip)]
+    pub(crate) symptom: Option<Symptom>,
 }
 
 impl FailureGroup {
+    /// Returns the command that replays or shrinks this failure, and no other, of the run in `dir`.
+    pub(super) fn command_for_run(&self, subcommand: &str, dir: &str) -> SquallCommand {
+        let command = SquallCommand::new(subcommand).path(dir);
+        self.symptom.iter().fold(command, |command, symptom| command.option("--symptom", symptom))
+    }
+
     /// Returns a one-sentence summary, falling back to the rule's message for older campaigns.
     pub(crate) fn summary(&self) -> String {
         self.sentence.clone().unwrap_or_else(|| to_sentence(&self.message.replace('`', "")))
@@ -79,7 +90,7 @@ impl FailureGroup {
             format!("{} min", seconds.div_ceil(60))
         };
         let expected = if n_hits == 0 { "more than" } else { "about" };
-        let command = SquallCommand::new("replay").path(dir).arg("--until-fail").to_string();
+        let command = self.command_for_run("replay", dir).arg("--until-fail").to_string();
         (command, Some(format!("expect {expected} {runs} runs, {time}")))
     }
 }
@@ -169,7 +180,8 @@ fn build_group(
         name: name.to_owned(),
         message: message.cloned().unwrap_or_default(),
         sentence: summary,
-        is_new: None,
+is_new: None,
+symptom: distinguishing_symptom(name, records.iter().filter_map(|it| it.group.as_deref())),
         hits: saturating_u32(occurrences.real.len()),
         simulated_hits: saturating_u32(occurrences.simulated.len()),
         scenes: active_faults,

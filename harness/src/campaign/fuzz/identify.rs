@@ -60,3 +60,14 @@ pub(super) fn rename_shrinks<'a>(
         }
     }
 }
+
+/// Returns the symptom of the failure `name`, if another of `all_names` violates the same rule.
+/// Commands that reproduce the failure then need the symptom as `--symptom`.
+pub(super) fn distinguishing_symptom<'a>(
+    name: &str,
+    mut all_names: impl Iterator<Item = &'a str>,
+) -> Option<Symptom> {
+    let rule = |name: &str| stable_group_id(Symptom::split_name(name).0);
+    let symptom = Symptom::split_name(name).1?;
+    all_names.any(|other| other != name && rule(other) == rule(name)).then_some(symptom)
+}

@@ -83,8 +83,10 @@ pub(super) fn apply_shrink_results(
     }
 }
 
-/// Returns whether `name` is `other`, which `squall shrink` reports without a symptom.
+/// Returns whether `name` is `other`, apart from the symptom. `squall shrink` takes the symptom
+/// from a single run, which is too little evidence for a new failure.
 fn is_same_rule(name: &str, other: &str) -> bool {
+    let other = Symptom::split_name(other).0;
     match Symptom::split_name(name) {
         (_, Some(_)) => may_be_same_failure(name, other),
         (name, None) => name == other,
@@ -129,7 +131,7 @@ fn explain_why_not_shrunk(group: &FailureGroup, campaign_finished: bool) -> Stri
     let hint = group
         .folder
         .as_ref()
-        .map(|run| format!("; run `{}` to shrink it", SquallCommand::new("shrink").path(run)));
+        .map(|run| format!("; run `{}` to shrink it", group.command_for_run("shrink", run)));
     let hint = hint.unwrap_or_default();
     match (group.hits, campaign_finished, &group.folder) {
         (0, ..) => {

@@ -14,9 +14,9 @@ use crate::report::page::to_sentence;
 use crate::report::strict_disk_rules::STRICT_DISK_RULES_NOTE;
 use crate::results::coverage::{self, RunCoverage};
 use crate::results::saved_verdict::SavedVerdict;
-use crate::results::symptom::{RunSymptom, read_run_symptoms};
+use crate::results::symptom::RunSymptom;
 use crate::results::{self, LATEST};
-use crate::sim::is_supported_system;
+use crate::campaign::target_symptom::read_failure_symptoms;
 
 /// Returns the summary from the report of the latest run in `out`. It includes the note that the
 /// violation may need strict disk rules.
@@ -33,19 +33,11 @@ pub(super) fn read_run_summary(out: &Path) -> Option<String> {
     Some(sentence)
 }
 
-/// Returns the symptoms of the latest run in `out`, if its clients' history is what shows the
-/// failure. A crash location or a log line identifies a failure better, and so do the traces of the
-/// built-in stores, whose failures must also match those of the simulator.
+/// Returns the symptoms that identify the failures of the latest run in `out`.
 pub(super) fn read_symptoms(out: &Path, system: &str, results: &SavedVerdict) -> Vec<RunSymptom> {
-    let is_in_history = results.root_cause().is_some_and(|root| {
-        root.class.as_deref() == Some("safety")
-            && !root.is_from_traces()
-            && !["log", "leaders"].contains(&root.rule.as_str())
-    });
     let input = results::open(Path::new(LATEST), out).ok();
     let dir = input.as_ref().and_then(|input| input.run_dir());
-    let dir = dir.filter(|_| is_in_history && !is_supported_system(system));
-    dir.map(read_run_symptoms).unwrap_or_default()
+    dir.map(|dir| read_failure_symptoms(dir, system, results)).unwrap_or_default()
 }
 
 /// Returns the tested system's release and the coverage of the latest run in `out`, and whether the

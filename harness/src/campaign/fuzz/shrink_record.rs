@@ -15,6 +15,7 @@ use super::compress::compress_run;
 use super::shrink_queue::ShrinkBudget;
 use super::store::{CampaignStore, saved_run_path};
 use super::{RunPurpose, RunRecord};
+use super::identify::distinguishing_symptom;
 use crate::campaign::ChildRun;
 use crate::campaign::shrink::report::{describe_fault, describe_size};
 use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
@@ -169,6 +170,12 @@ impl ShrinkRecord {
         args.push(store.root().join(&self.folder).into());
         args.extend(budget.to_cli_args().into_iter().map(Into::into));
         args.extend(self.simulated.then(|| "--simulator".into()));
+        // A resumed shrink keeps its symptom, even if the failure has been renamed since.
+        if shrink::read_progress(&store.root().join(&self.folder)).is_none() {
+            let names = store.records.values().flat_map(RunRecord::failure_names);
+            let symptom = distinguishing_symptom(&self.group, names);
+            args.extend(symptom.map(|symptom| format!("--symptom={symptom}").into()));
+        }
         ChildRun::spawn_shrink(
             args,
             output_file.context("cannot create the output file of `squall shrink`")?,
@@ -260,9 +267,7 @@ impl ShrinkRecord {
             faults: plan.schedule.iter().map(describe_fault).collect(),
             lasts_ms: plan.timing.total_ms(),
             rate: if state.after.runs > 0 { state.after } else { state.before },
-            witness: example
-                .as_ref()
-                .and_then(|path| read_witness_summary(&RunDirectory::from_path(path))),
+            witness: state.unreported.or_else(|| read_witness_summary(&RunDirectory::from_path(example.as_ref()?))),
             shapes: state.witnesses.into_keys().filter(|shape| !shape.is_empty()).collect(),
             example: example.map(|_| subpath(EXAMPLE)),
         });

@@ -43,6 +43,12 @@ impl ReplayTally {
         is_hit
     }
 
+    /// Counts a run whose violations all have another symptom than the target.
+    pub(crate) fn add_other_symptom(&mut self) {
+        self.n_other_violations += 1;
+        self.n_conclusive += 1;
+    }
+
     pub(crate) fn describe(&self, target_rule: Option<&str>) -> String {
         let interval = confidence_interval(wilson_interval(self.hits, self.n_conclusive));
         let what = match target_rule {

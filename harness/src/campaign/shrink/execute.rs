@@ -9,7 +9,8 @@ use anyhow::Result;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
-use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer};
+use crate::results::symptom::Symptom;
+use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetSymptom};
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::report::stdout;
@@ -51,6 +52,9 @@ pub(crate) struct Options {
     pub(crate) triggered_variants: Vec<RunPlan>,
     /// Name of the failure group to reproduce.
     pub(crate) target_group: String,
+    pub(crate) symptom: TargetSymptom,
+    /// The argument of `--symptom`.
+    pub(crate) named_symptom: Option<Symptom>,
     pub(crate) hint: ShrinkHint,
     /// Extra arguments passed to every run.
     pub(crate) run_args: Vec<OsString>,
@@ -86,13 +90,15 @@ pub(crate) struct ShrinkResult {
 /// # Errors
 /// Fails if runs cannot be started or the directory cannot be written.
 pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
-    let (store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target_group)?;
+    let (mut store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target_group)?;
+store.set_symptom(options.named_symptom.clone())?;
     let reproducer =
-        Reproducer::new(&options.out_dir, options.run_args.clone(), options.target_group.clone())?;
+        Reproducer::new(&options.out_dir, options.run_args.clone(), options.target_group.clone(), options.symptom.clone())?;
     let reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
     let began = Instant::now();
     let mut session = ShrinkSession {
-        reproducer,
+reproducer,
+symptom: options.symptom.clone(),
         store,
         budget: options.budget,
         runs: 0,
@@ -139,6 +145,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
 
 struct ShrinkSession {
     reproducer: Reproducer,
+symptom: TargetSymptom,
     store: ShrinkStore,
     budget: Duration,
     /// Number of runs in this session.
@@ -290,11 +297,15 @@ impl ShrinkSession {
         plan: &RunPlan,
     ) -> Result<(AttemptOutcome, ShrinkHint)> {
         let FinishedAttempt { outcome: seen, dir, last_error: last_words } = attempt;
-        let hint = dir.as_ref().map(|dir| ShrinkHint::from_run(dir, plan)).unwrap_or_default();
+        let unreported = dir.as_ref().and_then(|dir| self.symptom.unreported_violation(dir));
+        // The witness of another violation says nothing about the parts that the target needs.
+        let with_witness = dir.as_ref().filter(|_| unreported.is_none());
+        let hint = with_witness.map(|dir| ShrinkHint::from_run(dir, plan)).unwrap_or_default();
         match (&seen, &dir) {
             (AttemptOutcome::Hit, Some(dir)) => {
                 self.store.count_violation_description(read_witness_summary(dir).as_deref());
                 self.store.save_example(dir);
+self.store.state.unreported = unreported;
             }
             (AttemptOutcome::Other(group), dir)
                 if self.store.record_unrelated_violation(group, dir.as_ref())? =>

@@ -48,7 +48,8 @@ pub(crate) fn describe_size(plan: &RunPlan) -> String {
 /// Returns the lines that give the minimised plan, its rate and the command that runs it.
 fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     let ShrinkResult { plan, state, .. } = outcome;
-    let mut lines = vec![state.wanted.clone()];
+    let name = state.symptom.as_ref().map(|symptom| symptom.append_to(&state.wanted));
+let mut lines = vec![name.unwrap_or_else(|| state.wanted.clone())];
     lines.extend(plan.schedule.iter().map(describe_fault));
     lines.push(match state.after.runs {
         0 => "the reproduction rate was not measured".into(),
@@ -68,6 +69,9 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     lines.push(format!("run the minimized plan: `{command}`"));
     let example = outcome.example.iter();
     lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
+    lines.extend(state.unreported.iter().map(|violation| {
+        format!("the example's report shows an earlier violation, and not this one: {violation}")
+    }));
     lines
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::escape::printable;
 
 use super::{PlanReduction, ShrinkHint};
+use crate::results::symptom::Symptom;
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::RunPlan;
@@ -60,6 +61,12 @@ pub(crate) struct ShrinkState {
     pub(crate) run: String,
     /// Name of the failure group to reproduce.
     pub(crate) wanted: String,
+    /// The argument of `--symptom`, which a resumed shrink keeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) symptom: Option<Symptom>,
+    /// Describes the target violation in the example run, if its report shows another violation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unreported: Option<String>,
     /// Reproduction rate of the plan before shrinking.
     pub(crate) before: ReproductionRate,
     /// Reproduction rate of the smallest plan, from runs made only to measure it.
@@ -137,6 +144,22 @@ impl ShrinkStore {
         let plan = plan.map_err(|error| anyhow!("{}: {error}", store.plan_path().display()))?;
         store.state = saved;
         Ok((store, plan))
+    }
+
+    /// Records the argument of `--symptom`.
+    ///
+    /// # Errors
+    /// A usage error if the saved progress was made with another argument.
+    pub(crate) fn set_symptom(&mut self, symptom: Option<Symptom>) -> Result<()> {
+        if self.state.before.hits > 0 && self.state.symptom != symptom {
+            let dir = self.root.display();
+            return Err(usage(
+                format!("{dir} already contains the shrinking results for a different symptom"),
+                "choose another directory with `--to DIR`",
+            ));
+        }
+        self.state.symptom = symptom;
+        Ok(())
     }
 
     /// Returns the path of the smallest plan.
