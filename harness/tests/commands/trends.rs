@@ -83,3 +83,15 @@ fn a_campaign_in_a_newer_format_is_refused_by_name() {
     assert_eq!(exit_code(&output), 254, "{}", output.text());
     assert!(output.stderr.contains("night-2") && output.stderr.contains("`squall_fuzz` is 9"));
 }
+
+#[test]
+fn a_shard_suggests_no_merge_that_lacks_another_shard() {
+    let squall = Squall::new();
+    let shard = |index: u32| {
+        let args = format!("fuzz raft --sim --seed 7 --budget 1ms --shard {index}/2 --out {index}");
+        squall.run(&args.split(' ').collect::<Vec<_>>())
+    };
+    let (first, last) = (shard(1), shard(0));
+    assert!(!first.stdout.contains("squall merge"), "{}", first.text());
+    assert!(last.stdout.contains("`squall merge 0 1`"), "{}", last.text());
+}

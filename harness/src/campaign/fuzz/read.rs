@@ -106,6 +106,25 @@ impl CampaignRecords {
     }
 }
 
+/// Returns the directories of all shards of the campaign in `own_dir`, if the other shards have
+/// finished and are next to it.
+pub(super) fn find_all_shards(own_dir: &Path) -> Option<Vec<PathBuf>> {
+    let own = read_manifest(own_dir).ok()??;
+    let mut dirs = BTreeMap::from([(own.shard, own_dir.to_owned())]);
+    let parent = own_dir.parent()?;
+    for entry in fs::read_dir(parent.join(".")).into_iter().flatten().flatten() {
+        let dir = parent.join(entry.file_name());
+        if let Ok(Some(other)) = read_manifest(&dir)
+            && other.complete
+            && other.merged.is_none()
+            && other.is_same_campaign(&own)
+        {
+            dirs.entry(other.shard).or_insert(dir);
+        }
+    }
+    dirs.keys().copied().eq(0..own.of).then(|| dirs.into_values().collect())
+}
+
 /// Reads and merges the shard directories of a campaign, dropping duplicate records.
 ///
 /// # Errors

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use squall_checker::sorting::LightSort as _;
 
+use super::read::find_all_shards;
 use crate::campaign::fuzz::evaluation::UnresolvedFailure;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::repeats::{RepeatedRuns, StoppedServingRuns};
@@ -87,12 +88,15 @@ pub(crate) fn describe_minimised_plan(group: &FailureGroup) -> Vec<String> {
 /// Renders the summary of one shard, which has no verdict until all shards are merged.
 pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> String {
     let (runs, groups) = (total_runs(campaign), campaign.groups.len() as u64);
-    format!(
-        "{}, {} of similar failures; to get a verdict, merge all shards: `{}`\n",
-        plural(runs, "run"),
-        plural(groups, "group"),
-        SquallCommand::new("merge").path(out)
-    )
+    let next = match find_all_shards(out) {
+        Some(dirs) => {
+            let command = dirs.iter().fold(SquallCommand::new("merge"), SquallCommand::path);
+            format!("merge all shards: `{command}`")
+        }
+        None => "pass the directories of all finished shards to the `merge` command".to_owned(),
+    };
+    let (runs, groups) = (plural(runs, "run"), plural(groups, "group"));
+    format!("{runs}, {groups} of similar failures; to get a verdict, {next}\n")
 }
 
 /// Renders the campaign's summary as Markdown, for a CI step summary or a pull request comment.
