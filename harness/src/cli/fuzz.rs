@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use crate::download::limit_downloads_to;
 use crate::campaign::fuzz::{
     self, AdvancedFuzzOptions, CampaignResult, CampaignShard, FuzzOptions,
 };
@@ -114,6 +115,8 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     stdout::print_note(&format!("seed {seed}"));
     let shard = args.shard.as_deref().map(|text| parse_shard(text, non_empty_env)).transpose()?;
     let default_budget = || args.runs.is_none().then_some(Duration::from_secs(3_600));
+let budget = args.budget.map(Duration::from_millis).or_else(default_budget);
+if let Some(end) = budget.and_then(|budget| began.checked_add(budget)) { limit_downloads_to(end); }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let name = match shard {
         Some(CampaignShard { index, of: n_shards }) => {
@@ -125,7 +128,7 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     let options = FuzzOptions {
         with: args_shared_by_all_runs(&systems, args)?,
         systems,
-        budget: args.budget.map(Duration::from_millis).or_else(default_budget),
+        budget,
         runs: args.runs,
         jobs: args.jobs.map_or(cores, usize::from),
         seed,

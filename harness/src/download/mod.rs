@@ -25,7 +25,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use self::spec::{PackageSource, ReleaseSpec};
-pub(crate) use self::subprocess::exec_with_parent_death_signal;
+pub(crate) use self::subprocess::{exec_with_parent_death_signal, limit_downloads_to};
 use crate::codec;
 use crate::exit::{UsageError, usage};
 use crate::image::cache::{ArtifactCache, CachedImage, to_hex};

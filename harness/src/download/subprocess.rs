@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -24,6 +25,14 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Hidden subcommand that executes a program so that it dies with its parent.
 const EXEC_SUBCOMMAND: &str = "__leashed";
+
+/// The time at which the command's `--budget` ends.
+static BUDGET_END: OnceLock<Instant> = OnceLock::new();
+
+/// Makes the downloads of this process fail at `budget_end`.
+pub(crate) fn limit_downloads_to(budget_end: Instant) {
+    BUDGET_END.get_or_init(|| budget_end);
+}
 
 /// Result of running a package manager.
 pub(super) enum FetchOutcome {
@@ -66,6 +75,12 @@ pub(super) fn run_with_time_and_disk_limits(
             let output = fs::read(&log).unwrap_or_default();
             let end = output.len().saturating_sub(OUTPUT_BYTES_MAX);
             return Ok(FetchOutcome::Failed(String::from_utf8_lossy(&output[end..]).into_owned()));
+        }
+        if BUDGET_END.get().is_some_and(|end| Instant::now() >= *end) {
+            break usage(
+                format!("`{program}` did not finish the download within the budget"),
+                "raise `--budget`, or keep Squall's cache (`$SQUALL_CACHE`) between campaigns",
+            );
         }
         if started.elapsed() > TIMEOUT {
             break usage(

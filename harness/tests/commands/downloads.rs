@@ -81,6 +81,14 @@ fn a_failed_download_is_reported_with_its_cause() {
     }
 }
 
+#[test]
+fn a_download_ends_with_the_budget_of_a_campaign() {
+    let args = ["fuzz", "etcd", "--program", "conda:etcd=3.4.3", "--budget", "1s"];
+    let output = run_with_installer(&Squall::new(), "exec sleep 60", &args);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
+    assert!(output.stderr.contains("the download within the budget"), "{}", output.text());
+}
+
 /// Mocks of Debian's programs. `etcd-server` has only a link to a binary in `etcd-tools`.
 const DEBIAN_MOCKS: [(&str, &str); 3] = [
     ("apt-cache", r#"echo "$2 | 5:3.4.3-1 | http://mirror stable/main amd64 Packages""#),
