@@ -18,7 +18,7 @@ use crate::exit::{self, UsageError, usage};
 use crate::options::plan::read_plan;
 use crate::options::program;
 use crate::plan::{FaultInjection, RunPlan, node_names};
-use crate::report::formatting::escape_text;
+use crate::report::formatting::{plural, escape_text};
 use crate::report::stdout;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{RunDirectory, results_error_to_anyhow, versioned_json};
@@ -220,7 +220,8 @@ pub(super) fn run_alternative_continuations(
             dir.display_path().display()
         ));
     }
-    stdout::print(&format!("{n_invalid} of {count} branches had a violation\n"));
+    let branches = if count == 1 { "branch" } else { "branches" };
+stdout::print(&format!("{n_invalid} of {count} {branches} had a violation\n"));
     Ok(exit::code_for_verdict(worst, false))
 }
 
@@ -333,7 +334,8 @@ let seen = other.as_ref().map(|other| other.append_to(&seen)).unwrap_or(seen);
             return Ok(code);
         }
     }
-    stdout::print(&format!("the violation was not reproduced in {max_attempts} attempts\n"));
+    let attempts = plural(max_attempts.into(), "attempt");
+stdout::print(&format!("the violation was not reproduced in {attempts}\n"));
     Ok(exit::UNKNOWN)
 }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use super::{exact, network};
+use crate::report::formatting::plural;
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
@@ -485,9 +486,10 @@ stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
             ));
             return Ok(exit::UNKNOWN);
         }
+let (valid, runs) = (plural(valid.into(), "valid run"), plural(runs.into(), "run"));
         stdout::print(&format!(
-            "no violation in {valid} valid runs: the old failure rate ({hits} of {runs} runs) is \
-             ruled out with 95 % confidence\n"
+            "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
+             95 % confidence\n"
         ));
         Ok(exit::VALID)
     }

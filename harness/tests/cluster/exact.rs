@@ -89,7 +89,7 @@ fn a_branch_of_a_recording_replays_byte_for_byte_from_its_pack() {
     let run = squall.run(&args);
     assert!([0, 3].contains(&exit_code(&run)), "{}", run.text());
     let branch = squall.run(&["replay", "latest", "--exact", "--at=1s", "--branch=1"]);
-    assert!(branch.stdout.contains("0 of 1 branches"), "{}", branch.text());
+    assert!(branch.stdout.contains("0 of 1 branch had"), "{}", branch.text());
     let packed = squall.run(&["pack", "latest", "--to=run.tar.gz"]);
     assert!(packed.stderr.contains("`squall replay run.tar.gz --exact`"), "{}", packed.text());
     let again = squall.run(&["replay", "run.tar.gz", "--exact", "--out=elsewhere"]);

@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::worktree::list_revisions;
 use super::{BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision};
+use crate::report::formatting::plural;
 use crate::campaign::{AttemptOutcome, Reproducer, TargetSymptom};
 use crate::options::program;
 use crate::plan::RunPlan;
@@ -63,7 +64,7 @@ pub(crate) enum BisectOutcome {
 /// If a revision is unknown, git fails, or runs cannot be started.
 pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
-    stdout::print_note(&format!("bisecting {} revisions", revisions.len()));
+    stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64, "revision")));
     let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target_group.clone(), options.symptom.clone())?;
     let tree = BuildWorktree::create(
         &options.repository,

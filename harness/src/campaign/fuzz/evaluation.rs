@@ -291,7 +291,8 @@ fn inconclusive_reason(
     let is_too_much =
         |(undecided, all): &&(usize, usize)| undecided * 100 > all * INCONCLUSIVE_PERCENT_MAX;
     let (undecided, all) = tiers.iter().find(is_too_much)?;
-    Some(format!("{undecided} of {all} runs were inconclusive"))
+    let verb = if all == 1 { "was" } else { "were" };
+Some(format!("{undecided} of {} {verb} inconclusive", plural(all.into(), "run")))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::batch::{BatchPurpose, BatchRecord, FailedSimulation};
 use super::shrink_record::MinimisedPlan;
 use super::{RunPurpose, RunRecord};
 use super::identify::distinguishing_symptom;
+use crate::report::formatting::plural;
 use crate::results::symptom::Symptom;
 use crate::command_line::SquallCommand;
 use crate::report::page::to_sentence;
@@ -91,7 +92,7 @@ impl FailureGroup {
         };
         let expected = if n_hits == 0 { "more than" } else { "about" };
         let command = self.command_for_run("replay", dir).arg("--until-fail").to_string();
-        (command, Some(format!("expect {expected} {runs} runs, {time}")))
+        (command, Some(format!("expect {expected} {}, {time}", plural(runs.into(), "run"))))
     }
 }
 

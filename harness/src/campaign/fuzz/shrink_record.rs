@@ -22,7 +22,7 @@ use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
 use crate::checking;
 use crate::command_line::SquallCommand;
 use crate::options::plan::plan_from_args;
-use crate::report::formatting::escape_text;
+use crate::report::formatting::{plural, escape_text};
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::{read_last_error_line, read_witness_summary};
 
@@ -349,7 +349,8 @@ impl ShrinkRecord {
                 format!("the campaign ended before a smaller plan was found{resume_hint}")
             }
             (ShrinkStopReason::Gone, _) => {
-                format!("the failure did not reproduce in {} runs, so it was not shrunk", self.runs)
+                let runs = plural(self.runs.into(), "run");
+format!("the failure did not reproduce in {runs}, so it was not shrunk")
             }
             (ShrinkStopReason::Failed(why), _) => format!("shrinking failed: {why}"),
         })

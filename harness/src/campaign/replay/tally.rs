@@ -2,7 +2,7 @@
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::confidence_interval;
+use crate::report::formatting::{plural, confidence_interval};
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
 use crate::statistics::wilson_interval;
 
@@ -56,15 +56,17 @@ impl ReplayTally {
             None => "a violation occurred".to_owned(),
         };
         let mut text =
-            format!("{what} in {} of {} runs ({interval})\n", self.hits, self.n_conclusive);
+            format!("{what} in {} of {} ({interval})\n", self.hits, plural(self.n_conclusive.into(), "run"));
         if self.n_other_violations > 0 {
             text.push_str(&format!(
-                "{} other runs found a different violation\n",
-                self.n_other_violations
+                "{} found a different violation\n",
+plural(self.n_other_violations.into(), "other run")
             ));
         }
         if self.undecided > 0 {
-            text.push_str(&format!("{} more runs were inconclusive\n", self.undecided));
+            let verb = if self.undecided == 1 { "was" } else { "were" };
+let runs = plural(self.undecided.into(), "more run");
+text.push_str(&format!("{runs} {verb} inconclusive\n"));
         }
         text
     }
@@ -122,4 +124,11 @@ mod tests {
             "any will do"
         );
     }
+
+#[test]
+fn a_single_run_is_counted_in_the_singular() {
+let tally = ReplayTally { hits: 0, n_other_violations: 1, n_conclusive: 1, undecided: 1 };
+let text = tally.describe(None);
+assert!(!text.contains("runs") && !text.contains("were"), "{text}");
+}
 }

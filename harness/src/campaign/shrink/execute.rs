@@ -9,6 +9,7 @@ use anyhow::Result;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
+use crate::report::formatting::plural;
 use crate::results::symptom::Symptom;
 use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetSymptom};
 use crate::exit::usage;
@@ -118,9 +119,9 @@ symptom: options.symptom.clone(),
                 current.nodes = plan.system.nodes();
                 plan.system = SystemPlan::ClusterFile(current);
             }
-            let steps = session.store.state.steps.len();
+            let steps = plural(session.store.state.steps.len() as u64, "step");
             stdout::print_note(&format!(
-                "resuming after {steps} steps in {}",
+                "resuming after {steps} in {}",
                 options.out_dir.display()
             ));
             plan
@@ -325,7 +326,7 @@ self.store.state.unreported = unreported;
         if elapsed >= self.next_progress_at {
             self.next_progress_at = elapsed + PROGRESS_INTERVAL;
             let (minutes, runs) = (elapsed.as_secs() / 60, self.store.state.runs);
-            stdout::print_note(&format!("{minutes:>4} min  {runs} runs"));
+            stdout::print_note(&format!("{minutes:>4} min  {}", plural(runs.into(), "run")));
         }
     }
 

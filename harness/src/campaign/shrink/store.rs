@@ -14,7 +14,7 @@ use crate::results::symptom::Symptom;
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::RunPlan;
-use crate::report::formatting::confidence_interval;
+use crate::report::formatting::{plural, confidence_interval};
 use crate::results::RunDirectory;
 use crate::results::group::{normalize_message, stable_group_id};
 use crate::results::saved_verdict::read_witness_summary;
@@ -40,7 +40,7 @@ impl ReproductionRate {
     /// Formats the rate like `9 of 20 runs (95 % confidence interval: 26 to 66 %)`.
     pub(crate) fn describe(self) -> String {
         let interval = confidence_interval(wilson_interval(self.hits, self.runs));
-        format!("{} of {} runs ({interval})", self.hits, self.runs)
+        format!("{} of {} ({interval})", self.hits, plural(self.runs.into(), "run"))
     }
 }
 
