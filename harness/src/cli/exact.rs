@@ -1,8 +1,9 @@
 //! Implements `--exact`, which records a run in an emulated machine and replays it byte for byte.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -13,15 +14,17 @@ use crate::campaign::TargetSymptom;
 use crate::checking;
 use crate::codec;
 use crate::command_line::SquallCommand;
-use crate::exact::{self, GuestJob, VmInterrupted, VmRecording};
+use crate::exact::{self, GuestJob, VmInterrupted, VmRecording, WithheldFilesOpened};
 use crate::exit::{self, UsageError, usage};
 use crate::options::plan::read_plan;
 use crate::options::program;
+use crate::pack;
 use crate::plan::{FaultInjection, RunPlan, node_names};
-use crate::report::formatting::{plural, escape_text};
+use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{RunDirectory, results_error_to_anyhow, versioned_json};
+use crate::systems::SystemPlan;
 use crate::systems::program::{PROGRAM_FORMAT, TestedProgram};
 
 /// Default operations per second. The emulated machine is about twenty times slower than a real
@@ -48,6 +51,9 @@ pub(super) fn exact_replay_command(run: &Path, out: &Path) -> SquallCommand {
 
 /// Maximum number of nodes that the single emulated CPU can run.
 const NODES_MAX: u32 = 9;
+
+/// Number of recordings that may be abandoned for a withheld file before the VM gets all files.
+const ABANDONED_RECORDINGS_MAX: u32 = 4;
 
 /// The plan and options of a run to record.
 pub(super) struct RecordRequest<'a> {
@@ -87,7 +93,6 @@ fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirecto
     let default_program =
         || plan.system.has_image().then(|| TestedProgram::default_for(&plan.system));
     let program = program.map(Ok).or_else(default_program).transpose()?;
-    let image = exact::build_initramfs(&plan, program.as_ref())?;
     let faults_arg = faults.map(|faults| format!("--asked={faults}"));
     let program_arg = program.as_ref().map(|program| program::program_arg(&program.path));
     let args = ["run", "--plan=-", "--only-record", "--out=results"].map(str::to_owned);
@@ -97,15 +102,51 @@ fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirecto
         path: std::env::var("PATH").unwrap_or_default(),
         seed,
     };
-    let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
-        .map_err(results_error_to_anyhow)?;
-    let recorded = exact::record_run_in_vm(image, &orders, &dir, out);
-    let Some(dir) = keep_or_discard_recording(dir, recorded)? else { return Ok(None) };
+    let Some(dir) = record_with_used_files(&plan, program.as_ref(), &orders, out)? else {
+        return Ok(None);
+    };
     if let Some(program) = program.or_else(|| TestedProgram::default_for(&plan.system).ok()) {
         versioned_json::write(&dir.program_info_file(), PROGRAM_FORMAT, &program)
             .with_context(|| format!("cannot write {}", dir.program_info_file().display()))?;
     }
     Ok(Some(dir))
+}
+
+/// Records `job` in a VM that has only the files that it uses from the cluster file's directory.
+fn record_with_used_files(
+    plan: &RunPlan,
+    program: Option<&TestedProgram>,
+    job: &GuestJob,
+    out: &Path,
+) -> Result<Option<RunDirectory>> {
+    let mut used = files_named_by_commands(plan)?;
+    let mut n_abandoned = 0;
+    loop {
+        let selection = (n_abandoned < ABANDONED_RECORDINGS_MAX).then_some(&used);
+        let image = exact::build_initramfs(plan, program, selection)?;
+        let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
+            .map_err(results_error_to_anyhow)?;
+        let recorded = exact::record_run_in_vm(image, job, &dir, out);
+        let WithheldFilesOpened(opened) = match keep_or_discard_recording(dir, recorded) {
+            Ok(dir) => return Ok(dir),
+            Err(error) => error.downcast()?,
+        };
+        let names: Vec<String> = opened.iter().map(|path| path.display().to_string()).collect();
+        let names = names.join(", ");
+        stdout::print_note(&format!("recording again, because the run also uses {names}"));
+        used.extend(opened);
+        n_abandoned += 1;
+    }
+}
+
+/// Returns the canonical paths of the plan's cluster file and of the files that its commands use.
+fn files_named_by_commands(plan: &RunPlan) -> Result<BTreeSet<PathBuf>> {
+    let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(BTreeSet::new()) };
+    let programs: Vec<PathBuf> = settings.programs.keys().cloned().collect();
+    let selection = pack::select_files(settings, Path::new(""), (&programs, &[]), u64::MAX)?;
+    let required = selection.omitted.into_iter().filter(|it| it.is_required).map(|it| it.name);
+    let names = selection.files.into_keys().chain(required).chain(settings.cluster_file_path());
+    Ok(names.filter_map(|name| settings.files.join(name).canonicalize().ok()).collect())
 }
 
 /// Returns the directory of a complete recording and discards an incomplete one. Returns `None` if
@@ -221,7 +262,7 @@ pub(super) fn run_alternative_continuations(
         ));
     }
     let branches = if count == 1 { "branch" } else { "branches" };
-stdout::print(&format!("{n_invalid} of {count} {branches} had a violation\n"));
+    stdout::print(&format!("{n_invalid} of {count} {branches} had a violation\n"));
     Ok(exit::code_for_verdict(worst, false))
 }
 
@@ -293,7 +334,7 @@ pub(super) fn extract_node_files_at(run: &RunDirectory, out: &Path, at_ms: u64) 
 pub(super) fn record_until_violation(
     request: RecordRequest<'_>,
     target_rule: Option<&str>,
-symptom: &TargetSymptom,
+    symptom: &TargetSymptom,
     max_attempts: u32,
 ) -> Result<u8> {
     let began = Instant::now();
@@ -315,8 +356,8 @@ symptom: &TargetSymptom,
         let is_hit = target_rule
             .map_or(!rules.is_empty(), |target_rule| rules.iter().any(|it| it == target_rule));
         let seen = if rules.is_empty() { "no violation".into() } else { rules.join(", ") };
-let other = symptom.mismatch(Some(&dir));
-let seen = other.as_ref().map(|other| other.append_to(&seen)).unwrap_or(seen);
+        let other = symptom.mismatch(Some(&dir));
+        let seen = other.as_ref().map(|other| other.append_to(&seen)).unwrap_or(seen);
         let took_s = began.elapsed().as_secs();
         stdout::print_note(&format!(
             "attempt {} of {max_attempts}: {seen}, after {took_s} s",
@@ -335,7 +376,7 @@ let seen = other.as_ref().map(|other| other.append_to(&seen)).unwrap_or(seen);
         }
     }
     let attempts = plural(max_attempts.into(), "attempt");
-stdout::print(&format!("the violation was not reproduced in {attempts}\n"));
+    stdout::print(&format!("the violation was not reproduced in {attempts}\n"));
     Ok(exit::UNKNOWN)
 }
 

@@ -9,7 +9,7 @@ use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::RunToReplay;
 use crate::codec;
 use crate::command_line::SquallCommand;
-use crate::exact;
+use crate::exact::{self, VmRecording};
 use crate::exit::{self, UsageError, usage};
 use crate::image::CachedImage;
 use crate::options::checking::parse_byte_size;
@@ -84,11 +84,8 @@ pub(super) fn run_pack(args: &PackArgs) -> Result<u8> {
     })?;
     let elsewhere = original.as_ref().map(|it| external_needs(it, dir, cluster.as_ref()));
     stdout::print(&describe(&to, &written, cluster.as_ref(), &elsewhere.unwrap_or_default()));
-    if has_vm && cluster.is_some() {
-        stdout::print_note(
-            "the archive includes the recorded VM, which holds a copy of the cluster file's whole \
-             directory, except for hidden files, `results` and `target`",
-        );
+    if let Some(cluster) = cluster.as_ref().filter(|_| has_vm) {
+        report_files_in_vm(VmRecording::load(dir)?.and_then(|it| it.cluster_files), cluster);
     }
     let is_live = original.is_some_and(|it| it.plan.system.settings().is_existing_cluster());
     let replay = SquallCommand::new("replay").path(&to);
@@ -97,6 +94,23 @@ pub(super) fn run_pack(args: &PackArgs) -> Result<u8> {
         replay.flag_if("--exact", has_vm).flag_if("--live", is_live)
     ));
     Ok(exit::VALID)
+}
+
+/// Lists the files from the cluster file's directory that are packed only as part of the VM.
+fn report_files_in_vm(in_vm: Option<Vec<String>>, cluster: &ClusterFilesToPack) {
+    let Some(mut names) = in_vm else {
+        return stdout::print_note(
+            "the archive includes the recorded VM, which holds a copy of the cluster file's whole \
+             directory, except for hidden files, `results` and `target`",
+        );
+    };
+    let is_listed =
+        |name: &Path| name == cluster.cluster_file.0 || cluster.selection.files.contains_key(name);
+    names.retain(|name| !is_listed(name.as_ref()));
+    if !names.is_empty() {
+        let lines: Vec<String> = names.iter().map(|name| escape_text(name)).collect();
+        stdout::print(&format!("packed inside the recorded VM:\n  {}\n", lines.join("\n  ")));
+    }
 }
 
 /// Returns the cluster file and the files that it uses, or `None` for a built-in system.

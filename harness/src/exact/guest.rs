@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use squall_nemeses::netlink::NetlinkSocket;
 use tar::Builder;
 
+use super::placeholders::{OPENED_LIST, PlaceholderWatch, encode_paths};
 use super::port;
 use crate::codec;
 use crate::supervise::spawn_unblocked;
@@ -71,9 +72,10 @@ pub(crate) fn run_init(is_second_stage: bool) -> Result<u8> {
         return remount_root_and_reexec();
     }
     let done = set_up_guest().and_then(|()| {
+        let placeholders = PlaceholderWatch::in_guest()?;
         port::send_status_to_host(STATUS_READY);
         port::stop_vm();
-        run_job()
+        run_job(placeholders)
     });
     if let Err(error) = done {
         port::send_status_to_host(&format!(
@@ -147,7 +149,7 @@ fn set_up_guest() -> Result<()> {
 
 /// Runs the Squall command that the host passed to the VM, and sends back its results. The VM
 /// snapshot is taken just before this call, so every run starts here.
-fn run_job() -> Result<()> {
+fn run_job(mut placeholders: PlaceholderWatch) -> Result<()> {
     let job =
         port::read_fw_cfg_file(JOB_FILE).context("the VM was started without run parameters")?;
     let job: GuestJob = codec::from_bytes(&job).context("cannot read the run parameters")?;
@@ -170,16 +172,23 @@ fn run_job() -> Result<()> {
     drop(stdin);
     let started = Instant::now();
     let mut n_perturbations = 0;
-    while run.try_wait().context("cannot wait for the run to finish")?.is_none() {
+    loop {
+        let has_ended = run.try_wait().context("cannot wait for the run to finish")?.is_some();
+        let opened = placeholders.take_opened();
+        if !opened.is_empty() {
+            return send_results_to_host(started, archive_opened_placeholders(&opened));
+        }
+        if has_ended {
+            return send_results_to_host(started, archive_results(&EXCLUDED_DIRS));
+        }
         port::send_status_to_host(&format!("{STATUS_TIME}{}", now_ms()));
         match read_divergence_seed() {
             0 => {}
-            COLLECT_BRANCH => return send_results_to_host(started, &[]),
+            COLLECT_BRANCH => return send_results_to_host(started, archive_results(&[])),
             number => perturb_thread_schedule(number, &mut n_perturbations),
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    send_results_to_host(started, &EXCLUDED_DIRS)
 }
 
 fn read_divergence_seed() -> u32 {
@@ -210,10 +219,9 @@ fn now_ms() -> i64 {
     now.tv_sec * 1_000 + now.tv_nsec / 1_000_000
 }
 
-/// Sends the run's result files to the host, omitting the directories named in `excluded_dirs`.
-fn send_results_to_host(run_started: Instant, excluded_dirs: &[&str]) -> Result<()> {
-    let results =
-        archive_results(excluded_dirs).context("cannot collect the run's result files")?;
+/// Sends a tar archive of the run's results to the host.
+fn send_results_to_host(run_started: Instant, archive: Result<Vec<u8>>) -> Result<()> {
+    let results = archive.context("cannot collect the run's result files")?;
     let took_ms = run_started.elapsed().as_millis();
     // The host reads the archive from guest memory once the VM has stopped.
     port::send_status_to_host(&format!(
@@ -224,6 +232,14 @@ fn send_results_to_host(run_started: Instant, excluded_dirs: &[&str]) -> Result<
     port::stop_vm();
     drop(results);
     Ok(())
+}
+
+fn archive_opened_placeholders(opened: &[PathBuf]) -> Result<Vec<u8>> {
+    let (list, mut header) = (encode_paths(opened), tar::Header::new_ustar());
+    header.set_size(list.len() as u64);
+    let mut archive = Builder::new(Vec::new());
+    archive.append_data(&mut header, Path::new("run").join(OPENED_LIST), &list[..])?;
+    Ok(archive.into_inner()?)
 }
 
 /// Returns a tar archive of the run directory and the run's output.

@@ -1,6 +1,7 @@
 //! Determines the files that a plan needs inside the VM: the program under test, the programs that
 //! its cluster file calls, and standard system files.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -8,6 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 
 use super::initramfs::Initramfs;
+use super::placeholders::{PLACEHOLDER_LIST, encode_paths};
 use crate::codec;
 use crate::image::{CachedImage, cache};
 use crate::plan::RunPlan;
@@ -49,16 +51,23 @@ const COMMAND_PREFIXES: [&str; 12] =
 /// Size limit for scripts that are scanned for commands.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
-/// Collects the files that the VM needs to run `plan`.
+/// Collects the files that the VM needs to run `plan`. From the cluster file's directory, it gets
+/// the files whose canonical paths are in `used`, or all files if that is `None`.
 ///
 /// # Errors
 /// A usage error if a required file is missing on the host.
 pub(crate) fn build_initramfs(
     plan: &RunPlan,
     program: Option<&TestedProgram>,
+    used: Option<&BTreeSet<PathBuf>>,
 ) -> Result<Initramfs> {
     let mut initramfs = Initramfs::default();
     STANDARD_DIRS.iter().for_each(|dir| initramfs.add_dir(dir));
+    let is_used = |file: &PathBuf| used.is_none_or(|used| used.contains(file));
+    let (files, mut withheld): (Vec<_>, Vec<_>) =
+        add_cluster_dir(&mut initramfs, plan)?.into_iter().partition(is_used);
+    // The steps below add a withheld file again if it is a program, a library or a module.
+    withheld.iter().for_each(|file| initramfs.remove_file(file));
     for name in ETC_FILES {
         // Not every host has all of these files.
         let _ = initramfs.add_path(&Path::new("/etc").join(name));
@@ -92,11 +101,6 @@ pub(crate) fn build_initramfs(
             .programs
             .keys()
             .try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?;
-        // Omit the image archive, since nodes run from its unpacked copy.
-        let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
-        let is_needed =
-            |path: &Path| should_copy_to_guest(path) && archive.as_deref() != Some(path);
-        let files = initramfs.add_tree(&settings.files, &is_needed)?;
         let scripts = files.iter().filter_map(|file| read_shell_script(file));
         let called = scripts.chain(json_strings(&codec::to_value(&settings.cluster)));
         let called: Vec<PathBuf> =
@@ -112,8 +116,21 @@ pub(crate) fn build_initramfs(
                 .iter()
                 .try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?;
         }
+        initramfs.cluster_files = used.map(|_| initramfs.files_below(&settings.files));
     }
+    withheld.sort();
+    withheld.retain(|file| initramfs.add_placeholder(file));
+    initramfs.add_generated_file(PLACEHOLDER_LIST, encode_paths(&withheld), 0o644);
     Ok(initramfs)
+}
+
+/// Adds the directory of the plan's cluster file, and returns the canonical paths of its files.
+fn add_cluster_dir(initramfs: &mut Initramfs, plan: &RunPlan) -> Result<Vec<PathBuf>> {
+    let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(Vec::new()) };
+    // Omit the image archive, since nodes run from its unpacked copy.
+    let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
+    let is_needed = |path: &Path| should_copy_to_guest(path) && archive.as_deref() != Some(path);
+    initramfs.add_tree(&settings.files, &is_needed)
 }
 
 /// Adds a program to the VM's files. If it is a shim of a Python version manager such as pyenv,
@@ -138,7 +155,8 @@ fn add_program_to_initramfs(initramfs: &mut Initramfs, program: &Path) -> Result
 /// output and hidden files do not.
 fn should_copy_to_guest(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    !name.starts_with('.') && !["results", "target", "node_modules"].contains(&&*name)
+    !name.starts_with('.')
+        && !["results", "target", "node_modules", "__pycache__"].contains(&&*name)
 }
 
 /// Returns the text of `file` if it is a shell script within the size limit.

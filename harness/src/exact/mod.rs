@@ -17,6 +17,7 @@ mod guest_files;
 mod initramfs;
 mod kernel;
 mod machine;
+mod placeholders;
 mod port;
 mod recording;
 mod replay_state;
@@ -39,6 +40,8 @@ pub(crate) use self::guest_files::build_initramfs;
 use self::initramfs::Initramfs;
 pub(crate) use self::machine::VmInterrupted;
 use self::machine::{QemuVm, ReplayMode, SEEK_STATE, START_STATE, VmConfig};
+pub(crate) use self::placeholders::WithheldFilesOpened;
+use self::placeholders::{OPENED_LIST, decode_paths};
 pub(crate) use self::recording::{VmRecording, guest_output};
 use self::recording::{hash_result_files, unpack_log};
 use self::snapshot::VmSnapshot;
@@ -51,7 +54,8 @@ use crate::supervise::SignalReceiver;
 /// Runs `job` in the VM and records it. Writes the result files and the recording to `run_dir`.
 ///
 /// # Errors
-/// A usage error if a prerequisite is missing; [`VmInterrupted`] if the user interrupted the run.
+/// A usage error if a prerequisite is missing; [`VmInterrupted`] if the user interrupted the run;
+/// [`WithheldFilesOpened`] if the run needs more files.
 pub(crate) fn record_run_in_vm(
     image: Initramfs,
     job: &GuestJob,
@@ -59,8 +63,9 @@ pub(crate) fn record_run_in_vm(
     out_dir: &Path,
 ) -> Result<()> {
     let signals = SignalReceiver::install()?;
+    let cluster_files = image.cluster_files.clone();
     let snapshot = VmSnapshot::find_or_create(image, out_dir, &signals)?;
-    record_from_snapshot(&snapshot, job, 0, run_dir, &signals)
+    record_from_snapshot(&snapshot, cluster_files, job, 0, run_dir, &signals)
 }
 
 /// Replays a recorded run up to VM time `at_ms`, and then lets it continue differently. The new run
@@ -82,11 +87,13 @@ pub(crate) fn record_divergent_run(
     replay_state::check_format(&base.devices_file())?;
     let snapshot = VmSnapshot::at_time(recording, original_run, out_dir, at_ms, &signals)?;
     replay_state::clear_pending_event(&snapshot.devices_file())?;
-    record_from_snapshot(&snapshot, &recording.orders, divergence_seed, new_run_dir, &signals)
+    let (cluster_files, job) = (recording.cluster_files.clone(), &recording.orders);
+    record_from_snapshot(&snapshot, cluster_files, job, divergence_seed, new_run_dir, &signals)
 }
 
 fn record_from_snapshot(
     snapshot: &VmSnapshot,
+    cluster_files: Option<Vec<String>>,
     job: &GuestJob,
     branch: u32,
     run_dir: &RunDirectory,
@@ -106,6 +113,12 @@ fn record_from_snapshot(
         signals,
     )?;
     let files = hash_result_files(&output.archive)?;
+    if files.len() == 1
+        && let [(name, list)] = &recording::read_result_files(&output.archive)?[..]
+        && name.ends_with(OPENED_LIST)
+    {
+        return Err(WithheldFilesOpened(decode_paths(list)).into());
+    }
     recording::extract_results(&output.archive, run_dir.root())?;
     let recording = VmRecording {
         machine: snapshot.info.clone(),
@@ -113,6 +126,7 @@ fn record_from_snapshot(
         branch,
         took_ms: output.took_ms,
         files,
+        cluster_files,
     };
     recording.save(&work_dir)
 }

@@ -37,6 +37,9 @@ pub(crate) struct VmRecording {
     pub(crate) took_ms: u64,
     /// SHA-256 of each result file, by name.
     pub(crate) files: BTreeMap<String, String>,
+    /// The files from the cluster file's directory that the VM holds; `None` if it holds them all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_files: Option<Vec<String>>,
 }
 
 impl VmRecording {

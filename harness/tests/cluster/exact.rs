@@ -95,3 +95,30 @@ fn a_branch_of_a_recording_replays_byte_for_byte_from_its_pack() {
     let again = squall.run(&["replay", "run.tar.gz", "--exact", "--out=elsewhere"]);
     assert!(again.stdout.contains("byte-identical to the recording"), "{}", again.text());
 }
+
+#[test]
+#[ignore = "nightly: needs QEMU, a kernel image and etcd, and boots two VMs"]
+fn the_vm_holds_only_the_files_that_the_run_uses() {
+    let Some(squall) = exact_or_skip() else { return };
+    let write = |name, text: &str| fs::write(squall.dir().join(name), text).expect("a test file");
+    let store = include_str!("../data/five_bugs_store.py");
+    let computed = "import sys\nopen(sys.argv[0][:-8] + 'atad'[::-1]).read().index('marker')";
+    write("store.py", &format!("{computed}\n{store}"));
+    write("data", "marker of a used file");
+    write("notes.txt", "marker of an unused file");
+    let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"";
+    write("kv.toml", &format!("port = 8080\nrun = 'python3 $FILES/store.py $IP $PEERS'\n{http}"));
+    let args = "run kv.toml --exact --nodes=1 --time=1s --rate=20 --faults=none";
+    let run = squall.run(&args.split(' ').collect::<Vec<_>>());
+    assert!([0, 3].contains(&exit_code(&run)), "{}", run.text());
+    let is_in_a_vm = |text: &str| {
+        let mut grep = std::process::Command::new("grep");
+        grep.args(["-rqF", text]).arg(squall.dir().join("results/.exact"));
+        grep.status().expect("grep can be started").success()
+    };
+    assert!(is_in_a_vm("marker of a used file") && !is_in_a_vm("marker of an unused file"));
+    let packed = squall.run(&["pack", "latest", "--to=run.tar.gz"]);
+    assert!(packed.stdout.ends_with("inside the recorded VM:\n  data\n"), "{}", packed.text());
+    let again = squall.run(&["replay", "run.tar.gz", "--exact", "--out=elsewhere"]);
+    assert!(again.stdout.contains("byte-identical to the recording"), "{}", again.text());
+}

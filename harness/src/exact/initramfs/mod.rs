@@ -51,6 +51,8 @@ pub(crate) struct Initramfs {
     wrapper_targets: BTreeSet<PathBuf>,
     /// Python `site-packages` directories.
     site_dirs: BTreeSet<PathBuf>,
+    /// The files from the cluster file's directory, relative to it; `None` if it was copied whole.
+    pub(super) cluster_files: Option<Vec<String>>,
 }
 
 impl Initramfs {
@@ -63,6 +65,32 @@ impl Initramfs {
     pub(super) fn add_generated_file(&mut self, path: &str, bytes: Vec<u8>, mode: u32) {
         self.bytes += bytes.len() as u64;
         self.entries.insert(path.into(), InitramfsEntry::Generated { bytes, mode });
+    }
+
+    /// Removes a host file, but not the directories and symlinks that lead to it.
+    pub(super) fn remove_file(&mut self, path: &Path) {
+        if self.entries.remove(path).is_some() {
+            self.bytes = self.bytes.saturating_sub(fs::metadata(path).map_or(0, |it| it.len()));
+        }
+    }
+
+    /// Adds a stand-in for a host file, unless the file itself is present. Returns whether it did.
+    pub(super) fn add_placeholder(&mut self, path: &Path) -> bool {
+        let metadata = fs::metadata(path).ok().filter(|_| !self.entries.contains_key(path));
+        let Some(metadata) = metadata else { return false };
+        // A program may skip an empty file without opening it.
+        let bytes = if metadata.len() == 0 { Vec::new() } else { vec![b'\n'] };
+        let mode = metadata.mode() & 0o777;
+        self.entries.insert(path.to_owned(), InitramfsEntry::Generated { bytes, mode });
+        true
+    }
+
+    /// Returns the relative paths of the host files below `dir`.
+    pub(super) fn files_below(&self, dir: &Path) -> Vec<String> {
+        let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+        let files = self.entries.iter().filter(|(_, it)| matches!(it, InitramfsEntry::File(_)));
+        let names = files.filter_map(|(path, _)| path.strip_prefix(&dir).ok());
+        names.map(|name| name.display().to_string()).collect()
     }
 
     /// Adds a symlink that exists only in the VM.
