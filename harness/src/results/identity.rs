@@ -35,7 +35,27 @@ pub(crate) fn identify_failures<'a>(
             None => failures.push(FailureCluster::new(symptom, &ordered[index..])),
         }
     }
-    failures.into_iter().flat_map(FailureCluster::into_mapping).collect()
+    merge_coincidences(failures).into_iter().flat_map(FailureCluster::into_mapping).collect()
+}
+
+/// Merges the failures of one shape that may each need no fault. One bug that strikes during any
+/// fault is likelier than one bug per kind of fault.
+fn merge_coincidences(failures: Vec<FailureCluster<'_>>) -> Vec<FailureCluster<'_>> {
+    let mut merged: Vec<FailureCluster<'_>> = Vec::new();
+    for failure in failures {
+        let alike = merged.iter_mut().find_map(|it| {
+            let shapes = it.symptom.common_shapes(&failure.symptom)?;
+            (it.may_be_chance() && failure.may_be_chance()).then_some((it, shapes))
+        });
+        match alike {
+            Some((alike, shapes)) => {
+                alike.symptom = Symptom { shapes, needs: vec![FaultNeed::Nothing] };
+                alike.members.extend(failure.members);
+            }
+            None => merged.push(failure),
+        }
+    }
+    merged
 }
 
 /// A failure with one need, and the observed symptoms that it explains.
@@ -68,9 +88,12 @@ impl<'a> FailureCluster<'a> {
         self.members.push(member);
     }
 
+    fn may_be_chance(&self) -> bool {
+        self.members.iter().all(|it| it.needs.contains(&FaultNeed::Nothing))
+    }
+
     fn into_mapping(mut self) -> impl Iterator<Item = (Symptom, Symptom)> {
-        let may_be_chance = self.members.iter().all(|it| it.needs.contains(&FaultNeed::Nothing));
-        if may_be_chance && self.symptom.needs != [FaultNeed::Nothing] {
+        if self.may_be_chance() && self.symptom.needs != [FaultNeed::Nothing] {
             self.symptom.needs.push(FaultNeed::Nothing);
         }
         self.members.into_iter().map(move |member| (member.clone(), self.symptom.clone()))
@@ -120,6 +143,16 @@ mod tests {
         ];
         assert_eq!(failures(&observed), ["stale read; needs no fault"]);
         assert_eq!(failures(&observed[..1]), ["stale read; needs a network fault or no fault"]);
+    }
+
+    #[test]
+    fn a_race_is_one_failure_even_if_some_fault_is_always_active() {
+        let observed = [
+            "stale read; needs a network fault or no fault",
+            "stale read; needs a crash or no fault",
+            "stale read; needs no fault or a disk fault or a pause",
+        ];
+        assert_eq!(failures(&observed), ["stale read; needs no fault"]);
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub(super) fn find_symptoms(
     };
     let objects = &result.examination.objects;
     let earliest = first_object_violation(objects);
-    let first = symptom_of(history, timeline, result, earliest, witness);
+    let (first, is_first_isolated) = symptom_of(history, timeline, result, earliest, witness);
     // The objects of a mixed workload refer to a part of the history.
     let others = objects.iter().filter(|object| {
         object.verdict() == Verdict::Invalid
@@ -72,30 +72,34 @@ pub(super) fn find_symptoms(
     let sampled = others.iter().step_by(others.len().div_ceil(limit).max(1));
     let others = sampled.filter_map(|object| {
         let witness = object.witness(history, result.examination.model)?;
-        let symptom = symptom_of(history, timeline, result, Some(object), &witness);
+        let (symptom, is_isolated) = symptom_of(history, timeline, result, Some(object), &witness);
         let sentence = Some(format!("{}: {}", witness.key_name(), witness.sentence));
-        Some(RunSymptom { symptom, sentence })
+        Some((RunSymptom { symptom, sentence }, is_isolated))
     });
-    let mut all: Vec<RunSymptom> =
-        std::iter::once(RunSymptom { symptom: first, sentence: None }).chain(others).collect();
-    allow_for_coincidence(&mut all);
+    let first = (RunSymptom { symptom: first, sentence: None }, is_first_isolated);
+    let (mut all, is_isolated): (Vec<_>, Vec<_>) = std::iter::once(first).chain(others).unzip();
+    allow_for_coincidence(&mut all, &is_isolated);
     distinct_symptoms(all[0].symptom.clone(), &all[1..])
 }
 
 /// Adds "no fault" to the violations that span a fault, if only few of their shape do. A bug that
-/// strikes all the time also strikes just as a fault begins.
-fn allow_for_coincidence(all: &mut [RunSymptom]) {
+/// strikes all the time also strikes just as a fault begins. If faults are frequent, many
+/// violations span one, so an isolated miss is also excused by another that spans none.
+fn allow_for_coincidence(all: &mut [RunSymptom], is_isolated: &[bool]) {
     let spans_fault = |it: &Symptom| !it.needs.contains(&FaultNeed::Nothing);
-    let is_coincidence = |observed: &RunSymptom| {
+    let violations = || all.iter().zip(is_isolated.iter().copied());
+    let has_unprovoked_miss =
+        violations().any(|(it, is_isolated)| is_isolated && !spans_fault(&it.symptom));
+    let is_coincidence = |(observed, is_isolated): (&RunSymptom, bool)| {
         let symptoms = all.iter().map(|it| &it.symptom);
         let alike = symptoms.filter(|it| it.common_shapes(&observed.symptom).is_some());
         let n_spanning = alike.clone().filter(|it| spans_fault(it)).count();
         let n_alike = alike.count();
         let is_few = n_spanning < OBJECTS_PER_FAILURE_MIN && n_alike >= COINCIDENCE_OBJECTS_MIN
             || n_spanning * COINCIDENCE_RATIO <= n_alike;
-        spans_fault(&observed.symptom) && is_few
+        spans_fault(&observed.symptom) && (is_few || is_isolated && has_unprovoked_miss)
     };
-    let coincidences: Vec<bool> = all.iter().map(is_coincidence).collect();
+    let coincidences: Vec<bool> = violations().map(is_coincidence).collect();
     for (observed, _) in all.iter_mut().zip(coincidences).filter(|(_, is_chance)| *is_chance) {
         observed.symptom.needs.push(FaultNeed::Nothing);
     }
@@ -139,13 +143,14 @@ fn distinct_symptoms(first: Symptom, others: &[RunSymptom]) -> Vec<RunSymptom> {
     std::iter::once(first).chain(further).collect()
 }
 
+/// Returns the symptom of a violation, and whether it is an [isolated miss](is_isolated_miss).
 fn symptom_of(
     history: &History,
     timeline: &Timeline,
     result: &CheckResult,
     object: Option<&ObjectResult>,
     witness: &LinearizabilityWitness,
-) -> Symptom {
+) -> (Symptom, bool) {
     use AnomalyShape::{
         AbortedRead, LostUpdate, LostWrite, StaleRead, UnwrittenValue, WrongResult,
     };
@@ -153,7 +158,7 @@ fn symptom_of(
         Some(ObjectResult::Register(key)) => key.certificate.as_ref(),
         _ => None,
     };
-    let mut missed_write_ns = None;
+    let (mut missed_write_ns, mut is_isolated) = (None, false);
     let shapes = match certificate {
         Some(Certificate::PhantomRead { .. } | Certificate::ReadFromTheFuture { .. }) => {
             vec![UnwrittenValue]
@@ -171,7 +176,8 @@ fn symptom_of(
                     let write = missed.write.operation;
                     let written_ns = write.returned_ns().unwrap_or(write.invoked_ns);
                     missed_write_ns = Some((written_ns, missed.read.operation.invoked_ns));
-                    shapes_of_missed_write(&missed)
+                    is_isolated = is_isolated_miss(&missed);
+                    shapes_of_missed_write(&missed, timeline)
                 }
                 (None, Some(Certificate::ReplacedTwice { .. })) => {
                     vec![LostUpdate, LostWrite, StaleRead]
@@ -185,16 +191,44 @@ fn symptom_of(
     let to_ns = rows().map(|row| row.returned_ns.unwrap_or(row.invoked_ns)).max();
     let first_return_ns = rows().map(|row| row.returned_ns.unwrap_or(row.invoked_ns)).min();
     let all_ns = first_return_ns.zip(rows().map(|row| row.invoked_ns).max());
+    // The write of the older value may be long ago, so that any fault falls after it.
+    let all_ns = if is_isolated { missed_write_ns } else { all_ns };
     let gaps = OperationGaps { all_ns, missed_write_ns };
     let needs = fault_needs(timeline, (from_ns, to_ns.unwrap_or(from_ns)), gaps);
-    Symptom { shapes, needs }
+    (Symptom { shapes, needs }, is_isolated)
 }
 
-fn shapes_of_missed_write(missed: &FollowedWrite<'_>) -> Vec<AnomalyShape> {
+/// Returns whether only one read missed the write. That is typical of a race, whereas the damage of
+/// a fault tends to last.
+fn is_isolated_miss(missed: &FollowedWrite<'_>) -> bool {
+    let FollowedWrite { accesses, write, .. } = missed;
+    let later = accesses.all.iter().filter(|it| it.saw.is_some() && accesses.precedes(write, it));
+    missed.misses.len() <= 1 && later.filter(|it| accesses.saw_older_value(it, write)).count() <= 1
+}
+
+/// Returns whether any node was down between the last sighting of a write and the read that missed
+/// it. The node that showed the write may only have forwarded it from the crashed node.
+fn has_crash_since_sighting(missed: &FollowedWrite<'_>, timeline: &Timeline) -> bool {
+    let Some(sighting) = missed.sighting else { return false };
+    let period_ns = sighting.operation.invoked_ns..missed.read.operation.invoked_ns;
+    let mut crashes = fault::faults(timeline).filter(|fault| may_lose_state(fault));
+    crashes.any(|fault| {
+        fault.began_ns().is_some_and(|ns| ns < period_ns.end)
+            && period_ns.start < period_ns.end.min(fault::end_ns(fault))
+    })
+}
+
+fn may_lose_state(fault: &InjectionRecord) -> bool {
+    matches!(FaultNeed::candidates_for(&fault.kind), [FaultNeed::Crash | FaultNeed::Disk, ..])
+}
+
+fn shapes_of_missed_write(missed: &FollowedWrite<'_>, timeline: &Timeline) -> Vec<AnomalyShape> {
     let writer = missed.node(missed.write);
     let n_own_misses = missed.misses.iter().filter(|miss| missed.node(miss) == writer).count();
     match missed.fate {
-        WriteFate::Kept => vec![AnomalyShape::StaleRead],
+        WriteFate::Kept if !has_crash_since_sighting(missed, timeline) => {
+            vec![AnomalyShape::StaleRead]
+        }
         // One miss proves nothing, even if it was on the only node.
         fate if fate.is_lost() && missed.misses.len() > 1 => vec![AnomalyShape::LostWrite],
         _ if missed.sighting.is_none() && n_own_misses >= MISSES_OF_LOST_WRITE_MIN => {
@@ -221,11 +255,7 @@ fn fault_needs(
     gaps: OperationGaps,
 ) -> Vec<FaultNeed> {
     let is_between = |fault: &InjectionRecord| {
-        let loses_state = matches!(
-            FaultNeed::candidates_for(&fault.kind),
-            [FaultNeed::Crash | FaultNeed::Disk, ..]
-        );
-        let gap_ns = gaps.missed_write_ns.filter(|_| loses_state).or(gaps.all_ns);
+        let gap_ns = gaps.missed_write_ns.filter(|_| may_lose_state(fault)).or(gaps.all_ns);
         gap_ns.filter(|(after_ns, before_ns)| after_ns < before_ns).is_some_and(
             |(after_ns, before_ns)| {
                 let began = fault.began_ns().is_some_and(|began_ns| began_ns < before_ns)

@@ -154,11 +154,23 @@ fn symptoms(history: &History) -> Vec<String> {
 fn a_symptom_has_the_shape_of_the_anomaly_and_the_faults_that_may_have_caused_it() {
     for (rows, expected) in [
         ("n1 write 1; n1 write 2; n1 read 1; n1 read 2", "stale read; needs no fault"),
+        (
+            "n1 write 1; n1 read 1; +kill n3; -kill n3; n2 read null",
+            "lost write or stale read; needs a crash",
+        ),
         ("n1 write 1; n1 read 7", "unwritten value; needs no fault"),
         ("n1 write 1 fail; n1 read 1", "aborted read; needs no fault"),
         (
             "n1 write 1; +power n1; -power n1; n1 read null; n1 read null",
             "lost write; needs a disk fault or a crash",
+        ),
+        (
+            "n1 write 1; +partition n2; n1 write 2; n2 read 1; n2 read 2",
+            "stale read; needs a network fault or no fault",
+        ),
+        (
+            "n1 write 1; +partition n2; n1 write 2; n2 read 1; n2 read 1; n1 read 2",
+            "stale read; needs a network fault",
         ),
         (
             "+partition n2; n1 write 1; n1 write 2; n2 read 1",
