@@ -4,6 +4,7 @@ use std::path::Path;
 
 use maud::{Markup, html};
 
+use super::report::is_informative_bound;
 use crate::campaign::fuzz::report::{
     describe_active_faults, describe_canary_detection, describe_reproduction_rate,
     describe_unresolved_failure, headline,
@@ -180,10 +181,11 @@ fn violation_rates_section(campaign: &CampaignResult) -> Markup {
         "estimated share of new cluster states in one more run",
     ];
     // Without a valid run, the rate may be 100 %.
-    let bound = |runs: &SystemRunStats, rate: f64| match runs.valid {
-        0 => "no bound".to_owned(),
-        _ => format!("below {}", format_percent_two_digits(rate)),
-    };
+    let bound =
+        |runs: &SystemRunStats, rate: f64| match runs.valid > 0 && is_informative_bound(rate) {
+            false => "no bound".to_owned(),
+            true => format!("below {}", format_percent_two_digits(rate)),
+        };
     let rows = campaign.systems.iter().map(|runs| {
         let texts = [
             system_label(runs),
@@ -322,6 +324,21 @@ mod tests {
         assert!(red.contains("&lt;b&gt;|entry|") && !red.contains("<b>|entry|"), "text stays text");
         for page in [green, red] {
             assert!(!page.contains("<script"), "it is read without scripts");
+        }
+    }
+
+    #[test]
+    fn no_rate_is_said_to_be_below_100_percent() {
+        for invalid in [0, 17] {
+            let mut campaign = sample_campaign(Vec::new(), None);
+            let runs = &mut campaign.systems[0];
+            (runs.invalid, runs.rate_at_most, runs.rate_at_most_with_undecided) =
+                (invalid, 1.0, 1.0);
+            let text = super::super::report::render_text(&campaign);
+            assert!(
+                !(render_html(&campaign, Path::new(".")) + &text).contains("below 100"),
+                "{text}"
+            );
         }
     }
 }

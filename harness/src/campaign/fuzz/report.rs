@@ -233,7 +233,9 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
                 true => "",
                 false => "; some records are damaged, so there may be more",
             };
-            format!("{} in {runs}{damage}", format_failure_count(campaign, groups))
+            // Replays from the corpus find failures too, but are not counted as runs.
+            let runs = if total_runs(campaign) > 0 { format!(" in {runs}") } else { String::new() };
+            format!("{}{runs}{damage}", format_failure_count(campaign, groups))
         }
     }
 }
@@ -266,8 +268,9 @@ fn format_failure_count(campaign: &CampaignResult, total: u64) -> String {
         (0, 0) => plural(total, "distinct failure"),
         (new, 0) => plural(new, "new failure"),
         (0, known) => format!("no new failures, but {}", plural(known, "known failure")),
-        (new, 1) => format!("{} and 1 known failure", plural(new, "new failure")),
-        (new, known) => format!("{} and {known} known failures", plural(new, "new failure")),
+        (new, known) => {
+            format!("{} and {}", plural(new, "new failure"), plural(known, "known failure"))
+        }
     }
 }
 
@@ -326,6 +329,11 @@ pub(crate) fn describe_active_faults(group: &FailureGroup) -> Option<String> {
         .then(|| format!("faults active at the violation (number of runs): {}", faults.join(", ")))
 }
 
+/// Returns whether the upper bound on a rate says anything: it does not round to 100 %.
+pub(super) fn is_informative_bound(rate: f64) -> bool {
+    rate < 0.995
+}
+
 /// Describes the upper bound on one system's violation rate.
 fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
@@ -333,6 +341,9 @@ fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> Stri
     let bound = format_percent_two_digits(runs.rate_at_most);
     let worst_case = match runs.undecided {
         0 => String::new(),
+        undecided if !is_informative_bound(runs.rate_at_most_with_undecided) => {
+            format!(", not counting {}", plural(undecided.into(), "inconclusive run"))
+        }
         undecided => format!(
             ", or below {} if the result is assumed to be a violation in the {}",
             format_percent_two_digits(runs.rate_at_most_with_undecided),
@@ -348,12 +359,14 @@ fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> Stri
             "{release}{tier}: only replays and reruns had violations, and none of the {decided} \
              with a new plan"
         ),
+        0 if !is_informative_bound(runs.rate_at_most) => {
+            format!("{release}{tier}: no violation in {decided}, too few to bound the rate")
+        }
         0 => format!(
             "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
              per run is below {bound}{worst_case}"
         ),
-        // If every run failed, the upper bound is 100 % and not worth stating.
-        invalid if runs.valid == 0 => {
+        invalid if runs.valid == 0 || !is_informative_bound(runs.rate_at_most) => {
             format!("{release}{tier}: {invalid} of {decided} had a violation")
         }
         invalid => format!(
@@ -476,6 +489,7 @@ pub(crate) mod tests {
             message: "n1 committed <b>|entry|</b> 31: 5 %".into(),
             sentence: None,
             is_new: None,
+            symptom: None,
             hits: 3,
             simulated_hits: 2,
             scenes: [
@@ -554,5 +568,12 @@ pub(crate) mod tests {
         let content = content.expect("a failure with a content").1;
         assert!(content.starts_with("n1 committed"), "{xml}");
         assert_eq!(cases(&sample_campaign(Vec::new(), Some("the canary was not found"))), (2, 1));
+    }
+
+    #[test]
+    fn a_failure_that_only_a_replay_found_is_not_in_0_runs() {
+        let mut campaign = sample_campaign(vec![sample_failure()], None);
+        campaign.systems.clear();
+        assert_eq!(headline(&campaign), "1 distinct failure");
     }
 }

@@ -202,3 +202,14 @@ fn a_live_failure_is_rarely_declared_gone_and_statuses_are_right() {
 fn error_rate_is_bounded_over_a_thousand_histories() {
     assert_classification_accuracy(1_000);
 }
+
+#[test]
+fn the_rate_of_a_failure_that_came_back_names_its_period() {
+    let mut rng = ChaCha8Rng::seed_from_u64(7);
+    let mut truths = [SyntheticFailure { rate: 0.3, ..SyntheticFailure::generate(0, &mut rng) }];
+    truths[0].is_present[10..N_CAMPAIGNS - 4].fill(false);
+    let campaigns: Vec<_> =
+        (0..N_CAMPAIGNS).map(|number| generate_campaign(number, &truths, &mut rng)).collect();
+    let facts = super::text::describe_trend(&FailureTrends::from_campaigns(&campaigns).failures[0]);
+    assert!(facts[1].starts_with("since its latest return, it occurred in 4 of 4"), "{facts:?}");
+}

@@ -61,7 +61,12 @@ pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
     let (from, to) = failure.rate_interval;
     let (seen, campaigns) = failure.seen;
     let n_since = failure.campaigns_since as u64;
-    let period = if n_since > 0 { "up to its last occurrence, it " } else { "" };
+    let period = match (failure.came_back.is_empty(), n_since) {
+        (true, 0) => "",
+        (true, _) => "up to its last occurrence, it ",
+        (false, 0) => "since its latest return, it ",
+        (false, _) => "from its latest return to its last occurrence, it ",
+    };
     let campaigns =
         format!("{period}occurred in {seen} of {}", plural(campaigns.into(), "campaign"));
     facts.push(match hits {
