@@ -102,10 +102,23 @@ impl Reproducer {
     ///
     /// # Errors
     /// Fails if signal handling cannot be set up.
-    pub(crate) fn new(out: &Path, run_args: Vec<OsString>, target: String, symptom: TargetSymptom) -> Result<Reproducer> {
+    pub(crate) fn new(
+        out: &Path,
+        run_args: Vec<OsString>,
+        target: String,
+        symptom: TargetSymptom,
+    ) -> Result<Reproducer> {
         let out = out.join("running");
         let target = TargetFailure { name: target, is_name_confirmed: false };
-        Ok(Reproducer { pool: RunPool::new()?, out, run_args, simulated: false, target, symptom, runs: 0 })
+        Ok(Reproducer {
+            pool: RunPool::new()?,
+            out,
+            run_args,
+            simulated: false,
+            target,
+            symptom,
+            runs: 0,
+        })
     }
 
     /// Switches to the simulator, where each attempt gets its own seed.
@@ -203,7 +216,9 @@ impl Reproducer {
         let stored = dir.as_ref().and_then(SavedVerdict::from_run_dir);
         let outcome = self.target.classify_run(stored.as_ref(), plan.system.name());
         let outcome = match (outcome, self.symptom.mismatch(dir.as_ref())) {
-            (AttemptOutcome::Hit, Some(other)) => AttemptOutcome::Other(other.append_to(&self.target.name)),
+            (AttemptOutcome::Hit, Some(other)) => {
+                AttemptOutcome::Other(other.append_to(&self.target.name))
+            }
             (outcome, _) => outcome,
         };
         FinishedAttempt { outcome, dir, last_error: read_last_error_line(out_dir) }

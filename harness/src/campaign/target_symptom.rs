@@ -52,7 +52,8 @@ impl SymptomArgs {
         if self.symptom.is_some() {
             return TargetSymptom { wanted: self.named().cloned(), is_need_required: true };
         }
-        let read = |dir| Some(read_failure_symptoms(dir, system, &SavedVerdict::from_run_dir(dir)?));
+        let read =
+            |dir| Some(read_failure_symptoms(dir, system, &SavedVerdict::from_run_dir(dir)?));
         TargetSymptom::from_original(&original.and_then(read).unwrap_or_default())
     }
 }

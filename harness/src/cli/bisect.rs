@@ -88,8 +88,8 @@ pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = BisectOptions {
         target_group: violation.failure_group_name(&original.plan),
-symptom: args.symptom.target(input.run_dir(), original.plan.system.name()),
-plan: original.plan,
+        symptom: args.symptom.target(input.run_dir(), original.plan.system.name()),
+        plan: original.plan,
         repository: args.repository.clone(),
         good: args.good.clone(),
         bad: args.bad.clone(),

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use crate::download::limit_downloads_to;
 use crate::campaign::fuzz::{
     self, AdvancedFuzzOptions, CampaignResult, CampaignShard, FuzzOptions,
 };
@@ -15,6 +14,7 @@ use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::PriorFailures;
 use crate::codec;
 use crate::command_line::SquallCommand;
+use crate::download::limit_downloads_to;
 use crate::exit::{self, usage};
 use crate::options::checking::parse_byte_size;
 use crate::options::plan::is_cluster_file;
@@ -115,8 +115,10 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     stdout::print_note(&format!("seed {seed}"));
     let shard = args.shard.as_deref().map(|text| parse_shard(text, non_empty_env)).transpose()?;
     let default_budget = || args.runs.is_none().then_some(Duration::from_secs(3_600));
-let budget = args.budget.map(Duration::from_millis).or_else(default_budget);
-if let Some(end) = budget.and_then(|budget| began.checked_add(budget)) { limit_downloads_to(end); }
+    let budget = args.budget.map(Duration::from_millis).or_else(default_budget);
+    if let Some(end) = budget.and_then(|budget| began.checked_add(budget)) {
+        limit_downloads_to(end);
+    }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let name = match shard {
         Some(CampaignShard { index, of: n_shards }) => {

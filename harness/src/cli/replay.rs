@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use super::{exact, network};
-use crate::report::formatting::plural;
 use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
 use crate::campaign::replay::levels::{self, ReplayLevel};
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
@@ -25,6 +24,7 @@ use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::plan::RunPlan;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::{CheckInput, LATEST, RunDirectory, versioned_json};
@@ -231,7 +231,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         let target = ViolationToReproduce::from_run(&input, &args.history)?;
         return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
     }
-let symptom = args.symptom.target(input.run_dir(), plan.system.name());
+    let symptom = args.symptom.target(input.run_dir(), plan.system.name());
     if args.exact {
         let program = original.program_to_test(&args.program)?;
         let request = exact::RecordRequest { plan, program, faults: None, out: &args.out };
@@ -257,7 +257,8 @@ let symptom = args.symptom.target(input.run_dir(), plan.system.name());
     if level == ReplayLevel::Best {
         let violation = ViolationToReproduce::from_run_or_usage_error(&input, &args.history)?;
         let group = violation.failure_group_name(&original.plan);
-        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), group, replay.symptom.clone())?;
+        let mut reproducer =
+            Reproducer::new(&args.out, replay.run_args.clone(), group, replay.symptom.clone())?;
         let best =
             levels::find_best_replay_level(&original.plan, &input, &args.history, &mut reproducer)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
@@ -370,7 +371,7 @@ struct ReplaySession<'a> {
     level: ReplayLevel,
     /// The rule that the original run violated, if any.
     target_rule: Option<String>,
-symptom: TargetSymptom,
+    symptom: TargetSymptom,
     signals: Option<SignalReceiver>,
 }
 
@@ -404,8 +405,11 @@ impl ReplaySession<'_> {
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
             let is_hit = if stored.is_some() && self.latest_run_has_other_symptom() {
-tally.add_other_symptom();
-false } else { tally.add_verdict(stored, target_rule.as_deref()) };
+                tally.add_other_symptom();
+                false
+            } else {
+                tally.add_verdict(stored, target_rule.as_deref())
+            };
             stdout::print_note(&format!(
                 "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
                 tally.hits
@@ -466,11 +470,11 @@ false } else { tally.add_verdict(stored, target_rule.as_deref()) };
                     let violation = stored.iter().flat_map(SavedVerdict::violations).next();
                     let message = violation.map_or("", |violation| &violation.message);
                     let number = valid + inconclusive + 1;
-let (result, found) = match self.latest_run_has_other_symptom() {
-true => ("cannot confirm the fix", "a different violation"),
-false => ("not fixed", "a violation"),
-};
-stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
+                    let (result, found) = match self.latest_run_has_other_symptom() {
+                        true => ("cannot confirm the fix", "a different violation"),
+                        false => ("not fixed", "a violation"),
+                    };
+                    stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
                     return Ok(exit::INVALID);
                 }
                 Some(Verdict::Valid) => valid += 1,
@@ -486,7 +490,7 @@ stdout::print(&format!("{result}: run {number} found {found}: {message}\n"));
             ));
             return Ok(exit::UNKNOWN);
         }
-let (valid, runs) = (plural(valid.into(), "valid run"), plural(runs.into(), "run"));
+        let (valid, runs) = (plural(valid.into(), "valid run"), plural(runs.into(), "run"));
         stdout::print(&format!(
             "no violation in {valid}: the old failure rate ({hits} of {runs}) is ruled out with \
              95 % confidence\n"

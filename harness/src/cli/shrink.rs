@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::campaign::SymptomArgs;
-use crate::results::coverage::short_hash;
 use crate::campaign::replay::levels;
 use crate::campaign::replay::location::{ClusterDirArgs, ClusterDirNeeds};
 use crate::campaign::replay::original::{RunToReplay, ViolationToReproduce};
@@ -17,6 +16,7 @@ use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
+use crate::results::coverage::short_hash;
 use crate::results::group;
 use crate::results::saved_verdict::SavedVerdict;
 use crate::sandbox::enter::die_with_parent;
@@ -159,9 +159,9 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
             root_group
         },
         triggered_variants,
-hint,
-symptom,
-named_symptom: choice.named().cloned(),
+        hint,
+        symptom,
+        named_symptom: choice.named().cloned(),
         run_args,
         simulated: args.simulator,
         plan: original.plan,

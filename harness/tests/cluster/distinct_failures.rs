@@ -27,7 +27,7 @@ fn write_store(squall: &Squall, bugs: &[&str]) {
 
 /// Runs a campaign on the store with `bugs`, and returns its failures.
 fn fuzz(squall: &Squall, bugs: &[&str], options: &str, run_options: &str) -> Vec<Value> {
-write_store(squall, bugs);
+    write_store(squall, bugs);
     let args = format!("fuzz store.toml {options} -- --nodes 3 --rate 200 {run_options}");
     let args: Vec<&str> = args.split_whitespace().collect();
     let output = squall.run(&args);
@@ -67,7 +67,7 @@ fn one_bug_makes_at_most_three_failures_in_twenty_runs() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs five clusters"]
 fn another_bug_of_the_same_rule_is_not_a_reproduction() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_store(&squall, &["race"]);

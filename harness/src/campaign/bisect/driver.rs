@@ -6,10 +6,10 @@ use anyhow::Result;
 
 use super::worktree::list_revisions;
 use super::{BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision};
-use crate::report::formatting::plural;
 use crate::campaign::{AttemptOutcome, Reproducer, TargetSymptom};
 use crate::options::program;
 use crate::plan::RunPlan;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 
 /// Number of times that the violation must reproduce on the bad revision before bisecting starts.
@@ -65,7 +65,12 @@ pub(crate) enum BisectOutcome {
 pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
     stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64, "revision")));
-    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target_group.clone(), options.symptom.clone())?;
+    let trials = Reproducer::new(
+        &options.out_dir,
+        Vec::new(),
+        options.target_group.clone(),
+        options.symptom.clone(),
+    )?;
     let tree = BuildWorktree::create(
         &options.repository,
         &options.out_dir,

@@ -290,9 +290,9 @@ fn inconclusive_reason(
     }
     let is_too_much =
         |(undecided, all): &&(usize, usize)| undecided * 100 > all * INCONCLUSIVE_PERCENT_MAX;
-    let (undecided, all) = tiers.iter().find(is_too_much)?;
+    let &(undecided, all) = tiers.iter().find(is_too_much)?;
     let verb = if all == 1 { "was" } else { "were" };
-Some(format!("{undecided} of {} {verb} inconclusive", plural(all.into(), "run")))
+    Some(format!("{undecided} of {} {verb} inconclusive", plural(all as u64, "run")))
 }
 
 #[cfg(test)]

@@ -499,7 +499,10 @@ impl<'a> CampaignExecutor<'a> {
         let simulated: u32 = counts.map(super::batch::BatchCounts::n_runs).sum();
         let minutes = elapsed.as_secs() / 60;
         stdout::print_note(&format!(
-            "{minutes:>4} min  {}, {failed} failed; {}, {}", plural(all, "run"), plural(repeated, "rerun"), plural(simulated.into(), "simulated run")
+            "{minutes:>4} min  {}, {failed} failed; {}, {}",
+            plural(all, "run"),
+            plural(repeated, "rerun"),
+            plural(simulated.into(), "simulated run")
         ));
     }
 }

@@ -6,13 +6,13 @@ use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
 
 use super::batch::{BatchPurpose, BatchRecord, FailedSimulation};
+use super::identify::distinguishing_symptom;
 use super::shrink_record::MinimisedPlan;
 use super::{RunPurpose, RunRecord};
-use super::identify::distinguishing_symptom;
-use crate::report::formatting::plural;
-use crate::results::symptom::Symptom;
 use crate::command_line::SquallCommand;
+use crate::report::formatting::plural;
 use crate::report::page::to_sentence;
+use crate::results::symptom::Symptom;
 use crate::statistics::wilson_interval;
 
 /// Failures that are assumed to have the same cause.
@@ -181,8 +181,8 @@ fn build_group(
         name: name.to_owned(),
         message: message.cloned().unwrap_or_default(),
         sentence: summary,
-is_new: None,
-symptom: distinguishing_symptom(name, records.iter().filter_map(|it| it.group.as_deref())),
+        is_new: None,
+        symptom: distinguishing_symptom(name, records.iter().filter_map(|it| it.group.as_deref())),
         hits: saturating_u32(occurrences.real.len()),
         simulated_hits: saturating_u32(occurrences.simulated.len()),
         scenes: active_faults,

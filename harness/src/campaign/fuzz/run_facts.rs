@@ -8,6 +8,7 @@ use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::mark::HistoryHeader;
 
+use crate::campaign::target_symptom::read_failure_symptoms;
 use crate::codec;
 use crate::report::RunListEntry;
 use crate::report::page::to_sentence;
@@ -16,7 +17,6 @@ use crate::results::coverage::{self, RunCoverage};
 use crate::results::saved_verdict::SavedVerdict;
 use crate::results::symptom::RunSymptom;
 use crate::results::{self, LATEST};
-use crate::campaign::target_symptom::read_failure_symptoms;
 
 /// Returns the summary from the report of the latest run in `out`. It includes the note that the
 /// violation may need strict disk rules.

@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 
 use super::batch::FailedSimulation;
 use super::compress::compress_run;
+use super::identify::distinguishing_symptom;
 use super::shrink_queue::ShrinkBudget;
 use super::store::{CampaignStore, saved_run_path};
 use super::{RunPurpose, RunRecord};
-use super::identify::distinguishing_symptom;
 use crate::campaign::ChildRun;
 use crate::campaign::shrink::report::{describe_fault, describe_size};
 use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
 use crate::checking;
 use crate::command_line::SquallCommand;
 use crate::options::plan::plan_from_args;
-use crate::report::formatting::{plural, escape_text};
+use crate::report::formatting::{escape_text, plural};
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::{read_last_error_line, read_witness_summary};
 
@@ -267,7 +267,9 @@ impl ShrinkRecord {
             faults: plan.schedule.iter().map(describe_fault).collect(),
             lasts_ms: plan.timing.total_ms(),
             rate: if state.after.runs > 0 { state.after } else { state.before },
-            witness: state.unreported.or_else(|| read_witness_summary(&RunDirectory::from_path(example.as_ref()?))),
+            witness: state
+                .unreported
+                .or_else(|| read_witness_summary(&RunDirectory::from_path(example.as_ref()?))),
             shapes: state.witnesses.into_keys().filter(|shape| !shape.is_empty()).collect(),
             example: example.map(|_| subpath(EXAMPLE)),
         });
@@ -350,7 +352,7 @@ impl ShrinkRecord {
             }
             (ShrinkStopReason::Gone, _) => {
                 let runs = plural(self.runs.into(), "run");
-format!("the failure did not reproduce in {runs}, so it was not shrunk")
+                format!("the failure did not reproduce in {runs}, so it was not shrunk")
             }
             (ShrinkStopReason::Failed(why), _) => format!("shrinking failed: {why}"),
         })

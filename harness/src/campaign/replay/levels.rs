@@ -14,7 +14,7 @@ use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::read_plan;
 use crate::plan::RunPlan;
-use crate::report::formatting::{plural, confidence_interval};
+use crate::report::formatting::{confidence_interval, plural};
 use crate::report::stdout;
 use crate::results::CheckInput;
 use crate::run::faults::triggers::recorded;
@@ -220,7 +220,8 @@ pub(crate) fn replay_in_simulator(
     }
     let interval = confidence_interval(wilson_interval(hits, runs));
     stdout::print(&format!(
-        "the violation reproduced in {hits} of {} ({interval})\n", plural(runs.into(), "simulated run")
+        "the violation reproduced in {hits} of {} ({interval})\n",
+        plural(runs.into(), "simulated run")
     ));
     if let Some(seed) = first {
         stdout::print(&format!(

@@ -2,7 +2,7 @@
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::formatting::{plural, confidence_interval};
+use crate::report::formatting::{confidence_interval, plural};
 use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
 use crate::statistics::wilson_interval;
 
@@ -55,18 +55,21 @@ impl ReplayTally {
             Some(rule) => format!("the violation ({rule}) recurred"),
             None => "a violation occurred".to_owned(),
         };
-        let mut text =
-            format!("{what} in {} of {} ({interval})\n", self.hits, plural(self.n_conclusive.into(), "run"));
+        let mut text = format!(
+            "{what} in {} of {} ({interval})\n",
+            self.hits,
+            plural(self.n_conclusive.into(), "run")
+        );
         if self.n_other_violations > 0 {
             text.push_str(&format!(
                 "{} found a different violation\n",
-plural(self.n_other_violations.into(), "other run")
+                plural(self.n_other_violations.into(), "other run")
             ));
         }
         if self.undecided > 0 {
             let verb = if self.undecided == 1 { "was" } else { "were" };
-let runs = plural(self.undecided.into(), "more run");
-text.push_str(&format!("{runs} {verb} inconclusive\n"));
+            let runs = plural(self.undecided.into(), "more run");
+            text.push_str(&format!("{runs} {verb} inconclusive\n"));
         }
         text
     }
@@ -125,10 +128,10 @@ mod tests {
         );
     }
 
-#[test]
-fn a_single_run_is_counted_in_the_singular() {
-let tally = ReplayTally { hits: 0, n_other_violations: 1, n_conclusive: 1, undecided: 1 };
-let text = tally.describe(None);
-assert!(!text.contains("runs") && !text.contains("were"), "{text}");
-}
+    #[test]
+    fn a_single_run_is_counted_in_the_singular() {
+        let tally = ReplayTally { hits: 0, n_other_violations: 1, n_conclusive: 1, undecided: 1 };
+        let text = tally.describe(None);
+        assert!(!text.contains("runs") && !text.contains("were"), "{text}");
+    }
 }

@@ -9,14 +9,14 @@ use anyhow::Result;
 
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
-use crate::report::formatting::plural;
-use crate::results::symptom::Symptom;
 use crate::campaign::{AttemptOutcome, FinishedAttempt, Reproducer, TargetSymptom};
 use crate::exit::usage;
 use crate::plan::RunPlan;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::read_witness_summary;
+use crate::results::symptom::Symptom;
 use crate::systems::SystemPlan;
 
 /// Number of times that the original plan should reproduce the violation before shrinking starts.
@@ -91,15 +91,20 @@ pub(crate) struct ShrinkResult {
 /// # Errors
 /// Fails if runs cannot be started or the directory cannot be written.
 pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
-    let (mut store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target_group)?;
-store.set_symptom(options.named_symptom.clone())?;
-    let reproducer =
-        Reproducer::new(&options.out_dir, options.run_args.clone(), options.target_group.clone(), options.symptom.clone())?;
+    let (mut store, before) =
+        ShrinkStore::open(&options.out_dir, &options.run, &options.target_group)?;
+    store.set_symptom(options.named_symptom.clone())?;
+    let reproducer = Reproducer::new(
+        &options.out_dir,
+        options.run_args.clone(),
+        options.target_group.clone(),
+        options.symptom.clone(),
+    )?;
     let reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
     let began = Instant::now();
     let mut session = ShrinkSession {
-reproducer,
-symptom: options.symptom.clone(),
+        reproducer,
+        symptom: options.symptom.clone(),
         store,
         budget: options.budget,
         runs: 0,
@@ -120,10 +125,7 @@ symptom: options.symptom.clone(),
                 plan.system = SystemPlan::ClusterFile(current);
             }
             let steps = plural(session.store.state.steps.len() as u64, "step");
-            stdout::print_note(&format!(
-                "resuming after {steps} in {}",
-                options.out_dir.display()
-            ));
+            stdout::print_note(&format!("resuming after {steps} in {}", options.out_dir.display()));
             plan
         }
         _ => session.choose_initial_plan(options)?,
@@ -146,7 +148,7 @@ symptom: options.symptom.clone(),
 
 struct ShrinkSession {
     reproducer: Reproducer,
-symptom: TargetSymptom,
+    symptom: TargetSymptom,
     store: ShrinkStore,
     budget: Duration,
     /// Number of runs in this session.
@@ -306,7 +308,7 @@ impl ShrinkSession {
             (AttemptOutcome::Hit, Some(dir)) => {
                 self.store.count_violation_description(read_witness_summary(dir).as_deref());
                 self.store.save_example(dir);
-self.store.state.unreported = unreported;
+                self.store.state.unreported = unreported;
             }
             (AttemptOutcome::Other(group), dir)
                 if self.store.record_unrelated_violation(group, dir.as_ref())? =>

@@ -49,7 +49,7 @@ pub(crate) fn describe_size(plan: &RunPlan) -> String {
 fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     let ShrinkResult { plan, state, .. } = outcome;
     let name = state.symptom.as_ref().map(|symptom| symptom.append_to(&state.wanted));
-let mut lines = vec![name.unwrap_or_else(|| state.wanted.clone())];
+    let mut lines = vec![name.unwrap_or_else(|| state.wanted.clone())];
     lines.extend(plan.schedule.iter().map(describe_fault));
     lines.push(match state.after.runs {
         0 => "the reproduction rate was not measured".into(),

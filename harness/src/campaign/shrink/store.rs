@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use squall_checker::escape::printable;
 
 use super::{PlanReduction, ShrinkHint};
-use crate::results::symptom::Symptom;
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::RunPlan;
-use crate::report::formatting::{plural, confidence_interval};
+use crate::report::formatting::{confidence_interval, plural};
 use crate::results::RunDirectory;
 use crate::results::group::{normalize_message, stable_group_id};
 use crate::results::saved_verdict::read_witness_summary;
+use crate::results::symptom::Symptom;
 use crate::statistics::wilson_interval;
 
 /// State file, used for resuming and by other tools.
