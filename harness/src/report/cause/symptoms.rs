@@ -218,6 +218,18 @@ fn has_crash_since_sighting(missed: &FollowedWrite<'_>, timeline: &Timeline) -> 
     })
 }
 
+/// Returns whether a fault was cutting off nodes during the last read that missed a write. One of
+/// those nodes may still have had the write.
+fn may_be_unreachable(missed: &FollowedWrite<'_>, timeline: &Timeline) -> bool {
+    let read = missed.misses.last().map_or(missed.read.operation, |miss| miss.operation);
+    let returned_ns = read.returned_ns().unwrap_or(read.invoked_ns);
+    fault::faults(timeline).any(|fault| {
+        FaultNeed::candidates_for(&fault.kind).contains(&FaultNeed::Network)
+            && fault.began_ns().is_some_and(|ns| ns <= returned_ns)
+            && read.invoked_ns <= fault::end_ns(fault)
+    })
+}
+
 fn may_lose_state(fault: &InjectionRecord) -> bool {
     matches!(FaultNeed::candidates_for(&fault.kind), [FaultNeed::Crash | FaultNeed::Disk, ..])
 }
@@ -228,6 +240,9 @@ fn shapes_of_missed_write(missed: &FollowedWrite<'_>, timeline: &Timeline) -> Ve
     match missed.fate {
         WriteFate::Kept if !has_crash_since_sighting(missed, timeline) => {
             vec![AnomalyShape::StaleRead]
+        }
+        fate if fate != WriteFate::LostOnAllNodes && may_be_unreachable(missed, timeline) => {
+            vec![AnomalyShape::LostWrite, AnomalyShape::StaleRead]
         }
         // One miss proves nothing, even if it was on the only node.
         fate if fate.is_lost() && missed.misses.len() > 1 => vec![AnomalyShape::LostWrite],

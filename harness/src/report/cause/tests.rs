@@ -158,6 +158,10 @@ fn a_symptom_has_the_shape_of_the_anomaly_and_the_faults_that_may_have_caused_it
             "n1 write 1; n1 read 1; +kill n3; -kill n3; n2 read null",
             "lost write or stale read; needs a crash",
         ),
+        (
+            "n1 write 1; +partition n1; n1 read null; n1 read null; n1 read null",
+            "lost write or stale read; needs a network fault",
+        ),
         ("n1 write 1; n1 read 7", "unwritten value; needs no fault"),
         ("n1 write 1 fail; n1 read 1", "aborted read; needs no fault"),
         (
