@@ -6,9 +6,10 @@ use anyhow::Result;
 
 use super::worktree::list_revisions;
 use super::{BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision};
-use crate::campaign::{AttemptOutcome, Reproducer};
+use crate::campaign::{AttemptOutcome, Reproducer, TargetSymptom};
 use crate::options::program;
 use crate::plan::RunPlan;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 
 /// Number of times that the violation must reproduce on the bad revision before bisecting starts.
@@ -28,6 +29,7 @@ pub(crate) struct BisectOptions {
     /// Identifies the failure to look for. A run reproduces it if the run's failure has the same
     /// group name, which consists of the system, the violated rule and the normalised message.
     pub(crate) target_group: String,
+    pub(crate) symptom: TargetSymptom,
     pub(crate) repository: PathBuf,
     pub(crate) good: String,
     pub(crate) bad: String,
@@ -62,8 +64,13 @@ pub(crate) enum BisectOutcome {
 /// If a revision is unknown, git fails, or runs cannot be started.
 pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
-    stdout::print_note(&format!("bisecting {} revisions", revisions.len()));
-    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target_group.clone())?;
+    stdout::print_note(&format!("bisecting {}", plural(revisions.len() as u64, "revision")));
+    let trials = Reproducer::new(
+        &options.out_dir,
+        Vec::new(),
+        options.target_group.clone(),
+        options.symptom.clone(),
+    )?;
     let tree = BuildWorktree::create(
         &options.repository,
         &options.out_dir,

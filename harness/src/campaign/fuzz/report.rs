@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use squall_checker::sorting::LightSort as _;
 
+use super::read::find_all_shards;
 use crate::campaign::fuzz::evaluation::UnresolvedFailure;
 use crate::campaign::fuzz::known::KnownFailure;
 use crate::campaign::fuzz::repeats::{RepeatedRuns, StoppedServingRuns};
@@ -87,12 +88,15 @@ pub(crate) fn describe_minimised_plan(group: &FailureGroup) -> Vec<String> {
 /// Renders the summary of one shard, which has no verdict until all shards are merged.
 pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> String {
     let (runs, groups) = (total_runs(campaign), campaign.groups.len() as u64);
-    format!(
-        "{}, {} of similar failures; to get a verdict, merge all shards: `{}`\n",
-        plural(runs, "run"),
-        plural(groups, "group"),
-        SquallCommand::new("merge").path(out)
-    )
+    let next = match find_all_shards(out) {
+        Some(dirs) => {
+            let command = dirs.iter().fold(SquallCommand::new("merge"), SquallCommand::path);
+            format!("merge all shards: `{command}`")
+        }
+        None => "pass the directories of all finished shards to the `merge` command".to_owned(),
+    };
+    let (runs, groups) = (plural(runs, "run"), plural(groups, "group"));
+    format!("{runs}, {groups} of similar failures; to get a verdict, {next}\n")
 }
 
 /// Renders the campaign's summary as Markdown, for a CI step summary or a pull request comment.
@@ -229,7 +233,9 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
                 true => "",
                 false => "; some records are damaged, so there may be more",
             };
-            format!("{} in {runs}{damage}", format_failure_count(campaign, groups))
+            // Replays from the corpus find failures too, but are not counted as runs.
+            let runs = if total_runs(campaign) > 0 { format!(" in {runs}") } else { String::new() };
+            format!("{}{runs}{damage}", format_failure_count(campaign, groups))
         }
     }
 }
@@ -262,8 +268,9 @@ fn format_failure_count(campaign: &CampaignResult, total: u64) -> String {
         (0, 0) => plural(total, "distinct failure"),
         (new, 0) => plural(new, "new failure"),
         (0, known) => format!("no new failures, but {}", plural(known, "known failure")),
-        (new, 1) => format!("{} and 1 known failure", plural(new, "new failure")),
-        (new, known) => format!("{} and {known} known failures", plural(new, "new failure")),
+        (new, known) => {
+            format!("{} and {}", plural(new, "new failure"), plural(known, "known failure"))
+        }
     }
 }
 
@@ -322,6 +329,11 @@ pub(crate) fn describe_active_faults(group: &FailureGroup) -> Option<String> {
         .then(|| format!("faults active at the violation (number of runs): {}", faults.join(", ")))
 }
 
+/// Returns whether the upper bound on a rate says anything: it does not round to 100 %.
+pub(super) fn is_informative_bound(rate: f64) -> bool {
+    rate < 0.995
+}
+
 /// Describes the upper bound on one system's violation rate.
 fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
@@ -329,6 +341,9 @@ fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> Stri
     let bound = format_percent_two_digits(runs.rate_at_most);
     let worst_case = match runs.undecided {
         0 => String::new(),
+        undecided if !is_informative_bound(runs.rate_at_most_with_undecided) => {
+            format!(", not counting {}", plural(undecided.into(), "inconclusive run"))
+        }
         undecided => format!(
             ", or below {} if the result is assumed to be a violation in the {}",
             format_percent_two_digits(runs.rate_at_most_with_undecided),
@@ -344,12 +359,14 @@ fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> Stri
             "{release}{tier}: only replays and reruns had violations, and none of the {decided} \
              with a new plan"
         ),
+        0 if !is_informative_bound(runs.rate_at_most) => {
+            format!("{release}{tier}: no violation in {decided}, too few to bound the rate")
+        }
         0 => format!(
             "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
              per run is below {bound}{worst_case}"
         ),
-        // If every run failed, the upper bound is 100 % and not worth stating.
-        invalid if runs.valid == 0 => {
+        invalid if runs.valid == 0 || !is_informative_bound(runs.rate_at_most) => {
             format!("{release}{tier}: {invalid} of {decided} had a violation")
         }
         invalid => format!(
@@ -472,6 +489,7 @@ pub(crate) mod tests {
             message: "n1 committed <b>|entry|</b> 31: 5 %".into(),
             sentence: None,
             is_new: None,
+            symptom: None,
             hits: 3,
             simulated_hits: 2,
             scenes: [
@@ -550,5 +568,12 @@ pub(crate) mod tests {
         let content = content.expect("a failure with a content").1;
         assert!(content.starts_with("n1 committed"), "{xml}");
         assert_eq!(cases(&sample_campaign(Vec::new(), Some("the canary was not found"))), (2, 1));
+    }
+
+    #[test]
+    fn a_failure_that_only_a_replay_found_is_not_in_0_runs() {
+        let mut campaign = sample_campaign(vec![sample_failure()], None);
+        campaign.systems.clear();
+        assert_eq!(headline(&campaign), "1 distinct failure");
     }
 }

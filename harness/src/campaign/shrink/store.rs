@@ -13,10 +13,11 @@ use super::{PlanReduction, ShrinkHint};
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::RunPlan;
-use crate::report::formatting::confidence_interval;
+use crate::report::formatting::{confidence_interval, plural};
 use crate::results::RunDirectory;
 use crate::results::group::{normalize_message, stable_group_id};
 use crate::results::saved_verdict::read_witness_summary;
+use crate::results::symptom::Symptom;
 use crate::statistics::wilson_interval;
 
 /// State file, used for resuming and by other tools.
@@ -39,7 +40,7 @@ impl ReproductionRate {
     /// Formats the rate like `9 of 20 runs (95 % confidence interval: 26 to 66 %)`.
     pub(crate) fn describe(self) -> String {
         let interval = confidence_interval(wilson_interval(self.hits, self.runs));
-        format!("{} of {} runs ({interval})", self.hits, self.runs)
+        format!("{} of {} ({interval})", self.hits, plural(self.runs.into(), "run"))
     }
 }
 
@@ -60,6 +61,12 @@ pub(crate) struct ShrinkState {
     pub(crate) run: String,
     /// Name of the failure group to reproduce.
     pub(crate) wanted: String,
+    /// The argument of `--symptom`, which a resumed shrink keeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) symptom: Option<Symptom>,
+    /// Describes the target violation in the example run, if its report shows another violation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unreported: Option<String>,
     /// Reproduction rate of the plan before shrinking.
     pub(crate) before: ReproductionRate,
     /// Reproduction rate of the smallest plan, from runs made only to measure it.
@@ -137,6 +144,22 @@ impl ShrinkStore {
         let plan = plan.map_err(|error| anyhow!("{}: {error}", store.plan_path().display()))?;
         store.state = saved;
         Ok((store, plan))
+    }
+
+    /// Records the argument of `--symptom`.
+    ///
+    /// # Errors
+    /// A usage error if the saved progress was made with another argument.
+    pub(crate) fn set_symptom(&mut self, symptom: Option<Symptom>) -> Result<()> {
+        if self.state.before.hits > 0 && self.state.symptom != symptom {
+            let dir = self.root.display();
+            return Err(usage(
+                format!("{dir} already contains the shrinking results for a different symptom"),
+                "choose another directory with `--to DIR`",
+            ));
+        }
+        self.state.symptom = symptom;
+        Ok(())
     }
 
     /// Returns the path of the smallest plan.
