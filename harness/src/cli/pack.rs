@@ -213,7 +213,9 @@ fn external_needs(
     let mut programs = original.named_programs();
     let mut needs = Vec::new();
     if let SystemPlan::ClusterFile(settings) = &original.plan.system {
-        let image = settings.cluster.image.iter().filter(|_| programs.is_empty());
+        let images = settings.cluster.images();
+        // `--program` replaces the first image.
+        let image = images.iter().skip(usize::from(!programs.is_empty()));
         let is_elsewhere = |name: &&String| {
             let path = settings.files.join(name);
             !path.exists() || is_outside(&path)

@@ -86,15 +86,15 @@ pub(crate) fn build_initramfs(
         Some(program) => Some(program.path.clone()),
         None => plan.system.settings().default_program().ok().map(|(path, _)| path),
     };
-    match under_test.as_deref().and_then(CachedImage::from_dir) {
-        Some(unpacked) => {
-            initramfs.add_rootfs(&unpacked.root())?;
-            let (path, text) = cache::image_metadata_for_vm(&unpacked);
-            initramfs.add_generated_file(&path.display().to_string(), text.into_bytes(), 0o644);
+    for path in under_test.iter().chain(program.iter().flat_map(|it| it.other_images.values())) {
+        match CachedImage::from_dir(path) {
+            Some(unpacked) => {
+                initramfs.add_rootfs(&unpacked.root())?;
+                let (path, text) = cache::image_metadata_for_vm(&unpacked);
+                initramfs.add_generated_file(&path.display().to_string(), text.into_bytes(), 0o644);
+            }
+            None => add_program_to_initramfs(&mut initramfs, path)?,
         }
-        None => under_test
-            .iter()
-            .try_for_each(|program| add_program_to_initramfs(&mut initramfs, program))?,
     }
     if let SystemPlan::ClusterFile(settings) = &plan.system {
         settings
@@ -127,9 +127,11 @@ pub(crate) fn build_initramfs(
 /// Adds the directory of the plan's cluster file, and returns the canonical paths of its files.
 fn add_cluster_dir(initramfs: &mut Initramfs, plan: &RunPlan) -> Result<Vec<PathBuf>> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return Ok(Vec::new()) };
-    // Omit the image archive, since nodes run from its unpacked copy.
-    let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
-    let is_needed = |path: &Path| should_copy_to_guest(path) && archive.as_deref() != Some(path);
+    // Omit the image archives, since nodes run from their unpacked copies.
+    let archives: Vec<PathBuf> =
+        settings.cluster.images().iter().map(|name| settings.files.join(name)).collect();
+    let is_needed =
+        |path: &Path| should_copy_to_guest(path) && archives.iter().all(|it| it != path);
     initramfs.add_tree(&settings.files, &is_needed)
 }
 

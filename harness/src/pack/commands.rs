@@ -4,50 +4,25 @@ use std::path::{Path, PathBuf};
 
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 
-/// Returns each command of a cluster file with the name of its field, such as `fault.outage.end`.
+/// Returns each command and configuration file with the name of its field, such as
+/// `fault.outage.end`.
 pub(crate) fn cluster_commands(cluster: &ClusterFile) -> Vec<(String, String)> {
     let mut cluster = cluster.clone();
-    commands_mut(&mut cluster).into_iter().map(|(field, line)| (field, line.clone())).collect()
-}
-
-fn commands_mut(cluster: &mut ClusterFile) -> Vec<(String, &mut String)> {
-    let fields = [
-        ("init", cluster.init.as_mut()),
-        ("run", Some(&mut cluster.run).filter(|run| !run.is_empty())),
-        ("ready", cluster.ready.as_mut()),
-        ("setup", cluster.setup.as_mut()),
-        ("client", cluster.client.as_mut()),
-        ("leader", cluster.leader.as_mut()),
-        ("members", cluster.members.as_mut()),
-        ("join", cluster.join.as_mut()),
-        ("leave", cluster.leave.as_mut()),
-        ("version", cluster.version.as_mut()),
-    ];
-    let own = fields.into_iter().filter_map(|(field, line)| Some((field.to_owned(), line?)));
-    let faults = cluster.fault.iter_mut().flat_map(|(name, fault)| {
-        let steps = [
-            ("start", Some(&mut fault.start)),
-            ("end", fault.end.as_mut()),
-            ("check", fault.check.as_mut()),
-        ];
-        steps.into_iter().filter_map(move |(step, it)| Some((format!("fault.{name}.{step}"), it?)))
-    });
-    own.chain(faults).collect()
+    cluster.templates_mut().into_iter().map(|(field, line)| (field, line.clone())).collect()
 }
 
 /// Makes `dir` the directory of the cluster file. Absolute paths into the old directory follow.
 pub(crate) fn move_cluster_dir(settings: &mut ClusterFileSettings, dir: &Path) {
     let old_dir = std::mem::replace(&mut settings.files, dir.to_owned());
     let cluster = &mut settings.cluster;
-    let has_image = cluster.image.is_some();
+    let original = cluster.clone();
     let rewrite = |text: &mut String| *text = replace_dir(text, &old_dir, &dir.to_string_lossy());
-    for (field, line) in commands_mut(cluster) {
-        // The paths in this command are those of the image.
-        if !(has_image && field == "run") {
+    for (field, line) in cluster.templates_mut() {
+        if !original.is_inside_image(&field) {
             rewrite(line);
         }
     }
-    cluster.program.iter_mut().chain(&mut cluster.image).for_each(rewrite);
+    cluster.program_paths_mut().for_each(rewrite);
     let programs = std::mem::take(&mut settings.programs).into_iter();
     let moved = programs.map(|(path, hash)| (rebase_path(&path, &old_dir, dir), hash));
     settings.programs = moved.filter(|(path, _)| path.exists()).collect();

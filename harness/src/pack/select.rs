@@ -15,7 +15,7 @@ use super::commands::{cluster_commands, replace_dir};
 use super::scan::{FileReferences, ReferenceScanner, has_script_extension, normalize};
 use super::words::FILES;
 use crate::exit::usage;
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 
 /// Maximum number of files that are taken from the directory.
 const SELECTED_FILES_MAX: usize = 2_000;
@@ -96,16 +96,17 @@ pub(crate) fn select_files(
     }
     let cluster = &settings.cluster;
     for (field, line) in cluster_commands(cluster) {
-        let is_in_image = field == "run" && cluster.image.is_some();
+        let is_in_image = cluster.is_inside_image(&field);
         let line = if is_in_image { line } else { replace_dir(&line, &settings.files, FILES) };
-        let starts_in_root = !["run", "init"].contains(&&*field);
+        let starts_in_root = !ClusterFile::is_used_on_a_node(&field);
         let found = ReferenceScanner::scan_command(&selector.root, &line, starts_in_root);
         found.missing.iter().for_each(|name| selector.omit(name, "it does not exist", false));
         selector.add_references(found, FileRequester::ClusterFile);
     }
     selector.add_indirect_files();
     // Programs and images come after the scripts, as they are the most likely to be too large.
-    let named = cluster.program.iter().chain(&cluster.image).map(|it| settings.files.join(it));
+    let named =
+        cluster.program.iter().cloned().chain(cluster.images()).map(|it| settings.files.join(it));
     for path in programs.iter().cloned().chain(named).filter(|path| path.exists()) {
         let Ok(name) = path.strip_prefix(&settings.files).map(normalize) else { continue };
         if let Err(why) = selector.add_path(&name, FileRequester::ClusterFile) {

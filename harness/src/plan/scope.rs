@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::roles::FAULT_SCOPE;
 use squall_checker::history::History;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
 use squall_nemeses::{
@@ -18,9 +19,6 @@ use super::FaultInjection;
 use crate::codec;
 use crate::spelling::suggest_or_list;
 use crate::systems::roles::NodeRole;
-
-/// Function name (`f`) of the history event that holds a fault's `id` and its [`FaultScope`].
-pub(crate) const FAULT_SCOPE_EVENT: &str = "fault-scope";
 
 /// Separates the node from the program in a name such as `n1/etcd`.
 pub(crate) const PROGRAM_SEPARATOR: char = '/';
@@ -53,7 +51,7 @@ impl FaultScope {
 
     /// Returns the scopes that `history` records, by the id of their fault.
     pub(crate) fn from_history(history: &History) -> BTreeMap<u64, FaultScope> {
-        let events = history.harness_events(FAULT_SCOPE_EVENT).map(|event| &event.value);
+        let events = history.harness_events(FAULT_SCOPE).map(|event| &event.value);
         events.filter_map(|it| Some((it["id"].as_u64()?, codec::from_value(it).ok()?))).collect()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use squall_checker::check::roles::ROLES_FIELD;
 use squall_checker::check::serving::{EVERY_NODE_SERVES, RECOVERY_BOUND_MS};
 use squall_checker::history::mark::{HistoryHeader, LEFT_OUT};
 
@@ -38,7 +39,7 @@ pub(super) fn build_header(
         extra.insert(RECOVERY_BOUND_MS.into(), plan.timing.recovery_bound_ms.into());
     }
     if plan.system.has_roles() {
-        extra.insert("roles".into(), plan.system.roles().iter().map(describe_role).collect());
+        extra.insert(ROLES_FIELD.into(), plan.system.roles().iter().map(describe_role).collect());
     }
     if !unsupported_faults.is_empty() {
         extra.insert(LEFT_OUT.into(), codec::to_value(unsupported_faults));

@@ -20,6 +20,7 @@ use squall_workloads::WorkloadKind;
 use crate::codec;
 use crate::exit::usage;
 use crate::options::plan::plan_from_args;
+use crate::plan::scope::FaultScope;
 use crate::plan::{
     FaultInjection, MIXED, PLAN_FIELD, RunPlan, RunTiming, ScriptedFunction, ScriptedOperation,
     recorded_episode_steps,
@@ -68,7 +69,7 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
         }
     };
     let origin_ns = plan.schedule_origin_ns(&timeline).unwrap_or(began_ns);
-    restore_schedule(&mut plan, &timeline, origin_ns, &mut omissions);
+    restore_schedule(&mut plan, (history, &timeline), origin_ns, &mut omissions);
     for (_, step) in recorded_episode_steps(history).iter().filter(|_| plan.aimed_clients) {
         let restored = plan.schedule.iter_mut().filter(|injection| injection.id == step.id);
         restored.for_each(|injection| injection.quiet = step.quiet);
@@ -176,7 +177,7 @@ fn recorded_timing(
 /// Schedules the history's faults at the times when they took effect, against the same targets.
 fn restore_schedule(
     plan: &mut RunPlan,
-    timeline: &Timeline,
+    (history, timeline): (&History, &Timeline),
     began_ns: u64,
     omissions: &mut Vec<String>,
 ) {
@@ -202,10 +203,12 @@ fn restore_schedule(
             )
         })
     };
-    let mut schedule = Vec::new();
+    let (mut schedule, mut scopes) = (Vec::new(), FaultScope::from_history(history));
     for injected in timeline.injected() {
         match to_injection(injected) {
-            Some(injection) => schedule.push(injection),
+            Some(injection) => {
+                schedule.push(injection.with_scope(scopes.remove(&injected.id).unwrap_or_default()))
+            }
             None => omissions.push(format!("{} cannot be replayed", injected.name())),
         }
     }

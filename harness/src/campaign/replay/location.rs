@@ -93,7 +93,7 @@ fn check_omitted_files(
     let cluster = &settings.cluster;
     let is_missing = |name: &&String| absent.iter().any(|it| Path::new(name).ends_with(&it.name));
     let program =
-        match (cluster.image.iter().find(is_missing), cluster.program.iter().find(is_missing)) {
+        match (cluster.images().iter().find(is_missing), cluster.program.iter().find(is_missing)) {
             (Some(_), _) => ", name the image with `--program IMAGE`",
             (_, Some(_)) => ", name the program with `--program PATH`",
             _ => "",

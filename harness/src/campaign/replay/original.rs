@@ -157,7 +157,7 @@ impl RunToReplay {
                 .iter()
                 .filter(|_| named.is_none())
                 .for_each(|it| add("program", it.clone()));
-            cluster.image.iter().for_each(|image| add("image", image.clone()));
+            cluster.images().iter().for_each(|image| add("image", image.clone()));
             cluster.nodes.iter().for_each(|node| add("running node", node.clone()));
             rows.extend(pack::cluster_commands(cluster));
         }

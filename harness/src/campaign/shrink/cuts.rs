@@ -167,7 +167,8 @@ fn node_count_reduction(plan: &RunPlan) -> Option<PlanReduction> {
     let nodes = plan.system.nodes();
     // A topology assigns each node a location, such as a rack, so its node count is fixed.
     let is_free = plan.topology.is_none() && plan.spares == 0;
-    let is_free = is_free && !plan.system.settings().is_existing_cluster();
+    let is_free =
+        is_free && !plan.system.settings().is_existing_cluster() && !plan.system.has_roles();
     (is_free && nodes > NODES_MIN).then(|| PlanReduction::Nodes((nodes - 2).max(NODES_MIN)))
 }
 

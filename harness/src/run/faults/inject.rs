@@ -1,6 +1,7 @@
 //! Injects a fault: resolves its targets, applies it, and verifies that it took effect.
 
 use anyhow::Result;
+use squall_checker::check::roles::FAULT_SCOPE;
 use squall_nemeses::{Fault, FaultReceipt, ResolvedFault, StateTransition};
 use tokio::time::Instant;
 use tracing::info;
@@ -12,7 +13,7 @@ use super::membership::secession::SecessionRequest;
 use super::stages::{StageEvent, record_stage, to_json};
 use super::triggers::FiredTrigger;
 use crate::plan::FaultInjection;
-use crate::plan::scope::{FAULT_SCOPE_EVENT, PROGRAM_SEPARATOR};
+use crate::plan::scope::PROGRAM_SEPARATOR;
 
 /// The outcome of an attempt to inject a fault.
 pub(super) enum InjectionOutcome {
@@ -48,7 +49,7 @@ impl FaultEngine {
         if injection.scope().first_field().is_some() {
             let mut scope = to_json(injection.scope());
             scope["id"] = id.into();
-            self.history.record_info(FAULT_SCOPE_EVENT.into(), scope);
+            self.history.record_info(FAULT_SCOPE.into(), scope);
         }
         let requested_at = Instant::now();
         let (mut active_faults, resolved) =

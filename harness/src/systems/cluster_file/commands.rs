@@ -81,7 +81,12 @@ impl ClusterFile {
             .strip_prefix("role.")
             .and_then(|rest| self.extensions().role.get(rest.split('.').next()?));
         let has_image = self.image.is_some() || role.is_some_and(|role| role.image.is_some());
-        has_image && (field.rsplit('.').next() == Some("run") || is_config_file(field))
+        has_image && ClusterFile::is_used_on_a_node(field)
+    }
+
+    /// Returns whether relative paths in a field start in a node's directory instead of `$FILES`.
+    pub(crate) fn is_used_on_a_node(field: &str) -> bool {
+        matches!(field.rsplit('.').next(), Some("run" | "init")) || is_config_file(field)
     }
 
     /// Returns the fields that name a program or an image.
