@@ -181,6 +181,9 @@ impl FaultEngine {
                 Some(versions) => versions.begin_version_switch(&injection.fault).await,
                 None => None,
             };
+        // If another fault has the node down, its upgrade waits instead of being skipped.
+        let retry = InjectionRetryDeadline { latest_start: end - duration, end };
+        let last = last.or(turn.as_ref().map(|_| retry));
         let due = Instant::now();
         self.triggers.notify_if_membership_change(&injection.fault);
         let injected = self.inject(injection, event.as_ref(), (last, end)).await?;
