@@ -153,7 +153,7 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
             vec![file!("postgres.toml"), file!("postgres-client.py")]
         }
         Some(ClusterTemplate::Standby) => vec![file!("standby.toml"), file!("postgres-client.py")],
-        Some(ClusterTemplate::Patroni) => vec![file!("patroni.toml"), file!("postgres-client.py")],
+        Some(ClusterTemplate::Patroni) => vec![file!("patroni.toml"), file!("patroni-client.py")],
         Some(ClusterTemplate::Seaweedfs) => vec![file!("seaweedfs.toml")],
         Some(ClusterTemplate::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
         Some(ClusterTemplate::Zookeeper) => {

@@ -9,7 +9,6 @@ its disk: a power failure may undo it, so move `power` and `torn` from `survives
 
 import json
 import re
-import signal
 import subprocess
 import sys
 import time
@@ -59,20 +58,13 @@ def connect(op):
 
 
 def ask(node, sql):
-    # Giving up in time lets Squall keep this process, instead of starting another.
-    signal.signal(signal.SIGALRM, lambda *_: node.kill())
-    if deadline:
-        signal.setitimer(signal.ITIMER_REAL, max(deadline - time.monotonic(), 0.001))
     node.stdin.write(f"{sql}\n\\echo {END}\n")
     said = []
     for line in node.stdout:
         if line.strip() == END:
-            signal.setitimer(signal.ITIMER_REAL, 0)
             return said
         said.append(line.strip())
-    node.kill()
-    node.wait()
-    raise EOFError(" ".join(said) or "no answer in time")
+    raise EOFError(" ".join(said))
 
 
 def operate(node, op):
@@ -179,7 +171,6 @@ def number(lsn):
 nodes = {}
 for line in sys.stdin:
     op = json.loads(line)
-    deadline = op["f"] != "watch" and "timeout" in op and time.monotonic() + 0.9 * op["timeout"]
     if op["f"] == "watch":
         try:
             for said in watch(op):
@@ -198,5 +189,5 @@ for line in sys.stdin:
         try:
             outcome = (transact if op["f"] == "txn" else operate)(nodes[op["node"]], op)
         except (OSError, EOFError) as error:
-            outcome = {"unknown": repr(error), "keep": True}  # It may have happened.
+            outcome = {"unknown": repr(error)}  # It may have happened.
     print(json.dumps(outcome), flush=True)
