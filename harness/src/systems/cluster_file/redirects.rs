@@ -80,7 +80,11 @@ impl MovableClient {
     fn at(&mut self, target: &RedirectTarget) -> &mut dyn StoreClient {
         match self {
             MovableClient::Program(client) => {
-                client.node.clone_from(&target.node);
+                // Only the nodes n1, n2, … have host names. The load balancer has none.
+                client.node = match target.node.starts_with('n') {
+                    true => target.node.clone(),
+                    false => target.address.ip().to_string(),
+                };
                 client
             }
             MovableClient::Http(client, idle) => {
