@@ -64,7 +64,7 @@ mod tests {
         let generated = order(&plan, 0)["kill"]["target"]["majority"]["order"].clone();
         let mut names: Vec<String> = serde_json::from_value(generated.clone()).expect("names");
         names.sort();
-        assert_eq!(names, node_names(5));
+        assert_eq!(names, crate::plan::node_names(5));
         assert_eq!(order(&read(7, &all), 0), order(&plan, 0), "the same seed");
         assert_eq!(order(&read(7, &all[..1]), 0), order(&plan, 0), "whatever else there is");
         assert_ne!(order(&plan, 3), order(&plan, 0), "another injection");

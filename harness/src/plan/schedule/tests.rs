@@ -383,7 +383,10 @@ fn an_impossible_target_is_rejected_at_plan_time() {
 fn an_impossible_trigger_is_rejected_at_plan_time() {
     let check = |system: &SystemPlan, when: &str, expected: &str| {
         let when: trigger::FaultTrigger = serde_json::from_str(when).expect("an event");
-        assert_eq!(when.validate(system, &node_names(3)).err().as_deref().unwrap_or(""), expected);
+        assert_eq!(
+            when.validate(system, &crate::plan::node_names(3)).err().as_deref().unwrap_or(""),
+            expected
+        );
     };
     let etcd = SystemPlan::Etcd(etcd::EtcdSettings { nodes: 3, serializable: false });
     check(&raft_system(3), r#"{"leader-elected":{}}"#, "");
