@@ -56,11 +56,11 @@ fn the_manuals_redis_cluster_passes_the_self_test_for_each_group() {
     let Some(squall) = sandbox_or_skip() else { return };
     let page =
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/shards.md")).unwrap();
-    for (language, name) in [("toml\n", "shards.toml"), ("python\n", "client.py")] {
+    for (language, name) in [("toml\n", "squall.toml"), ("python\n", "client.py")] {
         let block = page.split("```").find_map(|block| block.strip_prefix(language)).unwrap();
         fs::write(squall.dir().join(name), block).unwrap();
     }
-    let report = expect_exit_code(&squall.run(&["doctor", "shards.toml"]), 0);
+    let report = expect_exit_code(&squall.run(&["doctor", "squall.toml"]), 0);
     assert!(report.contains("ok redirects lead to the node"), "{report}");
     assert_eq!(report.matches("ok group ").count(), 3, "{report}");
 }
