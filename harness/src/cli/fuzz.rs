@@ -17,7 +17,7 @@ use crate::command_line::SquallCommand;
 use crate::download::limit_downloads_to;
 use crate::exit::{self, usage};
 use crate::options::checking::parse_byte_size;
-use crate::options::plan::is_cluster_file;
+use crate::options::plan::{is_cluster_file, parse_setting};
 use crate::options::program::{self, ProgramArgs};
 use crate::parse::database;
 use crate::parse::duration::parse_time_ms;
@@ -49,6 +49,15 @@ pub(super) struct FuzzArgs {
 
     #[command(flatten)]
     program: ProgramArgs,
+
+    /// For a cluster file: a value of one of its `[settings]`. If the option gives a setting
+    /// several values, each run draws one [default: the default of each setting]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
+    set: Vec<(String, String)>,
+
+    /// For a cluster file: settings for which each run draws one of all their values
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    draw: Vec<String>,
 
     /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
@@ -234,6 +243,7 @@ fn args_shared_by_all_runs(systems: &[String], args: &FuzzArgs) -> Result<Vec<St
         }
         extra.extend(program.as_deref().map(program::program_arg));
     }
+    extra.extend(fuzz::setting_choices(systems, &args.set, &args.draw)?);
     Ok(extra)
 }
 

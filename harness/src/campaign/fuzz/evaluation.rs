@@ -210,7 +210,8 @@ impl CampaignResult {
     /// Returns whether any run of `system` had a failure, including the runs that do not count
     /// towards its violation rate.
     pub(super) fn has_failure_of(&self, system: &SystemRunStats) -> bool {
-        let name = system_name(&system.system, &system.release);
+        let name =
+            super::with_settings(&system_name(&system.system, &system.release), &system.settings);
         self.groups.iter().any(|group| {
             let n_hits = if system.simulated { group.simulated_hits } else { group.hits };
             n_hits > 0 && group.name.split(": ").next() == Some(&name)

@@ -15,6 +15,7 @@ use super::pairs::kinds_to_pair;
 use super::record::{RunId, RunPurpose, RunRecord};
 use super::run_facts::{read_history_facts, read_run_summary, read_symptoms};
 use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
+use super::settings::{settings_of_run, with_settings};
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
 use crate::campaign::{ChildRun, ChildRunSpec, ExitedRun, RunPool, read_batch_outcomes};
@@ -398,7 +399,8 @@ impl<'a> CampaignExecutor<'a> {
     ) -> RunRecord {
         let out = self.store.run_scratch_dir(id);
         let results = SavedVerdict::from_latest_run(&out).filter(|_| exceeded_timeout.is_none());
-        let system_name = canonical_system_name(&system);
+        let settings = settings_of_run(&out, &args);
+        let system_name = with_settings(&canonical_system_name(&system), &settings);
         let found =
             results.as_ref().and_then(|results| group::classify_failure(&system_name, results));
         let unstarted = results.as_ref().and_then(SavedVerdict::startup_failure);
@@ -429,6 +431,7 @@ impl<'a> CampaignExecutor<'a> {
             system: if args.first() == Some(&system) { String::new() } else { system },
             words: args,
             release,
+            settings,
             guided: false,
             verdict: results.as_ref().map(|results| results.verdict),
             group: found.map(|(group, _)| group),

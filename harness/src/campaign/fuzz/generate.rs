@@ -9,6 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use squall_nemeses::FaultMechanism;
 
 use super::pairs::{kinds_to_pair, pairs_for_turn};
+use super::settings::draw_settings;
 use crate::exit::usage;
 use crate::options::plan::{is_cluster_file, plan_from_args};
 use crate::plan::schedule::episode::EPISODES;
@@ -156,6 +157,11 @@ impl RunGenerator<'_> {
     pub(crate) fn run_args(&self, number: u64) -> Result<Vec<String>> {
         // Derive the run's seed in the same way as `--runs`.
         let seed = crate::seed::seed_for_run(self.base_seed(), number);
+        let extra_args = &draw_settings(self.extra_args, seed);
+        RunGenerator { extra_args, ..*self }.args_for_fixed_settings(number, seed)
+    }
+
+    fn args_for_fixed_settings(&self, number: u64, seed: u64) -> Result<Vec<String>> {
         let turn = (!self.simulated).then(|| self.turn(number));
         let fitting = (0..TRIES_MAX).find_map(|attempt| {
             let mut rng = generator(seed ^ attempt.rotate_right(8), "fuzz.run");
@@ -165,6 +171,9 @@ impl RunGenerator<'_> {
             args.extend(self.extra_args.iter().cloned());
             let plan = plan_from_args(&args).ok()?;
             if !self.supports_workload(&plan) || !self.has_supported_node_count(&plan) {
+                return None;
+            }
+            if replaces_usual_option(&args[..args.len() - self.extra_args.len()], &plan) {
                 return None;
             }
             let is_possible = match self.simulated {
@@ -297,6 +306,19 @@ impl RunGenerator<'_> {
         args.extend(sampled.iter().flat_map(|args| args.split_whitespace()).map(str::to_owned));
         args
     }
+}
+
+/// Returns whether a `drawn` argument overrides what the plan's cluster file fixes: the sizes of its
+/// roles or its topology, or an option in `[usual]` other than the faults, length, rate and seed.
+fn replaces_usual_option(drawn: &[String], plan: &RunPlan) -> bool {
+    let SystemPlan::ClusterFile(file) = &plan.system else { return false };
+    let is_usual = |field: &str| file.cluster.usual.options.contains_key(field);
+    let mut options = drawn.iter().filter_map(|arg| arg.strip_prefix("--")?.split('=').next());
+    options.any(|option| match option {
+        "seed" | "overlap" => false,
+        "nodes" => !file.role_sizes().is_empty() || is_usual("topology") || is_usual(option),
+        _ => is_usual(&option.replace('-', "_")),
+    })
 }
 
 /// Returns whether the plan's cluster file claims to survive power failures, and leaves the disk

@@ -38,6 +38,7 @@ mod run_facts;
 #[cfg(test)]
 pub(crate) mod sample;
 mod scheduler;
+mod settings;
 mod shrink_queue;
 mod shrink_record;
 mod state_counts;
@@ -56,6 +57,7 @@ pub(crate) use self::manifest::{CampaignManifest, CampaignStartInfo};
 pub(crate) use self::merged::merge_shards;
 pub(crate) use self::read::{CampaignRecords, read_failed_runs, read_manifest, read_shards};
 pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
+pub(crate) use self::settings::{setting_choices, with_settings};
 #[cfg(test)]
 pub(crate) use self::shrink_record::MinimisedPlan;
 pub(crate) use self::systems::{SystemRunStats, system_name};

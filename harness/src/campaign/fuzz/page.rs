@@ -166,7 +166,7 @@ fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
 }
 
 fn system_label(runs: &SystemRunStats) -> String {
-    format!("{}{}", escape_text(&runs.release), if runs.simulated { ", simulated" } else { "" })
+    format!("{}{}", escape_text(&runs.title()), if runs.simulated { ", simulated" } else { "" })
 }
 
 /// Renders the table of upper bounds on each system's violation rate.

@@ -53,6 +53,9 @@ pub(crate) struct RunRecord {
     /// The system's name and version, such as `etcd 3.5.0`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) release: String,
+    /// The values of a cluster file's settings, such as `sync=off`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) settings: String,
     /// Whether the faults were chosen by coverage feedback instead of at random, as Squall did
     /// before version 0.2. Such runs are left out of violation rates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -203,7 +203,10 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
     };
     for runs in campaign.systems.iter().filter(is_clean) {
         let tier = if runs.simulated { " in the simulator" } else { "" };
-        add(&format!("{}{tier}: no violation", runs.system), None);
+        add(
+            &format!("{}{tier}: no violation", super::with_settings(&runs.system, &runs.settings)),
+            None,
+        );
     }
     let reason = campaign.reason.clone().map(|reason| ("unknown", reason));
     add("the night proves something", reason);
@@ -350,7 +353,7 @@ fn describe_rate_bound(campaign: &CampaignResult, runs: &SystemRunStats) -> Stri
             plural(undecided.into(), "inconclusive run")
         ),
     };
-    let release = escape_text(&runs.release);
+    let release = escape_text(&runs.title());
     match runs.invalid {
         _ if runs.valid + runs.invalid == 0 => {
             format!("{release}{tier}: all runs were inconclusive")
@@ -459,6 +462,7 @@ pub(crate) mod tests {
             systems: vec![SystemRunStats {
                 system: "raft".into(),
                 release: "raft 0.1.0".into(),
+                settings: String::new(),
                 simulated: false,
                 faults: [("kill".to_owned(), 611), ("partition".to_owned(), 1_204)].into(),
                 rare: [("two leaders at once".to_owned(), 31)].into(),

@@ -50,6 +50,15 @@ pub(super) fn read_history_facts(
     let dir = input.run_dir()?;
     let history = History::read(File::open(dir.history()).ok()?).ok()?;
     let system = history.header.as_ref().map(|header| header.system.as_str()).unwrap_or_default();
+    let has_settings = |header: &HistoryHeader| {
+        let plan = header.extra.get("plan");
+        plan.is_some_and(|plan| plan.pointer("/system/cluster-file/cluster/settings").is_some())
+    };
+    // The settings follow the version, and are recorded separately.
+    let system = match system.find(") with ") {
+        Some(end) if history.header.as_ref().is_some_and(has_settings) => &system[..=end],
+        _ => system,
+    };
     let name = system.split(',').next().unwrap_or_default();
     // For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.
     let is_release = name

@@ -251,7 +251,11 @@ impl ShrinkRecord {
         };
         let subpath = |name: &str| format!("{}/{name}", self.folder);
         let others = state.others.into_iter().map(|(group, other)| OtherViolationFound {
-            group,
+            // Only the campaign's name for the system includes its settings.
+            group: match (self.group.split_once(": "), group.split_once(": ")) {
+                (Some((system, _)), Some((_, failure))) => format!("{system}: {failure}"),
+                _ => group,
+            },
             seen: other.seen,
             folder: other.folder.as_deref().map(subpath),
         });

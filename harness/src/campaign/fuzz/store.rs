@@ -433,6 +433,7 @@ pub(super) mod tests {
             symptoms: Vec::new(),
             further_groups: Vec::new(),
             message: "it is broken".into(),
+            settings: String::new(),
             stopped_serving: false,
             overloaded: false,
             sentence: None,

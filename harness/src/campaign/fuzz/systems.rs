@@ -21,6 +21,9 @@ pub(crate) struct SystemRunStats {
     pub(crate) system: String,
     /// Name and version, such as `raft 0.1.0`.
     pub(crate) release: String,
+    /// The values of a cluster file's settings, such as `sync=off`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) settings: String,
     pub(crate) simulated: bool,
     pub(crate) valid: u32,
     pub(crate) invalid: u32,
@@ -43,6 +46,11 @@ pub(crate) struct SystemRunStats {
 }
 
 impl SystemRunStats {
+    /// Returns the release and its settings.
+    pub(super) fn title(&self) -> String {
+        super::with_settings(&self.release, &self.settings)
+    }
+
     /// Returns the number of runs, whatever their verdict.
     pub(crate) fn total(&self) -> u32 {
         self.valid + self.invalid + self.undecided
@@ -66,8 +74,8 @@ pub(crate) fn system_name(argument: &str, release: &str) -> String {
     }
 }
 
-/// Grouping key: whether the runs are simulated, the system, and its release.
-type RunStatsKey = (bool, String, String);
+/// Grouping key: whether the runs are simulated, the system, its release and its settings.
+type RunStatsKey = (bool, String, String, String);
 
 /// Accumulates the statistics of one release.
 #[derive(Default)]
@@ -102,11 +110,12 @@ pub(super) fn tally_by_release<'a>(
             "" => format!("{} {version}", record.system()),
             release => release.to_owned(),
         };
-        tallies.entry((false, record.system().to_owned(), release)).or_default().add_run(record);
+        let key = (false, record.system().to_owned(), release, record.settings.clone());
+        tallies.entry(key).or_default().add_run(record);
     }
     for batch in batches.filter(|batch| !batch.guided) {
         for (system, counts) in &batch.systems {
-            let key = (true, system.clone(), format!("{system} {version}"));
+            let key = (true, system.clone(), format!("{system} {version}"), String::new());
             tallies.entry(key).or_default().add_simulated_batch(counts);
         }
     }
@@ -144,12 +153,13 @@ impl<'a> RunStatsBuilder<'a> {
         add_counts(&mut self.runs.rare, counts.rare.iter().map(|(it, n)| (it, *n)));
     }
 
-    fn into_stats(self, (simulated, system, release): RunStatsKey) -> SystemRunStats {
+    fn into_stats(self, (simulated, system, release, settings): RunStatsKey) -> SystemRunStats {
         let SystemRunStats { valid, invalid, undecided, .. } = self.runs;
         let all = self.runs.total();
         SystemRunStats {
             system,
             release,
+            settings,
             simulated,
             unseen: unseen_state_probability(&self.state_counts, self.n_state_visits),
             rate_at_most: rate_upper_bound(invalid, valid + invalid),

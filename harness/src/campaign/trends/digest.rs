@@ -9,7 +9,7 @@ use squall_checker::verdict::Verdict;
 
 use crate::campaign::fuzz::{
     BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
-    RunPurpose, RunRecord, report, system_name,
+    RunPurpose, RunRecord, report, system_name, with_settings,
 };
 use crate::options::plan::is_cluster_file;
 use crate::report::formatting::plural;
@@ -290,7 +290,8 @@ impl<'a> SystemNames<'a> {
         let by_release =
             by_release.map(|run| (run.system(), system_name(run.system(), &run.release)));
         let by_failure = runs().filter_map(|run| {
-            Some((run.system(), run.group.as_deref()?.split(": ").next()?.to_owned()))
+            let name = run.group.as_deref()?.split(": ").next()?;
+            Some((run.system(), name.strip_suffix(&with_settings("", &run.settings))?.to_owned()))
         });
         // The name in a failure is certain, so it replaces the other.
         SystemNames(by_release.chain(by_failure).collect())
@@ -298,7 +299,8 @@ impl<'a> SystemNames<'a> {
 
     fn name_for_run(&self, record: &RunRecord) -> String {
         let system = record.system();
-        self.0.get(system).cloned().unwrap_or_else(|| system_name(system, ""))
+        let name = self.0.get(system).cloned().unwrap_or_else(|| system_name(system, ""));
+        with_settings(&name, &record.settings)
     }
 }
 
@@ -357,8 +359,9 @@ fn options_without_program(options: &[String]) -> String {
     let mut kept = Vec::new();
     while let Some(arg) = args.next() {
         match arg.as_str() {
-            "--program" => drop(args.next()),
-            arg if arg.starts_with("--program=") => {}
+            // Settings are part of the system's name.
+            "--program" | "--set" => drop(args.next()),
+            arg if arg.starts_with("--program=") || arg.starts_with("--set=") => {}
             arg => kept.push(arg),
         }
     }

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use squall_checker::verdict::Verdict;
 
 use super::digest::{CampaignDigest, FailureExample, relative_path};
-use crate::campaign::fuzz::system_name;
+use crate::campaign::fuzz::{system_name, with_settings};
 use crate::codec;
 use crate::exit::usage;
 use crate::report::formatting::plural;
@@ -60,6 +60,8 @@ struct SummaryFailureEntry {
 struct SummarySystemEntry {
     system: String,
     release: String,
+    #[serde(default)]
+    settings: String,
     simulated: bool,
     valid: u32,
     #[serde(default)]
@@ -130,7 +132,8 @@ impl CampaignSummaryFile {
             masked: Default::default(),
         };
         for system in self.systems {
-            let tested = digest.tested.entry(system_name(&system.system, &system.release));
+            let name = system_name(&system.system, &system.release);
+            let tested = digest.tested.entry(with_settings(&name, &system.settings));
             let tested = tested.or_default();
             // The path of a cluster file stands in for a release that is unknown.
             tested.releases.extend(Some(system.release).filter(|it| *it != system.system));
