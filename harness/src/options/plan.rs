@@ -23,8 +23,8 @@ use squall_node::bugs::Bug;
 use squall_workloads::{self as workloads, RetryPolicy};
 
 pub(crate) use self::cluster_file::is_cluster_file;
-use self::cluster_file::read_cluster_file;
 pub(super) use self::cluster_file::{default_system, read_usual_table};
+use self::cluster_file::{locate_in_usual_table, read_cluster_file};
 pub(crate) use self::file::read_text;
 use self::nodes::{NodeCount, parse_node_count};
 use self::recognize::InputFileKind;
@@ -594,6 +594,11 @@ impl PlanArgs {
     /// # Errors
     /// A usage error if the options are inconsistent.
     pub(crate) fn generate_plan(&self, seed: u64) -> Result<RunPlan> {
+        self.build_plan(seed)
+            .map_err(|it| locate_in_usual_table(&it, self.system_name()).unwrap_or(it))
+    }
+
+    fn build_plan(&self, seed: u64) -> Result<RunPlan> {
         let topology = self.topology.load_topology()?;
         let system = self.system_plan(topology.as_ref())?;
         if self.defaults_to_episodes(&system) {

@@ -9,9 +9,10 @@ use super::file::read_text;
 use super::nodes::apply_usual_nodes;
 use super::recognize::InputFileKind;
 use crate::codec::SourceDocument;
-use crate::exit::usage;
+use crate::exit::{UsageError, usage};
 use crate::options::usual::{check_usual_table, is_usual_field};
 use crate::plan::schedule::profiles::FaultProfile;
+use crate::systems::cluster_file::setting_table::setting_value_text;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings, RunDefaults};
 
 /// The cluster file that is used if no system is named.
@@ -71,6 +72,24 @@ pub(crate) fn read_usual_table(system: &str) -> Option<(RunDefaults, PathBuf)> {
     let file = ClusterFile::from_toml(&read_text(&path, BYTES_MAX).ok()?).ok()?;
     check_usual_table(&file).ok()?;
     Some((file.usual, path.parent()?.to_owned()))
+}
+
+/// Adds the line to a planning error that names an option together with its value in `[usual]`.
+pub(super) fn locate_in_usual_table(error: &anyhow::Error, system: &str) -> Option<anyhow::Error> {
+    let (message, hint) = (error.to_string(), error.downcast_ref::<UsageError>()?.hint());
+    // The errors of an invalid file have their line already.
+    read_usual_table(system)?;
+    let text = read_text(Path::new(system), BYTES_MAX).ok()?;
+    let document = SourceDocument::from_toml(&text).ok()?;
+    let subject = message.split(';').next()?;
+    let words: Vec<&str> = subject.split([' ', '`', ':', ',']).collect();
+    let (field, _) = document.value()["usual"].as_object()?.iter().find(|(field, value)| {
+        let value = setting_value_text(value).unwrap_or_default();
+        words.iter().any(|word| word.trim_start_matches('-').replace('-', "_") == **field)
+            && value.split(',').any(|item| !item.is_empty() && words.contains(&item))
+    })?;
+    let located = document.prefix_error_with_field_location(&format!("`usual.{field}`: {message}"));
+    Some(usage(format!("{system}: {located}"), hint))
 }
 
 /// Adds to an error about an unknown field that it is an option of `squall run`.

@@ -71,6 +71,8 @@ fn errors_name_the_line_and_the_fix() {
         ("[usual]\nretry = 'often'", "none, blind, idempotent"),
         ("[usual]\npcap = 'yes'", "`true` or `false`"),
         ("[usual]\nspines = 2", "--topology"),
+        ("[usual]\nclients = 0", "from 3 to 1000"),
+        ("[usual]\nworkload = 'sett'", "did you mean `set`?"),
         ("[usual]\nr = 2", "does not apply to a cluster file"),
         ("[usual]\nset = { a = 1 }", "no setting `a`"),
         ("\nops_per_key = 2", "belongs in the table `[usual]`"),
