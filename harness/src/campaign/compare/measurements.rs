@@ -1,5 +1,6 @@
 //! Computes the metrics of one run from its verdict, history and node traces.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
+use squall_checker::history::operation::OpFunction;
 use squall_checker::staleness::{
     KAtomicity, RegistersByKey, atomicity, client_of, delta_gamma, session_violations, stale_reads,
 };
@@ -166,7 +168,8 @@ pub(crate) struct StaleReadBucket {
 
 impl StalenessMetrics {
     fn from_history(history: &History, timeline: &Timeline) -> StalenessMetrics {
-        let registers = RegistersByKey::new(history);
+        let written = without_ambiguous_keys(history);
+        let registers = RegistersByKey::new(written.as_ref().unwrap_or(history));
         let (reads, gaps) = (stale_reads(&registers), delta_gamma(&registers));
         let sessions = session_violations(&registers, client_of(history));
         let largest = |gaps: &[u64]| gaps.last().map_or(0.0, |gap_ns| ns_to_ms(*gap_ns));
@@ -200,6 +203,17 @@ impl StalenessMetrics {
             writes_follow_reads: sessions.writes_follow_reads,
         }
     }
+}
+
+/// Removes the keys without a `write` or `cas` from a history with other objects than registers.
+/// An empty set would otherwise pass for a register with an impossible value.
+fn without_ambiguous_keys(history: &History) -> Option<History> {
+    let all = || history.operations.iter();
+    all().find(|it| matches!(it.f, OpFunction::Other(_)))?;
+    let writes = all().filter(|it| matches!(it.f, OpFunction::Write | OpFunction::Cas));
+    let written: HashSet<_> = writes.map(|it| it.key).collect();
+    let operations = all().filter(|it| written.contains(&it.key)).copied().collect();
+    Some(History { operations, doubts: Vec::new(), ..history.clone() })
 }
 
 /// The fields of `verdict.json` that a comparison needs.
@@ -347,6 +361,16 @@ pub(super) fn ns_to_ms(time_ns: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_set_is_not_a_register() {
+        let lines = r#"{"time":1,"type":"invoke","process":0,"f":"add","key":"x","value":1}
+{"time":2,"type":"ok","process":0,"f":"add","key":"x","value":1}
+{"time":3,"type":"invoke","process":0,"f":"read","key":"y","value":null}
+{"time":4,"type":"ok","process":0,"f":"read","key":"y","value":[]}"#;
+        let history = History::read(lines.as_bytes()).unwrap();
+        assert_eq!(measure_history(&history, TraceMetrics::default()).staleness.violations, 0);
+    }
 
     #[test]
     fn a_history_gives_its_figures() {
