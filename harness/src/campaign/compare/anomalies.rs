@@ -31,8 +31,9 @@ pub(super) fn find_allowed_anomaly(mut history: History) -> Option<String> {
     if header.extra == original {
         return None;
     }
-    let findings = check_history(&history, NodeTraceAvailability::Missing).findings;
-    findings.into_iter().find(|it| it.verdict == Verdict::Invalid).map(|it| it.message)
+    let result = check_history(&history, NodeTraceAvailability::Missing);
+    let violation = result.findings.into_iter().find(|it| it.verdict == Verdict::Invalid)?;
+    Some(result.witness.map_or(violation.message, |witness| witness.sentence))
 }
 
 /// Rewrites the header fields of one workload.

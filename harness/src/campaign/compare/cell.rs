@@ -6,6 +6,7 @@ use super::combinations::SettingCombination;
 use super::load::RequestRate;
 use super::measurements::{RunMeasurements, SavedWitnessSummary};
 use super::theory::PredictedGuarantees;
+use crate::plan::schedule::episode::EPISODES;
 use crate::statistics::wilson_interval;
 
 /// The minimum, median and maximum of one metric over several runs.
@@ -57,6 +58,21 @@ pub(crate) struct ComparisonCell {
 }
 
 impl ComparisonCell {
+    /// Returns the name for charts. If it is long, it has only the values of the settings.
+    pub(super) fn short_name(&self) -> String {
+        const CHARS_MAX: usize = 28;
+        let combination = self.combination.iter().filter(|_| self.setting.len() > CHARS_MAX);
+        let names = combination.flat_map(|it| it.settings.keys());
+        let shorten = |text: String, name| text.replacen(&format!(" {name}="), " / ", 1);
+        let text = names.fold(format!(" {}", self.setting), shorten);
+        text.trim_start().trim_start_matches("/ ").to_owned()
+    }
+
+    /// Returns whether a run had a violation, or an anomaly that its guarantee allows.
+    pub(super) fn has_anomaly(&self) -> bool {
+        self.runs.iter().any(|run| run.violated == Some(true) || run.anomaly.is_some())
+    }
+
     /// Returns the number of runs with a violation and the number of conclusive runs.
     pub(crate) fn count_violating_and_conclusive_runs(&self) -> (u32, u32) {
         let count = |violated: Option<bool>| {
@@ -119,6 +135,10 @@ impl ComparisonCell {
     /// requested one even without faults.
     pub(crate) fn unreached_rate(&self) -> Option<RequestRate> {
         const SHARE_MIN: f64 = 0.8;
+        // Episodes begin too early to tell: the clients are still connecting.
+        if self.faults == EPISODES {
+            return None;
+        }
         let requested = self.runs.iter().find_map(|run| run.rate_without_faults)?.requested;
         let sent = self.metric_range(|run| Some(run.rate_without_faults?.sent))?.median;
         (sent < SHARE_MIN * requested as f64).then_some(RequestRate { requested, sent })

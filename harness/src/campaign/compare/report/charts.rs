@@ -50,7 +50,8 @@ pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing>
     }
     let positions: Vec<(f64, f64)> =
         points.iter().map(|(_, ms, stale)| (x(*ms), y(*stale))).collect();
-    let names: Vec<String> = points.iter().map(|(cell, ..)| escape_text(&cell.setting)).collect();
+    let names: Vec<String> =
+        points.iter().map(|(cell, ..)| escape_text(&cell.short_name())).collect();
     let names = strip_common_words(&names);
     let marks = html! {
         @for share in powers_of_ten_in(STALE) {
@@ -77,7 +78,7 @@ pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing>
             (
                 circle(
                     at.0, at.1, 6.0,
-                    if cell.count_violating_and_conclusive_runs().0 > 0 { "hollow" } else { "full" }
+                    if cell.has_anomaly() { "hollow" } else { "full" }
                 )
             )
         }
@@ -161,7 +162,7 @@ fn log_ticks((min, max): (f64, f64)) -> [f64; 4] {
 }
 
 fn cell_label(cell: &ComparisonCell) -> String {
-    truncate_chars(&escape_text(&format!("{}, {}", cell.setting, cell.faults)), 44)
+    truncate_chars(&escape_text(&format!("{}, {}", cell.short_name(), cell.faults)), 44)
 }
 
 /// Plots the share of stale reads against the time since the last write: the measurement, its

@@ -233,8 +233,8 @@ fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
                 }
             }
             ul.legend {
-                li { "● no run had a violation" }
-                li { "○ at least one run had a violation, which is possible even without stale \
+                li { "● no run had an anomaly" }
+                li { "○ at least one run had an anomaly, which is possible even without stale \
                      reads" }
                 li { "dashed line: the Pareto front (no other setting is both faster and less \
                      stale)" }
