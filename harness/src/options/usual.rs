@@ -11,7 +11,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Value, json};
 
-use super::plan::{ParsedRunArgs, PlanArgs, default_system, is_cluster_file, read_usual_table};
+use super::plan::{ParsedRunArgs, PlanArgs, default_system, read_usual_table};
 use super::run_mode::RunModeArgs;
 use super::upgrade::UpgradeArgs;
 use crate::spelling::{did_you_mean, near_miss};
@@ -157,9 +157,9 @@ pub(crate) fn with_usual_options<A: Args>(typed: Vec<OsString>) -> Vec<OsString>
 }
 
 fn usual_arguments(build: fn() -> Command, typed: &[OsString]) -> Option<Vec<OsString>> {
-    // The simulator plans thousands of runs, which should not be parsed twice.
-    let mut words = typed.iter().filter_map(|word| word.to_str());
-    if !words.any(is_cluster_file) && !is_cluster_file(default_system()) {
+    // Campaigns plan thousands of runs, which should not be parsed twice without need.
+    let words = typed.iter().filter_map(|word| word.to_str()).chain([default_system()]);
+    if words.filter_map(read_usual_table).all(|(usual, _)| usual.options.is_empty()) {
         return None;
     }
     let command = build();
