@@ -25,7 +25,8 @@ fn no_other_page_has_a_python_program_that_would_go_untested() {
     let docs = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap().flatten();
     let pages = docs.filter_map(|entry| fs::read_to_string(entry.path()).ok());
     // The programs in models.md are run by tests/commands/model_programs.rs.
-    assert_eq!(pages.map(|page| python_blocks(&page).len()).sum::<usize>(), 5);
+    // The client in shards.md is run by tests/cluster/shards.rs.
+    assert_eq!(pages.map(|page| python_blocks(&page).len()).sum::<usize>(), 6);
 }
 
 #[test]

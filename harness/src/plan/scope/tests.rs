@@ -1,3 +1,5 @@
+//! Tests that faults stay within their role, for generated and hand-written plans.
+
 use serde_json::{Value, json};
 
 use super::*;

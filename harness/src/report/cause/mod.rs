@@ -52,7 +52,7 @@ impl ViolationDiagnosis {
         else {
             return ViolationDiagnosis::default();
         };
-        let timeline = Timeline::from_history(history);
+        let timeline = super::roles::report_timeline(history);
         let symptoms = symptoms::find_symptoms(history, &timeline, result);
         if let Some(witness) = &result.witness {
             let cause = ViolationDiagnosis::from_witness(history, &timeline, result, witness);

@@ -12,7 +12,7 @@ fn named<'a>(table: &str, fields: Vec<(&str, Option<&'a mut String>)>) -> NamedT
     fields.into_iter().filter_map(|(name, text)| Some((format!("{table}{name}"), text?))).collect()
 }
 
-fn of_programs_and_config<'a>(
+fn program_and_config_templates<'a>(
     table: &str,
     programs: &'a mut BTreeMap<String, ProgramTable>,
     config: &'a mut BTreeMap<String, String>,
@@ -51,7 +51,7 @@ impl ClusterFile {
             ("version", self.version.as_mut()),
         ];
         let mut all = named("", own);
-        all.extend(of_programs_and_config("", &mut more.programs, &mut more.config));
+        all.extend(program_and_config_templates("", &mut more.programs, &mut more.config));
         for (name, role) in &mut more.role {
             let table = format!("role.{name}.");
             let own = vec![
@@ -62,7 +62,7 @@ impl ClusterFile {
                 ("leads", role.leads.as_mut()),
             ];
             all.extend(named(&table, own));
-            all.extend(of_programs_and_config(&table, &mut role.programs, &mut role.config));
+            all.extend(program_and_config_templates(&table, &mut role.programs, &mut role.config));
         }
         for (name, fault) in &mut self.fault {
             let steps = vec![
