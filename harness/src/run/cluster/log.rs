@@ -26,7 +26,7 @@ pub(super) async fn pump_log(
     (log, programs): (PathBuf, ProgramFiles),
     tail: Arc<Mutex<LogTail>>,
     clock: RunClock,
-    on_line: impl Fn(&[u8]),
+    on_line: impl Fn(&str, &[u8]),
 ) {
     let Some(mut file) = open_log(log).await else { return };
     let mut program_logs: LiteMap<String, Option<tokio::fs::File>> = LiteMap::new();
@@ -39,7 +39,7 @@ pub(super) async fn pump_log(
             Ok(_) => {}
         }
         let (program, line) = split_tagged_line(&line).unwrap_or(("", &line));
-        on_line(line.trim_ascii_end());
+        on_line(program, line.trim_ascii_end());
         let (mut text, now_ns) = (String::from_utf8_lossy(line), clock.now_ns());
         if !program.is_empty() {
             if !program_logs.contains_key(program) {

@@ -95,7 +95,7 @@ impl NodeCluster {
     }
 
     /// Matches one line of a node's log against the rules, and records any match in the history.
-    pub(super) fn scan_log_line(&self, node: &str, line: &[u8]) {
+    pub(super) fn scan_log_line(&self, node: &str, program: &str, line: &[u8]) {
         if let Some(call) = line.strip_prefix(UNMOVED_WAIT.as_bytes()) {
             let call = String::from_utf8_lossy(call);
             return self
@@ -107,6 +107,12 @@ impl NodeCluster {
         if forbidden.is_none() && leads.is_none() {
             return;
         }
+        // Each role and each program holds its own elections.
+        let role = self.role_of(node).map_or("", |role| &role.name);
+        let owners = [role, program].into_iter().filter(|it| !it.is_empty()).map(str::to_owned);
+        let leads = leads.map(|(group, term)| {
+            (owners.chain(group).reduce(|path, name| format!("{path}/{name}")), term)
+        });
         let (exit_expected, may_be_out) = self.with_state(node, |node| {
             let process = node.process.as_ref();
             let exit_expected =

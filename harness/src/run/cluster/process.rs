@@ -77,7 +77,7 @@ impl NodeCluster {
             (slot.log.clone(), self.program_files(node)),
             Arc::clone(&slot.tail),
             self.clock.clone(),
-            move |line| cluster.scan_log_line(&node_name, line),
+            move |program, line| cluster.scan_log_line(&node_name, program, line),
         ));
         let mut output = BufReader::new(stdout.take(64)).lines();
         let limit = AdaptiveDeadline::for_processes(LAUNCH_TIMEOUT, child.id());

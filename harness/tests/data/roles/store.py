@@ -53,6 +53,8 @@ if MODE == "gateway" and not Path("started").exists():
     assert forward("GET", "/", None)[0] == 200, "the server must start first"
     Path("started").touch()
 print("started as", MODE)
+if os.environ["INDEX"] == "1":
+    print("leads term 1")
 http.server.ThreadingHTTPServer.request_queue_size = 128
 address = (os.environ["IP"], int(os.environ["PORT"]))
 http.server.ThreadingHTTPServer(address, Handler).serve_forever()

@@ -11,6 +11,7 @@ use super::{EpisodeComposer, EpisodeRecipe, is_power_failure};
 use crate::plan::RunPlan;
 use crate::plan::schedule::aim::FaultAim;
 use crate::seed::{generator, shuffle};
+use crate::systems::roles::NodeProgram;
 
 /// The fault kinds that an episode uses on a single program.
 const PROGRAM_KINDS: [&str; 2] = ["kill", "pause"];
@@ -53,8 +54,8 @@ impl EpisodeComposer<'_> {
         let aim = &turns.aims[turns.n_taken % turns.aims.len()];
         turns.n_taken += 1;
         self.aim_at(aim);
-        match aim.program {
-            Some(_) => self.program_outage(),
+        match aim.program.as_ref().and_then(|name| aim.role.program(name)) {
+            Some(program) => self.program_outage(program),
             None if is_first_round => self.first_outage(aim).or_else(|| self.compose()),
             None => self.compose(),
         }
@@ -82,13 +83,14 @@ impl EpisodeComposer<'_> {
 
     /// Stops one program. Its node may go on serving, so no event tells when the store has reacted,
     /// and the fault usually lasts as long as a slow failover.
-    fn program_outage(&mut self) -> Option<AddedStep> {
+    fn program_outage(&mut self, program: &NodeProgram) -> Option<AddedStep> {
         let fallback = PROGRAM_KINDS.into_iter().find(|kind| self.mix.allows(kind))?;
         let kind =
             self.draw(|kind| PROGRAM_KINDS.contains(&kind)).unwrap_or_else(|| fallback.into());
         let scope = self.leader_or_follower(80);
         let step = self.add(&kind, scope, self.start);
-        if scope != LEADER || self.percent() < 30 {
+        let is_restarted_by_parent = kind == "kill" && program.started_by.is_some();
+        if is_restarted_by_parent || scope != LEADER || self.percent() < 30 {
             self.steps.end_after(&step, self.steps.share_of_failover(5..=50));
         }
         Some(step)
