@@ -43,7 +43,7 @@ fn a_fault_hits_one_program_and_clients_use_only_their_role() {
         |name| read(&squall, &format!("nodes/n1/programs/{name}.log")).matches(" started").count();
     assert_eq!((n_starts("server"), n_starts("agent")), (1, 2));
     let lines = history(&squall);
-    let killed = lines.iter().find_map(|line| line.pointer("/value/probe/n_processes"));
+    let killed = lines.iter().find_map(|line| line.pointer("/value/probe/killed/n_processes"));
     assert_eq!(killed, Some(&json!(1)), "the agent's daemon is a program of its own");
     let uses = |node: &str| lines.iter().any(|it| it["process"].is_number() && it["node"] == node);
     assert_eq!(["n1", "n2", "n3"].map(uses), [false, true, true]);
@@ -71,7 +71,7 @@ fn a_fault_on_a_program_is_replayed_from_a_history_and_from_a_pack() {
     let Some(squall) = setup_or_skip(&CLUSTER_FILE.replace("durable", "forgetful")) else { return };
     run(&squall, "run db/db.toml --seed 1 --time 4s --faults kill@server --nodes gateway=1", 1);
     fs::write(squall.dir().join("bare.jsonl"), read(&squall, "history.jsonl")).expect("a copy");
-    run(&squall, "pack latest --out run.tar.gz", 0);
+    run(&squall, "pack latest --to run.tar.gz", 0);
     let replay = |source: &str| {
         run(&squall, &format!("replay {source} --runs 1"), 1);
         assert!(read(&squall, "history.jsonl").contains(r#""down":["n1/server"]"#), "{source}");

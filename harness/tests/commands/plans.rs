@@ -73,10 +73,29 @@ fn toml_examples() -> Vec<String> {
                 "[demo]",
                 "[promises]",
                 "[usual]",
+                "[settings]",
+                // These injections are tested with the cluster file of their page.
+                "cut_from =",
+                "group =",
             ];
             !parts.iter().any(|it| example.contains(it))
         })
         .collect()
+}
+
+#[test]
+fn the_examples_for_roles_and_groups_fit_the_cluster_file_of_their_page() {
+    let squall = Squall::new();
+    for page in ["roles", "shards"] {
+        let text = fs::read_to_string(format!("{PAGES}/{page}.md")).expect("a page");
+        let mut blocks = text.split("```").filter_map(|block| block.strip_prefix("toml\n"));
+        fs::write(squall.dir().join("db.toml"), blocks.next().expect("a cluster file"))
+            .expect("a file");
+        let empty = squall.run(&["plan", "db.toml", "--faults=none", "--toml"]);
+        assert_eq!(exit_code(&empty), 0, "{}", empty.text());
+        let plan = empty.stdout.replace("schedule = []", "") + blocks.last().expect("an injection");
+        assert_eq!(load_plan(&squall, "plan.toml", plan.as_bytes()), Ok(()), "{page}");
+    }
 }
 
 #[test]

@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_name_from_another_place_is_never_proposed() {
-        for bottom in ["[env]", "[services.a]", "kil = 1", "[usual]\nbind = 'kil'"] {
+        for bottom in ["[env]", "[machines.a]", "kil = 1", "[usual]\nbind = 'kil'"] {
             let error = error("", bottom);
             assert!(
                 error.contains("expected one of") && !error.contains("did you mean"),
