@@ -12,16 +12,20 @@ const CLIENT: &str = "client = 'python3 store.py client'";
 
 fn write_sharded_store(squall: &Squall, fields: &str) {
     require_python();
-    fs::write(squall.dir().join("store.py"), include_str!("../data/sharded_store.py")).unwrap();
+    fs::write(squall.dir().join("store.py"), include_str!("../data/sharded_store.py"))
+        .expect("the test directory is usable");
     let file = format!("port = 8080\nrun = 'exec python3 $FILES/store.py'\n{fields}");
-    fs::write(squall.dir().join("store.toml"), file).unwrap();
+    fs::write(squall.dir().join("store.toml"), file).expect("the test directory is usable");
 }
 
 /// Runs four nodes, of which n4 only redirects, and asserts that each key was served by one node.
 fn run_and_assert_one_owner_per_key(squall: &Squall) -> String {
     let report = run_store(squall, "--nodes 4 --clients 4 --time 2s --faults none", 0);
-    let history = fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
-    let events = history.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let history = fs::read_to_string(squall.latest().join("history.jsonl"))
+        .expect("the test directory is usable");
+    let events = history
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).expect("the history is JSON"));
     let mut owners = BTreeMap::new();
     for event in events.filter(|event| event["type"] == "ok") {
         let owner = owners.entry(event["key"].to_string()).or_insert(event["node"].clone());
