@@ -44,9 +44,9 @@ fn a_read_of_null_after_a_write() {
       process 1 finished writing 16 at 1.150 s, but a read that process 5 began later, at 1.207 s, found no value
       the register had no value only before the first write
 
-      invoked  returned  process  node  operation         lines
-      1.100 s  1.150 s   1        n1    write 16          1, 2
-      1.207 s  1.209 s   5        n5    read -> no value  3, 4
+      invoked  returned  process  node  operation     lines
+      1.100 s  1.150 s   1        n1    write 16      1, 2
+      1.207 s  1.209 s   5        n5    read -> null  3, 4
     ");
 }
 
@@ -135,9 +135,9 @@ fn times_are_shown_as_finely_as_they_must_be() {
       process 1 finished writing 1 at 1.000000450 s, but a read that process 2 began later, at 1.000000451 s, found no value
       the register had no value only before the first write
 
-      invoked        returned       process  node  operation         lines
-      1.000000001 s  1.000000450 s  1        -     write 1           1, 2
-      1.000000451 s  1.000000999 s  2        -     read -> no value  3, 4
+      invoked        returned       process  node  operation     lines
+      1.000000001 s  1.000000450 s  1        -     write 1       1, 2
+      1.000000451 s  1.000000999 s  2        -     read -> null  3, 4
     ");
 }
 

@@ -17,7 +17,7 @@ pub(super) fn describe_operation(operation: &WitnessRow) -> String {
         && seen.starts_with(|first: char| first == '-' || first == '{' || first.is_ascii_digit());
     let text = match operation.f.as_str() {
         "write" | "put" if argument == "null" => "delete".to_owned(),
-        "read" | "get" if is_ok && seen == "null" => format!("{f} -> no value"),
+        "read" | "get" if is_ok && seen == "null" => format!("{f} -> null"),
         "cas" => describe_cas(operation.asked.as_deref().unwrap_or(&operation.value)),
         "upsert" if is_ok => format!("{f} {argument} -> {seen}"),
         "acquire" if is_ok && has_result => format!("{f} -> {seen}"),
