@@ -94,10 +94,10 @@ const SNAPSHOT_BUG_RUN: [&str; 11] = [
 #[ignore = "slow: runs a real cluster"]
 fn a_trace_violation_stops_the_run_and_the_final_check_confirms_it() {
     let Some(squall) = sandbox_or_skip() else { return };
-    // Uses registers, because set reads often reveal this bug as early as the traces do.
+    // The clients only write, so no client history can reveal the bug before the traces do.
     // No node is killed, because a node that is down at the violation cannot be frozen.
     let more = ["--workload", "register", "--hold", "10m", "--faults", "partition,pause"];
-    let run = squall.run(&[&SNAPSHOT_BUG_RUN[..], &more].concat());
+    let run = squall.run(&[&SNAPSHOT_BUG_RUN[..], &more, &["--reads", "0"]].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(
         run.stdout.contains(
