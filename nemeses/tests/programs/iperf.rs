@@ -161,21 +161,34 @@ const UDP_OPTIONS: [&str; 8] = ["-u", "-b", "8M", "-l", "1000", "-t", "1", "--ge
 /// started, because iperf3 sends its first datagram once and waits for the response.
 ///
 /// The run is repeated if iperf3 did not keep its rate of 100 datagrams per interval. After a stall
-/// it sends its whole backlog at once, which overflows queues.
+/// it sends its whole backlog at once, which overflows queues. It is also repeated if the server
+/// was too slow to empty its socket, because iperf3 counts those datagrams as lost on the link.
 fn measure_udp_loss(cluster: &NetworkFixture, iperf3: &Path, change_link: impl Fn()) -> (u32, u32) {
     let is_steady = |counts: &[(u32, u32)]| {
         counts.iter().map(|interval| interval.1).sum::<u32>() > 300
             && counts.iter().all(|interval| interval.1 < 200)
     };
-    let mut counts = udp_loss_per_interval(cluster, iperf3, &change_link);
-    for _ in 0..8 {
-        if is_steady(&counts) {
+    let mut counts = Vec::new();
+    for attempt in 0..20 {
+        if attempt > 0 {
+            heal_links(cluster);
+        }
+        let overflows = socket_overflows(cluster);
+        counts = udp_loss_per_interval(cluster, iperf3, &change_link);
+        if is_steady(&counts) && socket_overflows(cluster) == overflows {
             break;
         }
-        heal_links(cluster);
-        counts = udp_loss_per_interval(cluster, iperf3, &change_link);
     }
     counts.iter().fold((0, 0), |sum, interval| (sum.0 + interval.0, sum.1 + interval.1))
+}
+
+/// Returns how many datagrams reached n2 and were dropped there because their socket was full.
+fn socket_overflows(cluster: &NetworkFixture) -> u64 {
+    let read = || std::fs::read_to_string("/proc/thread-self/net/snmp").unwrap();
+    let snmp = cluster.star.on_node("n2", read);
+    let mut rows = snmp.lines().filter(|line| line.starts_with("Udp:")).map(str::split_whitespace);
+    let mut counters = rows.next().unwrap().zip(rows.next().unwrap());
+    counters.find(|(name, _)| *name == "RcvbufErrors").unwrap().1.parse().unwrap()
 }
 
 /// Returns the datagrams lost and sent in each reporting interval of one UDP run.
