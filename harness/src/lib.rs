@@ -52,6 +52,7 @@ pub mod run;
 #[doc(hidden)]
 pub mod sandbox;
 pub(crate) mod seed;
+mod server_url;
 pub mod sim;
 mod spelling;
 pub(crate) mod statistics;

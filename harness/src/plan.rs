@@ -10,6 +10,7 @@ mod defaults;
 pub(crate) mod feeds;
 mod injections;
 mod kinds;
+pub(crate) mod listings;
 mod mixed;
 mod node_order;
 mod replay;

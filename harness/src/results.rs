@@ -75,7 +75,15 @@ pub struct RunDirectory {
     root: PathBuf,
 }
 
+/// File name of the manifest of an archive, inside its run directory.
+pub(crate) const PACK_MANIFEST_FILE: &str = "pack.json";
+
 impl RunDirectory {
+    /// Returns whether the run was unpacked from an archive, and so may be someone else's.
+    pub(crate) fn is_unpacked(&self) -> bool {
+        self.root.join(PACK_MANIFEST_FILE).is_file()
+    }
+
     /// Creates the directory `<UTC time>-<system>-seed<seed>[-k]` in `out_dir`, which is created if
     /// needed, and points `latest` at it.
     ///

@@ -160,6 +160,9 @@ pub enum TransactionPurpose {
     /// A wrapper around one queue or lock operation. The history records the operation itself, such
     /// as an `enqueue`, rather than a transaction.
     Alone,
+    /// A listing of registers, which need not be atomic. The history records a separate read of
+    /// each key, lasting for the whole listing.
+    Listing,
 }
 
 /// Micro-operations that execute atomically. Cloning is cheap, because they are shared.
@@ -202,6 +205,12 @@ impl ClientTransaction {
             micro_ops,
             purpose: TransactionPurpose::Balances { opening: opening_balance },
         }
+    }
+
+    /// Creates a listing that reads the registers `keys`.
+    pub fn listing(keys: impl IntoIterator<Item = Arc<str>>) -> ClientTransaction {
+        let micro_ops = keys.into_iter().map(|key| ClientMicroOp::Read { key }).collect();
+        ClientTransaction { micro_ops, purpose: TransactionPurpose::Listing }
     }
 
     /// Wraps a single queue or lock operation.
@@ -254,7 +263,7 @@ impl fmt::Display for ClientTransaction {
         if let (TransactionPurpose::Alone, [micro_op]) = (&self.purpose, &*self.micro_ops) {
             return micro_op.fmt(f);
         }
-        f.write_str("txn")?;
+        f.write_str(if self.purpose == TransactionPurpose::Listing { "list" } else { "txn" })?;
         for (index, micro_op) in self.micro_ops.iter().enumerate() {
             write!(f, "{} {micro_op}", if index == 0 { "" } else { "," })?;
         }

@@ -123,6 +123,10 @@ pub(super) struct CompareArgs {
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
+    /// Compare the settings of an already running cluster, which a URL or a cluster file names
+    #[arg(long, conflicts_with = "program")]
+    live: bool,
+
     /// Keep the directory of every run. By default, only the first run with a violation is kept for
     /// each table row
     #[arg(long)]
@@ -206,13 +210,19 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
     let mut faults: Vec<String> = args.profiles.iter().map(|it| it.replace('+', ",")).collect();
     if faults.is_empty() {
         faults = vec!["none".into(), profiles::DEFAULT.into()];
-        if compares_settings || files.first().is_some_and(|file| file.usual.faults.is_some()) {
+        if args.live
+            || compares_settings
+            || files.first().is_some_and(|file| file.usual.faults.is_some())
+        {
             let first = parse_run_args(&configurations[0].args)?;
             if first.upgrade.upgrade_from.is_some() {
                 first.plan.keep_default_faults_at_fixed_times();
             }
             first.plan.generate_plan(seed)?;
             first.plan.faults_spec().clone_into(&mut faults[1]);
+            if args.live && files.iter().all(|file| file.fault.is_empty()) {
+                faults.pop();
+            }
             faults.dedup();
         }
     }
@@ -230,7 +240,15 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
         seed,
         out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
         keep_runs: args.keep_runs,
+        is_live: args.live,
     };
+    for variant in &options.variants {
+        let mut plan = plan_from_args(&variant.args)?;
+        super::live::validate_live_flag(&plan, args.live)?;
+        if args.live {
+            super::live::check_servers(&mut plan)?;
+        }
+    }
     if args.time.is_none() {
         options.time_ms = time_ms.max(options.longest_default_duration_ms());
     }

@@ -82,6 +82,8 @@ enum ClusterTemplate {
     Redis,
     /// Redis with Sentinel for failover
     Sentinel,
+    /// Redis Cluster with three shards
+    RedisCluster,
     /// PostgreSQL with replicas
     Postgres,
     /// PostgreSQL with failover to a standby
@@ -90,6 +92,10 @@ enum ClusterTemplate {
     Patroni,
     /// SeaweedFS: masters, volume servers and a filer
     Seaweedfs,
+    /// An S3 store, with SeaweedFS as the example
+    S3,
+    /// One MySQL or MariaDB server
+    Mysql,
     /// MariaDB with Galera
     Galera,
     /// ZooKeeper
@@ -147,15 +153,18 @@ fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
             ]
         }
         Some(ClusterTemplate::Etcd) => vec![file!("etcd.toml"), file!("etcd-client.py")],
-        Some(ClusterTemplate::Redis) => vec![file!("redis.toml"), file!("redis-client.py")],
-        Some(ClusterTemplate::Sentinel) => vec![file!("sentinel.toml"), file!("redis-client.py")],
+        Some(ClusterTemplate::Redis) => vec![file!("redis.toml")],
+        Some(ClusterTemplate::RedisCluster) => vec![file!("redis-cluster.toml")],
+        Some(ClusterTemplate::Sentinel) => vec![file!("sentinel.toml")],
         Some(ClusterTemplate::Postgres) => {
-            vec![file!("postgres.toml"), file!("postgres-client.py")]
+            vec![file!("postgres.toml"), file!("postgres-feed.py")]
         }
-        Some(ClusterTemplate::Standby) => vec![file!("standby.toml"), file!("postgres-client.py")],
-        Some(ClusterTemplate::Patroni) => vec![file!("patroni.toml"), file!("patroni-client.py")],
+        Some(ClusterTemplate::Standby) => vec![file!("standby.toml")],
+        Some(ClusterTemplate::Patroni) => vec![file!("patroni.toml")],
         Some(ClusterTemplate::Seaweedfs) => vec![file!("seaweedfs.toml")],
-        Some(ClusterTemplate::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
+        Some(ClusterTemplate::Galera) => vec![file!("galera.toml")],
+        Some(ClusterTemplate::Mysql) => vec![file!("mysql.toml")],
+        Some(ClusterTemplate::S3) => vec![file!("s3.toml")],
         Some(ClusterTemplate::Zookeeper) => {
             vec![file!("zookeeper.toml"), file!("zookeeper-client.py")]
         }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 use squall_checker::history::mark::EndReason;
 
-use crate::exit::usage;
+use crate::exit::{self, usage};
 use crate::plan::RunPlan;
 use crate::report::stdout;
 use crate::results::{RunDirectory, results_error_to_anyhow};
@@ -17,20 +17,34 @@ use crate::run::live::ledger::{
 };
 use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
+use crate::server_url::{ServerUrl, credentials};
 use crate::supervise::{SignalReceiver, spawn_unblocked};
+use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Checks that `--live` is given if, and only if, the plan targets an already running cluster.
 pub(super) fn validate_live_flag(plan: &RunPlan, live: bool) -> Result<()> {
     let settings = plan.system.settings();
     match (settings.is_existing_cluster(), live) {
-        (true, false) => Err(usage(
-            format!(
-                "{} is an already running cluster, which Squall does not modify by default",
-                plan.system.name()
-            ),
-            "add `--live` to allow Squall to write keys that start with `squall-` and to inject \
-             the faults that the cluster file defines",
-        )),
+        (true, false) => {
+            let url = existing_cluster_settings(&plan.system)?.cluster.server_url();
+            Err(usage(
+                format!(
+                    "{} is an already running cluster, which Squall does not modify by default",
+                    url.as_deref().unwrap_or(plan.system.name())
+                ),
+                match url {
+                    Some(_) => {
+                        "add `--live` to allow Squall to create tables or keys that start \
+                         with `squall`, which it removes afterwards"
+                    }
+                    None => {
+                        "add `--live` to allow Squall to write keys that start with `squall-` \
+                         and to inject the faults that the cluster file defines"
+                    }
+                },
+            ))
+        }
         (false, true) => Err(usage(
             format!(
                 "--live needs an already running cluster, but Squall starts {} itself",
@@ -51,7 +65,8 @@ pub(super) fn validate_live_flag(plan: &RunPlan, live: bool) -> Result<()> {
 }
 
 fn validate_rate(plan: &RunPlan) -> Result<()> {
-    let rate = plan.workload.options().rate;
+    let is_unlimited = plan.workload.component_workloads().iter().any(|it| it.options().rate == 0);
+    let rate = if is_unlimited { 0 } else { plan.workload.total_rate() };
     match plan.system.settings().ops_per_second_max() {
         Some(limit) if rate == 0 || rate > limit => Err(usage(
             format!(
@@ -64,21 +79,105 @@ fn validate_rate(plan: &RunPlan) -> Result<()> {
     }
 }
 
-/// Executes a run against a live cluster and records its history, without checking it.
-pub(super) fn record_live_run(plan: &RunPlan, out: &Path) -> Result<RunDirectory> {
-    let settings = existing_cluster_settings(&plan.system)?;
-    let nodes = &settings.cluster.nodes;
+/// Lets the credentials in the environment go to the plan's servers. Call it only if the user named
+/// them on the command line, by a URL or a cluster file.
+pub(super) fn allow_environment_credentials(plan: &RunPlan) {
+    if let Ok(ClusterFileSettings { cluster, .. }) = existing_cluster_settings(&plan.system)
+        && let Some(login) = cluster.login()
+    {
+        credentials::allow_environment(login, &cluster.server_addresses());
+    }
+}
+
+/// Applies `--server`, with which the user names the servers of a saved run.
+pub(super) fn confirm_servers(plan: &RunPlan, url: Option<&str>) -> Result<()> {
+    let Some(url) = url else { return Ok(()) };
+    let named = ServerUrl::parse(url).map_err(|why| usage(format!("--server: {why}"), ""))?;
+    let cluster = &existing_cluster_settings(&plan.system)?.cluster;
+    let is_named =
+        |address: &String| named.addresses.iter().any(|it| it.eq_ignore_ascii_case(address));
+    match cluster.server_url() {
+        None => Err(usage("--server needs a run with a built-in client", "remove the option")),
+        Some(_)
+            if cluster.login() == Some((named.protocol, named.user.as_deref()))
+                && cluster.server_addresses().iter().all(is_named) =>
+        {
+            allow_environment_credentials(plan);
+            Ok(())
+        }
+        Some(tested) => Err(usage(
+            format!("--server: the run tested {tested}, not {url}"),
+            "to run its plan on another server, give that URL and `--plan` to `squall run`",
+        )),
+    }
+}
+
+fn settings_mut(plan: &mut RunPlan) -> Result<&mut ClusterFileSettings> {
+    match &mut plan.system {
+        SystemPlan::ClusterFile(settings) => Ok(settings),
+        _ => anyhow::bail!("a live run needs a cluster file or a URL"),
+    }
+}
+
+/// Checks that the servers which the user named can be tested, and leaves nothing on them.
+pub(super) fn check_servers(plan: &mut RunPlan) -> Result<()> {
+    allow_environment_credentials(plan);
+    let settings = settings_mut(plan)?;
+    if settings.cluster.setup.is_some() {
+        return Ok(());
+    }
+    settings.prepare_running_servers()?;
+    settings.clean_up_running_servers()
+}
+
+/// Executes a run against a live cluster, and calls `check` for its exit code. Then removes what a
+/// built-in client has created, unless the run found a violation or `keeps_data` is set.
+pub(super) fn run_live(
+    mut plan: RunPlan,
+    (out, keeps_data): (&Path, bool),
+    check: &dyn Fn(RunDirectory) -> Result<u8>,
+) -> Result<u8> {
+    let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes.clone();
     let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for that run to finish");
     let _claim = NodeLocks::acquire(nodes, LockHolder::Run).map_err(refuse)?;
     drop(NodeLocks::acquire(nodes, LockHolder::Worker).map_err(refuse)?);
     let signals = SignalReceiver::install()?;
+    heal_earlier_runs(&plan, &signals)?;
+    settings_mut(&mut plan)?.prepare_running_servers()?;
+    let settings = existing_cluster_settings(&plan.system)?;
+    let data = settings.cluster.describe_live_data();
+    if let Some(data) = &data {
+        let rate = plan.workload.total_rate();
+        stdout::print_note(&format!("using {data}, at up to {rate} operations per second"));
+    }
+    let recorded = record_live_run(&plan, out, &signals);
+    drop(signals);
+    let result = recorded.and_then(check);
+    let Some(data) = data else { return result };
+    if keeps_data || matches!(result, Ok(exit::INVALID)) {
+        stdout::print_note(&format!("kept {data} for inspection; remove them when you are done"));
+    } else if let Err(error) = settings.clean_up_running_servers() {
+        stdout::print_note(&format!("cannot remove {data}: {error:#}; remove them by hand"));
+    }
+    result
+}
+
+/// Heals the faults that earlier runs left active on the plan's nodes.
+fn heal_earlier_runs(plan: &RunPlan, signals: &SignalReceiver) -> Result<()> {
+    let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes;
     for earlier_nodes in find_unhealed_clusters(nodes)? {
         let ledger = FaultLedger::open(&earlier_nodes)?;
         let Some(leftover) = ledger.unhealed_faults() else { continue };
         stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
         ledger.update_fault_commands(&plan.system)?;
-        heal_leftover_faults(&signals, &earlier_nodes)?;
+        heal_leftover_faults(signals, &earlier_nodes)?;
     }
+    Ok(())
+}
+
+/// Executes a run against a live cluster and records its history, without checking it.
+fn record_live_run(plan: &RunPlan, out: &Path, signals: &SignalReceiver) -> Result<RunDirectory> {
+    let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes;
     let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
         .map_err(results_error_to_anyhow)?;
     let root = std::fs::canonicalize(dir.root()).context("cannot find the run directory")?;
@@ -92,7 +191,7 @@ pub(super) fn record_live_run(plan: &RunPlan, out: &Path) -> Result<RunDirectory
     // A worker that was killed, or failed to heal a fault, has left the fault active.
     if let Some(leftover) = FaultLedger::open(nodes)?.unhealed_faults() {
         stdout::print_note(&format!("{}; healing it now", describe_unhealed_faults(&leftover)));
-        if let Err(error) = heal_leftover_faults(&signals, nodes) {
+        if let Err(error) = heal_leftover_faults(signals, nodes) {
             stdout::print_note(&format!("{error:#}; the next run will try again"));
         }
     }
@@ -140,6 +239,7 @@ fn spawn_worker(args: &[&std::ffi::OsStr]) -> Result<(Child, std::process::Child
     use std::os::unix::process::CommandExt;
     let mut command = Command::new("/proc/self/exe");
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
+    credentials::pass_to_child(&mut command);
     let mut child = spawn_unblocked(&mut command).context("cannot start the run's process")?;
     let lifeline = child.stdin.take().context("cannot open a pipe to the run's process")?;
     Ok((child, lifeline))

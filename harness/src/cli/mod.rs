@@ -289,7 +289,7 @@ struct DoctorArgs {
 
 /// Parses the command line, runs the subcommand and returns the exit code.
 pub fn main() -> ExitCode {
-    let argv: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    let argv: Vec<std::ffi::OsString> = crate::server_url::credentials::process_arguments();
     if let Some(args) = check::CheckArgs::parse_fast_path(&argv) {
         return run_and_report(|| check::run_check(&args));
     }

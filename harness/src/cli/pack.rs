@@ -21,7 +21,7 @@ use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
 use crate::results::{CheckInput, RunDirectory};
 use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFileSettings;
+use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 use crate::systems::program::{TestedProgram, sha256};
 
 /// Arguments of `squall pack`.
@@ -176,7 +176,10 @@ fn cluster_file_to_pack(recorded: &ClusterFileSettings, dir: &Path) -> (PathBuf,
     let default = || format!("{}.toml", recorded.name.replace('/', "-")).into();
     let name = name.map_or_else(default, PathBuf::from);
     let text = match found {
-        Some((path, true)) => codec::read_file(path).ok(),
+        // The run's copy has no credentials.
+        Some((path, true)) => codec::read_file(path).ok().filter(|text| {
+            ClusterFile::from_toml(text).is_ok_and(|mut file| !file.move_credentials_to_memory())
+        }),
         Some((path, false)) => {
             let path = path.display();
             stdout::print_note(&format!(

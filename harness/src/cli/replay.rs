@@ -108,6 +108,11 @@ pub(super) struct ReplayArgs {
     #[arg(long, conflicts_with_all = ["exact", "program"])]
     live: bool,
 
+    /// With `--live` and a built-in client: name the run's servers, so that they get the password in
+    /// this URL or in an environment variable such as `PGPASSWORD`
+    #[arg(long, value_name = "URL", requires = "live")]
+    server: Option<String>,
+
     /// Print the plan instead of running it
     #[arg(long, conflicts_with_all = ["runs", "until_fail", "fixed"])]
     print_plan: bool,
@@ -311,6 +316,7 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     }
     if !runs_nothing {
         original.check_live_flag(is_live)?;
+        super::live::confirm_servers(&original.plan, args.server.as_deref())?;
     }
     if !runs_nothing && !args.exact {
         network::adapt_replay_to_host(&mut original.plan);
@@ -334,6 +340,7 @@ fn failure_rate_before_fix(
         let is_measured = |run: &RunDirectory| saved_rate(run).is_some_and(|rate| rate.hits > 0);
         let replay = |run: &Path| {
             let mut command = SquallCommand::new("replay").path(run).flag_if("--live", args.live);
+            command = args.server.iter().fold(command, |it, url| it.option("--server", url));
             if args.out != Path::new("results") {
                 command = command.path_option("--out", &args.out);
             }

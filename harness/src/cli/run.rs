@@ -71,9 +71,13 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     mode: RunModeArgs,
 
-    /// Test an already running cluster, whose addresses are in the `nodes` field of the cluster file
+    /// Test an already running cluster, which a URL or the `nodes` field of the cluster file names
     #[arg(long, conflicts_with_all = ["stop_on_violation", "program", "exact"])]
     live: bool,
+
+    /// With `--live` and a built-in client: keep the run's tables or keys even without a violation
+    #[arg(long, requires = "live")]
+    keep_data: bool,
 
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
@@ -175,6 +179,10 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     }
     let mut first = args.plan_for_first_run()?;
     live::validate_live_flag(&first, args.live)?;
+    // The servers of a plan file may be someone else's choice.
+    if args.plan.is_none() || args.plan_args.names_system() {
+        live::allow_environment_credentials(&first);
+    }
     let program = args.program.program_for_run(&first.system)?;
     if args.plan.is_none() {
         args.upgrade.add_to_plan(&mut first, program.as_ref())?;
@@ -188,9 +196,10 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.live {
         stdout::print_note(&format!("seed {}", first.seed));
         args.plan_args.print_expected_duration(&first);
-        let dir = live::record_live_run(&first, &args.out)?;
-        dir.save_typed_arguments(&args.typed_arguments());
-        return check_run_and_print_verdict(dir);
+        return live::run_live(first, (&args.out, args.keep_data), &|dir| {
+            dir.save_typed_arguments(&args.typed_arguments());
+            check_run_and_print_verdict(dir)
+        });
     }
     if args.mode.exact {
         args.print_plan_notes(&first);
@@ -514,7 +523,8 @@ fn child_run_spec(plan: &RunPlan, args: &RunArgs) -> ChildRunSpec {
     let faults_arg =
         args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults_spec()));
     let program = args.program.program.as_deref().map(program::program_arg);
-    let live = args.live.then(|| "--live".to_owned());
+    let flags = [("--live", args.live), ("--keep-data", args.keep_data)];
+    let live = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
     let verbose = args.mode.verbose.then(|| "--verbose".to_owned());
     let run_args = hold.into_iter().flatten().chain(live).chain(verbose).chain(faults_arg);
     let typed = format!("--typed={}", codec::to_json(&args.typed_arguments()));

@@ -52,6 +52,11 @@ pub(super) struct ShrinkArgs {
     #[arg(long, conflicts_with_all = ["simulator", "program", "jobs"])]
     live: bool,
 
+    /// With `--live` and a built-in client: name the run's servers, so that they get the password in
+    /// this URL or in an environment variable such as `PGPASSWORD`
+    #[arg(long, value_name = "URL", requires = "live")]
+    server: Option<String>,
+
     /// Directory for the minimized plan and the intermediate steps; repeating the command resumes
     /// from there [default: results/shrink-RUN]
     #[arg(long, value_name = "DIR")]
@@ -100,6 +105,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         original.locate_cluster_dir(&args.cluster_dir, &input, needs)?;
         original.show_commands(&input, &args.program);
         original.check_live_flag(args.live)?;
+        super::live::confirm_servers(&original.plan, args.server.as_deref())?;
         super::network::adapt_replay_to_host(&mut original.plan);
     }
     original.omissions.iter().for_each(|what| {

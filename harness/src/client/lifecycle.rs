@@ -150,6 +150,28 @@ impl ClientOperationTracker {
         self.process
     }
 
+    /// Returns the process ID for one of several reads that the client has in flight at once. The
+    /// first is its own. The others belong to the same client, and are beyond any that it can reach.
+    pub(crate) fn concurrent_process(&self, position: u64) -> u64 {
+        const FIRST_SPARE_ROUND: u64 = 100_000_000;
+        let ClientIndex { number, of } = self.index;
+        match position {
+            0 => self.process,
+            _ => u64::from(number) + u64::from(of) * (FIRST_SPARE_ROUND + position),
+        }
+    }
+
+    /// Records the outcome of a read that is never retried.
+    pub(crate) fn record_only_attempt(
+        &mut self,
+        request: &StoreRequest,
+        outcome: &ClientOutcome,
+        was_sent: bool,
+    ) {
+        self.record_connection_attempt(was_sent);
+        self.count_outcome(request, outcome);
+    }
+
     /// Returns the client's statistics so far.
     pub(crate) fn report(&self) -> &ClientStats {
         &self.report

@@ -11,6 +11,7 @@ use clap::parser::ValueSource;
 use serde::{Deserialize, Serialize};
 
 use super::SquallCommand;
+use crate::server_url::credentials::process_arguments;
 
 /// The names that `--help` gives to values that may be paths.
 const PATH_VALUE_NAMES: [&str; 5] = ["DIR", "FILE", "PATH", "SHAPE", "SYSTEM"];
@@ -53,7 +54,7 @@ impl TypedArguments {
 
     /// Returns the arguments of this process, whose subcommand has the arguments `A`.
     pub(crate) fn from_process<A: clap::Args>() -> TypedArguments {
-        TypedArguments::parse::<A>(std::env::args_os().skip(1))
+        TypedArguments::parse::<A>(process_arguments().into_iter().skip(1))
     }
 
     /// Parses `words`, which begin with the subcommand. Invalid words give no arguments.

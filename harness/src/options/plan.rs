@@ -28,6 +28,7 @@ use self::cluster_file::{locate_in_usual_table, read_cluster_file};
 pub(crate) use self::file::read_text;
 use self::nodes::{NodeCount, parse_node_count};
 use self::recognize::InputFileKind;
+use self::settings::parse_guarantee;
 pub(crate) use self::settings::{parse_setting, setting_arg};
 use self::topology::TopologyArgs;
 use self::values::{
@@ -48,7 +49,7 @@ use crate::plan::{LASTING_KEYS_DEFAULT, NodeBinding, PlanOptions, RunPlan, RunTi
 use crate::report::stdout;
 use crate::seed::random_seed;
 use crate::spelling::did_you_mean;
-use crate::systems::cluster_file::{RunDefaults, START_TIMEOUT_MS};
+use crate::systems::cluster_file::{RunDefaults, START_TIMEOUT_MS, StoreGuarantee};
 use crate::systems::quorum_extras::QuorumAdvancedOptions;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::{SystemPlan, quorum, raft};
@@ -56,8 +57,8 @@ use crate::systems::{SystemPlan, quorum, raft};
 /// Options that determine a plan.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct PlanArgs {
-    /// Store to test: the path of a cluster file, or a name from `squall list systems` [default:
-    /// ./squall.toml if it exists, otherwise the built-in `quorum` store]
+    /// Store to test: the path of a cluster file, a URL such as `postgres://app@127.0.0.1/test`, or
+    /// a name from `squall list systems` [default: ./squall.toml if it exists, otherwise the built-in `quorum` store]
     #[arg(value_name = "SYSTEM")]
     system: Option<String>,
 
@@ -266,6 +267,12 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting, help_heading = "System")]
     set: Vec<(String, String)>,
 
+    /// For a cluster file or a URL: the guarantee to check, such as `linearizable`, `ser`, `si` or
+    /// `pl-2` [default: `promises` in the cluster file; for a single PostgreSQL, MySQL or MariaDB
+    /// primary, what its isolation level is documented to give]
+    #[arg(long, value_name = "GUARANTEE", value_parser = parse_guarantee, help_heading = "System")]
+    promises: Option<StoreGuarantee>,
+
     /// For the `raft` and `etcd` stores: number of spare nodes that membership faults can add to
     /// the cluster. Spares are numbered after the initial members and start when first needed
     /// [default: as many as the planned membership faults need, up to 4]
@@ -377,7 +384,8 @@ impl From<DurabilityRulesArg> for DurabilityRules {
 /// Size limit for a plan file, enough for 100,000 injections.
 const PLAN_BYTES_MAX: u64 = 32 << 20;
 
-/// The clap IDs of all options in [`PlanArgs`] except `--set`, which also applies to a saved plan.
+/// The clap IDs of all options in [`PlanArgs`] except `--set` and `--promises`, which also apply
+/// to a saved plan.
 ///
 /// All but the first conflict with `--plan`. The first, `system`, is allowed so that the user can
 /// run a saved plan with an updated cluster file.
@@ -564,7 +572,9 @@ pub(crate) fn read_or_generate_plan(args: &[String]) -> Result<RunPlan> {
     };
     let plan = read_plan(Path::new(plan))?;
     let file = args.first().filter(|arg| !arg.starts_with('-'));
-    let changes = file.into_iter().chain(args.iter().filter(|arg| arg.starts_with("--set=")));
+    let changes = file.into_iter().chain(
+        args.iter().filter(|arg| arg.starts_with("--set=") || arg.starts_with("--promises=")),
+    );
     parse_run_args(&changes.cloned().collect::<Vec<_>>())?.plan.override_cluster_file(plan)
 }
 

@@ -32,18 +32,14 @@ pub(crate) fn find_cluster_file(
     let paths = std::iter::once(format!("{}.toml", settings.name)).chain(default);
     let files = paths.map(|name| dir.join(name)).filter(|path| path.is_file()).map(|path| {
         let current = codec::read_file(&path).ok().and_then(|it| ClusterFile::from_toml(&it).ok());
-        let is_same = current.is_some_and(|cluster| {
+        let is_same = current.is_some_and(|mut cluster| {
+            cluster.move_credentials_to_memory();
             let mut current = ClusterFileSettings { cluster, ..settings.clone() };
             current.keep_choices_of(settings).is_ok() && current.cluster == settings.cluster
         });
         (path, is_same)
     });
     files.min_by_key(|(_, is_same)| !is_same)
-}
-
-/// Returns whether a run was unpacked from an archive.
-pub(crate) fn is_imported(run_dir: &RunDirectory) -> bool {
-    run_dir.root().join(MANIFEST_FILE).is_file()
 }
 
 /// The copy of a cluster file's directory in an unpacked run.

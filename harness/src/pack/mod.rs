@@ -20,20 +20,17 @@ mod write;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cluster_files::{
-    ClusterFilesToPack, ImportedClusterFiles, find_cluster_file, is_imported,
-};
+pub(crate) use self::cluster_files::{ClusterFilesToPack, ImportedClusterFiles, find_cluster_file};
 pub(crate) use self::commands::{cluster_commands, move_cluster_dir, rebase_path};
 pub(crate) use self::machine::{HostMachineInfo, MACHINE_FORMAT_FIELD};
 pub(crate) use self::read::{UnpackedRun, is_packed, unpack};
 pub(crate) use self::select::{OmittedFile, format_size, select_files};
 pub(crate) use self::write::{WrittenPack, pack};
 
+use crate::results::PACK_MANIFEST_FILE as MANIFEST_FILE;
+
 /// Version of the manifest format.
 const FORMAT_VERSION: u32 = 1;
-
-/// File name of the manifest, inside the archive's run directory.
-const MANIFEST_FILE: &str = "pack.json";
 
 /// The subdirectory of the archive's run directory that holds the cluster file's directory.
 const CLUSTER_FILES_DIR: &str = "files";

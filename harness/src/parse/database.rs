@@ -3,11 +3,14 @@
 use crate::command_line::SquallCommand;
 
 /// Databases that have a `squall init` template: the template's name and its aliases.
-const INIT_TEMPLATES: [(&str, &[&str]); 8] = [
+const INIT_TEMPLATES: [(&str, &[&str]); 11] = [
     ("postgres", &["postgres", "postgresql", "pg"]),
     ("redis", &["redis", "valkey", "keydb"]),
     ("sentinel", &["sentinel", "redis-sentinel"]),
-    ("galera", &["galera", "mariadb", "mysql"]),
+    ("redis-cluster", &["redis-cluster"]),
+    ("mysql", &["mysql", "mariadb"]),
+    ("galera", &["galera"]),
+    ("s3", &["s3", "minio", "garage"]),
     ("zookeeper", &["zookeeper", "zk"]),
     ("nats", &["nats", "jetstream"]),
     ("mongodb", &["mongodb", "mongo", "mongod"]),

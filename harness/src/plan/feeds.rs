@@ -69,7 +69,8 @@ pub(super) fn validate_feeds(plan: &RunPlan) -> Result<(), String> {
     }
     let has_client = match &plan.system {
         SystemPlan::ClusterFile(settings) => {
-            settings.cluster.client.is_some() && !settings.cluster.describes_existing_cluster()
+            settings.cluster.feed_command().is_some()
+                && !settings.cluster.describes_existing_cluster()
         }
         _ => false,
     };
@@ -77,8 +78,8 @@ pub(super) fn validate_feeds(plan: &RunPlan) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{}` does not support change feeds, which need a cluster file with a client program; \
-         `squall init etcd` creates an example",
+        "`{}` does not support change feeds, which need a cluster file with a client program \
+         (`client` or `feed_client`); `squall init etcd` creates an example",
         plan.system.name()
     ))
 }

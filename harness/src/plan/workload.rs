@@ -204,6 +204,12 @@ impl WorkloadPlan {
         }
     }
 
+    /// Returns the operations per second of all parts together.
+    pub(crate) fn total_rate(&self) -> u32 {
+        let rates = self.component_workloads().into_iter().map(|part| part.options().rate);
+        rates.fold(0, u32::saturating_add)
+    }
+
     /// Returns the workload's options; for a mixed workload, those of its first part.
     pub fn options(&self) -> &Options {
         match self {
@@ -293,6 +299,10 @@ impl WorkloadPlan {
             return mixed.workloads().try_for_each(|part| part.check_supported_by(system));
         }
         let (name, workload) = (system.name(), self.name());
+        if let SystemPlan::ClusterFile(file) = system {
+            let support = file.cluster.check_protocol_has(workload);
+            support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"))?;
+        }
         if self.transaction_workload_kind().is_some_and(TransactionWorkloadKind::is_single_op) {
             let support = system.settings().check_queue_and_lock_support();
             return support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"));

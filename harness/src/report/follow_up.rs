@@ -96,7 +96,11 @@ impl<'a> FollowUpCommands<'a> {
         (self.report.judgement.verdict == Verdict::Invalid && has_default_rules && has_plan).then(
             || {
                 let replay = SquallCommand::new("replay").path(self.input);
-                replay.option("--runs", REPLAY_RUNS).flag_if("--live", is_live)
+                let replay = replay.option("--runs", REPLAY_RUNS).flag_if("--live", is_live);
+                // Only the user may name the servers of someone else's run.
+                let is_own = self.run_dir.is_some_and(|dir| !dir.is_unpacked());
+                let url = self.settings.iter().filter_map(|it| it.cluster.server_url());
+                url.filter(|_| is_own).fold(replay, |replay, url| replay.option("--server", url))
             },
         )
     }

@@ -22,6 +22,7 @@ mod isolation;
 mod json;
 mod known_bugs;
 pub(crate) mod links;
+mod live_run;
 pub(crate) mod losses;
 mod markup;
 mod objects;
@@ -223,6 +224,8 @@ impl Report {
             &stats.faults,
             result.verdict,
         ));
+        let header = history.header.as_ref();
+        result.notes.extend(live_run::note_for_verdict(header, &stats.faults, result.verdict));
         Report {
             header: history.header.clone(),
             objects,

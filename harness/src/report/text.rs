@@ -133,6 +133,11 @@ pub(super) fn verdict_paragraphs(
         add(importance, &[format!("  observed: {}", account::summarize_run_evidence(account))]);
     }
     for note in &result.notes {
+        if note == super::live_run::CONCURRENCY_ALONE {
+            // It limits the verdict, so the short output must not leave it out.
+            add(ParagraphImportance::Verdict, &[format!("  {note}")]);
+            continue;
+        }
         let importance = match note == STRICT_DISK_RULES_NOTE {
             true => ParagraphImportance::KeyEvidence,
             false => ParagraphImportance::Note,

@@ -235,7 +235,8 @@ fn proposed_fields(
         let declared = file.declared_operations();
         let all = OptionalOperation::ALL.into_iter();
         let all = all.filter(|it| declared.contains(it) || operations.contains(it));
-        let names: Vec<&str> = all.map(OptionalOperation::name).collect();
+        let names: Vec<&str> =
+            all.map(OptionalOperation::name).chain(file.declared_read_names()).collect();
         fields.push(format!("`operations = {names:?}`"));
     }
     fields

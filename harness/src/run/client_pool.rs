@@ -24,6 +24,7 @@ use super::metrics;
 use super::stall::StallMeter;
 use crate::client::NodeSelector;
 use crate::codec;
+use crate::plan::listings::ListingGenerator;
 use crate::plan::{
     FINAL_PHASE, FinalReadGenerator, QuietPeriodWriteFilter, RunPlan, WorkloadInstance,
     WorkloadPlan,
@@ -33,6 +34,7 @@ use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::run::faults::activity::ClientActivity;
 use crate::run::record::{RecorderHandle, RunClock};
+use crate::systems::cluster_file::MissingFeature;
 use crate::systems::{Member, System, WorkloadRequirements};
 use crate::tasks;
 
@@ -135,16 +137,23 @@ impl ClientPool {
         let mut skipped = BTreeSet::new();
         for (index, (name, is_required, setup)) in (1..).zip(setups.collect::<Vec<_>>()) {
             if let Err(why) = setup.await.unwrap_or_else(|panic| Err(panic.into())) {
-                if is_required {
-                    return Err(why);
+                match why.downcast_ref::<MissingFeature>() {
+                    Some(missing) => {
+                        self.record_skipped_workload(missing.name, missing.why.clone())
+                    }
+                    None if is_required => return Err(why),
+                    None => self.record_skipped_workload(name, format!("{why:#}")),
                 }
-                let record = SkippedWorkload { workload: name.into(), reason: format!("{why:#}") };
-                stdout::print_note(&format!("skipped the workload {name}: {}", record.reason));
-                self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(&record));
                 skipped.insert(index);
             }
         }
         Ok(skipped)
+    }
+
+    fn record_skipped_workload(&self, name: &str, reason: String) {
+        stdout::print_note(&format!("skipped the workload {name}: {reason}"));
+        let record = SkippedWorkload { workload: name.into(), reason };
+        self.history.record_info(LEFT_OUT_WORKLOAD.into(), codec::to_value(&record));
     }
 
     /// Returns whether `client` belongs to a workload that is skipped because its setup failed.
@@ -164,6 +173,10 @@ impl ClientPool {
         self.enter_phase("warm-up");
         let (stop, began_ns) = (watch::Sender::new(false), self.clock.now_ns());
         let reports_leader = self.plan.system.capabilities().contains(&Capability::Leader);
+        let has_listings = system.serves_listings().unwrap_or_else(|why| {
+            self.record_skipped_workload("listings", why);
+            false
+        });
         let client = |number: u32| {
             let (bind, index) = self.plan.client_binding(number);
             let choice = NodeSelector::new(bind, index, n_initial_nodes);
@@ -179,6 +192,9 @@ impl ClientPool {
             let (history, seat) = (self.history.clone(), self.index_among_all_clients(number));
             let driver = ClientDriver::new(Box::new(client), history, seat, settings);
             let mut requests = self.plan.request_generator(&self.workload, number);
+            if has_listings && self.plan.script.is_empty() {
+                requests = Box::new(ListingGenerator::new(requests));
+            }
             if self.plan.aimed_clients {
                 let activity = Arc::clone(activity);
                 let is_quiet = move |_| activity.cues.is_quiet(&activity.writes);

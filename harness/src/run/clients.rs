@@ -2,12 +2,14 @@
 //! performs it and records the completion. The [`client`](crate::client) module decides how to
 //! react to each outcome.
 
+mod listing;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
-    StoreClient, StoreRequest,
+    StoreClient, StoreRequest, TransactionPurpose,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -120,6 +122,11 @@ impl ClientDriver {
         request: &StoreRequest,
         mut prepared: Result<(), OperationError>,
     ) -> Result<ClientOutcome, RecorderGone> {
+        if let StoreRequest::Transaction(listing) = request
+            && *listing.purpose() == TransactionPurpose::Listing
+        {
+            return Box::pin(self.execute_listing((request, listing), prepared)).await;
+        }
         let history = self.history.clone();
         let mut pending =
             history.reserve().await?.invoke(self.retry_state.process(), request, &self.node);

@@ -10,6 +10,7 @@ mod http;
 pub mod known;
 pub(crate) mod maelstrom;
 pub(crate) mod program;
+mod protocols;
 pub mod quorum;
 pub mod quorum_extras;
 pub mod raft;
@@ -18,6 +19,7 @@ pub(crate) mod roles;
 mod settings;
 pub(crate) mod store_client;
 mod transaction;
+mod transaction_steps;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
@@ -372,6 +374,15 @@ pub trait System: Send + Sync {
         _work: &'a WorkloadRequirements,
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Returns whether some reads of registers are to be sent as listings. Call it after
+    /// [`System::begin`].
+    ///
+    /// # Errors
+    /// Why the store cannot list its keys, although its protocol can.
+    fn serves_listings(&self) -> Result<bool, String> {
+        Ok(false)
     }
 
     /// Checks that a workload's operations work on the healthy cluster. In a run with several

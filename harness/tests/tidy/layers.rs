@@ -19,6 +19,7 @@ const HARNESS_LAYERS: &[&str] = &[
     "build",
     "spelling",
     "codec",
+    "server_url",
     "command_line",
     "exit",
     "statistics",

@@ -80,10 +80,13 @@ fn open_combinations(
     let wrong = |why: String| usage(format!("--set: {}: {why}", configuration.name), "");
     let args = parse_run_args(&configuration.args)?.plan;
     let mut combinations = vec![ChosenSettings::new()];
-    let Some(file) = args.cluster_file()? else {
+    let Some(mut file) = args.cluster_file()? else {
         let why = "only a cluster file has settings";
         return if only.is_empty() { Ok(combinations) } else { Err(wrong(why.into())) };
     };
+    only.iter()
+        .try_for_each(|(name, value)| file.allow_client_setting(name, value))
+        .map_err(wrong)?;
     let table = &file.extensions().settings;
     only.iter().try_for_each(|(name, value)| table.check_value(name, value)).map_err(wrong)?;
     for name in table.names().into_iter().filter(|name| !args.sets(name)) {

@@ -47,6 +47,8 @@ pub(crate) struct CompareOptions {
     pub(crate) out: PathBuf,
     /// Whether to keep the directory of every run.
     pub(crate) keep_runs: bool,
+    /// Whether the configurations are running clusters.
+    pub(crate) is_live: bool,
 }
 
 /// The throughput and latency of one system configuration as the number of clients grows.
@@ -110,7 +112,8 @@ pub(crate) fn run_comparison(
             let number = repetition as usize * jobs.len() + index + 1;
             let out = options.out.join(format!("run-{number}"));
             let args = job.to_run_args(options, &results.cells, repetition);
-            let args = args.into_iter().map(Into::into).collect();
+            let live = options.is_live.then(|| "--live".to_owned());
+            let args = args.into_iter().chain(live).map(Into::into).collect();
             pool.spawn((), out.clone(), ChildRunSpec { args, ..ChildRunSpec::default() })?;
             if pool.wait_next()?.is_some_and(|done| done.interrupted) {
                 results.interrupted = true;

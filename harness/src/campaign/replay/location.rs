@@ -11,6 +11,7 @@ use crate::exit::usage;
 use crate::pack::{ImportedClusterFiles, OmittedFile};
 use crate::report::stdout;
 use crate::results::CheckInput;
+use crate::server_url::credentials::process_arguments;
 use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Maximum number of entries of one directory that are searched for a moved cluster file.
@@ -145,7 +146,8 @@ fn find_moved_dir(settings: &ClusterFileSettings, input: &CheckInput) -> Option<
 pub(crate) fn current_command_with(
     add: impl FnOnce(SquallCommand) -> SquallCommand,
 ) -> SquallCommand {
-    let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let words =
+        process_arguments().into_iter().skip(1).map(|word| word.to_string_lossy().into_owned());
     let words: Vec<String> = words.collect();
     let (options, rest) = words.split_at(words.iter().take_while(|word| *word != "--").count());
     let subcommand = SquallCommand::new(options.first().map_or("", String::as_str));

@@ -139,7 +139,7 @@ impl RunToReplay {
     /// Prints the commands that a replay runs, unless the input is one of the user's own runs. Call
     /// this before anything is run, including a program's `--version`.
     pub(crate) fn show_commands(&self, input: &CheckInput, program: &ProgramArgs) {
-        if input.run_dir().is_some_and(|dir| !pack::is_imported(dir)) {
+        if input.run_dir().is_some_and(|dir| !dir.is_unpacked()) {
             return;
         }
         let mut rows: Vec<(String, String)> = Vec::new();

@@ -1,5 +1,5 @@
 //! Reads a cluster file named on the command line. An argument that ends in `.toml` or contains a
-//! `/` is a file; any other, such as `etcd`, is a built-in system.
+//! `/` is a file, or a URL that stands for one; any other, such as `etcd`, is a built-in system.
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +12,7 @@ use crate::codec::SourceDocument;
 use crate::exit::{UsageError, usage};
 use crate::options::usual::{check_usual_table, is_usual_field};
 use crate::plan::schedule::profiles::FaultProfile;
+use crate::server_url::{is_url, without_credentials};
 use crate::systems::cluster_file::setting_table::setting_value_text;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings, RunDefaults};
 
@@ -31,6 +32,11 @@ pub(crate) fn is_cluster_file(arg: &str) -> bool {
 /// # Errors
 /// A usage error with the line and column of the problem.
 pub(super) fn read_cluster_file(path: &Path) -> Result<ClusterFileSettings> {
+    if let Some(url) = path.to_str().filter(|text| is_url(text)) {
+        let wrong =
+            |why| usage(format!("{}: {why}", without_credentials(url)), "see docs/protocols.md");
+        return ClusterFileSettings::from_url(url).map_err(wrong);
+    }
     let file_error = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
     let text = read_text(path, BYTES_MAX).map_err(|error| file_error(&error, ""))?;
     let mut settings = ClusterFileSettings::read(path, &text, ClusterFileSettings::DEFAULT_NODES)

@@ -1,10 +1,11 @@
-//! Applies `--set`, which chooses values for the settings of a cluster file.
+//! Applies `--set` and `--promises`, which choose the settings and the guarantee of a cluster file.
 
 use anyhow::Result;
 
 use super::PlanArgs;
 use crate::exit::usage;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::StoreGuarantee;
 use crate::systems::cluster_file::setting_table::ChosenSettings;
 
 /// Parses `NAME=VALUE`. The value may be empty, or contain `=` and commas.
@@ -12,6 +13,10 @@ pub(crate) fn parse_setting(text: &str) -> Result<(String, String), String> {
     let (name, value) =
         text.split_once('=').ok_or("expected NAME=VALUE, such as `write_concern=1`")?;
     Ok((name.to_owned(), value.to_owned()))
+}
+
+pub(super) fn parse_guarantee(word: &str) -> Result<StoreGuarantee, String> {
+    StoreGuarantee::try_from(word.to_owned())
 }
 
 /// Formats a setting as an argument of `squall run`.
@@ -25,16 +30,25 @@ impl PlanArgs {
         self.set.iter().any(|(set, _)| set == name)
     }
 
-    /// Records the value of every setting in `system`.
+    /// Records the value of every setting in `system`, and the guarantee of `--promises`.
     ///
     /// # Errors
     /// A usage error if the system has no such setting or value, or a setting is given two values.
     pub(super) fn choose_settings(&self, system: &mut SystemPlan) -> Result<()> {
         let SystemPlan::ClusterFile(file) = system else {
             let hint = "see the \"System\" section of `squall run --help` for its options";
-            let what = || format!("--set needs a cluster file, but {} is built in", system.name());
-            return if self.set.is_empty() { Ok(()) } else { Err(usage(what(), hint)) };
+            let option = match (self.set.is_empty(), &self.promises) {
+                (true, None) => return Ok(()),
+                (true, Some(_)) => "--promises",
+                (false, _) => "--set",
+            };
+            let name = system.name();
+            return Err(usage(
+                format!("{option} needs a cluster file, but {name} is built in"),
+                hint,
+            ));
         };
+        self.promises.iter().for_each(|guarantee| file.cluster.choose_guarantee(guarantee.clone()));
         let mut chosen = ChosenSettings::new();
         for (name, value) in &self.set {
             if chosen.insert(name.clone(), value.clone()).is_some_and(|earlier| earlier != *value) {

@@ -23,6 +23,11 @@ impl PlanArgs {
         self.system.as_deref().unwrap_or(default_system())
     }
 
+    /// Returns whether the command line names the system.
+    pub(crate) fn names_system(&self) -> bool {
+        self.system.is_some()
+    }
+
     /// Reads the cluster file, or returns `None` for a built-in system.
     pub(crate) fn cluster_file(&self) -> Result<Option<ClusterFile>> {
         let name = Some(self.system_name()).filter(|name| is_cluster_file(name));
@@ -115,6 +120,8 @@ impl PlanArgs {
     /// Checks options from the `[usual]` table of `file`.
     pub(crate) fn check_for_cluster_file(&self, file: &ClusterFile) -> Result<(), String> {
         self.reject_flags_of_built_in_systems().map_err(|error| error.to_string())?;
+        let mut file = file.clone();
+        self.set.iter().try_for_each(|(name, value)| file.allow_client_setting(name, value))?;
         let settings = &file.extensions().settings;
         self.set.iter().try_for_each(|(name, value)| settings.check_value(name, value))?;
         self.contradiction().map_or(Ok(()), |why| Err(format!("{why}; remove one of them")))

@@ -31,6 +31,22 @@ impl PlanArgs {
         seed: u64,
     ) -> Result<(WorkloadPlan, u32)> {
         let options = self.workload_options(system, seed);
+        let rate = options.rate;
+        let (mut workload, feeds) = self.choose_workload(system, options)?;
+        if let (WorkloadPlan::Mixed(mixed), true) =
+            (&mut workload, system.settings().is_existing_cluster())
+        {
+            mixed.share_rate(rate);
+        }
+        Ok((workload, feeds))
+    }
+
+    fn choose_workload(
+        &self,
+        system: &SystemPlan,
+        options: Options,
+    ) -> Result<(WorkloadPlan, u32)> {
+        let seed = options.seed;
         let name = self.workload.as_deref().unwrap_or_else(|| default_workload(system, &options));
         let (name, feeds) =
             feeds::resolve_workload_and_feeds(name, self.feeds, system, self.workload.is_none());
@@ -42,10 +58,10 @@ impl PlanArgs {
         };
         let has_chosen_operations = self.cas.is_some() || self.deletes.is_some();
         if name == MIXED {
-            if system.settings().is_existing_cluster() {
+            if runs_one_workload(system) {
                 return Err(usage(
-                    "--workload mixed: a running cluster can only be tested with one workload at \
-                     a time",
+                    "--workload mixed: without `protocol`, a running cluster can only be tested \
+                     with one workload at a time",
                     "",
                 ));
             }
@@ -82,7 +98,7 @@ impl PlanArgs {
         if chosen.is_some_and(|chosen| chosen != rate) {
             stdout::print_note(&format!(
                 "limiting the load to {rate} operations per second; raise `rate` in the cluster \
-                 file to allow more"
+                 file or the URL to allow more"
             ));
         }
         Options {
@@ -100,13 +116,19 @@ impl PlanArgs {
     }
 }
 
+/// Returns whether `system` is a running cluster that has a client program or `[http]`.
+fn runs_one_workload(system: &SystemPlan) -> bool {
+    matches!(system, SystemPlan::ClusterFile(file)
+        if file.cluster.describes_existing_cluster() && file.cluster.protocol().is_none())
+}
+
 /// Adds the operations that `system` declares to its default workload. A cluster file that selects
 /// another workload than `register` in `[usual]` gets just that workload.
 fn add_declared_operations(system: &SystemPlan, workload: WorkloadPlan, seed: u64) -> WorkloadPlan {
     let operations = system.settings().declared_operations();
     let is_selected =
         matches!(system, SystemPlan::ClusterFile(file) if file.cluster.usual.workload.is_some());
-    let is_existing = system.settings().is_existing_cluster();
+    let is_existing = runs_one_workload(system);
     let percent = |operation, percent| if operations.contains(&operation) { percent } else { 0 };
     match workload {
         _ if operations.is_empty() => workload,
@@ -137,7 +159,7 @@ fn default_workload<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
     let is_built_in = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
     let has_load_options = *options != Options { seed: options.seed, ..Options::default() };
     match settings.declared_workloads().as_deref() {
-        Some([first, _, ..]) if settings.is_existing_cluster() => first,
+        Some([first, _, ..]) if runs_one_workload(system) => first,
         Some([_, _, ..]) => MIXED,
         Some([only]) => only,
         None if is_built_in && !has_load_options => MIXED,

@@ -178,6 +178,14 @@ impl MixedWorkload {
         self.first_workload_mut().options_mut().rate = rate;
     }
 
+    /// Divides `rate` equally among the workloads. Drops the last ones if there are more workloads
+    /// than operations per second.
+    pub(crate) fn share_rate(&mut self, rate: u32) {
+        self.0.truncate(rate.max(1) as usize);
+        let share = rate / u32::try_from(self.0.len()).unwrap_or(u32::MAX);
+        self.0.iter_mut().for_each(|part| part.workload.options_mut().rate = share);
+    }
+
     /// Removes the workloads after the first whose clients are pinned to nodes.
     pub(super) fn remove_pinned_clients(&mut self) {
         let others = self.0.split_off(1);

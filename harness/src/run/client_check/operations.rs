@@ -80,6 +80,7 @@ impl ClientSelfTest<'_> {
             }
         }
         if implemented.len() > declared.len() {
+            implemented.extend(file.declared_read_names());
             let line = format!("operations = {implemented:?}");
             notes.push(format_proposal("so that runs use all that the client implements", &line));
         }

@@ -8,6 +8,7 @@ use squall_workloads::Options;
 
 use super::ClusterFile;
 use crate::parse::fault::{fault_info, unknown_fault_message};
+use crate::server_url::WireProtocol;
 
 /// The entry of `survives` which claims that any number of nodes may be killed at any time.
 pub(crate) const CONCURRENT_KILLS: &str = "concurrent-kills";
@@ -15,9 +16,32 @@ pub(crate) const CONCURRENT_KILLS: &str = "concurrent-kills";
 /// The entry of `survives` that stands for every disk fault that a store can survive.
 const DISK_FAULTS: &str = "disk";
 
-/// A register operation that not every client implements.
+/// An entry of `operations`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+pub(crate) enum DeclaredOperation {
+    /// Compare-and-set.
+    Cas,
+    /// Removes a key, so that reads find no value.
+    Delete,
+    /// Reads a range of keys atomically.
+    Range,
+    /// Lists the keys that have a prefix, with their values, in any number of pages.
+    List,
+}
+
+impl DeclaredOperation {
+    pub(super) fn as_update(self) -> Option<OptionalOperation> {
+        match self {
+            DeclaredOperation::Cas => Some(OptionalOperation::Cas),
+            DeclaredOperation::Delete => Some(OptionalOperation::Delete),
+            DeclaredOperation::Range | DeclaredOperation::List => None,
+        }
+    }
+}
+
+/// An update of a register that not every client implements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OptionalOperation {
     /// Compare-and-set.
     Cas,
@@ -47,11 +71,39 @@ impl OptionalOperation {
 }
 
 impl ClusterFile {
-    /// Returns the operations that `operations` lists, or that `[http]` has a request for.
+    /// Returns the entries of `operations`. If a file with `protocol` has none and tests registers,
+    /// they are all that the built-in client has.
+    fn operation_entries(&self) -> &[DeclaredOperation] {
+        use DeclaredOperation::{Cas, Delete, List};
+        match (self.protocol(), &self.extensions().operations[..]) {
+            (Some(_), []) if !self.protocol_workloads().contains(&"register") => &[],
+            (Some(WireProtocol::S3), []) => &[Cas, Delete, List],
+            (Some(_), []) => &[Cas, Delete],
+            (_, listed) => listed,
+        }
+    }
+
+    /// Returns whether some reads of registers are sent as listings.
+    pub(super) fn lists_keys(&self) -> bool {
+        self.operation_entries().contains(&DeclaredOperation::List)
+    }
+
+    /// Returns whether the client program reads ranges.
+    pub(super) fn reads_ranges(&self) -> bool {
+        self.client.is_some() && self.operation_entries().contains(&DeclaredOperation::Range)
+    }
+
+    /// Returns the names of the declared operations that only read.
+    pub(crate) fn declared_read_names(&self) -> Vec<&'static str> {
+        let all = [("range", self.reads_ranges()), ("list", self.lists_keys())];
+        all.into_iter().filter_map(|(name, is_declared)| is_declared.then_some(name)).collect()
+    }
+
+    /// Returns the updates that `operations` lists, or that `[http]` has a request for.
     pub(crate) fn declared_operations(&self) -> Vec<OptionalOperation> {
         let extensions = self.extensions();
         let is_declared = |operation: &OptionalOperation| {
-            extensions.operations.contains(operation)
+            self.operation_entries().iter().any(|it| it.as_update() == Some(*operation))
                 || extensions.http.has_template_for(*operation)
         };
         OptionalOperation::ALL.into_iter().filter(is_declared).collect()
@@ -73,8 +125,20 @@ impl ClusterFile {
         lists(fault) || is_implied
     }
 
-    /// Checks the entries of `survives`.
+    /// Checks the entries of `operations` and `survives`.
     pub(super) fn validate_claims(&self) -> Result<(), String> {
+        let is_sql = self.protocol().is_some_and(WireProtocol::is_sql);
+        let is_s3 = self.protocol() == Some(WireProtocol::S3);
+        for (entry, name, is_built_in) in
+            [(DeclaredOperation::Range, "range", is_sql), (DeclaredOperation::List, "list", is_s3)]
+        {
+            if self.operation_entries().contains(&entry) && !is_built_in && self.client.is_none() {
+                return Err(format!(
+                    "`operations` has `{name}`, which needs a client program here; remove it, or \
+                     set `client`"
+                ));
+            }
+        }
         let groups = [CONCURRENT_KILLS, DISK_FAULTS];
         for entry in self.extensions().survives.iter().filter(|it| !groups.contains(&it.as_str())) {
             fault_info(entry).map_err(|_| {

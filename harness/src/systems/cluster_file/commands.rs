@@ -43,6 +43,7 @@ impl ClusterFile {
             ("ready", self.ready.as_mut()),
             ("setup", self.setup.as_mut()),
             ("client", self.client.as_mut()),
+            ("feed_client", more.feed_client.as_mut()),
             ("leader", self.leader.as_mut()),
             ("leads", more.leads.as_mut()),
             ("members", self.members.as_mut()),

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use squall_nemeses::disk::DurabilityRules;
 
 use super::super::known::KnownBug;
-use super::claims::OptionalOperation;
+use super::claims::DeclaredOperation;
+use super::connection_table::ConnectionTable;
 use super::custom_faults::CustomFault;
 use super::defaults::RunDefaults;
 use super::format::HttpTable;
@@ -20,9 +21,11 @@ use super::guarantee::{LockLease, StoreGuarantee};
 use super::http_table::{HttpExtensions, HttpTableDocument};
 use super::log_table::LogSection;
 use super::program_table::ProgramTable;
+use super::protocol::GuaranteeSource;
 use super::role_table::RoleTable;
 use super::setting_table::{ChosenSettings, SettingTable};
 use super::span::ClusterFileDuration;
+use crate::server_url::WireProtocol;
 
 /// Defines the file format, the facade and the conversions between them from one list of fields.
 macro_rules! cluster_file_fields {
@@ -176,7 +179,7 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<ClusterFileDuration>,
     /// The maximum number of operations per second to send to an existing cluster listed in
-    /// `nodes`. Defaults to 100.
+    /// `nodes`. Defaults to 100, or 500 with `protocol`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
     /// Default values for options that are not given on the command line.
@@ -193,6 +196,25 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub known: Vec<KnownBug>,
 } extensions {
+    /// The wire protocol of the database, for which Squall has a built-in client. Use this instead
+    /// of `client` or `[http]`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    protocol: Option<WireProtocol>,
+    /// How the built-in client logs in.
+    #[serde(default, skip_serializing_if = "ConnectionTable::is_empty")]
+    connection: ConnectionTable,
+    /// With `protocol`: the command that starts a client program for change feeds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    feed_client: Option<String>,
+    /// Where the guarantee came from, if not from `promises`. Squall writes this field into plans.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    promises_source: Option<GuaranteeSource>,
+    /// The unique part of the names on a running server. Squall writes this field into plans.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    run_id: Option<String>,
+    /// The version that a running server reported. Squall writes this field into plans.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    server_version: Option<String>,
     /// The store's own settings, each with a list of values, of which the first is the default.
     /// Each setting is a variable in commands, requests and client programs.
     #[serde(default, skip_serializing_if = "SettingTable::is_empty")]
@@ -201,9 +223,9 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     chosen_settings: ChosenSettings,
     /// The register operations that the client implements besides reads and writes: `cas`
-    /// (compare-and-set) and `delete`. Default runs and fuzzing campaigns use them.
+    /// (compare-and-set), `delete`, `range` and `list`. Default runs and fuzzing campaigns use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    operations: Vec<OptionalOperation>,
+    operations: Vec<DeclaredOperation>,
     /// The faults that the store claims to survive besides those of the default run: fault kinds
     /// such as `power` or `clock`, `disk` for all disk faults, and `concurrent-kills` for the crash
     /// of any number of nodes at any time. Default runs then include these faults.
@@ -252,7 +274,7 @@ impl ClusterFile {
         let mut file = ClusterFile { returns: None, takes_over: None, ..self.clone() };
         let extensions = &mut file.usual.extensions;
         extensions.chosen_settings.clear();
-        extensions.operations.clear();
+        extensions.operations.retain(|it| it.as_update().is_none());
         extensions.survives.clear();
         extensions.every_node_serves = false;
         for role in extensions.role.values_mut() {

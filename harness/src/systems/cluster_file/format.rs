@@ -16,6 +16,7 @@ use super::log_table::LogSection;
 use super::misplaced::explain_misplaced_field;
 use crate::codec::{SCHEMA, SourceDocument};
 use crate::parse::fault::fault_info;
+use crate::server_url::credentials::CREDENTIALS_VARIABLE;
 
 /// Version of the protocol between Squall and a client program. It is passed as `SQUALL_PROTOCOL`,
 /// because stdin carries only operations.
@@ -73,6 +74,7 @@ impl ClusterFile {
             .deserialise()
             .map_err(|error| explain_misplaced_field(error, written.value()))?;
         file.number_roles(&written);
+        file.apply_protocol_defaults(written.value().get("promises").is_some());
         file.validate().map_err(|error| written.prefix_error_with_field_location(&error))?;
         Ok(file)
     }
@@ -92,24 +94,30 @@ impl ClusterFile {
     /// # Errors
     /// The message names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
-        match (&self.client, &self.http) {
-            (None, None) => {
+        match (&self.client, &self.http, self.protocol()) {
+            (None, None, None) => {
                 return Err(
-                    "the cluster file has neither `client` nor `[http]`; add one of them to \
-                     specify how clients send requests"
+                    "the cluster file has neither `client` nor `[http]` nor `protocol`; add one of \
+                     them to specify how clients send requests"
                         .into(),
                 );
             }
-            (Some(_), Some(_)) => {
+            (Some(_), Some(_), _) => {
                 return Err(
                     "`client` and `[http]` cannot be used together; remove one of them".into()
                 );
+            }
+            (Some(_), _, Some(_)) | (_, Some(_), Some(_)) => {
+                return Err("`protocol` replaces `client` and `[http]`; remove one of them, and \
+                     name a program for change feeds in `feed_client`"
+                    .into());
             }
             _ => {}
         }
         self.register_custom_faults()?;
         self.usual.validate()?;
         self.validate_settings()?;
+        self.validate_protocol()?;
         self.log.as_ref().map_or(Ok(()), LogSection::validate)?;
         // Validate these after the custom faults, to which they may refer.
         self.known.iter().try_for_each(KnownBug::validate)?;
@@ -230,6 +238,7 @@ impl CommandVariables {
     /// not valid UTF-8 are left out.
     pub(super) fn inherit_environment(mut self) -> CommandVariables {
         self.inherited = std::env::vars_os().filter_map(variable_as_text).collect();
+        self.inherited.remove(CREDENTIALS_VARIABLE);
         self
     }
 

@@ -98,7 +98,8 @@ impl ClusterFile {
         if more.cas.is_none() && (more.create.is_some() || more.mismatch.is_some()) {
             return Err("`http.create` and `http.mismatch` require `http.cas`".into());
         }
-        match self.extensions().operations.iter().find(|it| !more.has_template_for(**it)) {
+        let mut updates = self.extensions().operations.iter().filter_map(|it| it.as_update());
+        match updates.find(|it| !more.has_template_for(*it)) {
             Some(operation) => Err(format!(
                 "`operations` lists `{0}`, but `[http]` has no request for it; add `http.{0}`",
                 operation.name()

@@ -5,12 +5,14 @@
 //! the cost of trying Squall low: users need not write a Rust adapter first.
 
 mod argv;
+mod built_in_client;
 mod certificates;
 mod choices;
 mod claims;
 mod client_processes;
 mod commands;
 mod config_files;
+mod connection_table;
 mod container;
 mod custom_faults;
 mod defaults;
@@ -19,6 +21,7 @@ mod existing;
 mod feeds;
 mod fields;
 mod format;
+mod from_url;
 mod guarantee;
 mod http_client;
 mod http_table;
@@ -34,11 +37,14 @@ mod probe;
 mod program_client;
 mod program_table;
 mod program_under_test;
+mod protocol;
+mod range_requests;
 mod readiness;
 mod redirect_targets;
 mod redirects;
 mod response;
 mod role_table;
+mod server_setup;
 pub(crate) mod setting_guarantee;
 pub(crate) mod setting_table;
 mod settings;
@@ -83,6 +89,7 @@ use self::readiness::ClientPortTracker;
 use self::redirect_targets::RedirectTargets;
 pub(crate) use self::redirects::{BAD_REDIRECT, REDIRECT_LIMIT};
 pub use self::settings::ClusterFileSettings;
+pub(crate) use self::smoke_test::MissingFeature;
 pub use self::span::ClusterFileDuration;
 use super::{
     AdminRequestOutcome, JoinMode, Member, MembershipView, NodeFiles, NodePeers, NodeStatus,
@@ -90,6 +97,7 @@ use super::{
 };
 use crate::sandbox::launch::NodeCommandLine;
 use crate::sandbox::user::is_scratch;
+use crate::systems::protocols::ProtocolSettings;
 use crate::systems::roles::NodeRole;
 
 /// Timeout for nodes to become ready; some databases copy their data first.
@@ -129,6 +137,8 @@ pub(super) struct ClusterFileAdapter {
     path: String,
     version: Option<String>,
     requests: Option<Arc<HttpProtocol>>,
+    /// The settings of the built-in client; see [`ClusterFileAdapter::protocol_settings`].
+    built_in: OnceLock<(Arc<ProtocolSettings>, Arc<ClusterFile>)>,
     prober: Arc<NodeProber>,
     leaders: LeaderTracker,
     client_ports: ClientPortTracker,
@@ -168,6 +178,8 @@ impl ClusterFileAdapter {
         .with("PROMISES", cluster.current_guarantee_name());
         let variables = self.with_role_variables(variables, member, members);
         let variables = cluster.add_setting_variables(variables);
+        let variables =
+            cluster.table_list().into_iter().fold(variables, |all, list| all.with("TABLES", list));
         let variables = match &self.program {
             Some(program) => {
                 variables.with(program_under_test::PROGRAM, program.display().to_string())
@@ -199,10 +211,10 @@ impl ClusterFileAdapter {
     }
 
     /// Returns a prefix that keeps this run's keys apart from other data in an existing cluster.
-    /// Returns `None` if Squall starts the cluster itself. The prefix contains the timestamp from
-    /// the run directory's name.
+    /// Returns `None` if Squall starts the cluster itself, or if a built-in client chooses the names.
+    /// The prefix contains the timestamp from the run directory's name.
     fn key_prefix(&self) -> Option<String> {
-        if self.existing_nodes.is_empty() {
+        if self.existing_nodes.is_empty() || self.settings.cluster.protocol().is_some() {
             return None;
         }
         let run = self.client_log.get().and_then(|log| log.parent()?.file_name()?.to_str());
@@ -223,22 +235,20 @@ impl ClusterFileAdapter {
 
     fn client_process_pool(&self, member: &Member) -> Arc<ClientProcessPool> {
         let kind = || self.transaction_workload.get().copied().flatten();
-        let new = || {
-            self.new_client_process_pool(member, kind())
-                .expect("a file without `[http]` has clients")
-        };
+        let new =
+            || self.new_client_process_pool(member, kind()).expect("the file has a client program");
         Arc::clone(self.client_pool.get_or_init(new))
     }
 
-    /// Creates the pool of client processes, or returns `None` if the cluster file uses the
-    /// built-in `[http]` client. Each new process is first tested with one request: a transaction
+    /// Creates the pool of client processes, or returns `None` if the cluster file has no
+    /// `client`. Each new process is first tested with one request: a transaction
     /// of `kind`, or a single operation if `kind` is `None`.
     fn new_client_process_pool(
         &self,
         member: &Member,
         kind: Option<TransactionWorkloadKind>,
     ) -> Option<Arc<ClientProcessPool>> {
-        let command = self.settings.cluster.client.clone().filter(|_| self.requests.is_none())?;
+        let command = self.settings.cluster.client.clone()?;
         let (path, files) = (self.path.clone(), self.settings.files.clone());
         let (leaders, log) = (self.leaders.clone(), self.client_log.get().cloned());
         let programs = ClientProcessPool::new(
@@ -413,6 +423,12 @@ impl System for ClusterFileAdapter {
         Some(self.role_of(member).file.port).filter(|port| *port != 0)
     }
 
+    fn serves_listings(&self) -> Result<bool, String> {
+        let is_declared = self.settings.cluster.lists_keys();
+        let missing = self.protocol_settings().and_then(|(it, _)| it.missing_listings());
+        missing.filter(|_| is_declared).map_or(Ok(is_declared), Err)
+    }
+
     fn try_more<'a>(
         &'a self,
         members: &'a [Member],
@@ -420,7 +436,9 @@ impl System for ClusterFileAdapter {
     ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async move {
             let members = &self.members_for_clients(members);
-            if work.declared_operations.is_empty() {
+            if self.settings.cluster.protocol().is_some() {
+                smoke_test::test_built_in_workload(self, members, work).await?;
+            } else if work.declared_operations.is_empty() {
                 let test = smoke_test::run_quick_smoke_test(self, members, work);
                 let tried = tokio::time::timeout(SMOKE_TEST_TIMEOUT, test).await;
                 tried.unwrap_or_else(|_| Err(anyhow!("the smoke test took longer than 2 s")))?;
@@ -428,7 +446,8 @@ impl System for ClusterFileAdapter {
                 // A failure ends the run, so a slow store must not cause one.
                 smoke_test::test_declared_operations(self, members, work).await?;
             }
-            let Some(first) = members.first().filter(|_| self.requests.is_none()) else {
+            let Some(first) = members.first().filter(|_| self.settings.cluster.client.is_some())
+            else {
                 return Ok(());
             };
             // Start one extra client program, as the smoke test may have killed one.
@@ -462,8 +481,9 @@ impl System for ClusterFileAdapter {
             // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
             let _ = self.transaction_workload.set(work.transactions);
+            Box::pin(self.set_up_servers(members, timeout)).await?;
             let trial = smoke_test::run_smoke_test(self, members, work);
-            if self.requests.is_some() {
+            if self.settings.cluster.client.is_none() {
                 trial.await?;
                 return self.wait_for_leader_probe().await;
             }

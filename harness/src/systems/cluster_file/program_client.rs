@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 
 use super::client_processes::{ClientProcess, ClientProcessPool, ProcessStartResult};
 use super::http_client::{add_leader_hint_or_fail_read, parse_json_value};
+use super::range_requests::TransactionStandIn;
 use super::redirects::redirect_to;
 use super::response::ProgramResponse;
 use super::transactions;
@@ -45,6 +46,8 @@ pub(super) struct ProgramClient {
     programs: Arc<ClientProcessPool>,
     name: String,
     pub(super) node: String,
+    /// Whether the program implements `range`.
+    pub(super) has_ranges: bool,
     worker: ClientProgramState,
     /// Whether the process is a replacement that has had no request from this client yet.
     is_replacement_unused: bool,
@@ -61,6 +64,7 @@ impl ProgramClient {
             programs: pool,
             name,
             node: node.into(),
+            has_ranges: false,
             worker,
             is_replacement_unused: false,
         }
@@ -207,17 +211,36 @@ impl StoreClient for ProgramClient {
     ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
             let node = self.programs.node_alias(&self.node);
-            let line = match request {
-                StoreRequest::Operation(operation) => encode_operation(operation, node, deadline),
-                StoreRequest::Transaction(it) => transactions::encode_request(it, node, deadline),
+            let stand_in = match request {
+                StoreRequest::Operation(_) => None,
+                StoreRequest::Transaction(it) => {
+                    TransactionStandIn::choose(it, self.has_ranges, (node, deadline))
+                }
+            };
+            let line = match (request, &stand_in) {
+                (_, Some(TransactionStandIn::ManyKeys(line))) => line.clone(),
+                (StoreRequest::Operation(it), _) | (_, Some(TransactionStandIn::Write(it))) => {
+                    encode_operation(it, node, deadline)
+                }
+                (StoreRequest::Transaction(it), None) => {
+                    transactions::encode_request(it, node, deadline)
+                }
             };
             let answer = self.send_request(&line, deadline).await;
             let (outcome, seen) = match (answer, request) {
                 (Err(note), _) => (ClientOutcome::Unknown(note), Vec::new()),
                 (Ok(answer), StoreRequest::Operation(it)) => (to_outcome(it, answer), Vec::new()),
-                (Ok(answer), StoreRequest::Transaction(it)) => {
-                    transactions::to_completion(it, answer)
-                }
+                (Ok(answer), StoreRequest::Transaction(it)) => match (&stand_in, &answer) {
+                    (Some(stand_in), ProgramResponse::Ok(value)) => match stand_in
+                        .observed_values(it, value)
+                    {
+                        Ok(seen) => (ClientOutcome::Ok(ObservedValue::Nothing), seen),
+                        Err(why) => {
+                            (ClientOutcome::Unknown(OperationError::new("client", why)), Vec::new())
+                        }
+                    },
+                    _ => transactions::to_completion(it, answer),
+                },
             };
             if matches!(outcome, ClientOutcome::Unknown(_)) {
                 self.abandon_process();

@@ -14,14 +14,13 @@ use squall_workloads::{
 };
 
 use super::ClusterFileAdapter;
+use super::built_in_client::BuiltInClient;
 use super::http_client::HttpClient;
 use super::program_client::ProgramClient;
 use super::redirect_targets::{RedirectTarget, RedirectTargets};
 use crate::systems::Member;
 use crate::systems::http::HttpConnection;
-
-/// Error kind with which the wrapped client reports a redirect. The message is the target.
-const REDIRECT: &str = "redirect";
+use crate::systems::protocols::REDIRECT;
 
 /// Error kind of an operation that was redirected to something other than a node for clients.
 pub(crate) const BAD_REDIRECT: &str = "bad-redirect";
@@ -44,13 +43,15 @@ impl ClusterFileAdapter {
         name: &str,
     ) -> Box<dyn StoreClient> {
         let home = self.to_redirect_target(member);
-        let client = match &self.requests {
-            None => MovableClient::Program(ProgramClient::new(
-                self.client_process_pool(member),
-                name,
-                &member.id,
-            )),
-            Some(requests) => {
+        let client = match (self.new_built_in_client(&home, name), &self.requests) {
+            (Some(client), _) => MovableClient::BuiltIn(Box::new(client)),
+            (_, None) => {
+                let mut client =
+                    ProgramClient::new(self.client_process_pool(member), name, &member.id);
+                client.has_ranges = self.settings.cluster.reads_ranges();
+                MovableClient::Program(client)
+            }
+            (_, Some(requests)) => {
                 let client = HttpClient {
                     node: home.node.clone(),
                     address: home.address,
@@ -72,6 +73,7 @@ impl ClusterFileAdapter {
 /// A client that can change its node and keep its connections.
 enum MovableClient {
     Program(ProgramClient),
+    BuiltIn(Box<BuiltInClient>),
     /// The map holds the idle connections to other nodes.
     Http(Box<HttpClient>, LiteMap<String, HttpConnection>),
 }
@@ -86,6 +88,10 @@ impl MovableClient {
                     false => target.address.ip().to_string(),
                 };
                 client
+            }
+            MovableClient::BuiltIn(client) => {
+                client.move_to(target);
+                &mut **client
             }
             MovableClient::Http(client, idle) => {
                 if client.node != target.node {

@@ -15,6 +15,8 @@ use crate::codec;
 const STRENGTH_ORDERS: [&[&str]; 2] =
     [&["at-least-once", EXACTLY_ONCE, "in-order"], &["durable", LINEARIZABLE]];
 
+pub(super) const STRICT_SERIALIZABLE: &str = "strong-ser";
+
 /// The `promises` of one value. `None` stands for `nothing`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ValueGuarantee(Option<StoreGuarantee>);
@@ -85,12 +87,15 @@ impl ClusterFile {
     pub(crate) fn current_guarantee(&self, workload: &str) -> StoreGuarantee {
         match self.weakest_value_guarantee(workload) {
             Some(word) => StoreGuarantee::Each([(workload.to_owned(), word)].into()),
-            None => self.promises.clone(),
+            None => self.inferred_guarantee().unwrap_or_else(|| self.promises.clone()),
         }
     }
 
     /// Returns the name of the guarantee that `workload` is checked against.
     pub(crate) fn guarantee_word(&self, workload: &str) -> String {
+        if self.has_linearizable_transactions(workload) {
+            return STRICT_SERIALIZABLE.into();
+        }
         let guarantee = self.current_guarantee(workload);
         let declared = guarantee.guarantee_for(workload).unwrap_or(NO_GUARANTEE);
         let mut words = [declared, LINEARIZABLE, EXACTLY_ONCE].into_iter();

@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 
 use super::ClusterFile;
 use super::format::CommandVariables;
+use super::protocol::{GuaranteeSource, ISOLATION, client_setting_names};
 use super::setting_guarantee::ValueGuarantee;
 use crate::spelling::suggest_or_list;
+use crate::systems::protocols::SqlIsolation;
 
 /// The values of settings, by name.
 pub(crate) type ChosenSettings = BTreeMap<String, String>;
@@ -239,9 +241,38 @@ impl ClusterFile {
     /// # Errors
     /// If `[settings]` does not list one of the values.
     pub(crate) fn choose_settings(&mut self, chosen: ChosenSettings) -> Result<(), String> {
+        chosen.iter().try_for_each(|(name, value)| self.allow_client_setting(name, value))?;
         self.usual.extensions.chosen_settings =
             self.current_settings().into_iter().chain(chosen).collect();
         self.validate_settings()
+    }
+
+    /// Returns whether the built-in client reads the setting `name`.
+    pub(super) fn is_client_setting(&self, name: &str) -> bool {
+        self.protocol().is_some_and(|protocol| client_setting_names(protocol).contains(&name))
+    }
+
+    /// Adds `value` to the table if `name` is a setting of the built-in client. The values of those
+    /// settings need not be listed, because Squall can check them.
+    ///
+    /// # Errors
+    /// If the client does not accept the value.
+    pub(crate) fn allow_client_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
+        if !self.is_client_setting(name)
+            || self.extensions().settings.check_value(name, value).is_ok()
+        {
+            return Ok(());
+        }
+        let text = setting_value_text(&value.into())?;
+        let table = &mut self.usual.extensions.settings.0;
+        let values =
+            &mut table.entry(SettingName(name.into())).or_insert(SettingValues(Vec::new())).0;
+        // Another spelling of a listed isolation level keeps that level's guarantee.
+        let level = SqlIsolation::parse(value).filter(|_| name == ISOLATION);
+        let same =
+            values.iter().find(|it| level.is_some() && SqlIsolation::parse(&it.text) == level);
+        values.push(SettingValue { text, promises: same.and_then(|it| it.promises.clone()) });
+        self.validate_protocol()
     }
 
     /// Returns the value of every setting.
@@ -251,7 +282,9 @@ impl ClusterFile {
 
     /// Returns the guarantees that the current values declare.
     pub(super) fn value_guarantees(&self) -> impl Iterator<Item = &ValueGuarantee> {
-        self.current_values().filter_map(|(_, value)| value.promises.as_ref())
+        let is_overridden = self.extensions().promises_source == Some(GuaranteeSource::CommandLine);
+        let guarantees = self.current_values().filter_map(|(_, value)| value.promises.as_ref());
+        guarantees.filter(move |_| !is_overridden)
     }
 
     /// Checks that `[settings]` lists every chosen value.

@@ -24,6 +24,8 @@ use super::http_client::HttpProtocol;
 use super::leaders::LeaderTracker;
 use super::members::JoiningNodes;
 use super::readiness::ClientPortTracker;
+use super::server_setup::NAME_THE_GUARANTEE;
+use super::setting_guarantee::STRICT_SERIALIZABLE;
 use super::{ClusterFileAdapter, OpenRole};
 
 use crate::client::NodeBinding;
@@ -42,6 +44,9 @@ const DEFAULT_SETTLE_MS: u64 = 3_000;
 
 /// Default rate limit, in operations per second, when testing a cluster that Squall did not start.
 const DEFAULT_EXTERNAL_RATE: u32 = 100;
+
+/// The same for a built-in client, which shares the rate among up to twelve workloads.
+const DEFAULT_BUILT_IN_EXTERNAL_RATE: u32 = 500;
 
 /// The settings of a database that is described by a cluster file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,7 +77,8 @@ impl ClusterFileSettings {
     /// # Errors
     /// A one-line message with the location and the invalid value.
     pub fn read(path: &Path, text: &str, nodes: u32) -> Result<ClusterFileSettings, String> {
-        let cluster = ClusterFile::from_toml(text)?;
+        let mut cluster = ClusterFile::from_toml(text)?;
+        cluster.move_credentials_to_memory();
         HttpProtocol::from_cluster_file(&cluster)?;
         let path = std::path::absolute(path).map_err(|error| error.to_string())?;
         let files = path.parent().unwrap_or(Path::new("/")).to_owned();
@@ -80,11 +86,13 @@ impl ClusterFileSettings {
         let find = |word: &str| find_program(word);
         let nodes = if cluster.describes_existing_cluster() {
             u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX)
+        } else if cluster.is_single_server(&files) {
+            1
         } else {
             cluster.n_nodes_in_roles().unwrap_or(nodes)
         };
         let mut lines = cluster.host_start_commands();
-        lines.extend(cluster.client.clone());
+        lines.extend(cluster.feed_command().cloned());
         lines.extend(cluster.role_files().into_iter().filter_map(|(_, file)| file.init));
         let programs = lines.iter().flat_map(|line| referenced_files(line, &files, find));
         let hashed = |path: PathBuf| Some((path.clone(), sha256(&path).ok()?));
@@ -175,7 +183,7 @@ impl SystemSettings for ClusterFileSettings {
                      program instead"
                     .into())
             }
-            None => Ok(()),
+            None => self.cluster.check_protocol_has("list-append"),
         }
     }
 
@@ -184,7 +192,7 @@ impl SystemSettings for ClusterFileSettings {
             Some(_) => Err("`[http]` supports only registers; set `client` to a client program \
                      instead"
                 .into()),
-            None => Ok(()),
+            None => self.cluster.check_protocol_has("queue"),
         }
     }
 
@@ -201,6 +209,9 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn isolation_level_for(&self, workload: &str) -> Option<String> {
+        if self.cluster.has_linearizable_transactions(workload) {
+            return Some(STRICT_SERIALIZABLE.into());
+        }
         self.cluster.current_guarantee(workload).isolation_level_for(workload).map(str::to_owned)
     }
 
@@ -209,12 +220,13 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn declared_workloads(&self) -> Option<Vec<&str>> {
-        Some(
-            self.cluster
-                .promises
-                .workloads_in_table()
-                .unwrap_or_else(|| vec![WorkloadKind::Register.name()]),
-        )
+        if self.cluster.protocol().is_some() {
+            return Some(self.cluster.protocol_workloads());
+        }
+        let mut default = vec![WorkloadKind::Register.name()];
+        default
+            .extend(self.cluster.reads_ranges().then(|| TransactionWorkloadKind::LongFork.name()));
+        Some(self.cluster.promises.workloads_in_table().unwrap_or(default))
     }
 
     fn settle_time_ms(&self, latency_ms: u64) -> u64 {
@@ -241,6 +253,12 @@ impl SystemSettings for ClusterFileSettings {
             ));
         }
         self.cluster.validate()?;
+        if self.nodes > 1 && self.cluster.assumes_single_primary() {
+            return Err(format!(
+                "cannot infer what an isolation level guarantees across {} nodes; {NAME_THE_GUARANTEE}",
+                self.nodes
+            ));
+        }
         match self.cluster.n_nodes_in_roles().filter(|count| *count != self.nodes) {
             Some(count) => Err(format!(
                 "the roles have {count} nodes, not {}; resize a role with `--nodes ROLE=COUNT`",
@@ -281,13 +299,16 @@ impl SystemSettings for ClusterFileSettings {
         if has_leader { NodeBinding::Follow } else { NodeBinding::Node }
     }
 
-    /// Returns whether a healthy node may refuse client requests. That is possible in three cases:
+    /// Returns whether a healthy node may refuse client requests. That is possible in four cases:
     /// - The store has a leader.
     /// - It uses HTTP, where a node may answer with a redirect.
+    /// - It has a built-in client and several nodes, of which some may be replicas.
     /// - It has a `ready` command, which a node may pass without serving clients.
     fn followers_may_refuse_requests(&self) -> bool {
         self.roles_with_files().iter().any(|(role, file)| {
-            role.serves_clients && (role.has_leader || file.http.is_some() || file.ready.is_some())
+            let has_replicas = file.protocol().is_some() && self.nodes > 1;
+            role.serves_clients
+                && (role.has_leader || has_replicas || file.http.is_some() || file.ready.is_some())
         })
     }
 
@@ -300,9 +321,10 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn ops_per_second_max(&self) -> Option<u32> {
-        self.cluster
-            .describes_existing_cluster()
-            .then(|| self.cluster.rate.unwrap_or(DEFAULT_EXTERNAL_RATE))
+        let is_built_in = self.cluster.protocol().is_some();
+        let default =
+            if is_built_in { DEFAULT_BUILT_IN_EXTERNAL_RATE } else { DEFAULT_EXTERNAL_RATE };
+        self.cluster.describes_existing_cluster().then(|| self.cluster.rate.unwrap_or(default))
     }
 
     fn user_defined_fault_kinds(&self) -> Vec<&'static FaultInfo> {
@@ -388,7 +410,7 @@ impl ClusterFileSettings {
         let described = self.build_system_under_test(program)?;
         let entry = |member: &Member| (member.id.clone(), described.variables(member, members));
         let variables = members.iter().map(entry).collect();
-        let command = self.cluster.client.clone().unwrap_or_default();
+        let command = self.cluster.feed_command().cloned().unwrap_or_default();
         Ok(ChangeFeedCommand {
             command,
             variables,
@@ -407,7 +429,7 @@ impl ClusterFileSettings {
         Ok((1..).zip(&endpoints).map(|(number, endpoint)| endpoint.to_member(number)).collect())
     }
 
-    fn build_system_under_test(
+    pub(super) fn build_system_under_test(
         &self,
         program: Option<&TestedProgram>,
     ) -> Result<ClusterFileAdapter> {
@@ -459,6 +481,7 @@ impl ClusterFileSettings {
             |(role, file)| Ok(OpenRole { image: self.open_image(&file, tested)?, role, file });
         let roles: Vec<OpenRole> =
             settings.roles_with_files().into_iter().map(open).collect::<Result<_>>()?;
+        let version = version.or_else(|| self.cluster.extensions().server_version.clone());
         let version = version.or_else(|| {
             roles.iter().find_map(|open| open.image.as_ref()).map(NodeImage::display_name)
         });
@@ -472,6 +495,7 @@ impl ClusterFileSettings {
             path,
             version,
             requests,
+            built_in: OnceLock::new(),
             prober: Arc::default(),
             leaders: LeaderTracker::default(),
             client_ports: ClientPortTracker::default(),

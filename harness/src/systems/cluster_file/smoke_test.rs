@@ -18,6 +18,7 @@ use super::super::{Member, System, WorkloadRequirements};
 use super::client_processes::START_TIMED_OUT;
 use super::program_client::ProgramClient;
 use super::{ClusterFileAdapter, OptionalOperation};
+use crate::systems::protocols::UNSUPPORTED;
 
 /// Time allowed for a healthy cluster to serve one operation. It is generous because some stores
 /// elect a leader only after they report being ready.
@@ -33,6 +34,23 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Name, or name prefix, of the keys that smoke tests use.
 const KEY_PREFIX: &str = "squall-trial";
 
+/// The error for a workload that the server of a built-in client does not implement. The run goes
+/// on without that workload.
+#[derive(Debug, thiserror::Error)]
+#[error("{name}: {why}")]
+pub(crate) struct MissingFeature {
+    pub(crate) name: &'static str,
+    pub(crate) why: String,
+}
+
+/// The error for a request that a node answered with `unsupported`.
+#[derive(Debug, thiserror::Error)]
+#[error("the smoke test before the workload failed: {description}")]
+struct UnsupportedRequest {
+    description: String,
+    why: String,
+}
+
 /// Checks that the cluster can serve each kind of operation that the workload needs. Failed
 /// requests are retried on each node in turn until a timeout.
 pub(super) async fn run_smoke_test(
@@ -47,6 +65,7 @@ pub(super) async fn run_smoke_test(
     let Err(error) =
         test_each_operation_type(system, members, (requirements, KEY_PREFIX), usize::MAX).await
     else {
+        test_listing(system, members, requirements).await?;
         return test_declared_operations(system, members, requirements).await;
     };
     match find_supported_transaction_kind(system, members).await {
@@ -73,6 +92,49 @@ pub(super) async fn run_quick_smoke_test(
         Some(kind) => test_write_then_read_transaction(system, members, (kind, key), ROUNDS).await,
         None => test_each_operation_type(system, members, (requirements, key), ROUNDS).await,
     }
+}
+
+/// Tests a workload of a built-in client beside the others. The client is known to work, so a slow
+/// store or a conflict between the tests is waited out.
+pub(super) async fn test_built_in_workload(
+    system: &ClusterFileAdapter,
+    members: &[Member],
+    requirements: &WorkloadRequirements,
+) -> Result<()> {
+    let key = &*new_key();
+    if let Some(kind) = requirements.transactions {
+        return test_write_then_read_transaction(system, members, (kind, key), usize::MAX).await;
+    }
+    let Err(error) = test_declared_operations(system, members, requirements).await else {
+        return test_each_operation_type(system, members, (requirements, key), usize::MAX).await;
+    };
+    match error.downcast_ref::<UnsupportedRequest>() {
+        Some(UnsupportedRequest { why, .. }) => {
+            let has_cas = requirements.declared_operations.contains(&OptionalOperation::Cas);
+            let name =
+                if has_cas { "register with compare-and-sets" } else { "register with deletes" };
+            Err(MissingFeature { name, why: why.clone() }.into())
+        }
+        None => Err(error),
+    }
+}
+
+/// Checks that a listing finds a key that was written, if the run has listings.
+async fn test_listing(
+    system: &ClusterFileAdapter,
+    members: &[Member],
+    requirements: &WorkloadRequirements,
+) -> Result<()> {
+    if system.serves_listings() != Ok(true)
+        || !requirements.functions.contains(&ClientFunction::Read)
+    {
+        return Ok(());
+    }
+    let (key, patiently) = (&*new_key(), (system, usize::MAX));
+    retry_until_result_is(patiently, members, ClientOperation::write(key, 7), None).await?;
+    let listing = ClientTransaction::listing([key.into(), format!("{key}-absent").into()]);
+    let listed = retry_until_result_is(patiently, members, listing, Some(ObservedValue::Number(7)));
+    listed.await.context("listings do not work; leave `list` out of `operations`")
 }
 
 /// Returns an unused key. Tests run concurrently, and all objects may share one namespace.
@@ -364,8 +426,8 @@ async fn retry_requests_until_result_in(
             ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) => {
                 last_error =
                     format!("the request `{request}` to {} did not succeed: {note}", member.id);
-                if note.kind == "unsupported" {
-                    bail!("the smoke test before the workload failed: {last_error}");
+                if note.kind == UNSUPPORTED {
+                    bail!(UnsupportedRequest { description: last_error, why: note.message });
                 }
                 // A broken client program fails on every node, so do not retry.
                 if note.kind == "client" && note.message != START_TIMED_OUT {

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use rand::RngExt;
 use serde_json::{Value, json};
 use squall_workloads::{
     ClientMicroOp, ClientOutcome, ClientTransaction, ObservedValue, OperationError, RequestResult,
@@ -13,13 +12,7 @@ use squall_workloads::{
 use super::http_client::parse_json_value;
 use super::redirects::redirect_to;
 use super::response::ProgramResponse;
-use crate::seed::generator;
-
-/// Pause between the micro-operations of a long transaction, so that short ones commit meanwhile.
-const MICRO_OP_PAUSE: Duration = Duration::from_millis(10);
-
-/// On average, one transaction in this many is slowed down by pauses between its micro-operations.
-const SLOW_TRANSACTION_ONE_IN: u32 = 4;
+use crate::systems::transaction_steps::pause_between_steps;
 
 /// Encodes a transaction, or a queue or lock operation, as a request line for a client program.
 pub(super) fn encode_request(
@@ -52,24 +45,10 @@ fn encode_transaction(transaction: &ClientTransaction, node: &str, deadline: Dur
         "node": node,
         "timeout": deadline.as_secs_f64(),
     });
-    if pauses_between_ops(transaction) {
-        line["wait"] = MICRO_OP_PAUSE.min(deadline / 20).as_secs_f64().into();
+    if let Some(pause) = pause_between_steps(transaction, deadline) {
+        line["wait"] = pause.as_secs_f64().into();
     }
     line.to_string()
-}
-
-/// Returns whether the client should pause between this transaction's micro-operations. The choice
-/// is pseudo-random but depends only on the transaction's contents, so it repeats in every run with
-/// the same seed.
-fn pauses_between_ops(transaction: &ClientTransaction) -> bool {
-    let steps = transaction.micro_ops().iter().map(|micro| match micro {
-        ClientMicroOp::Write { value, .. } | ClientMicroOp::Append { value, .. } => *value as u64,
-        ClientMicroOp::Add { amount, .. } => amount.unsigned_abs(),
-        _ => micro.key().bytes().map(u64::from).sum(),
-    });
-    let seed = steps.fold(0, |sum: u64, step| sum.wrapping_mul(31).wrapping_add(step));
-    transaction.micro_ops().len() > 1
-        && generator(seed, "transaction.wait").random_ratio(1, SLOW_TRANSACTION_ONE_IN)
 }
 
 /// Encodes a queue or lock operation as a request line.

@@ -1,0 +1,93 @@
+//! Turns the URL of a running database into the cluster file that it stands for.
+
+use std::path::Path;
+
+use serde_json::{Map, Value, json};
+
+use super::protocol::{ISOLATION, client_setting_names};
+use super::{ClusterFile, ClusterFileSettings};
+use crate::codec;
+use crate::server_url::{ServerUrl, WireProtocol, credentials};
+use crate::spelling::suggest_or_list;
+use crate::systems::protocols::SqlIsolation;
+
+/// The parameters of every protocol. Each is the field of the same name in a cluster file.
+const PARAMETERS: [&str; 8] =
+    ["tls", "ca", "cert", "key", "cleartext_password", "promises", "rate", "region"];
+
+/// Translates the parameters that libpq and MySQL's clients have for TLS.
+fn standard_parameter<'a>(name: &'a str, value: &'a str) -> (&'a str, &'a str) {
+    match (name, &*value.to_ascii_lowercase()) {
+        // Squall never falls back from one kind of connection to another.
+        ("sslmode" | "ssl-mode", "disable" | "disabled" | "allow" | "prefer" | "preferred") => {
+            ("tls", "off")
+        }
+        ("sslmode" | "ssl-mode", _) | ("tls", "true" | "on") => ("tls", "verify"),
+        ("tls", "false") => ("tls", "off"),
+        ("sslrootcert" | "ssl-ca", "system") => ("tls", "verify"),
+        ("sslrootcert" | "ssl-ca", _) => ("ca", value),
+        ("sslcert" | "ssl-cert", _) => ("cert", value),
+        ("sslkey" | "ssl-key", _) => ("key", value),
+        _ => (name, value),
+    }
+}
+
+impl ClusterFileSettings {
+    /// # Errors
+    /// If the URL or one of its parameters is invalid.
+    pub(crate) fn from_url(text: &str) -> Result<ClusterFileSettings, String> {
+        let url = ServerUrl::parse(text)?;
+        let protocol = url.protocol;
+        credentials::remember((protocol, url.user.as_deref()), &url.addresses, &url.credentials);
+        let (is_s3, mut settings) = (protocol == WireProtocol::S3, Map::new());
+        let mut file = json!({ "protocol": protocol.name(), "nodes": url.addresses });
+        let mut connection = json!({ "user": url.user });
+        connection[if is_s3 { "bucket" } else { "database" }] = url.path.into();
+        if url.has_tls_scheme || (is_s3 && url.addresses[0].ends_with(":443")) {
+            connection["tls"] = "verify".into();
+        }
+        for (name, value) in &url.parameters {
+            let (name, value) = standard_parameter(name, value);
+            let wrong = |expected: &str| format!("`{name}={value}` is invalid; use {expected}");
+            match name {
+                "ca" | "cert" | "key" => {
+                    let path =
+                        std::path::absolute(value).map_err(|_| wrong("the path of a file"))?;
+                    connection[name] = path.to_string_lossy().into();
+                }
+                "tls" | "region" => connection[name] = value.into(),
+                "cleartext_password" => {
+                    connection[name] =
+                        value.parse::<bool>().map_err(|_| wrong("`true` or `false`"))?.into();
+                }
+                "promises" => file[name] = value.into(),
+                "rate" => file[name] = value.parse::<u32>().map_err(|_| wrong("a number"))?.into(),
+                _ if client_setting_names(protocol).contains(&name) => {
+                    settings.insert(name.into(), json!([value]));
+                }
+                _ => {
+                    let known = [&PARAMETERS[..], client_setting_names(protocol)].concat();
+                    return Err(format!(
+                        "unknown parameter `{name}`{}",
+                        suggest_or_list(name, &known)
+                    ));
+                }
+            }
+        }
+        if protocol.is_sql() {
+            settings.entry(ISOLATION).or_insert_with(|| json!(SqlIsolation::NAMES));
+        }
+        (file["connection"], file["settings"]) = (connection, Value::Object(settings));
+        let mut cluster: ClusterFile = codec::from_value(&file).map_err(|it| it.to_string())?;
+        cluster.apply_protocol_defaults(file.get("promises").is_some());
+        cluster.validate()?;
+        Ok(ClusterFileSettings {
+            name: format!("{}-live", protocol.name()),
+            nodes: u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX),
+            // A URL has no commands, so any directory that always exists will do.
+            files: Path::new("/").into(),
+            cluster,
+            programs: Default::default(),
+        })
+    }
+}

@@ -1,0 +1,282 @@
+//! The `protocol` field of a cluster file: the workloads, settings and guarantees that a built-in
+//! client brings with it.
+
+use std::path::{Path, PathBuf};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall_workloads::TransactionWorkloadKind;
+
+use super::format::{CommandVariables, referenced_files};
+use super::guarantee::{is_valid_guarantee, workload_names};
+use super::{ClusterFile, LockLease, StoreGuarantee};
+use crate::server_url::WireProtocol;
+use crate::systems::protocols::SqlIsolation;
+
+pub(super) const ISOLATION: &str = "isolation";
+const SESSION: &str = "session";
+const REPLICA_READS: &str = "replica_reads";
+const WAIT: &str = "wait";
+const WAIT_AOF: &str = "waitaof";
+
+/// Without a lease, a lock whose acquisition has an unknown outcome would never be free again.
+const REDIS_LEASE: &str = "2s";
+
+const SCRIPT_BYTES_MAX: u64 = 64 << 10;
+
+/// Words with which `SET` or `SELECT` changes more than the session.
+const SERVER_WIDE_WORDS: [&str; 7] =
+    ["global", "persist", "persist_only", "cluster", "config", "password", "role"];
+
+/// Where `promises` came from, if not from the cluster file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum GuaranteeSource {
+    /// Nobody named a guarantee. It follows from the isolation level.
+    Inferred,
+    /// `--promises`, which also overrides the guarantees of settings.
+    CommandLine,
+}
+
+/// The values of the settings that a built-in client reads.
+pub(super) struct ClientSettingValues {
+    pub(super) isolation: SqlIsolation,
+    pub(super) session: Vec<String>,
+    pub(super) reads_replicas: bool,
+    pub(super) wait: u32,
+    pub(super) wait_aof: (u32, u32),
+}
+
+/// Returns the names of the settings that the client for `protocol` reads.
+pub(super) fn client_setting_names(protocol: WireProtocol) -> &'static [&'static str] {
+    match protocol {
+        WireProtocol::Postgres | WireProtocol::Mysql => &[ISOLATION, REPLICA_READS, SESSION],
+        WireProtocol::Redis => &[REPLICA_READS, WAIT, WAIT_AOF],
+        WireProtocol::S3 => &[],
+    }
+}
+
+fn is_transactional(workload: &str) -> bool {
+    TransactionWorkloadKind::from_name(workload).is_some_and(|kind| !kind.is_single_op())
+}
+
+impl ClusterFile {
+    pub(crate) fn protocol(&self) -> Option<WireProtocol> {
+        self.extensions().protocol
+    }
+
+    /// Returns the command of the program that serves change feeds.
+    pub(crate) fn feed_command(&self) -> Option<&String> {
+        self.client.as_ref().or(self.extensions().feed_client.as_ref())
+    }
+
+    /// Returns whether the file has a built-in client, and neither its commands nor their scripts in
+    /// `dir` mention another node. Several such nodes would be unrelated servers.
+    pub(super) fn is_single_server(&self, dir: &Path) -> bool {
+        if self.protocol().is_none() || self.has_roles() {
+            return false;
+        }
+        let mut file = self.clone();
+        let mut texts: Vec<String> =
+            file.templates_mut().into_iter().map(|it| it.1.clone()).collect();
+        let scripts = texts.iter().flat_map(|line| referenced_files(line, dir, |_| None));
+        let is_small = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() < SCRIPT_BYTES_MAX);
+        let scripts: Vec<PathBuf> = scripts.filter(is_small).collect();
+        texts.extend(scripts.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
+        let is_in_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
+        let mut words = texts.iter().flat_map(|text| text.split(|it| !is_in_name(it)));
+        !words.any(|word| word.contains("PEERS") || ["n1", "n2", "N", "ID", "NODE"].contains(&word))
+    }
+
+    /// Fills in what a file with `protocol` may leave out.
+    pub(super) fn apply_protocol_defaults(&mut self, has_promises: bool) {
+        match self.protocol() {
+            Some(WireProtocol::Redis) if self.lease.is_none() => {
+                self.lease = LockLease::try_from(REDIS_LEASE.to_owned()).ok();
+            }
+            Some(protocol) if protocol.is_sql() && !has_promises => {
+                self.usual.extensions.promises_source = Some(GuaranteeSource::Inferred);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn validate_protocol(&self) -> Result<(), String> {
+        let more = self.extensions();
+        let Some(protocol) = self.protocol() else {
+            let fields = [
+                ("connection", !more.connection.is_empty()),
+                ("feed_client", more.feed_client.is_some()),
+            ];
+            return match fields.iter().find(|(_, is_set)| *is_set) {
+                Some((field, _)) => Err(format!("`{field}` needs `protocol`; add that field")),
+                None => Ok(()),
+            };
+        };
+        more.connection.validate(protocol, self.describes_existing_cluster())?;
+        let is_in_name = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '_';
+        if more.run_id.as_ref().is_some_and(|id| !id.chars().all(is_in_name)) {
+            return Err("`run_id` is written by Squall; remove the field".into());
+        }
+        for name in client_setting_names(protocol) {
+            for value in more.settings.values_of(name).unwrap_or_default() {
+                self.client_settings_with(Some((name, value)))?;
+            }
+        }
+        let listed = self.promises.workloads_in_table().unwrap_or_default();
+        listed.into_iter().try_for_each(|workload| {
+            self.check_protocol_has(workload).map_err(|why| format!("`promises.{workload}`: {why}"))
+        })
+    }
+
+    /// Checks that the built-in client, if the file has one, implements `workload`.
+    pub(crate) fn check_protocol_has(&self, workload: &str) -> Result<(), String> {
+        match self.protocol() {
+            Some(WireProtocol::S3) if workload != "register" => {
+                Err("the s3 client has only the workload `register`".into())
+            }
+            Some(protocol) if protocol.is_sql() && ["queue", "lock"].contains(&workload) => {
+                Err(format!("the {} client has no queues or locks", protocol.name()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the workloads of a built-in client that the guarantee `promises` says something about.
+    ///
+    /// An isolation level without real-time order allows stale reads, so it selects only the
+    /// transactional workloads.
+    pub(super) fn protocol_workloads(&self) -> Vec<&'static str> {
+        let is_sql = self.protocol().is_some_and(WireProtocol::is_sql);
+        let is_covered = |workload: &&str| match &self.promises {
+            _ if self.extensions().promises_source == Some(GuaranteeSource::Inferred) => true,
+            StoreGuarantee::Each(each) => each.contains_key(*workload),
+            StoreGuarantee::Linearizable => !(is_sql && is_transactional(workload)),
+            StoreGuarantee::Isolated(level) => {
+                level.starts_with("strong-") || is_transactional(workload)
+            }
+            StoreGuarantee::Objects(word) => is_valid_guarantee(workload, word),
+        };
+        let supported = workload_names().filter(|name| self.check_protocol_has(name).is_ok());
+        supported.filter(is_covered).collect()
+    }
+
+    /// Returns what a single PostgreSQL or InnoDB primary is documented to give at the current
+    /// isolation level, if no guarantee is named. InnoDB's REPEATABLE READ allows lost updates.
+    pub(super) fn inferred_guarantee(&self) -> Option<StoreGuarantee> {
+        self.extensions().promises_source.filter(|it| *it == GuaranteeSource::Inferred)?;
+        let level = match (self.protocol()?, self.client_settings().ok()?.isolation) {
+            (_, SqlIsolation::Serializable) => "ser",
+            (WireProtocol::Postgres, SqlIsolation::RepeatableRead) => "si",
+            _ => "pl-2",
+        };
+        Some(StoreGuarantee::Isolated(level.into()))
+    }
+
+    /// Returns whether the run's guarantee holds only for a single primary.
+    pub(super) fn assumes_single_primary(&self) -> bool {
+        self.inferred_guarantee().is_some() && self.value_guarantees().next().is_none()
+    }
+
+    /// Replaces the file's guarantees with the one that `--promises` names.
+    pub(crate) fn choose_guarantee(&mut self, guarantee: StoreGuarantee) {
+        self.promises = guarantee;
+        self.usual.extensions.promises_source = Some(GuaranteeSource::CommandLine);
+    }
+
+    /// Keeps the guarantee that the command line chose for an `earlier` run, and that run's names.
+    pub(super) fn keep_protocol_choices_of(&mut self, earlier: &ClusterFile) {
+        if earlier.extensions().promises_source == Some(GuaranteeSource::CommandLine) {
+            self.choose_guarantee(earlier.promises.clone());
+        }
+        self.usual.extensions.run_id.clone_from(&earlier.extensions().run_id);
+        self.usual.extensions.server_version.clone_from(&earlier.extensions().server_version);
+    }
+
+    /// Returns whether "linearizable" covers the transactions of `workload`, which makes them
+    /// strictly serializable.
+    pub(super) fn has_linearizable_transactions(&self, workload: &str) -> bool {
+        let is_covered =
+            self.protocol().is_some() || (self.reads_ranges() && workload == "long-fork");
+        is_covered
+            && is_transactional(workload)
+            && self.current_guarantee(workload) == StoreGuarantee::Linearizable
+    }
+
+    pub(super) fn client_settings(&self) -> Result<ClientSettingValues, String> {
+        self.client_settings_with(None)
+    }
+
+    /// Parses the current settings, with one of them replaced by `other`. A value may use other
+    /// settings as variables.
+    fn client_settings_with(
+        &self,
+        other: Option<(&str, &str)>,
+    ) -> Result<ClientSettingValues, String> {
+        let mut settings = self.current_settings();
+        settings.extend(other.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let add = |all: CommandVariables, (name, value): (&String, &String)| {
+            all.with(name, value.clone())
+        };
+        let variables = settings.iter().fold(CommandVariables::default(), add);
+        let names = self.protocol().map(client_setting_names).unwrap_or_default();
+        let text = |name| {
+            settings.get(name).filter(|_| names.contains(&name)).map(|it| variables.expand(it))
+        };
+        let wrong = |name: &'static str, expected: &str| {
+            let value = text(name).unwrap_or_default();
+            format!("`settings.{name}` has the invalid value `{value}`; use {expected}")
+        };
+        let isolation = match text(ISOLATION) {
+            Some(level) => SqlIsolation::parse(&level)
+                .ok_or_else(|| wrong(ISOLATION, &SqlIsolation::NAMES.join(", ")))?,
+            None => isolation_for_guarantee(self.promises.isolation()),
+        };
+        let reads_replicas = match text(REPLICA_READS).as_deref() {
+            None | Some("off" | "false") => false,
+            Some("on" | "true") => true,
+            Some(_) => return Err(wrong(REPLICA_READS, "`on` or `off`")),
+        };
+        let wait = text(WAIT).map_or(Ok(0), |it| it.parse());
+        let counts = text(WAIT_AOF).unwrap_or_else(|| "0".into());
+        let (local, replicas) = counts.split_once([' ', ',']).unwrap_or((&counts, "0"));
+        let wait_aof = local.parse().ok().filter(|local| *local <= 1).zip(replicas.parse().ok());
+        let session = text(SESSION).unwrap_or_default();
+        let session = session.split(';').map(str::trim).filter(|it| !it.is_empty());
+        let session: Vec<String> = session.map(str::to_owned).collect();
+        if self.describes_existing_cluster() && !session.iter().all(|it| changes_only_session(it)) {
+            return Err(wrong(
+                SESSION,
+                "only `SET` statements for the session on a running server",
+            ));
+        }
+        Ok(ClientSettingValues {
+            isolation,
+            session,
+            reads_replicas,
+            wait: wait.map_err(|_| wrong(WAIT, "a number of replicas"))?,
+            wait_aof: wait_aof.ok_or_else(|| {
+                wrong(WAIT_AOF, "`1` for the primary's disk, or `1,2` for two replicas' disks too")
+            })?,
+        })
+    }
+}
+
+/// Returns the weakest SQL level that usually gives `guarantee`.
+fn isolation_for_guarantee(guarantee: Option<&str>) -> SqlIsolation {
+    let level = guarantee.map(|it| it.trim_start_matches("strong-").trim_start_matches("session-"));
+    match level {
+        None | Some("ser") => SqlIsolation::Serializable,
+        Some("pl-1" | "pl-2" | "rc") => SqlIsolation::ReadCommitted,
+        Some(_) => SqlIsolation::RepeatableRead,
+    }
+}
+
+fn changes_only_session(statement: &str) -> bool {
+    let statement = statement.to_ascii_lowercase();
+    let mut words = statement.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    words.next() == Some("set") && !words.any(|word| SERVER_WIDE_WORDS.contains(&word))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! Finds out whether an SQL server is a single PostgreSQL, MySQL or MariaDB primary. Only for those
+//! does the documentation say what each isolation level guarantees.
+
+use super::super::ServerFacts;
+use super::super::error::ProtocolError;
+use super::{SqlReply, SqlSession};
+
+/// Words in the version of a server that imitates or extends PostgreSQL or MySQL, in lower case.
+const OTHER_PRODUCTS: &str = "-yb- cockroach greenplum cloudberry redshift opengauss materialize \
+    risingwave cratedb polardb tidb vitess oceanbase dolt proxysql maxscale singlestore memsql \
+    -cluster";
+
+const POSTGRES_EXTENSIONS: &str = r"select name from pg_settings where name ~
+    '^(yb_|gp_|apg_|aurora|polar_|(citus|neon|alloydb|bdr|spock|pgactive|multimaster)\.)' limit 1";
+
+const MYSQL_PLUGINS: &str = "select lower(plugin_name) from information_schema.plugins \
+    where plugin_status = 'ACTIVE'";
+
+const MYSQL_CLUSTER_VARIABLES: &str = "show variables where variable_name = 'aurora_version' \
+    or (variable_name = 'wsrep_on' and value = 'ON')";
+
+fn other_product(description: &str) -> Option<String> {
+    let lower = description.to_ascii_lowercase();
+    let is_other = OTHER_PRODUCTS.split_whitespace().any(|word| lower.contains(word));
+    is_other.then(|| format!("it calls itself `{}`", description.trim()))
+}
+
+impl SqlSession {
+    /// # Errors
+    /// If the server is a replica.
+    pub(super) async fn query_server_facts(&mut self) -> Result<ServerFacts, ProtocolError> {
+        let version = self.query_text("select version()").await?.unwrap_or_default();
+        let (version, not_single_primary) = if self.is_postgres() {
+            if self.query_text("select pg_is_in_recovery()").await?.as_deref() == Some("t") {
+                return Err(ProtocolError::replica("the server is a read-only standby"));
+            }
+            let short = version.split(' ').take(2).collect::<Vec<_>>().join(" ");
+            (short, self.why_not_postgres(&version).await?)
+        } else {
+            self.refuse_mysql_replica().await?;
+            let reason = self.why_not_mysql(&version).await?;
+            (version, reason)
+        };
+        Ok(ServerFacts { version, not_single_primary, ..ServerFacts::default() })
+    }
+
+    async fn query_text(&mut self, sql: &str) -> Result<Option<String>, ProtocolError> {
+        Ok(self.try_query(sql).await?.as_ref().and_then(SqlReply::value).map(str::to_owned))
+    }
+
+    async fn why_not_postgres(&mut self, version: &str) -> Result<Option<String>, ProtocolError> {
+        if !version.starts_with("PostgreSQL ") || !version.contains("compiled by") {
+            return Ok(Some(format!("it calls itself `{version}`")));
+        }
+        if self.query_text("show pool_version").await?.is_some() {
+            return Ok(Some("it is Pgpool-II, which may send reads to replicas".into()));
+        }
+        let extension = self.query_text(POSTGRES_EXTENSIONS).await?;
+        Ok(other_product(version).or(extension.map(|name| format!("it has the setting `{name}`"))))
+    }
+
+    async fn why_not_mysql(&mut self, version: &str) -> Result<Option<String>, ProtocolError> {
+        // Proxies answer exactly this query themselves.
+        let comment =
+            self.query_text("select @@version_comment limit 1").await?.unwrap_or_default();
+        let plugins = self.try_query(MYSQL_PLUGINS).await?.unwrap_or_default();
+        let has = |name: &str| plugins.rows.iter().flatten().flatten().any(|it| it == name);
+        let reason = match self.query_text(MYSQL_CLUSTER_VARIABLES).await?.as_deref() {
+            Some("wsrep_on") => Some("it is a node of a Galera cluster"),
+            Some(_) => Some("it is Amazon Aurora"),
+            None if has("group_replication") => Some("it has the plugin for Group Replication"),
+            None if has("ndbcluster") => Some("it is a node of an NDB cluster"),
+            None if !has("innodb") => Some("it has no InnoDB"),
+            None => None,
+        };
+        Ok(other_product(&format!("{version} {comment}")).or(reason.map(str::to_owned)))
+    }
+}
