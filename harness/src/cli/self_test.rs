@@ -113,6 +113,9 @@ pub(super) fn run_self_test(
 /// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.
 pub(super) fn warn_if_self_test_not_passed(results_dir: &Path, plan: &RunPlan, dir: &RunDirectory) {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return };
+    if settings.cluster.protocol().is_some() {
+        return;
+    }
     // The self-test writes to the default directory, wherever the runs go.
     let lists = [results_dir, Path::new("results")].map(|dir| dir.join(PASSED_FILE));
     let passed: String = lists.iter().filter_map(|list| fs::read_to_string(list).ok()).collect();

@@ -229,22 +229,18 @@ fn postgres_runs_at_the_isolation_level_that_the_cluster_file_declares() {
         return report_missing_package("postgresql");
     }
     // The weaker levels show their anomaly within seconds; `ser` must never show any.
-    for (level, workload, anomaly) in [
-        ("ser", "write-skew", None),
-        ("si", "write-skew", Some("write skew")),
-        ("pl-2", "rw-register", Some("lost update")),
+    for (setting, level, workload, anomaly) in [
+        ("isolation=serializable", "ser", "write-skew", None),
+        ("isolation=repeatable-read", "si", "write-skew", Some("write skew")),
+        ("isolation=read-committed", "pl-2", "rw-register", Some("lost update")),
     ] {
         let Some(squall) = sandbox_or_skip() else { return };
         let written = squall.run(&["init", "postgres"]);
         assert_eq!(exit_code(&written), 0, "{}", written.text());
-        let file = squall.dir().join("postgres.toml");
-        let text = fs::read_to_string(&file).expect("a cluster file");
-        let promised = text.replace("promises = \"ser\"", &format!("promises = \"{level}\""));
-        fs::write(&file, promised).expect("a cluster file");
         let recorded = record_transactions(
             &squall,
             "postgres.toml",
-            &["--workload", workload, "--faults", "none"],
+            &["--workload", workload, "--faults", "none", "--set", setting],
         );
         assert_eq!(recorded.header["promises"], level);
         assert!(recorded.committed.len() > 100, "{level}: {} committed", recorded.committed.len());

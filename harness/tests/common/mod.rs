@@ -11,6 +11,7 @@
 pub mod images;
 mod permits;
 mod requirements;
+pub mod servers;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};

@@ -24,6 +24,9 @@ pub(crate) struct SettingCombination {
     /// Whether the store has a leader or a failover time.
     #[serde(skip)]
     pub(super) fails_over: bool,
+    /// Whether the store is a running cluster that has no custom faults.
+    #[serde(skip)]
+    pub(super) has_no_faults: bool,
 }
 
 impl SettingCombination {
@@ -37,6 +40,8 @@ impl SettingCombination {
             promises: workloads.map(|it| (it.into(), file.cluster.guarantee_word(it))).collect(),
             fails_over: plan.system.capabilities().contains(&squall_nemeses::Capability::Leader)
                 || times.is_some_and(|times| times.failover_ms > 0),
+            has_no_faults: file.cluster.describes_existing_cluster()
+                && file.cluster.fault.is_empty(),
         })
     }
 }

@@ -111,6 +111,11 @@ impl WantedGuarantees {
         if left.is_empty() {
             return Err(format!("each one that declares `{wanted}` had a violation"));
         }
+        if cells.iter().flat_map(|cell| &cell.combination).all(|it| it.has_no_faults) {
+            return Err("without faults, the runs tested concurrency alone; the table shows what \
+                 each combination allows"
+                .into());
+        }
         left.retain(|cells| count_runs(cells, survived_failover) > 0);
         if left.is_empty() {
             return Err(format!(
@@ -164,6 +169,7 @@ mod tests {
             settings: BTreeMap::new(),
             promises: [("set".into(), promises.into())].into(),
             fails_over: true,
+            has_no_faults: false,
         });
         ComparisonCell { combination, ..sample_cell(promises, true, vec![run; 4]) }
     }

@@ -31,6 +31,7 @@ mod members;
 mod misplaced;
 mod node_checks;
 mod node_command;
+mod open;
 mod peer_lists;
 mod prefixed;
 mod probe;
@@ -231,35 +232,6 @@ impl ClusterFileAdapter {
             Some(Ok(made)) => variables.with("TLS", made.client_dir().display().to_string()),
             _ => variables,
         }
-    }
-
-    fn client_process_pool(&self, member: &Member) -> Arc<ClientProcessPool> {
-        let kind = || self.transaction_workload.get().copied().flatten();
-        let new =
-            || self.new_client_process_pool(member, kind()).expect("the file has a client program");
-        Arc::clone(self.client_pool.get_or_init(new))
-    }
-
-    /// Creates the pool of client processes, or returns `None` if the cluster file has no
-    /// `client`. Each new process is first tested with one request: a transaction
-    /// of `kind`, or a single operation if `kind` is `None`.
-    fn new_client_process_pool(
-        &self,
-        member: &Member,
-        kind: Option<TransactionWorkloadKind>,
-    ) -> Option<Arc<ClientProcessPool>> {
-        let command = self.settings.cluster.client.clone()?;
-        let (path, files) = (self.path.clone(), self.settings.files.clone());
-        let (leaders, log) = (self.leaders.clone(), self.client_log.get().cloned());
-        let programs = ClientProcessPool::new(
-            command,
-            self.node_variables(member),
-            (path, files),
-            log,
-            leaders,
-        );
-        let addresses = self.existing_nodes.iter().map(|existing| existing.entry.clone()).collect();
-        Some(Arc::new(programs.with_startup_transaction(kind).with_node_aliases(addresses)))
     }
 }
 

@@ -14,16 +14,19 @@ use squall_checker::history::mark::REFUSED;
 use squall_workloads::{
     BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
     OperationArgument, OperationError, RequestResult, StoreClient, StoreRequest,
+    TransactionWorkloadKind,
 };
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use super::ClusterFileAdapter;
 use super::client_processes::{ClientProcess, ClientProcessPool, ProcessStartResult};
 use super::http_client::{add_leader_hint_or_fail_read, parse_json_value};
 use super::range_requests::TransactionStandIn;
 use super::redirects::redirect_to;
 use super::response::ProgramResponse;
 use super::transactions;
+use crate::systems::Member;
 use crate::tasks;
 
 /// Error message for an operation that the client program did not answer by its deadline.
@@ -141,6 +144,37 @@ impl ProgramClient {
             self.worker = ClientProgramState::Ready(started?);
         }
         Ok(())
+    }
+}
+
+impl ClusterFileAdapter {
+    pub(super) fn client_process_pool(&self, member: &Member) -> Arc<ClientProcessPool> {
+        let kind = || self.transaction_workload.get().copied().flatten();
+        let new =
+            || self.new_client_process_pool(member, kind()).expect("the file has a client program");
+        Arc::clone(self.client_pool.get_or_init(new))
+    }
+
+    /// Creates the pool of client processes, or returns `None` if the cluster file has no
+    /// `client`. Each new process is first tested with one request: a transaction
+    /// of `kind`, or a single operation if `kind` is `None`.
+    pub(super) fn new_client_process_pool(
+        &self,
+        member: &Member,
+        kind: Option<TransactionWorkloadKind>,
+    ) -> Option<Arc<ClientProcessPool>> {
+        let command = self.settings.cluster.client.clone()?;
+        let (path, files) = (self.path.clone(), self.settings.files.clone());
+        let (leaders, log) = (self.leaders.clone(), self.client_log.get().cloned());
+        let programs = ClientProcessPool::new(
+            command,
+            self.node_variables(member),
+            (path, files),
+            log,
+            leaders,
+        );
+        let addresses = self.existing_nodes.iter().map(|existing| existing.entry.clone()).collect();
+        Some(Arc::new(programs.with_startup_transaction(kind).with_node_aliases(addresses)))
     }
 }
 

@@ -196,8 +196,8 @@ impl ClusterFile {
     /// Returns whether "linearizable" covers the transactions of `workload`, which makes them
     /// strictly serializable.
     pub(super) fn has_linearizable_transactions(&self, workload: &str) -> bool {
-        let is_covered =
-            self.protocol().is_some() || (self.reads_ranges() && workload == "long-fork");
+        let is_covered = self.protocol() == Some(WireProtocol::Redis)
+            || (self.reads_ranges() && workload == "long-fork");
         is_covered
             && is_transactional(workload)
             && self.current_guarantee(workload) == StoreGuarantee::Linearizable

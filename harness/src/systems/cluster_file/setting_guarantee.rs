@@ -85,9 +85,22 @@ impl ClusterFile {
     /// Returns the guarantee that applies to `workload` with the current settings. The result says
     /// nothing about other workloads.
     pub(crate) fn current_guarantee(&self, workload: &str) -> StoreGuarantee {
-        match self.weakest_value_guarantee(workload) {
-            Some(word) => StoreGuarantee::Each([(workload.to_owned(), word)].into()),
+        let only = |word: String| StoreGuarantee::Each([(workload.to_owned(), word)].into());
+        let guarantee = match self.weakest_value_guarantee(workload) {
+            Some(word) => only(word),
             None => self.inferred_guarantee().unwrap_or_else(|| self.promises.clone()),
+        };
+        // A built-in client runs these workloads at every level, but their invariants need more.
+        let sufficient: &[&str] = match (workload, self.protocol()) {
+            ("bank", Some(_)) => &["si", "rr"],
+            ("long-fork", Some(_)) => &["prefix", "rr"],
+            _ => return guarantee,
+        };
+        match guarantee.isolation_level_for(workload) {
+            Some(level) if !sufficient.iter().any(|it| guarantee_implies(level, it)) => {
+                only(NO_GUARANTEE.into())
+            }
+            _ => guarantee,
         }
     }
 

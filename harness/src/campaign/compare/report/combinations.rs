@@ -17,7 +17,8 @@ const SAFETY_COLUMNS: [TextColumn; 6] = [
     ("promises", |cell| {
         let mut words: Vec<_> =
             cell.combination.iter().flat_map(|it| it.promises.values()).collect();
-        words.dedup();
+        let mut seen = std::collections::BTreeSet::new();
+        words.retain(|word| seen.insert(*word));
         words.into_iter().cloned().collect::<Vec<_>>().join("/")
     }),
     MAIN_COLUMNS[0],

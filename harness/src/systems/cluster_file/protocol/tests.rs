@@ -1,1 +1,120 @@
-//! Tests.
+//! Tests what a `protocol` or a URL means for the plan.
+
+use crate::options::plan::plan_from_args;
+use crate::plan::RunPlan;
+
+fn plan(system: &str, options: &str) -> Result<RunPlan, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db.toml");
+    std::fs::write(&path, format!("port = 1\n{system}")).unwrap();
+    let system = if system.contains("://") { system.into() } else { path.display().to_string() };
+    let args = std::iter::once(system).chain(options.split_whitespace().map(str::to_owned));
+    plan_from_args(&args.collect::<Vec<_>>()).map_err(|error| error.to_string())
+}
+
+/// Returns each workload with the guarantee that it is checked against.
+fn checked(system: &str, options: &str) -> String {
+    let plan = plan(system, options).unwrap();
+    let crate::systems::SystemPlan::ClusterFile(file) = &plan.system else { unreachable!() };
+    let mut names: Vec<_> =
+        plan.workload.component_workloads().iter().map(|it| it.name()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let describe = |name: &&str| format!("{name}={} ", file.cluster.guarantee_word(name));
+    names.iter().map(describe).collect()
+}
+
+#[test]
+fn a_guarantee_follows_from_the_level_as_the_servers_document_it() {
+    for (url, expected) in [
+        ("postgres://db/x", "bank=ser counter=linearizable list-append=ser long-fork=ser "),
+        (
+            "postgres://db/x?isolation=repeatable-read",
+            "bank=si counter=linearizable list-append=si ",
+        ),
+        (
+            "postgres://db/x?isolation=read-committed",
+            "bank=nothing counter=linearizable list-append=pl-2 long-fork=nothing ",
+        ),
+        (
+            "mysql://db/x?isolation=REPEATABLE%20READ",
+            "bank=nothing counter=linearizable list-append=pl-2 ",
+        ),
+        (
+            "redis://db",
+            "bank=strong-ser counter=linearizable list-append=strong-ser lock=linearizable ",
+        ),
+        ("s3://db/x", "register=linearizable "),
+    ] {
+        assert!(checked(url, "").starts_with(expected), "{url}: {}", checked(url, ""));
+    }
+}
+
+#[test]
+fn a_named_guarantee_selects_the_workloads_that_it_covers() {
+    let url = "mysql://db1,db2/x";
+    assert!(plan(url, "").unwrap_err().contains("across 2 nodes; name the guarantee"));
+    let transactions = "bank=si list-append=si long-fork=si rw-register=si write-skew=si ";
+    assert_eq!(checked(url, "--promises si"), transactions);
+    assert_eq!(checked(url, "--promises durable"), "set=durable ");
+    let objects = "counter=linearizable register=linearizable set=linearizable ";
+    assert_eq!(checked(&format!("{url}?promises=linearizable"), ""), objects);
+}
+
+#[test]
+fn three_lines_are_one_server_unless_a_command_names_other_nodes() {
+    let nodes =
+        |run| plan(&format!("protocol = 'redis'\nrun = '{run}'"), "").unwrap().system.nodes();
+    assert_eq!(
+        (nodes("serve $IP"), nodes("serve $IP $PEERS"), nodes("serve --join n1")),
+        (1, 3, 3)
+    );
+}
+
+#[test]
+fn all_workloads_of_a_running_server_share_its_rate_limit() {
+    for (url, options, limit) in [
+        ("redis://db", "", 500),
+        ("redis://db", "--rate 0", 500),
+        ("redis://db?rate=5", "", 5),
+        ("s3://db/x", "--rate 50", 50),
+    ] {
+        let rate = plan(url, options).unwrap().workload.total_rate();
+        assert!((limit * 9 / 10..=limit).contains(&rate), "{url} {options}: {rate}");
+    }
+}
+
+#[test]
+fn the_plan_of_a_running_server_has_no_credentials() {
+    let file = "protocol = 's3'\nnodes = ['db']\n[connection]\nbucket = 'x'\naccess_key = 'KEY7'\nsecret_key = 'pw7'";
+    for system in [file, "s3://KEY7:pw7@db/x", "postgres://app@db/x?password=pw7"] {
+        let text = plan(system, "").unwrap().to_json();
+        assert!(!text.contains("KEY7") && !text.contains("pw7"), "{text}");
+        RunPlan::from_json(&text).unwrap();
+    }
+}
+
+#[test]
+fn mistakes_name_the_field_and_the_fix() {
+    for (system, options, expected) in [
+        ("protocol = 'redis'\nrun = 'x'\nclient = 'y'", "", "`protocol` replaces `client`"),
+        ("protocol = 'postgress'\nrun = 'x'", "", "did you mean `postgres`?"),
+        ("run = 'x'\nclient = 'y'\n[connection]\nuser = 'a'", "", "`connection` needs `protocol`"),
+        ("protocol = 's3'\nrun = 'x'\n[connection]\nuser = 'a'", "", "use `access_key`"),
+        (
+            "protocol = 'mysql'\nrun = 'x'\n[settings]\nisolation = ['serializable', 'x']",
+            "",
+            "invalid value `x`",
+        ),
+        ("protocol = 'redis'\nrun = 'x'\noperations = ['list']", "", "needs a client program"),
+        ("postgres://db", "--workload queue", "no queues or locks"),
+        ("s3://db/x", "--workload set", "only the workload `register`"),
+        ("redis://db", "--set wait=all", "a number of replicas"),
+        ("redis://db", "--set isolation=serializable", "no setting `isolation`"),
+        ("mysql://db/x?session=set @@global.x = 1", "", "only `SET` statements for the session"),
+        ("postgres://db?session=set a = 1; alter system reset all", "", "only `SET` statements"),
+    ] {
+        let error = plan(system, options).unwrap_err();
+        assert!(error.contains(expected), "{system}: {error}");
+    }
+}

@@ -57,7 +57,7 @@ impl ObjectKnowledge {
         self.lock().missing_listings.clone()
     }
 
-    fn learn(&self, object: &str, etag: String, value: i64) {
+    pub(super) fn learn(&self, object: &str, etag: String, value: i64) {
         self.lock().values.entry(object.to_owned()).or_default().entry(etag).or_insert(value);
     }
 

@@ -61,9 +61,11 @@ impl PostgresReport {
             // Manual, "Constraints": a violation is raised before the commit, even if deferred.
             (_, "23") => conflict(text),
             // Manual, "Hot Standby": a standby refuses writes (`read_only_sql_transaction`) and
-            // `read write` (`feature_not_supported`).
+            // `read write` or `serializable` (`feature_not_supported`).
             ("25006", _) => ProtocolError::replica(text),
-            ("0A000", _) if text.contains("recovery") => ProtocolError::replica(text),
+            ("0A000", _) if text.contains("recovery") || text.contains("standby") => {
+                ProtocolError::replica(text)
+            }
             // Manual, "The Path of a Query": syntax, names and privileges are checked before a
             // statement runs (`insufficient_privilege`, `invalid_schema_name`, and all of class 42).
             ("42501" | "3F000", _) => refused(text).with_fix(PRIVILEGE_FIX),

@@ -1,0 +1,94 @@
+//! Tests ranges and listings with a client program, whose store is a directory.
+
+use std::fs;
+
+use crate::common::{CapturedOutput, Squall, exit_code, require_python};
+
+/// With `torn`, a range reads its keys one by one. With `stale`, a listing reuses its last answer.
+const CLIENT: &str = r#"
+import fcntl, json, os, sys, time
+flaw, cache = sys.argv[1], {}
+lock = open("lock", "a")
+
+def read(key):
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    return int(open("data/" + key).read()) if os.path.exists("data/" + key) else None
+
+def execute(request):
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    if request["f"] == "write":
+        with open("data/" + request["key"], "w") as file:
+            file.write(str(request["value"]))
+        return {"ok": None}
+    if request["f"] == "read":
+        return {"ok": read(request["key"])}
+    if request["f"] == "list":
+        found = {key: read(key) for key in os.listdir("data") if key.startswith(request["prefix"])}
+        if flaw == "stale":
+            found, cache[0] = cache.get(0, found) | {k: v for k, v in found.items() if "trial" in k}, found
+        return {"ok": [] if flaw == "array" else found}
+    if request["f"] != "range":
+        return {"failed": "no transactions"}
+    if flaw != "torn":
+        return {"ok": {k: read(k) for k in os.listdir("data") if request["from"] <= k <= request["to"]}}
+    found = {}
+    for key in request["keys"][:: 1 if os.getpid() % 2 else -1]:
+        found[key] = read(key)
+        fcntl.flock(lock, fcntl.LOCK_UN)
+        time.sleep(0.01)
+    return {"ok": found}
+
+for line in sys.stdin:
+    response = execute(json.loads(line))
+    fcntl.flock(lock, fcntl.LOCK_UN)
+    print(json.dumps(response), flush=True)
+"#;
+
+fn run(operation: &str, flaw: &str, workload: &str) -> (Squall, CapturedOutput) {
+    require_python();
+    let squall = Squall::new();
+    // Squall only checks that the port is open.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let file = format!(
+        "nodes = ['{}']\nrate = 300\nclient = 'python3 -S client.py {flaw}'\noperations = ['{operation}']",
+        listener.local_addr().unwrap()
+    );
+    fs::write(squall.dir().join("db.toml"), file).unwrap();
+    fs::write(squall.dir().join("client.py"), CLIENT).unwrap();
+    fs::create_dir(squall.dir().join("data")).unwrap();
+    let options = ["--live", "--time", "2s", "--operation-timeout", "5s", "--clients", "5"];
+    let output = squall.run(&[&["run", "db.toml", "--workload", workload], &options[..]].concat());
+    (squall, output)
+}
+
+#[test]
+fn a_listing_is_one_read_of_each_key_and_a_stale_one_is_found() {
+    let (squall, valid) = run("list", "none", "register");
+    assert_eq!(exit_code(&valid), 0, "{}", valid.text());
+    let history = fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
+    let events =
+        history.lines().filter_map(|it| serde_json::from_str::<serde_json::Value>(it).ok());
+    let reads: Vec<_> = events.filter(|it| it["type"] == "ok" && it["f"] == "read").collect();
+    let end_together = |pair: &[serde_json::Value]| {
+        pair[0]["time"] == pair[1]["time"] && pair[0]["key"] != pair[1]["key"]
+    };
+    assert!(reads.windows(2).any(end_together) && !history.contains(r#""f":"txn""#));
+    drop(squall);
+    let (_, stale) = run("list", "stale", "register");
+    assert_eq!(exit_code(&stale), 1, "{}", stale.text());
+}
+
+#[test]
+#[ignore = "slow: waits for the smoke test to give up"]
+fn a_listing_that_is_not_an_object_is_not_taken_for_an_empty_one() {
+    let (_, run) = run("list", "array", "register");
+    assert!(exit_code(&run) != 1 && run.text().contains("must be an object"), "{}", run.text());
+}
+
+#[test]
+fn a_range_is_one_transaction_and_a_torn_one_is_found() {
+    let valid = run("range", "none", "long-fork").1;
+    assert_eq!(exit_code(&valid), 0, "{}", valid.text());
+    let torn = run("range", "torn", "long-fork").1;
+    assert_eq!(exit_code(&torn), 1, "{}", torn.text());
+}
