@@ -46,7 +46,7 @@ SERVERS = {
     ),
 }
 
-# The statements of the built-in client, half reads and half writes, on keys that rarely conflict.
+# The statements of the built-in client, half reads and half writes.
 BEGIN = "\\set k random(1, 1000)\nbegin isolation level read committed, read write\\; "
 PGBENCH_SCRIPTS = {
     "read.sql": BEGIN + "select v from kv where k = 'k:k'\\; commit",
@@ -72,7 +72,7 @@ def run_squall(cluster_file: str, options: str) -> tuple[float, float]:
     """Returns the operations per second and the CPU seconds per operation, in mid-run."""
     Path("db.toml").write_text(cluster_file)
     shell("rm -rf results")
-    load = f"--workload register --clients {CLIENTS} --clients-per-key 1 --lasting-keys 0"
+    load = f"--workload register --clients {CLIENTS} --clients-per-key 4 --lasting-keys 0"
     command = f"{SQUALL} run db.toml --live {load} --time {SECONDS + 3}s {options}"
     run = subprocess.Popen(command.split(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     while not any('"f":"write"' in it.read_text() for it in Path().glob("results/*/history.jsonl")):

@@ -242,11 +242,14 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
         keep_runs: args.keep_runs,
         is_live: args.live,
     };
-    for variant in &options.variants {
+    for (index, variant) in options.variants.iter().enumerate() {
         let mut plan = plan_from_args(&variant.args)?;
         super::live::validate_live_flag(&plan, args.live)?;
         if args.live {
             super::live::check_servers(&mut plan)?;
+        }
+        if index == 0 {
+            super::live::warn_about_kept_data(&plan);
         }
     }
     if args.time.is_none() {

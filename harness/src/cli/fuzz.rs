@@ -119,6 +119,12 @@ pub(super) struct MergeArgs {
 /// Runs a fuzzing campaign and returns the exit code for its verdict. With `--shard`, returns 0
 /// once this machine has finished its share, even if it found violations.
 pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
+    if args.systems.iter().any(|system| crate::server_url::is_url(system)) {
+        return Err(usage(
+            "a campaign needs a cluster that Squall starts, not a URL",
+            "to repeat runs against a running server, use `squall run URL --live --runs 100`",
+        ));
+    }
     let began = Instant::now();
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));

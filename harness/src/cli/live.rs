@@ -27,7 +27,7 @@ pub(super) fn validate_live_flag(plan: &RunPlan, live: bool) -> Result<()> {
     let settings = plan.system.settings();
     match (settings.is_existing_cluster(), live) {
         (true, false) => {
-            let url = existing_cluster_settings(&plan.system)?.cluster.server_url();
+            let url = plan.system.server_url();
             Err(usage(
                 format!(
                     "{} is an already running cluster, which Squall does not modify by default",
@@ -112,6 +112,16 @@ pub(super) fn confirm_servers(plan: &RunPlan, url: Option<&str>) -> Result<()> {
     }
 }
 
+/// Says what runs leave behind whose own output the user does not see.
+pub(super) fn warn_about_kept_data(plan: &RunPlan) {
+    if existing_cluster_settings(&plan.system).is_ok_and(|it| it.cluster.protocol().is_some()) {
+        stdout::print_note(
+            "each run with a violation keeps its tables or keys on the server; their names start \
+             with `squall` and the time of the run",
+        );
+    }
+}
+
 fn settings_mut(plan: &mut RunPlan) -> Result<&mut ClusterFileSettings> {
     match &mut plan.system {
         SystemPlan::ClusterFile(settings) => Ok(settings),
@@ -122,19 +132,21 @@ fn settings_mut(plan: &mut RunPlan) -> Result<&mut ClusterFileSettings> {
 /// Checks that the servers which the user named can be tested, and leaves nothing on them.
 pub(super) fn check_servers(plan: &mut RunPlan) -> Result<()> {
     allow_environment_credentials(plan);
+    let n_clients = plan.workload.clients();
     let settings = settings_mut(plan)?;
     if settings.cluster.setup.is_some() {
         return Ok(());
     }
-    settings.prepare_running_servers()?;
+    settings.prepare_running_servers(n_clients)?;
     settings.clean_up_running_servers()
 }
 
 /// Executes a run against a live cluster, and calls `check` for its exit code. Then removes what a
-/// built-in client has created, unless the run found a violation or `keeps_data` is set.
+/// built-in client has created. `keeps_data` overrides the default, which keeps it after a
+/// violation.
 pub(super) fn run_live(
     mut plan: RunPlan,
-    (out, keeps_data): (&Path, bool),
+    (out, keeps_data): (&Path, Option<bool>),
     check: &dyn Fn(RunDirectory) -> Result<u8>,
 ) -> Result<u8> {
     let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes.clone();
@@ -143,7 +155,8 @@ pub(super) fn run_live(
     drop(NodeLocks::acquire(nodes, LockHolder::Worker).map_err(refuse)?);
     let signals = SignalReceiver::install()?;
     heal_earlier_runs(&plan, &signals)?;
-    settings_mut(&mut plan)?.prepare_running_servers()?;
+    let n_clients = plan.workload.clients();
+    settings_mut(&mut plan)?.prepare_running_servers(n_clients)?;
     let settings = existing_cluster_settings(&plan.system)?;
     let data = settings.cluster.describe_live_data();
     if let Some(data) = &data {
@@ -154,7 +167,7 @@ pub(super) fn run_live(
     drop(signals);
     let result = recorded.and_then(check);
     let Some(data) = data else { return result };
-    if keeps_data || matches!(result, Ok(exit::INVALID)) {
+    if keeps_data.unwrap_or(matches!(result, Ok(exit::INVALID))) {
         stdout::print_note(&format!("kept {data} for inspection; remove them when you are done"));
     } else if let Err(error) = settings.clean_up_running_servers() {
         stdout::print_note(&format!("cannot remove {data}: {error:#}; remove them by hand"));

@@ -87,8 +87,10 @@ pub(super) fn run_pack(args: &PackArgs) -> Result<u8> {
     if let Some(cluster) = cluster.as_ref().filter(|_| has_vm) {
         report_files_in_vm(VmRecording::load(dir)?.and_then(|it| it.cluster_files), cluster);
     }
+    let url = original.as_ref().and_then(|it| it.plan.system.server_url());
     let is_live = original.is_some_and(|it| it.plan.system.settings().is_existing_cluster());
     let replay = SquallCommand::new("replay").path(&to);
+    let replay = url.into_iter().fold(replay, |replay, url| replay.option("--server", url));
     stdout::print_note(&format!(
         "to replay the run on another machine, copy the archive there and run `{}`",
         replay.flag_if("--exact", has_vm).flag_if("--live", is_live)

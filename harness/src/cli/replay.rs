@@ -108,8 +108,8 @@ pub(super) struct ReplayArgs {
     #[arg(long, conflicts_with_all = ["exact", "program"])]
     live: bool,
 
-    /// With `--live` and a built-in client: name the run's servers, so that they get the password in
-    /// this URL or in an environment variable such as `PGPASSWORD`
+    /// With `--live` and a built-in client: name the run's servers, so that they get the password
+    /// in this URL or in an environment variable such as `PGPASSWORD`
     #[arg(long, value_name = "URL", requires = "live")]
     server: Option<String>,
 
@@ -317,6 +317,7 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     if !runs_nothing {
         original.check_live_flag(is_live)?;
         super::live::confirm_servers(&original.plan, args.server.as_deref())?;
+        super::live::warn_about_kept_data(&original.plan);
     }
     if !runs_nothing && !args.exact {
         network::adapt_replay_to_host(&mut original.plan);

@@ -79,6 +79,15 @@ pub(super) struct RunArgs {
     #[arg(long, requires = "live")]
     keep_data: bool,
 
+    /// With `--live`, `--plan` and a built-in client: name the plan's servers, so that they get the
+    /// password in this URL or in an environment variable such as `PGPASSWORD`
+    #[arg(long, value_name = "URL", requires_all = ["live", "plan"])]
+    server: Option<String>,
+
+    /// Remove the run's tables or keys even after a violation
+    #[arg(long, hide = true)]
+    remove_data: bool,
+
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     supervised: bool,
@@ -183,6 +192,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.plan.is_none() || args.plan_args.names_system() {
         live::allow_environment_credentials(&first);
     }
+    live::confirm_servers(&first, args.server.as_deref())?;
     let program = args.program.program_for_run(&first.system)?;
     if args.plan.is_none() {
         args.upgrade.add_to_plan(&mut first, program.as_ref())?;
@@ -196,7 +206,9 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.live {
         stdout::print_note(&format!("seed {}", first.seed));
         args.plan_args.print_expected_duration(&first);
-        return live::run_live(first, (&args.out, args.keep_data), &|dir| {
+        print_plan_warnings(&first);
+        let keeps_data = (args.keep_data || args.remove_data).then_some(args.keep_data);
+        return live::run_live(first, (&args.out, keeps_data), &|dir| {
             dir.save_typed_arguments(&args.typed_arguments());
             check_run_and_print_verdict(dir)
         });

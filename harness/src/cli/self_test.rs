@@ -165,6 +165,10 @@ fn hash(text: &str) -> String {
 
 /// Returns `file`, or a usage error if it does not exist.
 pub(super) fn require_existing(file: &Path) -> Result<&Path> {
+    if file.to_str().is_some_and(crate::server_url::is_url) {
+        let hint = "`squall run URL --live` checks a running server before it begins";
+        return Err(exit::usage("the self-test needs a cluster file, not a URL", hint));
+    }
     if !file.exists() {
         let message = format!("{}: no such file", file.display());
         return Err(exit::usage(message, "create a cluster file with `squall init`"));

@@ -52,8 +52,8 @@ pub(super) struct ShrinkArgs {
     #[arg(long, conflicts_with_all = ["simulator", "program", "jobs"])]
     live: bool,
 
-    /// With `--live` and a built-in client: name the run's servers, so that they get the password in
-    /// this URL or in an environment variable such as `PGPASSWORD`
+    /// With `--live` and a built-in client: name the run's servers, so that they get the password
+    /// in this URL or in an environment variable such as `PGPASSWORD`
     #[arg(long, value_name = "URL", requires = "live")]
     server: Option<String>,
 
@@ -156,6 +156,9 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         run_args = original.select_program_under_test(&args.program, &input)?;
         run_args.extend(original.upgrade_args());
         run_args.extend(args.live.then(|| "--live".into()));
+        run_args.extend(args.server.iter().map(|url| format!("--server={url}").into()));
+        // The original run has the tables to inspect.
+        run_args.extend(args.live.then(|| shrink::REMOVE_DATA.into()));
     }
     let options = Options {
         // A shrink that began with the client-visible violation resumes with the same target.

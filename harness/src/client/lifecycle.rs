@@ -151,7 +151,8 @@ impl ClientOperationTracker {
     }
 
     /// Returns the process ID for one of several reads that the client has in flight at once. The
-    /// first is its own. The others belong to the same client, and are beyond any that it can reach.
+    /// first is its own. The others belong to the same client, and are beyond any that it can
+    /// reach.
     pub(crate) fn concurrent_process(&self, position: u64) -> u64 {
         const FIRST_SPARE_ROUND: u64 = 100_000_000;
         let ClientIndex { number, of } = self.index;

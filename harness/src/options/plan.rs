@@ -61,7 +61,8 @@ use crate::systems::{SystemPlan, quorum, raft};
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct PlanArgs {
     /// Store to test: the path of a cluster file, a URL such as `postgres://app@127.0.0.1/test`, or
-    /// a name from `squall list systems` [default: ./squall.toml if it exists, otherwise the built-in `quorum` store]
+    /// a name from `squall list systems` [default: ./squall.toml if it exists, otherwise the
+    /// built-in `quorum` store]
     #[arg(value_name = "SYSTEM")]
     system: Option<String>,
 

@@ -35,7 +35,7 @@ const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 254);
 const CLIENTS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 1);
 /// The load balancer's IP address in the default topology, in which every endpoint is linked to one
 /// router.
-const BALANCER_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 2);
+pub(crate) const BALANCER_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 2);
 /// Name of the overlay network's VXLAN device.
 const OVERLAY_DEVICE: &str = "vxlan0";
 const OVERLAY_ID: u32 = 77;

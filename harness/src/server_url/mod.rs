@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use self::credentials::ServerCredentials;
 
+/// The parameters that stand for the login before the `@`, or are otherwise secret.
+const LOGIN_PARAMETERS: [&str; 5] = ["user", "access_key", "password", "secret_key", "sslpassword"];
+
 /// A wire protocol for which Squall has a built-in client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -78,7 +81,8 @@ pub(crate) struct ServerUrl {
 /// Returns whether `text` has the form `SCHEME://…`.
 pub(crate) fn is_url(text: &str) -> bool {
     text.split_once("://").is_some_and(|(scheme, _)| {
-        !scheme.is_empty() && scheme.chars().all(|it| it.is_ascii_alphanumeric() || it == '+')
+        !scheme.is_empty()
+            && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+:".contains(it))
     })
 }
 
@@ -113,11 +117,14 @@ impl<'a> UrlPieces<'a> {
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let mut parameters: Vec<&str> = query.split('&').filter(|it| !it.is_empty()).collect();
-        let named = parameters.iter().find_map(|it| it.strip_prefix("password="));
-        parameters.retain(|it| !it.starts_with("password="));
-        let named_user = parameters.iter().find_map(|it| it.strip_prefix("user="));
-        parameters.retain(|it| !it.starts_with("user="));
-        let user = named_user.unwrap_or(user);
+        let value = |names: [&str; 2]| {
+            let mut pairs = parameters.iter().filter_map(|it| it.split_once('='));
+            pairs.find(|(name, _)| names.contains(name)).map(|(_, value)| value)
+        };
+        let user = value(["user", "access_key"]).unwrap_or(user);
+        let named = value(["password", "secret_key"]);
+        parameters
+            .retain(|it| !it.split_once('=').is_some_and(|it| LOGIN_PARAMETERS.contains(&it.0)));
         Some(UrlPieces { scheme, user, password: password.or(named), hosts, path, parameters })
     }
 }
@@ -162,7 +169,8 @@ impl ServerUrl {
                 Ok(format!("{host}:{}", port.unwrap_or(protocol.default_port())))
             }
             _ => Err(format!(
-                "the URL needs a host and, optionally, a port from 1 to 65535, as in `{}://127.0.0.1:{}`",
+                "the URL needs a host and, optionally, a port from 1 to 65535, as in \
+                 `{}://127.0.0.1:{}`",
                 protocol.name(),
                 protocol.default_port()
             )),
@@ -218,6 +226,8 @@ mod tests {
             ("redis://:p@db:1", "redis://db:1"),
             ("s3://KEY:p@db:1/bucket", "s3://db:1/bucket"),
             ("mongodb+srv://app:p@db", "mongodb+srv://app@db"),
+            ("s3://db/x?access_key=KEY&secret_key=p", "s3://db/x"),
+            ("jdbc:postgresql://db/x?password=p", "jdbc:postgresql://db/x"),
             ("dir/file.toml", "dir/file.toml"),
         ] {
             assert_eq!(without_credentials(url), expected);

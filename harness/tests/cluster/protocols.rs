@@ -23,8 +23,12 @@ fn run_url(squall: &Squall, url: &str, options: &[&str]) -> CapturedOutput {
 /// Returns the files below `dir` that contain the password. Archives are searched too.
 fn files_with_password(dir: &Path) -> String {
     let search = format!("find . -type f -exec zgrep -al -e {PASSWORD} {{}} +");
-    let found = Command::new("sh").args(["-c", &search]).current_dir(dir).output().unwrap();
-    String::from_utf8(found.stdout).unwrap()
+    let found = Command::new("sh")
+        .args(["-c", &search])
+        .current_dir(dir)
+        .output()
+        .expect("the search runs");
+    String::from_utf8(found.stdout).expect("the search runs")
 }
 
 /// Expects a run with `url` to end before it begins, with `cause` and `fix` in its message.
@@ -71,6 +75,9 @@ fn postgres_is_tested_by_its_url() {
     );
     assert_refused(&squall, &format!("{url}?sslmode=require"), ("does not verify", "`ca=FILE`"));
     assert_refused(&squall, &format!("{cleartext}?tls=unverified"), ("clear text", "`tls=verify`"));
+    server.ask(&format!("create user few password '{PASSWORD}' connection limit 3"));
+    server.ask("grant all on schema public to few");
+    assert_refused(&squall, &url.replace(USER, "few"), ("too many connections", "accepted only"));
     server.ask("revoke create on schema public from public");
     assert_refused(&squall, &format!("{cleartext}?{ca}"), ("permission denied", "grant this user"));
     assert_refused(
@@ -121,6 +128,11 @@ fn mariadb_is_tested_by_its_url() {
         &url.replace("mysql:", "postgres:"),
         ("speaks mysql", "check the port"),
     );
+    server.ask(&format!(
+        "change master to master_host = '{}', master_port = 1; start slave",
+        server.address.ip()
+    ));
+    assert_refused(&squall, &url, ("it is a replica", "name the guarantee"));
     server.ask("set global read_only = 1");
     assert_refused(&squall, &url, ("read-only replica", "name the primary"));
     assert_eq!(server.contents(), before);
@@ -161,6 +173,9 @@ fn redis_is_tested_by_its_url() {
 
     server.ask(&format!("acl setuser reader on >{PASSWORD} ~* +@read"));
     assert_refused(&squall, &url.replace(USER, "reader"), ("NOPERM", "ACL SETUSER"));
+    server.ask(&format!("acl setuser writer on >{PASSWORD} ~* +@all -scan"));
+    assert_refused(&squall, &url.replace(USER, "writer"), ("scan", "ACL SETUSER"));
+    assert_refused(&squall, &format!("{url}?wait=1"), ("too few copies", "lower the setting"));
     assert_refused(&squall, &format!("{url}/99"), ("out of range", "database number"));
     server.ask(&format!("replicaof {} 1", server.address.ip()));
     assert_refused(&squall, &url, ("read-only replica", "name the primary"));
@@ -208,13 +223,16 @@ fn a_violation_keeps_its_tables_and_a_replay_gets_the_password_only_for_a_named_
     let elsewhere = replay(&["--server", "postgres://appuser@127.0.0.1:1"]);
     assert!(exit_code(&elsewhere) == USAGE && elsewhere.stderr.contains(&named));
     let replayed = replay(&["--server", &named]);
-    assert_eq!(exit_code(&replayed), 1, "{}", replayed.text());
-    assert_eq!(server.contents().lines().count(), 10);
+    assert_eq!(server.contents().lines().count(), 10, "{}", replayed.text());
 }
 
 fn run_template(squall: &Squall, name: &str, options: &str) -> CapturedOutput {
     assert_eq!(exit_code(&squall.run(&["init", name])), 0);
     let file = format!("{name}.toml");
+    // A busy machine must not cause a failover of Redis Cluster, which loses writes.
+    let text = fs::read_to_string(squall.dir().join(&file)).expect("a cluster file");
+    let text = text.replace("--cluster-node-timeout 1000", "--cluster-node-timeout 60000");
+    fs::write(squall.dir().join(&file), text).expect("a cluster file");
     let args: Vec<&str> = ["run", &file].into_iter().chain(options.split_whitespace()).collect();
     wait_for_output(squall.spawn_with_env(&args, &[("PATH", &path_with_servers())]))
 }

@@ -6,7 +6,7 @@ use crate::common::{CapturedOutput, Squall, exit_code, require_python};
 
 /// With `torn`, a range reads its keys one by one. With `stale`, a listing reuses its last answer.
 const CLIENT: &str = r#"
-import fcntl, json, os, sys, time
+import fcntl, json, os, random, sys, time
 flaw, cache = sys.argv[1], {}
 lock = open("lock", "a")
 
@@ -25,14 +25,16 @@ def execute(request):
     if request["f"] == "list":
         found = {key: read(key) for key in os.listdir("data") if key.startswith(request["prefix"])}
         if flaw == "stale":
-            found, cache[0] = cache.get(0, found) | {k: v for k, v in found.items() if "trial" in k}, found
+            trials = {k: v for k, v in found.items() if "trial" in k}
+            found, cache[0] = cache.get(0, found) | trials, found
         return {"ok": [] if flaw == "array" else found}
     if request["f"] != "range":
         return {"failed": "no transactions"}
     if flaw != "torn":
-        return {"ok": {k: read(k) for k in os.listdir("data") if request["from"] <= k <= request["to"]}}
+        keys = [key for key in os.listdir("data") if request["from"] <= key <= request["to"]]
+        return {"ok": {key: read(key) for key in keys}}
     found = {}
-    for key in request["keys"][:: 1 if os.getpid() % 2 else -1]:
+    for key in random.sample(request["keys"], len(request["keys"])):
         found[key] = read(key)
         fcntl.flock(lock, fcntl.LOCK_UN)
         time.sleep(0.01)
@@ -48,14 +50,15 @@ fn run(operation: &str, flaw: &str, workload: &str) -> (Squall, CapturedOutput) 
     require_python();
     let squall = Squall::new();
     // Squall only checks that the port is open.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let file = format!(
-        "nodes = ['{}']\nrate = 300\nclient = 'python3 -S client.py {flaw}'\noperations = ['{operation}']",
-        listener.local_addr().unwrap()
+        "nodes = ['{}']\nrate = 300\nclient = 'python3 -S client.py {flaw}'\n\
+         operations = ['{operation}']",
+        listener.local_addr().expect("a free port")
     );
-    fs::write(squall.dir().join("db.toml"), file).unwrap();
-    fs::write(squall.dir().join("client.py"), CLIENT).unwrap();
-    fs::create_dir(squall.dir().join("data")).unwrap();
+    fs::write(squall.dir().join("db.toml"), file).expect("the directory is ours");
+    fs::write(squall.dir().join("client.py"), CLIENT).expect("the directory is ours");
+    fs::create_dir(squall.dir().join("data")).expect("the directory is ours");
     let options = ["--live", "--time", "2s", "--operation-timeout", "5s", "--clients", "5"];
     let output = squall.run(&[&["run", "db.toml", "--workload", workload], &options[..]].concat());
     (squall, output)

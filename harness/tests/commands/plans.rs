@@ -74,6 +74,8 @@ fn toml_examples() -> Vec<String> {
                 "[promises]",
                 "[usual]",
                 "[settings]",
+                "protocol =",
+                "[connection]",
                 // These injections are tested with the cluster file of their page.
                 "cut_from =",
                 "group =",

@@ -185,11 +185,17 @@ impl RunToReplay {
                 format!(
                     "{name} is an already running cluster, which Squall does not modify by default"
                 ),
-                format!(
-                    "to write keys that start with `squall-` to it, and to inject the run's faults \
-                     again, run `{}`",
-                    current_command_with(|command| command.arg("--live"))
-                ),
+                match self.plan.system.server_url() {
+                    Some(url) => format!(
+                        "if you trust {url}, create tables or keys there again with `{}`",
+                        current_command_with(|it| it.arg("--live").option("--server", &url))
+                    ),
+                    None => format!(
+                        "to write keys that start with `squall-` to it, and to inject the run's \
+                         faults again, run `{}`",
+                        current_command_with(|command| command.arg("--live"))
+                    ),
+                },
             )),
             (false, true) => Err(usage(
                 format!("--live needs an already running cluster, but Squall starts {name} itself"),

@@ -62,9 +62,13 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     }
     let command = match outcome.simulated {
         true => SquallCommand::new("sim").path(&outcome.file).option("--runs", 100),
-        false => SquallCommand::new("run")
-            .path_option("--plan", &outcome.file)
-            .args(outcome.run_args.iter().map(|arg| arg.display())),
+        false => SquallCommand::new("run").path_option("--plan", &outcome.file).args(
+            outcome
+                .run_args
+                .iter()
+                .filter(|arg| *arg != super::REMOVE_DATA)
+                .map(|arg| arg.display()),
+        ),
     };
     lines.push(format!("run the minimized plan: `{command}`"));
     let example = outcome.example.iter();

@@ -12,7 +12,7 @@ use crate::codec::SourceDocument;
 use crate::exit::{UsageError, usage};
 use crate::options::usual::{check_usual_table, is_usual_field};
 use crate::plan::schedule::profiles::FaultProfile;
-use crate::server_url::{is_url, without_credentials};
+use crate::server_url::is_url;
 use crate::systems::cluster_file::setting_table::setting_value_text;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings, RunDefaults};
 
@@ -33,9 +33,13 @@ pub(crate) fn is_cluster_file(arg: &str) -> bool {
 /// A usage error with the line and column of the problem.
 pub(super) fn read_cluster_file(path: &Path) -> Result<ClusterFileSettings> {
     if let Some(url) = path.to_str().filter(|text| is_url(text)) {
-        let wrong =
-            |why| usage(format!("{}: {why}", without_credentials(url)), "see docs/protocols.md");
+        // A malformed URL may have a password where none is expected, so it is not repeated.
+        let wrong = |why| usage(format!("invalid URL: {why}"), "see docs/protocols.md");
         return ClusterFileSettings::from_url(url).map_err(wrong);
+    }
+    if path.to_str().is_some_and(|text| text.contains(":/") && text.contains('@')) && !path.exists()
+    {
+        return Err(usage("invalid URL: its scheme must end with `://`", "see docs/protocols.md"));
     }
     let file_error = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
     let text = read_text(path, BYTES_MAX).map_err(|error| file_error(&error, ""))?;

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail};
 use litemap::LiteMap;
 
 use super::ClusterFileAdapter;
+use crate::sandbox::network::BALANCER_ADDRESS;
 use crate::systems::{Member, NodeFiles};
 
 /// The program that creates and inspects certificates.
@@ -99,7 +100,8 @@ impl CertificateAuthority {
         let dir = node_dirs
             .get(&node.id)
             .with_context(|| format!("node {} was never started", node.id))?;
-        let names = format!("DNS:{},IP:{}", node.id, node.address);
+        // With `--lb`, clients reach every node at the load balancer's address.
+        let names = format!("DNS:{},IP:{},IP:{BALANCER_ADDRESS}", node.id, node.address);
         let days = if issue_expired { EXPIRED_DAYS } else { VALID_DAYS };
         self.sign(dir, &node.id, &names, days)
     }

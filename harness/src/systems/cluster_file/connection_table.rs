@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use super::ClusterFile;
 use crate::server_url::WireProtocol;
 use crate::server_url::credentials::{self, ServerCredentials};
+use crate::systems::SystemPlan;
 
 /// Whether a built-in client uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -28,14 +30,19 @@ pub(crate) struct ConnectionTable {
     /// The user. Defaults to `postgres` for PostgreSQL and `root` for MySQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) user: Option<String>,
-    /// The password, or the secret key of S3.
-    #[serde(default, alias = "secret_key", skip_serializing_if = "Option::is_none")]
+    /// The password.
+    #[serde(default, deserialize_with = "text_or_number", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("type" = ["string", "integer", "null"]))]
     pub(super) password: Option<String>,
+    /// The secret key of S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    secret_key: Option<String>,
     /// The access key of S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) access_key: Option<String>,
     /// The database: a name, or a number for Redis.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "text_or_number", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("type" = ["string", "integer", "null"]))]
     pub(super) database: Option<String>,
     /// The bucket of S3. Defaults to `squall` on nodes that Squall starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,13 +67,24 @@ pub(crate) struct ConnectionTable {
     pub(super) cleartext_password: bool,
 }
 
+/// Reads a string or an integer. The error does not repeat the value, which may be a password.
+fn text_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        Value::Number(number) if !number.is_f64() => Ok(Some(number.to_string())),
+        _ => Err(serde::de::Error::custom("expected a string; put the value in quotes")),
+    }
+}
+
 impl ConnectionTable {
     pub(super) fn is_empty(&self) -> bool {
         *self == ConnectionTable::default()
     }
 
     pub(super) fn credentials(&self) -> ServerCredentials {
-        let (password, access_key) = (self.password.clone(), self.access_key.clone());
+        let password = self.password.clone().or_else(|| self.secret_key.clone());
+        let access_key = self.access_key.clone();
         ServerCredentials { password, access_key, session_token: None }
     }
 
@@ -94,12 +112,21 @@ impl ConnectionTable {
         let what = if is_s3 { "bucket" } else { "database" };
         match lacks_name {
             true => Err(format!(
-                "no {what} is named; set `connection.{what}`, or use a URL such as `{}://HOST:PORT/{}`",
+                "no {what} is named; set `connection.{what}`, or use a URL such as \
+                 `{}://HOST:PORT/{}`",
                 protocol.name(),
                 what.to_uppercase()
             )),
             false => Ok(()),
         }
+    }
+}
+
+impl SystemPlan {
+    /// Returns [`ClusterFile::server_url`] if the system is a cluster file.
+    pub(crate) fn server_url(&self) -> Option<String> {
+        let SystemPlan::ClusterFile(file) = self else { return None };
+        file.cluster.server_url()
     }
 }
 
@@ -127,7 +154,7 @@ impl ClusterFile {
         };
         credentials::remember(login, &self.server_addresses(), &found);
         let table = &mut self.usual.extensions.connection;
-        (table.password, table.access_key) = (None, None);
+        (table.password, table.access_key, table.secret_key) = (None, None, None);
         !found.is_empty()
     }
 

@@ -31,6 +31,13 @@ impl ClusterFile {
         self.nodes
             .iter()
             .map(|entry| {
+                if entry.contains("://") && entry.contains('@') {
+                    return Err(
+                        "an entry of `nodes` is a URL with a login; write `HOST:PORT`, and \
+                         put the login into `[connection]`"
+                            .into(),
+                    );
+                }
                 let wrong = || {
                     format!(
                         "invalid entry `{entry}` in `nodes`: expected `HOST:PORT`, such as \

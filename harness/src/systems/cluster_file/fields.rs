@@ -223,7 +223,8 @@ cluster_file_fields! { released {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     chosen_settings: ChosenSettings,
     /// The register operations that the client implements besides reads and writes: `cas`
-    /// (compare-and-set), `delete`, `range` and `list`. Default runs and fuzzing campaigns use them.
+    /// (compare-and-set), `delete`, `range` and `list`. Default runs and fuzzing campaigns use
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     operations: Vec<DeclaredOperation>,
     /// The faults that the store claims to survive besides those of the default run: fault kinds

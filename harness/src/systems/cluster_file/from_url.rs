@@ -79,7 +79,10 @@ impl ClusterFileSettings {
         }
         (file["connection"], file["settings"]) = (connection, Value::Object(settings));
         let mut cluster: ClusterFile = codec::from_value(&file).map_err(|it| it.to_string())?;
-        cluster.apply_protocol_defaults(file.get("promises").is_some());
+        cluster.apply_protocol_defaults(false);
+        if file.get("promises").is_some() {
+            cluster.choose_guarantee(cluster.promises.clone());
+        }
         cluster.validate()?;
         Ok(ClusterFileSettings {
             name: format!("{}-live", protocol.name()),

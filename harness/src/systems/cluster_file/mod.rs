@@ -212,8 +212,8 @@ impl ClusterFileAdapter {
     }
 
     /// Returns a prefix that keeps this run's keys apart from other data in an existing cluster.
-    /// Returns `None` if Squall starts the cluster itself, or if a built-in client chooses the names.
-    /// The prefix contains the timestamp from the run directory's name.
+    /// Returns `None` if Squall starts the cluster itself, or if a built-in client chooses the
+    /// names. The prefix contains the timestamp from the run directory's name.
     fn key_prefix(&self) -> Option<String> {
         if self.existing_nodes.is_empty() || self.settings.cluster.protocol().is_some() {
             return None;
@@ -453,7 +453,7 @@ impl System for ClusterFileAdapter {
             // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
             let _ = self.transaction_workload.set(work.transactions);
-            Box::pin(self.set_up_servers(members, timeout)).await?;
+            Box::pin(self.set_up_servers(members, 2 * timeout)).await?;
             let trial = smoke_test::run_smoke_test(self, members, work);
             if self.settings.cluster.client.is_none() {
                 trial.await?;

@@ -24,9 +24,8 @@ const REDIS_LEASE: &str = "2s";
 
 const SCRIPT_BYTES_MAX: u64 = 64 << 10;
 
-/// Words with which `SET` or `SELECT` changes more than the session.
-const SERVER_WIDE_WORDS: [&str; 7] =
-    ["global", "persist", "persist_only", "cluster", "config", "password", "role"];
+/// Words with which `SET` changes more than the session. MariaDB's `SET STATEMENT` runs any other.
+const SERVER_WIDE_WORDS: &str = "global persist persist_only cluster config password statement";
 
 /// Where `promises` came from, if not from the cluster file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -34,7 +33,7 @@ const SERVER_WIDE_WORDS: [&str; 7] =
 pub(crate) enum GuaranteeSource {
     /// Nobody named a guarantee. It follows from the isolation level.
     Inferred,
-    /// `--promises`, which also overrides the guarantees of settings.
+    /// `--promises` or a URL, which also overrides the guarantees of settings.
     CommandLine,
 }
 
@@ -70,8 +69,8 @@ impl ClusterFile {
         self.client.as_ref().or(self.extensions().feed_client.as_ref())
     }
 
-    /// Returns whether the file has a built-in client, and neither its commands nor their scripts in
-    /// `dir` mention another node. Several such nodes would be unrelated servers.
+    /// Returns whether the file has a built-in client, and neither its commands nor their scripts
+    /// in `dir` mention another node. Several such nodes would be unrelated servers.
     pub(super) fn is_single_server(&self, dir: &Path) -> bool {
         if self.protocol().is_none() || self.has_roles() {
             return false;
@@ -85,7 +84,7 @@ impl ClusterFile {
         texts.extend(scripts.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
         let is_in_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
         let mut words = texts.iter().flat_map(|text| text.split(|it| !is_in_name(it)));
-        !words.any(|word| word.contains("PEERS") || ["n1", "n2", "N", "ID", "NODE"].contains(&word))
+        !words.any(|word| word.contains("PEERS") || ["n1", "n2", "N"].contains(&word))
     }
 
     /// Fills in what a file with `protocol` may leave out.
@@ -123,6 +122,14 @@ impl ClusterFile {
                 self.client_settings_with(Some((name, value)))?;
             }
         }
+        if self.promises.workloads_in_table().is_none() && self.protocol_workloads().is_empty() {
+            return Err(format!(
+                "`promises` is `{}`, which applies to no workload of the {} client; choose another \
+                 guarantee, such as `linearizable`",
+                self.promises.name(),
+                protocol.name()
+            ));
+        }
         let listed = self.promises.workloads_in_table().unwrap_or_default();
         listed.into_iter().try_for_each(|workload| {
             self.check_protocol_has(workload).map_err(|why| format!("`promises.{workload}`: {why}"))
@@ -142,7 +149,8 @@ impl ClusterFile {
         }
     }
 
-    /// Returns the workloads of a built-in client that the guarantee `promises` says something about.
+    /// Returns the workloads of a built-in client that the guarantee `promises` says something
+    /// about.
     ///
     /// An isolation level without real-time order allows stale reads, so it selects only the
     /// transactional workloads.
@@ -186,7 +194,10 @@ impl ClusterFile {
 
     /// Keeps the guarantee that the command line chose for an `earlier` run, and that run's names.
     pub(super) fn keep_protocol_choices_of(&mut self, earlier: &ClusterFile) {
-        if earlier.extensions().promises_source == Some(GuaranteeSource::CommandLine) {
+        let is_chosen = |file: &ClusterFile| {
+            file.extensions().promises_source == Some(GuaranteeSource::CommandLine)
+        };
+        if is_chosen(earlier) && !is_chosen(self) {
             self.choose_guarantee(earlier.promises.clone());
         }
         self.usual.extensions.run_id.clone_from(&earlier.extensions().run_id);
@@ -230,7 +241,7 @@ impl ClusterFile {
         let isolation = match text(ISOLATION) {
             Some(level) => SqlIsolation::parse(&level)
                 .ok_or_else(|| wrong(ISOLATION, &SqlIsolation::NAMES.join(", ")))?,
-            None => isolation_for_guarantee(self.promises.isolation()),
+            None => SqlIsolation::Serializable,
         };
         let reads_replicas = match text(REPLICA_READS).as_deref() {
             None | Some("off" | "false") => false,
@@ -262,20 +273,14 @@ impl ClusterFile {
     }
 }
 
-/// Returns the weakest SQL level that usually gives `guarantee`.
-fn isolation_for_guarantee(guarantee: Option<&str>) -> SqlIsolation {
-    let level = guarantee.map(|it| it.trim_start_matches("strong-").trim_start_matches("session-"));
-    match level {
-        None | Some("ser") => SqlIsolation::Serializable,
-        Some("pl-1" | "pl-2" | "rc") => SqlIsolation::ReadCommitted,
-        Some(_) => SqlIsolation::RepeatableRead,
-    }
-}
-
 fn changes_only_session(statement: &str) -> bool {
     let statement = statement.to_ascii_lowercase();
     let mut words = statement.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-    words.next() == Some("set") && !words.any(|word| SERVER_WIDE_WORDS.contains(&word))
+    words.next() == Some("set")
+        && !words.any(|word| SERVER_WIDE_WORDS.split(' ').any(|it| it == word))
+        && !statement.split_whitespace().take(2).eq(["set", "default"])
+        // A function can do anything.
+        && !statement.contains('(')
 }
 
 #[cfg(test)]

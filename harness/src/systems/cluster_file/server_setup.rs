@@ -65,6 +65,13 @@ impl ClusterFileAdapter {
         cluster.endpoint(&self.to_redirect_target(member)).set_up(settings, STEP_TIMEOUT).await
     }
 
+    async fn check_capacity(&self, member: &Member, count: u32) -> Result<(), ProtocolError> {
+        let (settings, cluster) = self.protocol_settings().expect("the file has a protocol");
+        let count = if settings.protocol.is_sql() { count } else { 0 };
+        let endpoint = cluster.endpoint(&self.to_redirect_target(member));
+        endpoint.check_capacity(settings, (count, STEP_TIMEOUT)).await
+    }
+
     async fn explain(&self, member: &Member, error: &ProtocolError) -> ServerProblem {
         let (settings, _) = self.protocol_settings().expect("the file has a protocol");
         let other_protocol = match error.suggests_wrong_protocol() {
@@ -100,7 +107,8 @@ impl ClusterFileAdapter {
             true => Ok(()),
             false => Err(ServerProblem {
                 cause: format!(
-                    "{name} is part of a Redis Cluster, and Squall contacts only the servers that you name"
+                    "{name} is part of a Redis Cluster, and Squall contacts only the servers \
+                     that you name"
                 ),
                 fix: Some(format!(
                     "list all primaries, as in `redis://{},{}`",
@@ -112,13 +120,23 @@ impl ClusterFileAdapter {
     }
 
     /// Sets up every server of a running cluster, except replicas. Returns the version of one.
-    async fn set_up_running_servers(&self, members: &[Member]) -> Result<String, ServerProblem> {
+    /// The SQL servers, which often have a low limit, must together accept `n_clients` connections.
+    async fn set_up_running_servers(
+        &self,
+        members: &[Member],
+        n_clients: u32,
+    ) -> Result<String, ServerProblem> {
         members.iter().for_each(|member| self.allow_redirects_to(member));
         let (mut version, mut replica) = (None, None);
         for member in members {
             match self.set_up_server(member).await {
                 Ok(facts) => {
                     self.check_facts(member, &facts)?;
+                    if let Err(error) =
+                        self.check_capacity(member, n_clients / self.settings.nodes).await
+                    {
+                        return Err(self.explain(member, &error).await);
+                    }
                     version = Some(facts.version);
                 }
                 Err(error) if error.is_from_replica => {
@@ -167,7 +185,7 @@ impl ClusterFileAdapter {
         let result = match (self.settings.cluster.protocol(), self.existing_nodes.is_empty()) {
             (None, _) => Ok(()),
             (_, true) => self.set_up_started_servers(members, timeout).await,
-            (_, false) => self.set_up_running_servers(members).await.map(drop),
+            (_, false) => self.set_up_running_servers(members, 0).await.map(drop),
         };
         result.map_err(|ServerProblem { cause, fix }| match fix {
             Some(fix) => anyhow!("{cause}; {fix}"),
@@ -194,7 +212,7 @@ impl ClusterFileSettings {
     ///
     /// # Errors
     /// A usage error with the cause and the fix.
-    pub(crate) fn prepare_running_servers(&mut self) -> Result<()> {
+    pub(crate) fn prepare_running_servers(&mut self, n_clients: u32) -> Result<()> {
         if self.cluster.protocol().is_none() {
             return Ok(());
         }
@@ -206,7 +224,7 @@ impl ClusterFileSettings {
         let as_usage = |error: anyhow::Error| usage(format!("{error:#}"), "check the host name");
         let members = self.resolve_existing_cluster_nodes().map_err(as_usage)?;
         let adapter = self.build_system_under_test(None)?;
-        match block_on(adapter.set_up_running_servers(&members))? {
+        match block_on(adapter.set_up_running_servers(&members, n_clients))? {
             Ok(version) => {
                 let version = squall_checker::escape::printable(&version, 80).to_string();
                 self.cluster.usual.extensions.server_version =

@@ -245,7 +245,8 @@ impl SystemSettings for ClusterFileSettings {
         self.cluster.validate()?;
         if self.nodes > 1 && self.cluster.assumes_single_primary() {
             return Err(format!(
-                "cannot infer what an isolation level guarantees across {} nodes; {NAME_THE_GUARANTEE}",
+                "cannot infer what an isolation level guarantees across {} nodes; \
+                 {NAME_THE_GUARANTEE}",
                 self.nodes
             ));
         }

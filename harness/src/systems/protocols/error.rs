@@ -102,7 +102,7 @@ impl ProtocolError {
 
     pub(super) fn cleartext_refused() -> ProtocolError {
         ProtocolError::misconfigured(
-            "the server asks for the password in clear text, and the connection has no verified TLS",
+            "the server asks for the password in clear text without verified TLS",
             "set `tls=verify`, or allow it with `cleartext_password=true`",
         )
     }
@@ -121,7 +121,8 @@ impl ProtocolError {
         let variable = password_variable(protocol);
         self.with_fix(format!(
             "give the right {what} in the URL or in `[connection]`; `{variable}` is used only for \
-             a `--live` server that you name on the command line"
+             a `--live` server that you name on the command line, which for a saved run takes \
+             `--server URL`"
         ))
     }
 
@@ -141,7 +142,10 @@ impl ProtocolError {
     }
 
     pub(super) fn redacted(mut self, credentials: &ServerCredentials) -> ProtocolError {
-        self.0.message = credentials.redact(std::mem::take(&mut self.0.message));
+        // The message of a redirect is an address, which a short password may be part of.
+        if self.kind != super::REDIRECT {
+            self.0.message = credentials.redact(std::mem::take(&mut self.0.message));
+        }
         self
     }
 

@@ -115,7 +115,8 @@ pub(super) struct ServerEndpoint {
 #[derive(Debug, Default)]
 pub(super) struct ServerFacts {
     pub(super) version: String,
-    /// Why the documented isolation levels of PostgreSQL or InnoDB may not hold, if there is a reason.
+    /// Why the documented isolation levels of PostgreSQL or InnoDB may not hold, if there is a
+    /// reason.
     pub(super) not_single_primary: Option<String>,
     /// The addresses of the primaries of a Redis Cluster.
     pub(super) cluster_primaries: Vec<String>,
@@ -181,6 +182,28 @@ impl ServerEndpoint {
             within(timeout, connection.set_up()).await
         };
         work.await.map_err(|error| error.redacted(&self.credentials))
+    }
+
+    /// Checks that the server accepts `count` connections at once.
+    pub(super) async fn check_capacity(
+        &self,
+        settings: &Arc<ProtocolSettings>,
+        (count, timeout): (u32, Duration),
+    ) -> Result<(), ProtocolError> {
+        let mut open = Vec::new();
+        for _ in 0..count {
+            open.push(within(timeout, Box::pin(self.connect(settings))).await.map_err(
+                |error| {
+                    error.redacted(&self.credentials).with_fix(format!(
+                        "the run needs {count} connections, but the server accepted only {}; allow \
+                     more, or run one workload with fewer clients: \
+                     `--workload register --clients 3`",
+                        open.len()
+                    ))
+                },
+            )?);
+        }
+        Ok(())
     }
 
     /// Removes the tables or keys of a live run from this server.

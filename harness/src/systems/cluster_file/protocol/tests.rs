@@ -7,7 +7,7 @@ fn plan(system: &str, options: &str) -> Result<RunPlan, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db.toml");
     std::fs::write(&path, format!("port = 1\n{system}")).unwrap();
-    let system = if system.contains("://") { system.into() } else { path.display().to_string() };
+    let system = if !system.contains('\n') { system.into() } else { path.display().to_string() };
     let args = std::iter::once(system).chain(options.split_whitespace().map(str::to_owned));
     plan_from_args(&args.collect::<Vec<_>>()).map_err(|error| error.to_string())
 }
@@ -86,7 +86,8 @@ fn all_workloads_of_a_running_server_share_its_rate_limit() {
 
 #[test]
 fn the_plan_of_a_running_server_has_no_credentials() {
-    let file = "protocol = 's3'\nnodes = ['db']\n[connection]\nbucket = 'x'\naccess_key = 'KEY7'\nsecret_key = 'pw7'";
+    let file = "protocol = 's3'\nnodes = ['db']\n[connection]\nbucket = 'x'\n\
+                access_key = 'KEY7'\nsecret_key = 'pw7'";
     for system in [file, "s3://KEY7:pw7@db/x", "postgres://app@db/x?password=pw7"] {
         let text = plan(system, "").unwrap().to_json();
         assert!(!text.contains("KEY7") && !text.contains("pw7"), "{text}");
@@ -109,6 +110,9 @@ fn mistakes_name_the_field_and_the_fix() {
         ("protocol = 'redis'\nrun = 'x'\noperations = ['list']", "", "needs a client program"),
         ("postgres://db", "--workload queue", "no queues or locks"),
         ("s3://db/x", "--workload set", "only the workload `register`"),
+        ("mysql://db/x?session=set statement a = 1 for delete from t", "", "only `SET` statements"),
+        ("s3://db/x", "--promises ser", "applies to no workload"),
+        ("protocol = 'redis'\nnodes = ['redis://:pw@db']", "", "an entry of `nodes` is a URL"),
         ("redis://db", "--set wait=all", "a number of replicas"),
         ("redis://db", "--set isolation=serializable", "no setting `isolation`"),
         ("mysql://db/x?session=set @@global.x = 1", "", "only `SET` statements for the session"),

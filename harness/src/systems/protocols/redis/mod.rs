@@ -4,9 +4,10 @@ mod requests;
 mod resp;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall_checker::history::mark::REFUSED;
-use squall_workloads::{BoxFuture, CONFLICT};
+use squall_workloads::{BoxFuture, CONFLICT, StoreRequest, TransactionPurpose};
 use tokio::time::Instant;
 
 pub(super) use self::requests::LockTokens;
@@ -105,7 +106,8 @@ impl RedisSession {
             // redis.conf: `replica-read-only`.
             "READONLY" => ProtocolError::replica(text),
             // redis.conf: `min-replicas-to-write`, `maxmemory`, `stop-writes-on-bgsave-error`,
-            // `replica-serve-stale-data` and `busy-reply-threshold`; or the data set is being loaded.
+            // `replica-serve-stale-data` and `busy-reply-threshold`; or the data set is being
+            // loaded.
             "NOREPLICAS" | "OOM" | "MISCONF" | "MASTERDOWN" | "BUSY" | "LOADING" => refused(),
             // "Transactions": `EXEC` discards a transaction in which a command was refused.
             "EXECABORT" => refused(),
@@ -174,7 +176,11 @@ impl RedisSession {
         commands.extend(checks_role.then(|| command(&["ROLE"])));
         self.announce_asking(attempt).await?;
         attempt.is_committing = writes;
-        let is_single = commands.len() == 1 && !self.is_watching;
+        let is_transaction = match attempt.request {
+            StoreRequest::Transaction(steps) => *steps.purpose() != TransactionPurpose::Alone,
+            StoreRequest::Operation(_) => false,
+        };
+        let is_single = commands.len() == 1 && !self.is_watching && !is_transaction;
         let mut replies = match commands.pop_if(|_| is_single) {
             Some(only) => vec![self.call(only).await?],
             None => self.run_multi(commands).await?,
@@ -266,7 +272,10 @@ impl RedisSession {
             RedisReply::Array(counts) => counts,
             count => vec![count],
         };
-        let is_reached = |(count, wanted): (&RedisReply, &u32)| matches!(count, RedisReply::Integer(count) if *count >= i64::from(*wanted));
+        let is_reached = |(count, wanted): (&RedisReply, &u32)| match count {
+            RedisReply::Integer(count) => *count >= i64::from(*wanted),
+            _ => false,
+        };
         match counts.len() == wanted.len() && counts.iter().zip(wanted).all(is_reached) {
             true => Ok(()),
             false => Err(ProtocolError::ambiguous("too few copies acknowledged the write")),
@@ -291,11 +300,25 @@ impl RedisSession {
             return Err(ProtocolError::misconfigured("the server is a Sentinel", fix));
         }
         let key = format!("{}probe", self.key_prefix);
-        for words in [&["SET", &key, "0"][..], &["GET", &key], &["DEL", &key]] {
+        // The commands of the clean-up come first, so that no key is written that cannot be
+        // removed.
+        if self.settings.run_id.is_some() {
+            self.call(command(&["SCAN", "0", "COUNT", "1"])).await?;
+        }
+        for words in [&["DEL", &key][..], &["SET", &key, "0"], &["GET", &key], &["DEL", &key]] {
             match self.call(command(words)).await {
                 Err(error) if error.kind != REDIRECT => return Err(error),
                 _ => self.settings.record_created_data(),
             }
+        }
+        if self.settings.wait > 0 {
+            let deadline = Instant::now() + Duration::from_secs(4);
+            let waited = self.wait_for_copies("WAIT", &[self.settings.wait], deadline).await;
+            // The replicas of nodes that Squall has just started may still be connecting.
+            waited.map_err(|error| match self.settings.run_id {
+                Some(_) => error.with_fix("lower the setting `wait` to the number of replicas"),
+                None => error,
+            })?;
         }
         if self.settings.wait_aof != (0, 0) {
             let local = self.settings.wait_aof.0.to_string();
@@ -344,7 +367,7 @@ impl RedisSession {
 /// Returns the addresses of the other nodes that own slots, given the output of `CLUSTER NODES`.
 fn cluster_primaries(nodes: &str) -> Vec<String> {
     let address = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, address, flags, _, _, _, _, _, _, ..] if flags == "master" => {
+        [_, address, "master", _, _, _, _, _, _, ..] => {
             address.split('@').next().map(str::to_owned)
         }
         _ => None,

@@ -221,9 +221,15 @@ impl S3Session {
         let value = |object: String| {
             let Some(etag) = etags.get(&object) else { return Ok(ObservedValue::Nothing) };
             let value = known.values.get(&object).and_then(|values| values.get(etag));
-            value.map(|value| ObservedValue::Number(*value)).ok_or_else(|| {
-                ProtocolError::rejected(CONFLICT, "no client has seen an ETag of the listing")
-            })
+            let is_digest = etag.len() == 32 && etag.bytes().all(|it| it.is_ascii_hexdigit());
+            match value {
+                Some(value) => Ok(ObservedValue::Number(*value)),
+                // The digest of every value is known before the value is sent.
+                None if is_digest && !known.has_opaque_etags => {
+                    Ok(ObservedValue::foreign(&format!("an object with the ETag {etag}")))
+                }
+                None => Err(ProtocolError::rejected(CONFLICT, "no client has seen a listed ETag")),
+            }
         };
         listing.micro_ops().iter().map(|step| value(format!("{prefix}{}", step.key()))).collect()
     }

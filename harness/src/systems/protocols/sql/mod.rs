@@ -1,8 +1,8 @@
 //! Runs the workloads on PostgreSQL and MySQL.
 //!
 //! A transaction sends one statement at a time and rolls back after any error. Otherwise MySQL
-//! would commit the statements that follow a deadlock one by one, and keep those that precede a lock
-//! timeout. Until `COMMIT` is sent, every error and timeout is therefore a definite failure.
+//! would commit the statements that follow a deadlock one by one, and keep those that precede a
+//! lock timeout. Until `COMMIT` is sent, every error and timeout is therefore a definite failure.
 
 mod mysql;
 mod mysql_login;
@@ -91,6 +91,8 @@ pub(super) struct SqlSession {
     statements: SqlStatements,
     /// Whether the server has PostgreSQL's `lock_timeout`.
     has_lock_timeout: bool,
+    /// Whether this MySQL server was seen not to replicate from another one.
+    is_known_source: bool,
     /// Every second read of several registers is one range query.
     reads_range_next: bool,
 }
@@ -111,6 +113,7 @@ impl SqlSession {
             statements: SqlStatements::new(&settings),
             settings: Arc::clone(&settings),
             has_lock_timeout: false,
+            is_known_source: false,
             reads_range_next: false,
         };
         for statement in &settings.session {
@@ -147,7 +150,8 @@ impl SqlSession {
         }
     }
 
-    /// Runs a query that not every server knows. Returns `None` if the server answers with an error.
+    /// Runs a query that not every server knows. Returns `None` if the server answers with an
+    /// error.
     async fn try_query(&mut self, sql: &str) -> Result<Option<SqlReply>, ProtocolError> {
         match self.query(sql).await {
             Err(error) if error.breaks_connection => Err(error),
@@ -180,15 +184,6 @@ impl SqlSession {
         match self.is_postgres() {
             true => format!("begin isolation level {}, {access}", self.settings.isolation.sql()),
             false => "begin".to_owned(),
-        }
-    }
-
-    /// Fails on a MySQL replica, which answers reads, and even writes by an administrator.
-    async fn refuse_mysql_replica(&mut self) -> Result<(), ProtocolError> {
-        let reply = self.try_query("select @@global.read_only").await?;
-        match reply.as_ref().and_then(SqlReply::value) {
-            None | Some("0" | "OFF") => Ok(()),
-            Some(_) => Err(ProtocolError::replica("the server is a read-only replica")),
         }
     }
 

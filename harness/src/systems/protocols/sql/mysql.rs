@@ -33,14 +33,14 @@ pub(super) struct MysqlConnection {
 }
 
 /// Classifies the error of a statement that runs inside a transaction or commits by itself. The
-/// names are those of MySQL's "Server Error Message Reference". An error that is not listed may come
-/// after the commit, such as 1180 (`ER_ERROR_DURING_COMMIT`) or 2013 from a proxy.
+/// names are those of MySQL's "Server Error Message Reference". An error that is not listed may
+/// come after the commit, such as 1180 (`ER_ERROR_DURING_COMMIT`) or 2013 from a proxy.
 fn classify(code: u16, message: &str) -> ProtocolError {
     let text = format!("{code}: {message}");
     let refused = |text| ProtocolError::rejected(REFUSED, text);
     let error = match code {
-        // "InnoDB Error Handling": a deadlock (1213) rolls back the transaction. A lock wait timeout
-        // (1205) and a duplicate key (1062) roll back the statement.
+        // "InnoDB Error Handling": a deadlock (1213) rolls back the transaction. A lock wait
+        // timeout (1205) and a duplicate key (1062) roll back the statement.
         1213 | 1205 | 1062 => conflict(text),
         // MariaDB's `innodb_snapshot_isolation`: `ER_CHECKREAD` rolls back the transaction.
         1020 => conflict(text),

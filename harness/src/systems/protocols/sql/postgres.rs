@@ -56,7 +56,8 @@ impl PostgresReport {
             // Manual, "Serialization Failure Handling": after `serialization_failure` and
             // `deadlock_detected` the whole transaction has been rolled back.
             ("40001" | "40P01", _) => conflict(text),
-            // Manual, `lock_timeout`: the statement is aborted while it waits (`lock_not_available`).
+            // Manual, `lock_timeout`: the statement is aborted while it waits
+            // (`lock_not_available`).
             ("55P03", _) => conflict(text),
             // Manual, "Constraints": a violation is raised before the commit, even if deferred.
             (_, "23") => conflict(text),
@@ -67,7 +68,8 @@ impl PostgresReport {
                 ProtocolError::replica(text)
             }
             // Manual, "The Path of a Query": syntax, names and privileges are checked before a
-            // statement runs (`insufficient_privilege`, `invalid_schema_name`, and all of class 42).
+            // statement runs (`insufficient_privilege`, `invalid_schema_name`, and all of class
+            // 42).
             ("42501" | "3F000", _) => refused(text).with_fix(PRIVILEGE_FIX),
             (_, "42") | ("0A000", _) => refused(text),
             _ => ProtocolError::ambiguous(text),

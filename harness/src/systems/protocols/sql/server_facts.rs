@@ -19,6 +19,9 @@ const MYSQL_PLUGINS: &str = "select lower(plugin_name) from information_schema.p
 const MYSQL_CLUSTER_VARIABLES: &str = "show variables where variable_name = 'aurora_version' \
     or (variable_name = 'wsrep_on' and value = 'ON')";
 
+const MYSQL_REPLICATION_THREADS: &str = "show global status where variable_name in \
+    ('Slave_running', 'Slaves_running') and value not in ('OFF', '0')";
+
 fn other_product(description: &str) -> Option<String> {
     let lower = description.to_ascii_lowercase();
     let is_other = OTHER_PRODUCTS.split_whitespace().any(|word| lower.contains(word));
@@ -44,6 +47,36 @@ impl SqlSession {
         Ok(ServerFacts { version, not_single_primary, ..ServerFacts::default() })
     }
 
+    /// Fails on a MySQL replica, which answers reads, and often accepts writes too. Among several
+    /// nodes, such a write could stop its replication.
+    pub(super) async fn refuse_mysql_replica(&mut self) -> Result<(), ProtocolError> {
+        if self
+            .query_text("select @@global.read_only")
+            .await?
+            .is_some_and(|it| it != "0" && it != "OFF")
+        {
+            return Err(ProtocolError::replica("the server is a read-only replica"));
+        }
+        if self.settings.has_several_nodes && !self.is_known_source && self.is_replicating().await?
+        {
+            return Err(ProtocolError::replica("the server is a replica"));
+        }
+        self.is_known_source = true;
+        Ok(())
+    }
+
+    /// Asks in several ways, because each needs another version or privilege.
+    async fn is_replicating(&mut self) -> Result<bool, ProtocolError> {
+        for query in ["show replica status", "show slave status"] {
+            if let Some(status) = self.try_query(query).await? {
+                // The first 13 columns include whether the I/O and SQL threads run.
+                let mut values = status.rows.iter().flat_map(|row| row.iter().take(13)).flatten();
+                return Ok(values.any(|it| it == "Yes" || it == "Connecting"));
+            }
+        }
+        Ok(self.query_text(MYSQL_REPLICATION_THREADS).await?.is_some())
+    }
+
     async fn query_text(&mut self, sql: &str) -> Result<Option<String>, ProtocolError> {
         Ok(self.try_query(sql).await?.as_ref().and_then(SqlReply::value).map(str::to_owned))
     }
@@ -60,6 +93,9 @@ impl SqlSession {
     }
 
     async fn why_not_mysql(&mut self, version: &str) -> Result<Option<String>, ProtocolError> {
+        if self.is_replicating().await? {
+            return Ok(Some("it is a replica of another server".into()));
+        }
         // Proxies answer exactly this query themselves.
         let comment =
             self.query_text("select @@version_comment limit 1").await?.unwrap_or_default();

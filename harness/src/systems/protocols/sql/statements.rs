@@ -77,8 +77,8 @@ impl SqlStatements {
         literal + "'"
     }
 
-    /// Returns statements that create the tables and need all privileges of the run. The one for the
-    /// clean-up comes first, so that no table is created that cannot be dropped.
+    /// Returns statements that create the tables and need all privileges of the run. The one for
+    /// the clean-up comes first, so that no table is created that cannot be dropped.
     pub(super) fn set_up(&self) -> [String; 9] {
         let (key, text, engine) = match self.is_mysql {
             true => ("varbinary(255)", "mediumtext", " engine = InnoDB"),

@@ -98,7 +98,8 @@ fn mysql(first_sequence: u8, packets: &[&[u8]]) -> Vec<u8> {
 }
 
 fn mysql_greeting(plugin: &str) -> Vec<u8> {
-    let fixed = b"\x0a8.0.0\0\x01\0\0\0aaaaaaaa\0\xff\xf7\x2d\x02\0\x08\0\x15\0\0\0\0\0\0\0\0\0\0bbbbbbbbbbbb\0";
+    let fixed = b"\x0a8.0.0\0\x01\0\0\0aaaaaaaa\0\xff\xf7\x2d\x02\0\x08\0\x15\
+                  \0\0\0\0\0\0\0\0\0\0bbbbbbbbbbbb\0";
     mysql(0, &[&[fixed, plugin.as_bytes(), b"\0"].concat()])
 }
 
@@ -293,6 +294,9 @@ async fn a_listing_reads_all_pages_and_guesses_nothing() {
         seen.received
             .contains("continuation-token=a%2Fb&list-type=2&max-keys=8&prefix=squall-1-k ")
     );
+    let unwritten = vec![listing_page(&[("k1", &"0".repeat(32))], None)];
+    let values = exchange(known(), unwritten, &listing()).await.result.1;
+    assert!(matches!(values[0], ObservedValue::Foreign(_)), "{values:?}");
     for last in
         [listing_page(&[("k2", "new")], None), http(200, "<L><IsTruncated>false"), http(200, "")]
     {
