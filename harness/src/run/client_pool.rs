@@ -137,13 +137,15 @@ impl ClientPool {
         let mut skipped = BTreeSet::new();
         for (index, (name, is_required, setup)) in (1..).zip(setups.collect::<Vec<_>>()) {
             if let Err(why) = setup.await.unwrap_or_else(|panic| Err(panic.into())) {
-                match why.downcast_ref::<MissingFeature>() {
-                    Some(missing) => {
-                        self.record_skipped_workload(missing.name, missing.why.clone())
-                    }
-                    None if is_required => return Err(why),
-                    None => self.record_skipped_workload(name, format!("{why:#}")),
+                let missing = why.downcast_ref::<MissingFeature>();
+                if is_required && missing.is_none() {
+                    return Err(why);
                 }
+                let name = match missing.and_then(|missing| missing.operation) {
+                    Some(operation) => format!("{name} with `{operation}`"),
+                    None => name.to_owned(),
+                };
+                self.record_skipped_workload(&name, format!("{why:#}"));
                 skipped.insert(index);
             }
         }

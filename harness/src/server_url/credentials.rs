@@ -12,7 +12,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ServerUrl, WireProtocol, is_url, without_credentials};
+use super::{ServerUrl, WireProtocol, without_credentials};
 use crate::codec;
 
 /// The environment variable through which Squall's own child processes get the credentials.
@@ -133,7 +133,8 @@ fn take_credentials(argument: &str) -> String {
         if argument.starts_with("--") { argument.find('=').map_or(0, |at| at + 1) } else { 0 };
     let end = argument[start..].find(" --").map_or(argument.len(), |at| start + at);
     let url = &argument[start..end];
-    if !is_url(url) {
+    // Any other URL may be an argument that must reach its program unchanged.
+    if url.split_once("://").and_then(|(scheme, _)| WireProtocol::from_scheme(scheme)).is_none() {
         return argument.to_owned();
     }
     if let Ok(parsed) = ServerUrl::parse(url) {
@@ -151,6 +152,7 @@ mod tests {
         let taken = take_credentials("postgres://app:secret@Db7/test --set isolation=serializable");
         assert_eq!(taken, "postgres://app@Db7/test --set isolation=serializable");
         assert_eq!(take_credentials("--server=redis://:secret@db8"), "--server=redis://db8");
+        assert_eq!(take_credentials("oci://db:1@sha256:00"), "oci://db:1@sha256:00");
         let password = |user, address| look_up((WireProtocol::Postgres, user), address).password;
         assert_eq!(password(Some("app"), "db7:5432").as_deref(), Some("secret"));
         for (user, address) in [("app", "db7:5433"), ("app", "db8:6379"), ("root", "db7:5432")] {

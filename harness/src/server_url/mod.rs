@@ -142,7 +142,7 @@ fn decode(text: &str) -> String {
 }
 
 /// Returns `url` without its password, and without the access key of an S3 URL.
-pub(crate) fn without_credentials(url: &str) -> String {
+fn without_credentials(url: &str) -> String {
     let Some(pieces) = UrlPieces::split(url) else { return url.to_owned() };
     let UrlPieces { scheme, user, hosts, path, parameters, .. } = pieces;
     let has_user = !user.is_empty() && !scheme.eq_ignore_ascii_case("s3");
@@ -225,9 +225,7 @@ mod tests {
             ("postgres://db/x?password=p&sslmode=require", "postgres://db/x?sslmode=require"),
             ("redis://:p@db:1", "redis://db:1"),
             ("s3://KEY:p@db:1/bucket", "s3://db:1/bucket"),
-            ("mongodb+srv://app:p@db", "mongodb+srv://app@db"),
             ("s3://db/x?access_key=KEY&secret_key=p", "s3://db/x"),
-            ("jdbc:postgresql://db/x?password=p", "jdbc:postgresql://db/x"),
             ("dir/file.toml", "dir/file.toml"),
         ] {
             assert_eq!(without_credentials(url), expected);

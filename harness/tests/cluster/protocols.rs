@@ -171,6 +171,14 @@ fn redis_is_tested_by_its_url() {
     let interrupted = wait_for_output(run);
     assert_eq!(server.contents(), "", "{}", interrupted.text());
 
+    server.ask(&format!("acl setuser plain on >{PASSWORD} ~* +@read +@write"));
+    let partial = run_url(&squall, &url.replace(USER, "plain"), &[]);
+    assert_eq!(exit_code(&partial), 0, "{}", partial.text());
+    for workload in ["list-append", "queue", "register with `cas`"] {
+        let note = format!("skipped the workload {workload}: NOPERM");
+        assert!(partial.stderr.contains(&note), "{}", partial.text());
+    }
+
     server.ask(&format!("acl setuser reader on >{PASSWORD} ~* +@read"));
     assert_refused(&squall, &url.replace(USER, "reader"), ("NOPERM", "ACL SETUSER"));
     server.ask(&format!("acl setuser writer on >{PASSWORD} ~* +@all -scan"));

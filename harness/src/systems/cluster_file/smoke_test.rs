@@ -37,10 +37,11 @@ const KEY_PREFIX: &str = "squall-trial";
 /// The error for a workload that the server of a built-in client does not implement. The run goes
 /// on without that workload.
 #[derive(Debug, thiserror::Error)]
-#[error("{name}: {why}")]
+#[error("{why}")]
 pub(crate) struct MissingFeature {
-    pub(crate) name: &'static str,
-    pub(crate) why: String,
+    /// The register operation that the workload is there to test, if it has one.
+    pub(crate) operation: Option<&'static str>,
+    why: String,
 }
 
 /// The error for a request that a node answered with `unsupported`.
@@ -101,22 +102,27 @@ pub(super) async fn test_built_in_workload(
     members: &[Member],
     requirements: &WorkloadRequirements,
 ) -> Result<()> {
-    let key = &*new_key();
-    if let Some(kind) = requirements.transactions {
-        return test_write_then_read_transaction(system, members, (kind, key), usize::MAX).await;
-    }
-    let Err(error) = test_declared_operations(system, members, requirements).await else {
-        return test_each_operation_type(system, members, (requirements, key), usize::MAX).await;
-    };
-    match error.downcast_ref::<UnsupportedRequest>() {
-        Some(UnsupportedRequest { why, .. }) => {
-            let has_cas = requirements.declared_operations.contains(&OptionalOperation::Cas);
-            let name =
-                if has_cas { "register with compare-and-sets" } else { "register with deletes" };
-            Err(MissingFeature { name, why: why.clone() }.into())
+    let (key, patiently) = (&*new_key(), (system, usize::MAX));
+    let test = async {
+        let Some(kind) = requirements.transactions else {
+            test_declared_operations(system, members, requirements).await?;
+            return test_each_operation_type(system, members, (requirements, key), usize::MAX)
+                .await;
+        };
+        test_write_then_read_transaction(system, members, (kind, key), usize::MAX).await?;
+        if kind == TransactionWorkloadKind::Queue {
+            let drain = ClientTransaction::from_single_op(ClientMicroOp::Drain { key: key.into() });
+            retry_until_result_is(patiently, members, drain, None).await?;
         }
-        None => Err(error),
-    }
+        Ok(())
+    };
+    test.await.map_err(|error: anyhow::Error| match error.downcast_ref::<UnsupportedRequest>() {
+        Some(UnsupportedRequest { why, .. }) => {
+            let operation = requirements.declared_operations.first().map(|it| it.name());
+            MissingFeature { operation, why: why.clone() }.into()
+        }
+        None => error,
+    })
 }
 
 /// Checks that a listing finds a key that was written, if the run has listings.
