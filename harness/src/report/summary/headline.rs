@@ -9,6 +9,7 @@ use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
 use crate::report::formatting::plural;
+use crate::report::live_run::CONCURRENCY_ALONE;
 use crate::report::page::to_sentence;
 use crate::report::witness::ConflictingOperations;
 use crate::report::witness::short_text::{self as names, abbreviate, format_duration};
@@ -109,12 +110,15 @@ pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
         0 => "no faults".to_owned(),
         count => plural(count, "fault"),
     };
+    let limit = result.notes.iter().find(|note| *note == CONCURRENCY_ALONE);
+    let limit = limit.map(|note| format!(" {}", to_sentence(note))).unwrap_or_default();
     if result.examination.model.is_register() {
         format!(
             "The history is linearizable: every operation appears to take effect at one instant \
-             between its invocation and its response. The run had {operations} and {faults}."
+             between its invocation and its response. The run had {operations} and \
+             {faults}.{limit}"
         )
     } else {
-        format!("{} The run had {operations} and {faults}.", message)
+        format!("{} The run had {operations} and {faults}.{limit}", message)
     }
 }
