@@ -4,9 +4,10 @@ use std::fs;
 
 use crate::common::{CapturedOutput, Squall, exit_code, require_python};
 
-/// With `torn`, a range reads its keys one by one. With `stale`, a listing reuses its last answer.
+/// With `torn`, a range includes only the last of the writes that overlap it, so each key alone is
+/// linearizable. With `stale`, a listing reuses its last answer.
 const CLIENT: &str = r#"
-import fcntl, json, os, random, sys, time
+import fcntl, json, os, sys, time
 flaw, cache = sys.argv[1], {}
 lock = open("lock", "a")
 
@@ -33,11 +34,13 @@ def execute(request):
     if flaw != "torn":
         keys = [key for key in os.listdir("data") if request["from"] <= key <= request["to"]]
         return {"ok": {key: read(key) for key in keys}}
-    found = {}
-    for key in random.sample(request["keys"], len(request["keys"])):
-        found[key] = read(key)
-        fcntl.flock(lock, fcntl.LOCK_UN)
-        time.sleep(0.01)
+    found = {key: read(key) for key in request["keys"]}
+    fcntl.flock(lock, fcntl.LOCK_UN)
+    time.sleep(0.05)
+    new = [key for key in found if read(key) != found[key]]
+    if new:
+        last = max(new, key=read)
+        found[last] = read(last)
     return {"ok": found}
 
 for line in sys.stdin:
