@@ -3,7 +3,7 @@
 use rustc_hash::FxHashSet;
 
 use super::constraints::OrderConstraints;
-use super::group::SqlTransaction;
+use super::group::{SqlTransaction, promote_replica_reads};
 use super::model::{N_MODELS, SqlModel};
 use super::solver::{PointOrderSolver, SolverResult};
 use super::unanswered::{N_GUESSES, guess_answers, has_unanswered_writes};
@@ -39,6 +39,8 @@ const TOO_LARGE: &str =
 const TOO_MANY_UNKNOWN: &str = "a group has more than 10 commits whose outcome is unknown";
 const LOST_ANSWERS: &str = "a transaction with an unknown outcome has no answers, so the rows \
     that it changed are unknown; record the answers before sending COMMIT";
+const STALE_FINAL_READ: &str = "a final read misses acknowledged commits, but its node \
+    acknowledged no recent write and may be a lagging replica; send final reads to the primary";
 
 /// One assumption about which transactions committed.
 pub(super) struct CommitScenario<'a> {
@@ -166,6 +168,19 @@ impl GroupVerdicts {
         let mut decide = |model| match has_lost_answers {
             true => decide_by_guessing(&mut checkers, model, budget),
             false => checkers[0].decide(model, budget),
+        };
+        // A replica's final read excludes lost rows only if it is up to date.
+        let if_up_to_date = promote_replica_reads(transactions).map(|promoted| {
+            let mut verdicts = GroupVerdicts::default();
+            verdicts.decide(&promoted, wanted, budget);
+            verdicts
+        });
+        let mut decide = |model| match (decide(model), if_up_to_date.as_ref()) {
+            (GroupVerdict::Holds(_), Some(strict)) => match strict.get(model) {
+                None | Some(GroupVerdict::Violated) => GroupVerdict::Undecided(STALE_FINAL_READ),
+                Some(verdict) => verdict.clone(),
+            },
+            (verdict, _) => verdict,
         };
         // Real time leaves few choices, so its models come first, from the strongest. One that holds
         // decides all that it implies. Of the others, one that is violated decides those above it.

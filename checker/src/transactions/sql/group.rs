@@ -23,6 +23,8 @@ pub(super) struct SqlTransaction {
     /// The time by which the commit had been acknowledged, or `u64::MAX`.
     pub(super) end_ns: u64,
     pub(super) statements: Vec<RecordedStatement>,
+    /// Whether this is a final read at a node that may lag. Its statements are not marked as final.
+    pub(super) is_final_at_replica: bool,
 }
 
 impl SqlTransaction {
@@ -146,8 +148,7 @@ impl<'a> GroupReader<'a> {
         if is_final && statements.iter().any(|it| it.kind.is_write()) {
             return Err("a transaction with a `final` read must not write".into());
         }
-        let is_final = is_final && is_at_primary;
-        statements.iter_mut().for_each(|it| it.is_final = is_final);
+        statements.iter_mut().for_each(|it| it.is_final = is_final && is_at_primary);
         let acknowledged_ns = operation.returned_ns().filter(|_| operation.outcome == Outcome::Ok);
         let transaction = SqlTransaction {
             index,
@@ -155,6 +156,7 @@ impl<'a> GroupReader<'a> {
             begin_ns: operation.invoked_ns,
             end_ns: acknowledged_ns.unwrap_or(u64::MAX).saturating_add(history.clock_error_ns()),
             statements,
+            is_final_at_replica: is_final && !is_at_primary,
         };
         if transaction.outcome == Outcome::Ok && transaction.lacks_answers() {
             return Err("a statement of this committed transaction has no answer".into());
@@ -189,6 +191,20 @@ impl<'a> GroupReader<'a> {
         events.sort_by_key(|(time, ..)| *time);
         events.into_iter().map(|(.., line)| line).collect()
     }
+}
+
+/// If only replicas answered the final reads of a group, returns the group as if primaries had.
+pub(super) fn promote_replica_reads(group: &[SqlTransaction]) -> Option<Vec<SqlTransaction>> {
+    let committed = || group.iter().filter(|it| it.outcome == Outcome::Ok);
+    if !committed().any(|it| it.is_final_at_replica) || committed().any(SqlTransaction::is_final) {
+        return None;
+    }
+    let mut promoted = group.to_vec();
+    for read in promoted.iter_mut().filter(|it| it.is_final_at_replica) {
+        read.is_final_at_replica = false;
+        read.statements.iter_mut().for_each(|it| it.is_final = true);
+    }
+    Some(promoted)
 }
 
 /// Returns the number of statements in committed transactions that reveal the table's contents.

@@ -74,13 +74,21 @@ fn a_final_read_is_never_silently_an_ordinary_one() {
 }
 
 #[test]
-fn a_final_read_at_a_replica_may_be_stale() {
-    let at = |node: &str| {
-        let text = history_text(&notation::parse(LOST_ROW), "ser");
-        let text = text.replace(r#""process":0"#, r#""node":"n1","process":0"#);
-        verdict(&text.replace(r#""process":1"#, &format!(r#""node":"{node}","process":1"#))).0
+fn a_stale_final_read_at_a_replica_neither_shows_nor_excludes_a_lost_row() {
+    let at = |transactions: &str, nodes: &[&str]| {
+        let mut text = history_text(&notation::parse(transactions), "ser");
+        for (process, node) in nodes.iter().enumerate() {
+            let field = format!(r#""process":{process}"#);
+            text = text.replace(&field, &format!(r#""node":"{node}",{field}"#));
+        }
+        verdict(&text).0
     };
-    assert_eq!((at("n1"), at("n2")), (Verdict::Invalid, Verdict::Valid));
+    assert_eq!(at(LOST_ROW, &["n1", "n1"]), Verdict::Invalid);
+    assert_eq!(at(LOST_ROW, &["n1", "n2"]), Verdict::Unknown);
+    assert_eq!(at(&format!("{LOST_ROW} 1,1,1"), &["n1", "n2"]), Verdict::Valid);
+    assert_eq!(at(&format!("{LOST_ROW} 1,1,7"), &["n1", "n2"]), Verdict::Invalid);
+    let read_twice = format!("{LOST_ROW}\n 6..7 select k0..9 final = 1,1,1");
+    assert_eq!(at(&read_twice, &["n1", "n2", "n1"]), Verdict::Valid);
 }
 
 #[test]
