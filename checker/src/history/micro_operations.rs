@@ -8,6 +8,11 @@ use super::value_text::unquote_name;
 /// The function of an SQL transaction, whose value lists statements instead (docs/sql.md).
 pub(crate) const SQL_FUNCTION: &str = "sql";
 
+/// Returns whether `value`, which is canonical JSON, looks like a list of SQL statements.
+pub(crate) fn lists_statements(value: &str) -> bool {
+    value.starts_with("[{\"f\":")
+}
+
 /// The function of a micro-operation in a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MicroOpKind {

@@ -25,7 +25,7 @@ use self::event::{EventProcess, EventType, HistoryEvent};
 use self::feeds::ChangeFeeds;
 use self::logged::MatchedLogLine;
 use self::mark::{FaultStageEvent, HarnessObservation, HistoryHeader, InjectionStage};
-use self::micro_operations::SQL_FUNCTION;
+use self::micro_operations::{SQL_FUNCTION, lists_statements};
 use self::names::NameTable;
 use self::operation::{OpFunction, Operation};
 use self::pairing::NON_CLIENT_PROCESSES;
@@ -242,7 +242,7 @@ impl History {
         let is_sql = |operation: &Operation| {
             let values = [Some(operation.argument), operation.observed()];
             self.function(operation) == SQL_FUNCTION
-                && values.into_iter().flatten().any(|it| self.value(it).starts_with("[{\"f\":"))
+                && values.into_iter().flatten().any(|it| lists_statements(&self.value(it)))
         };
         self.functions.find(SQL_FUNCTION).is_some() && self.operations.iter().any(is_sql)
     }

@@ -14,7 +14,7 @@ use crate::formats::edn::json::json_to_form;
 use crate::formats::keys::key_to_name;
 use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
-use crate::history::micro_operations;
+use crate::history::micro_operations::{self, SQL_FUNCTION, lists_statements};
 use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
@@ -65,6 +65,7 @@ impl KeyTupleLikelihood {
                     "read" => rest
                         .is_some_and(|rest| is_nil_argument(history, rest) || has_micro_ops(rest)),
                     "txn" => rest.is_some_and(has_micro_ops),
+                    SQL_FUNCTION => rest.is_some_and(|rest| lists_statements(&history.value(rest))),
                     _ => false,
                 }
             };

@@ -116,6 +116,16 @@ fn the_binary_format_keeps_the_answers_of_unknown_commits() {
 }
 
 #[test]
+fn an_edn_export_needs_no_options() {
+    let edn = r#"
+{:type :invoke, :process 0, :f :sql, :value [:g0 [{"f" "count", "where" ["k" 1 1]}]]}
+{:type :ok, :process 0, :f :sql, :value [:g0 [{"f" "count", "n" 0, "where" ["k" 1 1]}]]}"#;
+    let file = formats::read_interpretations(edn.as_bytes(), &ReadOptions::default(), None);
+    let read = file.unwrap().interpretations;
+    assert!(read.main.history.has_sql_transactions() && read.others.is_empty());
+}
+
+#[test]
 fn forged_proofs_are_rejected() {
     let verify = |text: &str, claim| {
         let proof: SqlLevelProof =
