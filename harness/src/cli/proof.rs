@@ -5,6 +5,8 @@
 //! names the model, then one line per object. The verifier does not depend on how a proof was
 //! found; see `checker/src/linearizability/replay.rs`.
 
+mod levels;
+
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::Path;
@@ -18,13 +20,10 @@ use squall_checker::history::History;
 use squall_checker::history::parts::{covers_all_operations, workload_parts};
 use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
 use squall_checker::model::ModelChoice;
-use squall_checker::transactions::data::TxnHistory;
-use squall_checker::transactions::{
-    IsolationLevel, IsolationReport, LevelProof, SqlLevelProof, extract_transactions,
-    replay as replay_level,
-};
+use squall_checker::transactions::{IsolationLevel, IsolationReport, extract_transactions};
 use squall_checker::verdict::Verdict;
 
+use self::levels::{verify_isolation_proofs, verify_sql_proofs};
 use super::proof_gaps::{coverage_gaps, describe_cas_not_covered};
 use crate::codec;
 use crate::exit::{self, usage};
@@ -432,78 +431,6 @@ fn verify_workload_proofs(
         }
     };
     Ok((verdict, escape_text(&what).to_string()))
-}
-
-/// Verifies the proof of each isolation level, and derives from them the verdict for the required
-/// `level`.
-fn verify_isolation_proofs(
-    path: &Path,
-    transactions: &TxnHistory,
-    level: Option<IsolationLevel>,
-    lines: &[(u64, String)],
-) -> Result<(Verdict, String)> {
-    let mut proved = Vec::new();
-    for ((number, _), proof) in lines.iter().zip(parse_proofs::<LevelProof>(path, lines)?) {
-        let replayed = replay_level(transactions, &proof);
-        proved.push(
-            replayed.map_err(|error| invalid_proof_error(path, *number, &error.to_string()))?,
-        );
-    }
-    Ok(verdict_of_proved_levels(&proved, level, IsolationLevel::implies))
-}
-
-/// Verifies the proofs for SQL transactions. Without `level`, the history's header names it.
-fn verify_sql_proofs(
-    path: &Path,
-    history: &History,
-    level: Option<IsolationLevel>,
-    lines: &[(u64, String)],
-) -> Result<(Verdict, String)> {
-    let (mut proved, mut note) = (Vec::new(), "");
-    for ((number, _), proof) in lines.iter().zip(parse_proofs::<SqlLevelProof>(path, lines)?) {
-        match proof.verify(history) {
-            Ok(Some(result)) => proved.push(result),
-            Ok(None) => note = "\n  not verified: a counterexample has too many orders to try",
-            Err(error) => return Err(invalid_proof_error(path, *number, &error.to_string())),
-        }
-    }
-    let declared =
-        || history.header.as_ref()?.extra.get(GUARANTEED_LEVEL_FIELD)?.as_str()?.parse().ok();
-    let (verdict, what) = verdict_of_proved_levels(
-        &proved,
-        level.or_else(declared),
-        IsolationLevel::implies_with_predicates,
-    );
-    Ok((verdict, what + note))
-}
-
-/// Derives the verdict for the required `level` from the levels that are proved to hold or not.
-fn verdict_of_proved_levels(
-    proved: &[(IsolationLevel, bool)],
-    level: Option<IsolationLevel>,
-    implies: fn(IsolationLevel, IsolationLevel) -> bool,
-) -> (Verdict, String) {
-    let holds = |wanted: IsolationLevel| {
-        proved.iter().find_map(|&(level, holds)| match holds {
-            true if implies(level, wanted) => Some(true),
-            false if implies(wanted, level) => Some(false),
-            _ => None,
-        })
-    };
-    let verdict = match level.map(holds) {
-        Some(Some(true)) => Verdict::Valid,
-        Some(Some(false)) => Verdict::Invalid,
-        None if holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true) => Verdict::Valid,
-        None if holds(IsolationLevel::READ_COMMITTED) == Some(false) => Verdict::Invalid,
-        _ => Verdict::Unknown,
-    };
-    let named = |wanted: bool| {
-        let levels = proved.iter().filter(|(_, holds)| *holds == wanted);
-        let names: Vec<String> =
-            levels.map(|(level, _)| format!("{} ({level})", level.title())).collect();
-        if names.is_empty() { "none".to_owned() } else { names.join(", ") }
-    };
-    (verdict, format!("isolation levels satisfied: {}; violated: {}", named(true), named(false)))
 }
 
 /// Parses the lines after the header as proofs.
