@@ -121,8 +121,10 @@ fn an_edn_export_needs_no_options() {
 {:type :invoke, :process 0, :f :sql, :value [:g0 [{"f" "count", "where" ["k" 1 1]}]]}
 {:type :ok, :process 0, :f :sql, :value [:g0 [{"f" "count", "n" 0, "where" ["k" 1 1]}]]}"#;
     let file = formats::read_interpretations(edn.as_bytes(), &ReadOptions::default(), None);
-    let read = file.unwrap().interpretations;
-    assert!(read.main.history.has_sql_transactions() && read.others.is_empty());
+    let interpretations = file.expect("the export is valid EDN").interpretations;
+    assert_eq!(interpretations.main.history.keys.iter().collect::<Vec<_>>(), ["g0"]);
+    assert!(interpretations.main.history.has_sql_transactions());
+    assert!(interpretations.others.is_empty());
 }
 
 #[test]
