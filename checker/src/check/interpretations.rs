@@ -60,6 +60,7 @@ fn check_all_interpretations(
     level: Option<IsolationLevel>,
 ) -> CheckResult {
     let assumptions = CheckAssumptions {
+        dropped_keys: None,
         level,
         initial_state_unknown: !interpretations.initial_is_known,
         lacks_real_time: interpretations.lacks_real_time,

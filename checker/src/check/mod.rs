@@ -7,6 +7,7 @@
 
 mod balances;
 mod crash;
+mod dropped_keys;
 mod ending;
 pub mod evidence;
 mod external;
@@ -40,6 +41,9 @@ mod transactions;
 mod unknown_functions;
 mod vacuity;
 
+#[doc(hidden)]
+pub use self::dropped_keys::DROPPED_KEYS;
+use self::dropped_keys::DroppedKeys;
 use self::ending::OnlineViolationConfirmation;
 #[doc(hidden)]
 pub use self::evidence::OPERATIONS_MIN;
@@ -144,6 +148,8 @@ struct CheckAssumptions {
     initial_state_unknown: bool,
     /// Whether the file lacks the timestamps needed to order its operations in real time.
     lacks_real_time: bool,
+    /// The keys that the store dropped by design. A single workload's history has no such events.
+    dropped_keys: Option<DroppedKeys>,
 }
 
 fn check_with_assumptions(
@@ -153,13 +159,30 @@ fn check_with_assumptions(
     assumptions: CheckAssumptions,
 ) -> CheckResult {
     let timeline = Timeline::from_history(history);
+    let dropped_keys = DroppedKeys::from_history(history);
+    let assumptions = CheckAssumptions { dropped_keys, ..assumptions };
     let checked = mixed::check_mixed_workloads(history, config, assumptions, &timeline)
         .unwrap_or_else(|| check_client_operations(history, config, assumptions, &timeline));
     check_remaining_rules(history, &timeline, traces, checked)
 }
 
-/// Checks the client operations of one workload against its consistency model.
+/// Checks the client operations of one workload, allowing for keys that the store dropped.
 fn check_client_operations(
+    history: &History,
+    options: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+    timeline: &Timeline,
+) -> ClientCheckResult {
+    let check = |history: &History| check_consistency(history, options, assumptions, timeline);
+    let checked = check(history);
+    match assumptions.dropped_keys.filter(|_| checked.verdict() == Verdict::Invalid) {
+        Some(dropped) => dropped.reconsider(history, checked, check),
+        None => checked,
+    }
+}
+
+/// Checks the client operations of one workload against its consistency model.
+fn check_consistency(
     history: &History,
     options: &CheckOptions<'_>,
     assumptions: CheckAssumptions,
@@ -258,6 +281,7 @@ fn check_remaining_rules(
         None => findings.extend(vacuity::check_has_observations(history)),
         Some((header, evidence)) => {
             let has_violation = witness.is_some()
+                || findings.iter().any(|found| found.rule == DROPPED_KEYS)
                 || levels.is_some()
                     && findings.iter().any(|found| found.verdict == Verdict::Invalid);
             let confirmed = confirm_online_violation(timeline, traces, &findings, has_violation);
@@ -397,6 +421,7 @@ fn collect_notes(
     traces: NodeTraceAvailability<'_>,
 ) -> Vec<String> {
     let mut notes = Vec::new();
+    notes.extend(DroppedKeys::from_history(history).map(DroppedKeys::describe));
     notes.extend(ending::describe_stop_at_violation(timeline));
     notes.extend(fault_notes::untolerated_faults_note(history));
     notes.extend(fault_notes::skipped_fault_notes(history));
