@@ -54,6 +54,7 @@ mod store;
 pub(crate) mod symptom;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unverified;
 pub(crate) mod versioned_json;
 
 /// Name of the symbolic link to the newest run in a results directory.
@@ -83,6 +84,31 @@ impl RunDirectory {
     /// Returns whether the run was unpacked from an archive, and so may be someone else's.
     pub(crate) fn is_unpacked(&self) -> bool {
         self.root.join(PACK_MANIFEST_FILE).is_file()
+    }
+
+    /// Returns the path of an empty file that exists while the run has data on a running server.
+    pub(crate) fn live_data_marker(&self) -> PathBuf {
+        self.root.join("data-on-server")
+    }
+
+    /// Returns the user's own runs in or below `dir` that still have data on a running server.
+    pub(crate) fn find_with_live_data(dir: &Path) -> Vec<RunDirectory> {
+        let run = RunDirectory::from_path(dir);
+        if run.plan().is_file() {
+            return Vec::from_iter(
+                (run.live_data_marker().exists() && !run.is_unpacked()).then_some(run),
+            );
+        }
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|it| it.is_dir()));
+        dirs.flat_map(|entry| RunDirectory::find_with_live_data(&entry.path())).collect()
+    }
+
+    /// Deletes `dir` with its runs, unless `squall clean` still needs one of them.
+    pub(crate) fn remove_all_unless_needed(dir: &Path) {
+        if RunDirectory::find_with_live_data(dir).is_empty() {
+            let _ = fs::remove_dir_all(dir);
+        }
     }
 
     /// Creates the directory `<UTC time>-<system>-seed<seed>[-k]` in `out_dir`, which is created if

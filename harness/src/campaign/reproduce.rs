@@ -1,7 +1,6 @@
 //! Runs a plan, for real or in the simulator, to test whether a given violation reproduces.
 
 use std::ffi::OsString;
-use std::fs;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -226,7 +225,7 @@ impl Reproducer {
 
     /// Deletes the directories of the previous attempts.
     pub(crate) fn remove_run_dirs(&self) {
-        let _ = fs::remove_dir_all(&self.out);
+        RunDirectory::remove_all_unless_needed(&self.out);
     }
 }
 

@@ -137,6 +137,9 @@ pub(super) struct CompareArgs {
     #[arg(long, conflicts_with = "program")]
     live: bool,
 
+    #[command(flatten)]
+    allow: super::live::AllowArgs,
+
     /// Keep the directory of every run. By default, only the first run with a violation is kept for
     /// each table row
     #[arg(long)]
@@ -206,6 +209,7 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     stdout::print(&text);
+    super::clean::mention_kept_data(&options.out);
     stdout::print_note(&format!("report: {}", options.out.join("compare.html").display()));
     Ok(if results.interrupted { exit::INTERRUPTED } else { exit::VALID })
 }
@@ -256,16 +260,13 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
         seed,
         out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
         keep_runs: args.keep_runs,
-        is_live: args.live,
+        live_args: args.allow.live_run_args(args.live),
     };
-    for (index, variant) in options.variants.iter().enumerate() {
+    for variant in &options.variants {
         let mut plan = plan_from_args(&variant.args)?;
         super::live::validate_live_flag(&plan, args.live)?;
         if args.live {
-            super::live::check_servers(&mut plan)?;
-        }
-        if index == 0 {
-            super::live::warn_about_kept_data(&plan);
+            super::live::check_servers(&mut plan, &args.allow)?;
         }
     }
     if args.time.is_none() {

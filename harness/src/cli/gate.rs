@@ -67,6 +67,7 @@ pub(super) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
     write_gate_reports(&checks, &out, &format!("{named}, seed {seed}, {today} UTC"))?;
     stdout::print(&report::render_text(&checks));
+    super::clean::mention_kept_data(&out);
     stdout::print_note(&format!("report: {}", out.join("gate.html").display()));
     Ok(match checks.iter().map(|check| check.outcome).max() {
         Some(GateOutcome::Failed) => exit::INVALID,

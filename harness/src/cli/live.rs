@@ -8,10 +8,12 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 use squall_checker::history::mark::EndReason;
 
+use super::clean::removal_advice;
 use crate::exit::{self, usage};
 use crate::plan::RunPlan;
 use crate::report::stdout;
 use crate::results::{RunDirectory, results_error_to_anyhow};
+use crate::run::client_pool::workload_requirements;
 use crate::run::live::ledger::{
     FaultLedger, LockHolder, NodeLocks, UnhealedFaults, find_unhealed_clusters,
 };
@@ -19,8 +21,38 @@ use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
 use crate::server_url::{ServerUrl, credentials};
 use crate::supervise::{SignalReceiver, spawn_unblocked};
-use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
+use crate::systems::{LiveTerms, SideEffect, SystemPlan};
+
+/// The option with which the user accepts harm to a running server.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(super) struct AllowArgs {
+    /// With `--live` and a built-in client: go on although the run may harm other users of the
+    /// server in these ways, separated by commas
+    #[arg(long, value_name = "EFFECTS", value_delimiter = ',', requires = "live")]
+    allow: Vec<SideEffect>,
+}
+
+impl AllowArgs {
+    /// Returns the arguments for a child run: none unless `is_live`.
+    pub(super) fn live_run_args(&self, is_live: bool) -> Vec<String> {
+        let allowed = self.allow.iter().map(|effect| format!("--allow={effect}"));
+        std::iter::once("--live".into()).chain(allowed).filter(|_| is_live).collect()
+    }
+
+    /// Sets up the plan's servers, unless that would harm their other users.
+    fn prepare_servers(&self, plan: &mut RunPlan) -> Result<()> {
+        let terms = LiveTerms {
+            // Squall's own probes need one more.
+            connections: plan.workload.clients() + 1,
+            operations: u64::from(plan.workload.total_rate()) * plan.timing.total_ms() / 1_000,
+            has_faults: !plan.schedule.is_empty(),
+            allowed: self.allow.clone(),
+        };
+        let first = workload_requirements(plan, plan.workload.component_workloads()[0]);
+        settings_mut(plan)?.prepare_running_servers(terms, &first)
+    }
+}
 
 /// Checks that `--live` is given if, and only if, the plan targets an already running cluster.
 pub(super) fn validate_live_flag(plan: &RunPlan, live: bool) -> Result<()> {
@@ -96,12 +128,14 @@ pub(super) fn confirm_servers(plan: &RunPlan, url: Option<&str>) -> Result<()> {
     let cluster = &existing_cluster_settings(&plan.system)?.cluster;
     let is_named =
         |address: &String| named.addresses.iter().any(|it| it.eq_ignore_ascii_case(address));
+    // The user of `redis://USER@HOST` was taken out of the URL, as it might have been a password.
+    let lone_word = credentials::look_up((named.protocol, None), &named.addresses[0]).access_key;
+    let is_same_login = |user| cluster.login() == Some((named.protocol, user));
+    let is_same_login = is_same_login(named.user.as_deref())
+        || is_same_login(lone_word.as_deref().or(named.user.as_deref()));
     match cluster.server_url() {
         None => Err(usage("--server needs a run with a built-in client", "remove the option")),
-        Some(_)
-            if cluster.login() == Some((named.protocol, named.user.as_deref()))
-                && cluster.server_addresses().iter().all(is_named) =>
-        {
+        Some(_) if is_same_login && cluster.server_addresses().iter().all(is_named) => {
             allow_environment_credentials(plan);
             Ok(())
         }
@@ -109,16 +143,6 @@ pub(super) fn confirm_servers(plan: &RunPlan, url: Option<&str>) -> Result<()> {
             format!("--server: the run tested {tested}, not {url}"),
             "to run its plan on another server, give that URL and `--plan` to `squall run`",
         )),
-    }
-}
-
-/// Says what runs leave behind whose own output the user does not see.
-pub(super) fn warn_about_kept_data(plan: &RunPlan) {
-    if existing_cluster_settings(&plan.system).is_ok_and(|it| it.cluster.protocol().is_some()) {
-        stdout::print_note(
-            "each run with a violation keeps its tables or keys on the server; their names start \
-             with `squall` and the time of the run",
-        );
     }
 }
 
@@ -130,15 +154,13 @@ fn settings_mut(plan: &mut RunPlan) -> Result<&mut ClusterFileSettings> {
 }
 
 /// Checks that the servers which the user named can be tested, and leaves nothing on them.
-pub(super) fn check_servers(plan: &mut RunPlan) -> Result<()> {
+pub(super) fn check_servers(plan: &mut RunPlan, allow: &AllowArgs) -> Result<()> {
     allow_environment_credentials(plan);
-    let n_clients = plan.workload.clients();
-    let settings = settings_mut(plan)?;
-    if settings.cluster.setup.is_some() {
+    if settings_mut(plan)?.cluster.setup.is_some() {
         return Ok(());
     }
-    settings.prepare_running_servers(n_clients)?;
-    settings.clean_up_running_servers()
+    allow.prepare_servers(plan)?;
+    settings_mut(plan)?.clean_up_running_servers()
 }
 
 /// Executes a run against a live cluster, and calls `check` for its exit code. Then removes what a
@@ -147,6 +169,7 @@ pub(super) fn check_servers(plan: &mut RunPlan) -> Result<()> {
 pub(super) fn run_live(
     mut plan: RunPlan,
     (out, keeps_data): (&Path, Option<bool>),
+    allow: &AllowArgs,
     check: &dyn Fn(RunDirectory) -> Result<u8>,
 ) -> Result<u8> {
     let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes.clone();
@@ -155,24 +178,47 @@ pub(super) fn run_live(
     drop(NodeLocks::acquire(nodes, LockHolder::Worker).map_err(refuse)?);
     let signals = SignalReceiver::install()?;
     heal_earlier_runs(&plan, &signals)?;
-    let n_clients = plan.workload.clients();
-    settings_mut(&mut plan)?.prepare_running_servers(n_clients)?;
+    allow.prepare_servers(&mut plan)?;
     let settings = existing_cluster_settings(&plan.system)?;
     let data = settings.cluster.describe_live_data();
     if let Some(data) = &data {
         let rate = plan.workload.total_rate();
         stdout::print_note(&format!("using {data}, at up to {rate} operations per second"));
     }
-    let recorded = record_live_run(&plan, out, &signals);
+    if settings.cluster.has_unlogged_tables() {
+        stdout::print_note(
+            "the tables are unlogged, so that no publication sends them to a subscriber; the run \
+             tests neither the write-ahead log nor replication",
+        );
+    }
+    let dir = match create_run_directory(&plan, out, data.is_some()) {
+        Ok(dir) => dir,
+        Err(error) => return settings.clean_up_running_servers().and(Err(error)),
+    };
+    let recorded = record_live_run(&plan, &dir, &signals);
     drop(signals);
-    let result = recorded.and_then(check);
+    let (marker, path) = (dir.live_data_marker(), dir.root().to_owned());
+    let result = recorded.and_then(|()| check(dir));
     let Some(data) = data else { return result };
+    let advice = removal_advice(&path, &settings.cluster);
     if keeps_data.unwrap_or(matches!(result, Ok(exit::INVALID))) {
-        stdout::print_note(&format!("kept {data} for inspection; remove them when you are done"));
+        stdout::print_note(&format!("kept {data} for inspection; {advice}"));
     } else if let Err(error) = settings.clean_up_running_servers() {
-        stdout::print_note(&format!("cannot remove {data}: {error:#}; remove them by hand"));
+        stdout::print_note(&format!("cannot remove {data} now ({error:#}); {advice}"));
+    } else {
+        let _ = std::fs::remove_file(marker);
     }
     result
+}
+
+fn create_run_directory(plan: &RunPlan, out: &Path, has_data: bool) -> Result<RunDirectory> {
+    let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
+        .map_err(results_error_to_anyhow)?;
+    std::fs::write(dir.plan(), plan.to_json()).context("cannot write the plan")?;
+    if has_data {
+        std::fs::write(dir.live_data_marker(), "").context("cannot write to the run directory")?;
+    }
+    Ok(dir)
 }
 
 /// Heals the faults that earlier runs left active on the plan's nodes.
@@ -189,12 +235,9 @@ fn heal_earlier_runs(plan: &RunPlan, signals: &SignalReceiver) -> Result<()> {
 }
 
 /// Executes a run against a live cluster and records its history, without checking it.
-fn record_live_run(plan: &RunPlan, out: &Path, signals: &SignalReceiver) -> Result<RunDirectory> {
+fn record_live_run(plan: &RunPlan, dir: &RunDirectory, signals: &SignalReceiver) -> Result<()> {
     let nodes = &existing_cluster_settings(&plan.system)?.cluster.nodes;
-    let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
-        .map_err(results_error_to_anyhow)?;
     let root = std::fs::canonicalize(dir.root()).context("cannot find the run directory")?;
-    std::fs::write(dir.plan(), plan.to_json()).context("cannot write the plan")?;
     let (mut child, mut lifeline) = spawn_worker(&["__live".as_ref(), root.as_ref()])?;
     let ended = signals.wait_for(&mut child, |_| {
         // A broken pipe means that the worker is already exiting.
@@ -214,7 +257,7 @@ fn record_live_run(plan: &RunPlan, out: &Path, signals: &SignalReceiver) -> Resu
     let reason = if ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
     let why = format!("the recording process exited with {}", ended.status);
     seal(&dir.history(), reason, &why).context("cannot finalize the history")?;
-    Ok(dir)
+    Ok(())
 }
 
 /// Describes the faults that an earlier run left active.

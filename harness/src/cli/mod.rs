@@ -5,6 +5,7 @@
 
 mod bisect;
 mod check;
+mod clean;
 mod compare;
 mod deferred;
 mod demo;
@@ -96,6 +97,8 @@ enum CliCommand {
     Bisect(DeferredArgs<bisect::BisectArgs>),
     /// Archive a run in one file, for `squall replay` on another machine
     Pack(DeferredArgs<pack::PackArgs>),
+    /// Remove the tables or keys that a run has kept on a running server
+    Clean(DeferredArgs<clean::CleanArgs>),
     /// Regenerate the HTML report of a run, or summarize several fuzzing campaigns
     Report(DeferredArgs<page::ReportArgs>),
     /// Browse runs, fuzzing campaigns, comparisons and release gates in a web browser
@@ -303,7 +306,7 @@ pub fn main() -> ExitCode {
             // If even the error cannot be printed, there is nothing left to do.
             let _ = match short_help::short_help_if_requested(&error, &argv) {
                 Some(mut command) => command.print_help(),
-                None => usage_tips::with_tip(error, &argv).print(),
+                None => stdout::print_clap_error(&usage_tips::with_tip(error, &argv)),
             };
             return ExitCode::from(code);
         }
@@ -350,6 +353,7 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Shrink(args) => shrink::run_shrink(&args),
         CliCommand::Bisect(args) => bisect::run_bisect(&args),
         CliCommand::Pack(args) => pack::run_pack(&args),
+        CliCommand::Clean(args) => clean::run_clean(&args),
         CliCommand::Report(args) => page::run_report(&args),
         CliCommand::Serve(args) => serve::run_serve(&args),
         CliCommand::Show(args) => show::run_show(&args),

@@ -7,7 +7,7 @@ use clap::builder::Styles;
 
 /// Each heading, with the subcommands listed under it.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Test a database", &["run", "init", "demo", "doctor", "list", "plan"]),
+    ("Test a database", &["run", "init", "demo", "doctor", "list", "plan", "clean"]),
     ("Check and inspect results", &["check", "report", "show", "serve", "export"]),
     ("Reproduce a violation", &["replay", "shrink", "bisect", "pack"]),
     ("Run many tests", &["fuzz", "merge", "compare", "gate"]),

@@ -108,6 +108,9 @@ pub(super) struct ReplayArgs {
     #[arg(long, conflicts_with_all = ["exact", "program"])]
     live: bool,
 
+    #[command(flatten)]
+    allow: super::live::AllowArgs,
+
     /// With `--live` and a built-in client: name the run's servers, so that they get the password
     /// in this URL or in an environment variable such as `PGPASSWORD`
     #[arg(long, value_name = "URL", requires = "live")]
@@ -256,7 +259,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
     run_args.extend(original.upgrade_args());
-    run_args.extend(is_live.then(|| "--live".into()));
+    run_args.extend(args.allow.live_run_args(is_live).into_iter().map(Into::into));
     let mut replay =
         ReplaySession { args, plan, run_args, level, target_rule: None, symptom, signals: None };
     if level == ReplayLevel::Best {
@@ -292,7 +295,11 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     replay.target_rule =
         ViolationToReproduce::from_run(&input, &args.history)?.map(|violation| violation.rule);
-    replay.measure_reproduction_rate(&input, original.omissions.is_empty())
+    let code = replay.measure_reproduction_rate(&input, original.omissions.is_empty());
+    if is_live {
+        super::clean::mention_kept_data(&args.out);
+    }
+    code
 }
 
 /// Loads the run and finds its files. Also returns whether it is replayed against a running cluster.
@@ -317,7 +324,6 @@ fn load_original_run(args: &ReplayArgs, input: &CheckInput) -> Result<(RunToRepl
     if !runs_nothing {
         original.check_live_flag(is_live)?;
         super::live::confirm_servers(&original.plan, args.server.as_deref())?;
-        super::live::warn_about_kept_data(&original.plan);
     }
     if !runs_nothing && !args.exact {
         network::adapt_replay_to_host(&mut original.plan);

@@ -75,6 +75,9 @@ pub(super) struct RunArgs {
     #[arg(long, conflicts_with_all = ["stop_on_violation", "program", "exact"])]
     live: bool,
 
+    #[command(flatten)]
+    allow: super::live::AllowArgs,
+
     /// With `--live` and a built-in client: keep the run's tables or keys even without a violation
     #[arg(long, requires = "live")]
     keep_data: bool,
@@ -208,7 +211,7 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
         args.plan_args.print_expected_duration(&first);
         print_plan_warnings(&first);
         let keeps_data = (args.keep_data || args.remove_data).then_some(args.keep_data);
-        return live::run_live(first, (&args.out, keeps_data), &|dir| {
+        return live::run_live(first, (&args.out, keeps_data), &args.allow, &|dir| {
             dir.save_typed_arguments(&args.typed_arguments());
             check_run_and_print_verdict(dir)
         });
@@ -535,8 +538,8 @@ fn child_run_spec(plan: &RunPlan, args: &RunArgs) -> ChildRunSpec {
     let faults_arg =
         args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults_spec()));
     let program = args.program.program.as_deref().map(program::program_arg);
-    let flags = [("--live", args.live), ("--keep-data", args.keep_data)];
-    let live = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
+    let keeps_data = args.keep_data.then(|| "--keep-data".to_owned());
+    let live = args.allow.live_run_args(args.live).into_iter().chain(keeps_data);
     let verbose = args.mode.verbose.then(|| "--verbose".to_owned());
     let run_args = hold.into_iter().flatten().chain(live).chain(verbose).chain(faults_arg);
     let typed = format!("--typed={}", codec::to_json(&args.typed_arguments()));

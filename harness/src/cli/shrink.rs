@@ -52,6 +52,9 @@ pub(super) struct ShrinkArgs {
     #[arg(long, conflicts_with_all = ["simulator", "program", "jobs"])]
     live: bool,
 
+    #[command(flatten)]
+    allow: super::live::AllowArgs,
+
     /// With `--live` and a built-in client: name the run's servers, so that they get the password
     /// in this URL or in an environment variable such as `PGPASSWORD`
     #[arg(long, value_name = "URL", requires = "live")]
@@ -155,7 +158,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     if !args.simulator {
         run_args = original.select_program_under_test(&args.program, &input)?;
         run_args.extend(original.upgrade_args());
-        run_args.extend(args.live.then(|| "--live".into()));
+        run_args.extend(args.allow.live_run_args(args.live).into_iter().map(Into::into));
         run_args.extend(args.server.iter().map(|url| format!("--server={url}").into()));
         // The original run has the tables to inspect.
         run_args.extend(args.live.then(|| shrink::REMOVE_DATA.into()));

@@ -28,9 +28,13 @@ pub use self::success::{SuccessRatio, TimeToFirstSuccess};
 use super::crash_points::UnsyncedDataLoss;
 use crate::plan::PINNED_CLIENTS_FIELD;
 use crate::report::roles::report_timeline;
+use crate::results::unverified::is_unverified;
 
 /// Pseudo node name under which the history records the clients' counters.
 const CLIENTS: &str = "clients";
+
+/// The field of [`FaultStats::resolved`] that is false for a custom fault without `check`.
+const VERIFIED: &str = "verified";
 
 /// Statistics derived from one history.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -114,6 +118,14 @@ pub struct FaultStats {
     /// How the fault affected client operations; `None` if the fault was never injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub felt: Option<FaultImpact>,
+}
+
+impl FaultStats {
+    /// Returns whether this is a custom fault without `check`. Its `bit` and `healed` then say only
+    /// that its commands succeeded.
+    pub(super) fn is_unverified(&self) -> bool {
+        self.resolved.as_ref().is_some_and(|receipt| receipt[VERIFIED] == false)
+    }
 }
 
 /// The impact of a fault on client operations.
@@ -288,11 +300,15 @@ fn fault_stats(injection: &InjectionRecord, successes: &SuccessIndex, end_ns: u6
             }),
         }
     });
+    let mut resolved = injection.resolved.clone();
+    if let Some(Value::Object(receipt)) = resolved.as_mut().filter(|_| is_unverified(injection)) {
+        receipt.insert(VERIFIED.into(), false.into());
+    }
     FaultStats {
         id: injection.id,
         kind: injection.kind.clone(),
         asked: injection.asked.clone(),
-        resolved: injection.resolved.clone(),
+        resolved,
         skipped: injection.skipped.clone(),
         bit: injection.bit == Some(true),
         by_proxy: injection.bite_probe.as_ref().is_some_and(is_clock_fault_verified_indirectly),

@@ -170,6 +170,7 @@ fn describe_fault_problem(fault: &FaultStats) -> Option<String> {
         (None, false, _) => "no effect".to_owned(),
         (None, true, false) => "not healed".to_owned(),
         (None, true, true) if fault.by_proxy => "verified indirectly".to_owned(),
+        (None, true, true) if fault.is_unverified() => "not verified".to_owned(),
         (None, true, true) => return None,
     })
 }

@@ -10,6 +10,7 @@ use anstyle::{AnsiColor, Style};
 
 use super::formatting::{escape_text, wrap_text};
 use crate::exit::UsageError;
+use crate::server_url::connection_strings::hide_typed_passwords;
 
 /// The style of `error:`. It matches clap's, so that all errors look alike.
 const ERROR: Style = AnsiColor::Red.on_default().bold();
@@ -59,12 +60,23 @@ pub fn print_error(error: &anyhow::Error) {
     let _ = anstream::stderr().lock().write_all(error_text(error).as_bytes());
 }
 
+/// Prints clap's error, or its help. An error may repeat an argument that has a password.
+pub(crate) fn print_clap_error(error: &clap::Error) -> std::io::Result<()> {
+    let text = error.to_string();
+    match hide_typed_passwords(text.clone()) {
+        hidden if hidden == text || !error.use_stderr() => error.print(),
+        hidden => anstream::stderr().lock().write_all(hidden.as_bytes()),
+    }
+}
+
 fn error_text(error: &anyhow::Error) -> String {
-    let mut text = format!("{ERROR}error:{ERROR:#} {}\n", escape_text(&format!("{error:#}")));
+    let message = hide_typed_passwords(format!("{error:#}"));
+    let mut text = format!("{ERROR}error:{ERROR:#} {}\n", escape_text(&message));
     if let Some(usage) = error.downcast_ref::<UsageError>()
         && !usage.hint().is_empty()
     {
-        let hint = wrap_text(&escape_text(usage.hint()), "hint: ", "  ");
+        let hint =
+            wrap_text(&escape_text(&hide_typed_passwords(usage.hint().into())), "hint: ", "  ");
         text.push_str(&hint.replacen("hint:", &format!("{HINT}hint:{HINT:#}"), 1));
     }
     text

@@ -238,16 +238,21 @@ pub(super) fn describe_faults(rows: &[FaultStats], refusals: &BTreeMap<u64, Stri
     let kinds: Vec<String> =
         kinds.iter().map(|kind| format_fault_count(n_of[kind], &escape_text(kind))).collect();
     let all = injected.len();
+    let (unverified, probed): (Vec<&FaultStats>, Vec<_>) =
+        injected.iter().partition(|row| row.is_unverified());
     let share = |part: usize| {
         if part == all { "all".to_owned() } else { format!("{part} of {all}") }
     };
-    let effective = share(injected.iter().filter(|row| row.bit && !is_refused(row)).count());
-    let healed = share(injected.iter().filter(|row| row.healed).count());
-    format!(
-        "{}: {}; {effective} took effect, {healed} healed{skipped}",
-        plural(all as u64, "fault"),
-        kinds.join(", ")
-    )
+    let effective = share(probed.iter().filter(|row| row.bit && !is_refused(row)).count());
+    let healed = share(probed.iter().filter(|row| row.healed).count());
+    let outcome = match (unverified.len(), probed.len()) {
+        (0, _) => format!("{effective} took effect, {healed} healed"),
+        (_, 0) => "not verified (no `check`)".to_owned(),
+        (n, _) => {
+            format!("{effective} took effect, {healed} healed; {n} not verified (no `check`)")
+        }
+    };
+    format!("{}: {}; {outcome}{skipped}", plural(all as u64, "fault"), kinds.join(", "))
 }
 
 fn headline(report: &Report, limits: &TextReportLimits) -> String {

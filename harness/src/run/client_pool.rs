@@ -99,13 +99,10 @@ impl ClientPool {
         run_dir: &RunDirectory,
     ) -> anyhow::Result<()> {
         let work = |part: &RunWorkload, n_clients| WorkloadRequirements {
-            functions: part.client_functions(),
-            transactions: part.transaction_workload_kind(),
-            sql_shape: part.sql_shape().cloned(),
             clients: n_clients,
             spare_clients: if n_clients > 0 { spare_client_count(&self.plan) } else { 0 },
             log: run_dir.client_log(),
-            declared_operations: part.declared_operations(&self.plan.system),
+            ..workload_requirements(&self.plan, part)
         };
         let parts = self.plan.workload.component_workloads();
         let (own, all, first) = (
@@ -339,6 +336,19 @@ impl ClientPool {
 
     fn operation_timeout(&self) -> Duration {
         Duration::from_millis(self.plan.timing.operation_timeout_ms)
+    }
+}
+
+/// Returns the operations that `part` of the plan's workload needs, without any clients.
+pub(crate) fn workload_requirements(plan: &RunPlan, part: &RunWorkload) -> WorkloadRequirements {
+    WorkloadRequirements {
+        functions: part.client_functions(),
+        transactions: part.transaction_workload_kind(),
+        sql_shape: part.sql_shape().cloned(),
+        clients: 0,
+        spare_clients: 0,
+        log: Default::default(),
+        declared_operations: part.declared_operations(&plan.system),
     }
 }
 

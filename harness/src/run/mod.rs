@@ -7,12 +7,13 @@
 mod aimed;
 mod binding;
 pub(crate) mod client_check;
-mod client_pool;
+pub(crate) mod client_pool;
 pub mod client_thread;
 pub mod clients;
 mod clock_watch;
 pub mod clocks;
 pub mod cluster;
+mod dropped_keys;
 pub(crate) mod faults;
 mod feeds;
 pub(crate) mod final_reads;

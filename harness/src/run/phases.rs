@@ -15,6 +15,7 @@ use tracing::info;
 
 use super::binding::BALANCER;
 use super::client_pool::{ClientPool, RunningLoad};
+use super::dropped_keys::DroppedKeyWatch;
 use super::feeds::FeedTasks;
 use super::freeze::{self, FrozenCluster, FrozenNode};
 use super::leader_watch::LeaderWatch;
@@ -118,6 +119,8 @@ impl SandboxedRun {
             })?;
         self.pool.await_unless_run_stops(feeds.wait_until_open()).await?;
         let leaders = self.start_leader_polling();
+        let dropped_keys =
+            DroppedKeyWatch::start(&self.pool, self.cluster.system(), &serving).await;
         let load = self.start_load(&activity);
         let service =
             ServiceWatch::start(&self.pool, (self.cluster.system(), &serving), &activity.replies);
@@ -185,6 +188,7 @@ impl SandboxedRun {
             }
             stopped => stopped,
         };
+        dropped_keys.finish().await;
         progress.abort();
         if let Some(health) = health {
             health.abort();

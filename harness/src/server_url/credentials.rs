@@ -23,6 +23,7 @@ pub(crate) const CREDENTIALS_VARIABLE: &str = "SQUALL_CREDENTIALS";
 pub(crate) struct ServerCredentials {
     /// The password, or the secret key of S3.
     pub(crate) password: Option<String>,
+    /// The access key of S3, or the word in `redis://WORD@HOST`, which is a password or a user.
     pub(crate) access_key: Option<String>,
     pub(crate) session_token: Option<String>,
 }
@@ -128,19 +129,18 @@ pub(crate) fn process_arguments() -> Vec<OsString> {
 
 /// Removes the credentials from an argument: a URL, `--option=URL`, or a configuration of `squall
 /// compare`, in which options follow the URL.
-fn take_credentials(argument: &str) -> String {
+pub(crate) fn take_credentials(argument: &str) -> String {
     let start =
         if argument.starts_with("--") { argument.find('=').map_or(0, |at| at + 1) } else { 0 };
     let end = argument[start..].find(" --").map_or(argument.len(), |at| start + at);
     let url = &argument[start..end];
     // Any other URL may be an argument that must reach its program unchanged.
-    if url.split_once("://").and_then(|(scheme, _)| WireProtocol::from_scheme(scheme)).is_none() {
-        return argument.to_owned();
-    }
+    let scheme = url.split_once("://").and_then(|(scheme, _)| WireProtocol::from_scheme(scheme));
+    let Some((protocol, _)) = scheme else { return argument.to_owned() };
     if let Ok(parsed) = ServerUrl::parse(url) {
         remember((parsed.protocol, parsed.user.as_deref()), &parsed.addresses, &parsed.credentials);
     }
-    format!("{}{}{}", &argument[..start], without_credentials(url), &argument[end..])
+    format!("{}{}{}", &argument[..start], without_credentials(url, protocol), &argument[end..])
 }
 
 #[cfg(test)]

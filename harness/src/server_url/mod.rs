@@ -1,5 +1,6 @@
 //! Parses the URL of a running database, such as `postgres://app@db1:5432/test`.
 
+pub(crate) mod connection_strings;
 pub(crate) mod credentials;
 
 use percent_encoding::percent_decode_str;
@@ -10,6 +11,10 @@ use self::credentials::ServerCredentials;
 
 /// The parameters that stand for the login before the `@`, or are otherwise secret.
 const LOGIN_PARAMETERS: [&str; 5] = ["user", "access_key", "password", "secret_key", "sslpassword"];
+
+/// The advice for an S3 URL whose host may be a bucket.
+pub(crate) const S3_FORM: &str =
+    "an S3 URL names the endpoint first, as in `s3://s3.us-east-1.amazonaws.com/BUCKET`";
 
 /// A wire protocol for which Squall has a built-in client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -38,6 +43,16 @@ impl WireProtocol {
 
     pub(crate) fn is_sql(self) -> bool {
         matches!(self, WireProtocol::Postgres | WireProtocol::Mysql)
+    }
+
+    /// Returns the part of a URL that names `user`. A lone word would be Redis' password.
+    pub(crate) fn format_login(self, user: &str) -> String {
+        match self {
+            _ if user.is_empty() => String::new(),
+            WireProtocol::S3 => String::new(),
+            WireProtocol::Redis => format!("{user}:@"),
+            WireProtocol::Postgres | WireProtocol::Mysql => format!("{user}@"),
+        }
     }
 
     /// Returns the port for a URL that names none.
@@ -94,6 +109,8 @@ struct UrlPieces<'a> {
     scheme: &'a str,
     user: &'a str,
     password: Option<&'a str>,
+    /// Whether `user` is a word before the `@` that nothing marks as a user.
+    has_lone_word: bool,
     hosts: &'a str,
     path: &'a str,
     parameters: Vec<&'a str>,
@@ -121,11 +138,13 @@ impl<'a> UrlPieces<'a> {
             let mut pairs = parameters.iter().filter_map(|it| it.split_once('='));
             pairs.find(|(name, _)| names.contains(name)).map(|(_, value)| value)
         };
-        let user = value(["user", "access_key"]).unwrap_or(user);
-        let named = value(["password", "secret_key"]);
+        let named_user = value(["user", "access_key"]);
+        let password = password.filter(|it| !it.is_empty()).or(value(["password", "secret_key"]));
+        let has_lone_word = !login.contains(':') && named_user.or(password).is_none();
+        let user = named_user.unwrap_or(user);
         parameters
             .retain(|it| !it.split_once('=').is_some_and(|it| LOGIN_PARAMETERS.contains(&it.0)));
-        Some(UrlPieces { scheme, user, password: password.or(named), hosts, path, parameters })
+        Some(UrlPieces { scheme, user, password, has_lone_word, hosts, path, parameters })
     }
 }
 
@@ -141,17 +160,21 @@ fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// Returns `url` without its password, and without the access key of an S3 URL.
-fn without_credentials(url: &str) -> String {
+/// Returns `url` without its password, the access key of S3, or the lone word of a Redis login.
+fn without_credentials(url: &str, protocol: WireProtocol) -> String {
     let Some(pieces) = UrlPieces::split(url) else { return url.to_owned() };
-    let UrlPieces { scheme, user, hosts, path, parameters, .. } = pieces;
-    let has_user = !user.is_empty() && !scheme.eq_ignore_ascii_case("s3");
-    let login = if has_user { format!("{user}@") } else { String::new() };
+    let UrlPieces { scheme, user, has_lone_word, hosts, path, parameters, .. } = pieces;
+    let is_secret = has_lone_word && protocol == WireProtocol::Redis;
+    let login = protocol.format_login(if is_secret { "" } else { user });
     let query = if parameters.is_empty() { "" } else { "?" };
     format!("{scheme}://{login}{hosts}{path}{query}{}", parameters.join("&"))
 }
 
 impl ServerUrl {
+    pub(crate) fn has_known_scheme(text: &str) -> bool {
+        text.split_once("://").is_some_and(|it| WireProtocol::from_scheme(it.0).is_some())
+    }
+
     /// # Errors
     /// A message that does not repeat the URL's credentials.
     pub(crate) fn parse(text: &str) -> Result<ServerUrl, String> {
@@ -179,9 +202,14 @@ impl ServerUrl {
             let (name, value) = text.split_once('=').unwrap_or((text, ""));
             (decode(name), decode(value))
         };
+        if protocol == WireProtocol::S3 && pieces.path.trim_matches('/').contains('/') {
+            return Err(format!("{S3_FORM}, and has no prefix"));
+        }
+        let is_secret = protocol == WireProtocol::S3
+            || (protocol == WireProtocol::Redis && pieces.has_lone_word);
         let mut user = Some(decode(pieces.user)).filter(|user| !user.is_empty());
         let credentials = ServerCredentials {
-            access_key: user.take_if(|_| protocol == WireProtocol::S3),
+            access_key: user.take_if(|_| is_secret),
             password: pieces.password.map(decode),
             session_token: None,
         };
@@ -215,7 +243,10 @@ mod tests {
             assert_eq!(url.credentials.password.as_deref(), Some(password));
             assert_eq!(url.addresses, ["db1:3306", "[::1]:7"]);
             assert_eq!(url.parameters, [("session".into(), "set @a=1".into())]);
-            assert_eq!(without_credentials(&text), "mysql://app@db1,[::1]:7/test?session=set @a=1");
+            assert_eq!(
+                without_credentials(&text, url.protocol),
+                "mysql://app@db1,[::1]:7/test?session=set @a=1"
+            );
         }
     }
 
@@ -226,9 +257,13 @@ mod tests {
             ("redis://:p@db:1", "redis://db:1"),
             ("s3://KEY:p@db:1/bucket", "s3://db:1/bucket"),
             ("s3://db/x?access_key=KEY&secret_key=p", "s3://db/x"),
-            ("dir/file.toml", "dir/file.toml"),
+            ("redis://p@db", "redis://db"),
+            ("redis://app:p@db", "redis://app:@db"),
+            ("redis://app:@db", "redis://app:@db"),
+            ("redis://db?user=app", "redis://app:@db"),
         ] {
-            assert_eq!(without_credentials(url), expected);
+            let protocol = WireProtocol::from_scheme(url.split_once(':').unwrap().0).unwrap().0;
+            assert_eq!(without_credentials(url, protocol), expected);
         }
     }
 
@@ -237,6 +272,7 @@ mod tests {
         for (url, expected) in [
             ("mongodb://db", "no built-in client for `mongodb://`"),
             ("postgres:///test", "needs a host"),
+            ("s3://my.bucket/some/prefix", "no prefix"),
             ("postgres://db:99999", "from 1 to 65535"),
         ] {
             assert!(ServerUrl::parse(url).unwrap_err().contains(expected), "{url}");

@@ -33,7 +33,7 @@ use anyhow::Result;
 use squall_node::bugs::{Bug, BugStore, PlantedBug};
 use squall_workloads::{ClientFunction, StoreClient, TransactionWorkloadKind};
 
-pub(crate) use self::protocols::RowStatements;
+pub(crate) use self::protocols::{DroppedKeyCount, LiveTerms, RowStatements, SideEffect};
 use tokio::time::Instant;
 
 pub use self::settings::SystemPlan;
@@ -387,6 +387,16 @@ pub trait System: Send + Sync {
     /// Why the store cannot list its keys, although its protocol can.
     fn serves_listings(&self) -> Result<bool, String> {
         Ok(false)
+    }
+
+    /// Asks a member how many keys it has dropped by design, as a full cache does. Returns `None`
+    /// if the system never does that.
+    #[doc(hidden)]
+    fn count_dropped_keys<'a>(
+        &'a self,
+        _member: &'a Member,
+    ) -> Option<SystemFuture<'a, Option<DroppedKeyCount>>> {
+        None
     }
 
     /// Checks that a workload's operations work on the healthy cluster. In a run with several

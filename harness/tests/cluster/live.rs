@@ -159,6 +159,18 @@ const LONG_FAULT_ARGS: [&str; 4] =
     ["--time=30s", "--fault-every=20s", "--fault-for=18s", "--faults=outage"];
 
 #[test]
+fn a_fault_without_a_check_is_valid_but_not_verified() {
+    let (cluster, squall) = (MockHttpCluster::start(false), Squall::new());
+    cluster.write_cluster_file(&squall, "[fault.idle]\nstart = 'true $HOST'");
+    let run = wait_for_output(spawn_live_run(&squall, &["--time", "3s"]));
+    assert!(exit_code(&run) == 0 && run.stdout.contains("not verified"), "{}", run.text());
+    for file in ["report.txt", "report.html"] {
+        let text = fs::read_to_string(squall.latest().join(file)).expect("a report");
+        assert!(text.contains("not verified") && !text.contains("took effect"), "{file}");
+    }
+}
+
+#[test]
 fn a_correct_cluster_is_valid_under_its_own_faults_and_keeps_its_other_keys() {
     let (cluster, squall) = setup(false);
     let refused = squall.run(&["run", "live.toml"]);

@@ -47,6 +47,7 @@ mod scale_out;
 mod serving;
 mod settings;
 mod shards;
+mod side_effects;
 mod spares;
 mod sql;
 mod topology;

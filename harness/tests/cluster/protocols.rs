@@ -16,7 +16,7 @@ const USAGE: i32 = 254;
 /// A short run. The timeout is long so that a busy machine causes no unknown outcomes.
 const SHORT: [&str; 5] = ["--live", "--time", "2s", "--operation-timeout", "5s"];
 
-fn run_url(squall: &Squall, url: &str, options: &[&str]) -> CapturedOutput {
+pub(crate) fn run_url(squall: &Squall, url: &str, options: &[&str]) -> CapturedOutput {
     squall.run(&[&["run", url], &SHORT[..], options].concat())
 }
 
@@ -32,7 +32,7 @@ fn files_with_password(dir: &Path) -> String {
 }
 
 /// Expects a run with `url` to end before it begins, with `cause` and `fix` in its message.
-fn assert_refused(squall: &Squall, url: &str, (cause, fix): (&str, &str)) {
+pub(crate) fn assert_refused(squall: &Squall, url: &str, (cause, fix): (&str, &str)) {
     let run = run_url(squall, url, &["--out", "refused"]);
     let is_explained = run.stderr.contains(cause) && run.stderr.contains(fix);
     assert!(exit_code(&run) == USAGE && is_explained, "{url}: {}", run.text());
@@ -73,11 +73,18 @@ fn postgres_is_tested_by_its_url() {
         &url.replace("/test", "/none"),
         ("does not exist", "create the database"),
     );
+    let neon = format!("{url}?{ca}&channel_binding=require&connect_timeout=9");
+    assert_eq!(exit_code(&run_url(&squall, &neon, &["--workload", "set"])), 0);
+    assert_refused(&squall, &format!("{url}?sslmode=verify-ca"), ("does not verify", "`ca=FILE`"));
     assert_refused(&squall, &format!("{url}?sslmode=require"), ("does not verify", "`ca=FILE`"));
     assert_refused(&squall, &format!("{cleartext}?tls=unverified"), ("clear text", "`tls=verify`"));
     server.ask(&format!("create user few password '{PASSWORD}' connection limit 3"));
     server.ask("grant all on schema public to few");
-    assert_refused(&squall, &url.replace(USER, "few"), ("too many connections", "accepted only"));
+    assert_refused(
+        &squall,
+        &url.replace(USER, "few"),
+        ("limit of the role", "--allow connections"),
+    );
     server.ask("revoke create on schema public from public");
     assert_refused(&squall, &format!("{cleartext}?{ca}"), ("permission denied", "grant this user"));
     assert_refused(
@@ -179,6 +186,18 @@ fn redis_is_tested_by_its_url() {
         assert!(partial.stderr.contains(&note), "{}", partial.text());
     }
 
+    server.ask(&format!("acl setuser default on >{PASSWORD} ~* +@all"));
+    for word in [PASSWORD, USER] {
+        let lone = format!("redis://{word}@{}", server.address);
+        let args = [&["run", &lone, "--workload", "set"], &SHORT[..]].concat();
+        let environment = [("REDISCLI_AUTH", PASSWORD)];
+        let run = wait_for_output(
+            squall.spawn_with_env(&args, &environment[..usize::from(word == USER)]),
+        );
+        assert_eq!(exit_code(&run), 0, "{}", run.text());
+    }
+    assert_eq!(files_with_password(squall.dir()), "");
+
     server.ask(&format!("acl setuser reader on >{PASSWORD} ~* +@read"));
     assert_refused(&squall, &url.replace(USER, "reader"), ("NOPERM", "ACL SETUSER"));
     server.ask(&format!("acl setuser writer on >{PASSWORD} ~* +@all -scan"));
@@ -232,6 +251,14 @@ fn a_violation_keeps_its_tables_and_a_replay_gets_the_password_only_for_a_named_
     assert!(exit_code(&elsewhere) == USAGE && elsewhere.stderr.contains(&named));
     let replayed = replay(&["--server", &named]);
     assert_eq!(server.contents().lines().count(), 10, "{}", replayed.text());
+
+    for (output, n_left) in [(run, 5), (replayed, 0)] {
+        let printed = output.stderr.split_once("`squall clean ").expect("a command").1;
+        let args: Vec<&str> =
+            ["clean"].into_iter().chain(printed.split('`').next().unwrap().split(' ')).collect();
+        let cleaned = wait_for_output(squall.spawn_with_env(&args, &[("PGPASSWORD", PASSWORD)]));
+        assert_eq!((exit_code(&cleaned), server.contents().lines().count()), (0, n_left));
+    }
 }
 
 fn run_template(squall: &Squall, name: &str, options: &str) -> CapturedOutput {

@@ -175,3 +175,28 @@ fn commands_have_help_and_lists_and_completions_are_printed() {
         assert!(squall.run(&["completions", shell]).stdout.contains("squall"), "{shell}");
     }
 }
+
+#[test]
+fn no_connection_string_gets_its_password_printed() {
+    let squall = Squall::new();
+    for string in [
+        "redis://hunter2@127.0.0.1:1",
+        "host=127.0.0.1 password=hunter2",
+        "app:hunter2@tcp(127.0.0.1:1)/test",
+        "psql 'postgresql://app:hunter2@127.0.0.1:1/test'",
+        "mongodb://app:hunter2@127.0.0.1:1/test",
+        "app:hunter2@127.0.0.1:1",
+    ] {
+        let gate = format!("squall_gate = 1\n[[check]]\nname = 'a'\nrun = \"{string}\"");
+        fs::write(squall.dir().join("gate.toml"), gate).unwrap();
+        let mut lines = vec![vec!["gate", "gate.toml", "--dry-run"], vec!["run", "raft", string]];
+        let commands = ["run", "plan", "compare", "fuzz", "doctor", "init", "check", "replay"];
+        lines.extend(commands.map(|command| vec![command, string]));
+        for args in lines {
+            let text = squall.run(&args).text();
+            assert!(!text.is_empty() && !text.contains("hunter2"), "{args:?}: {text}");
+        }
+    }
+    let hint = "`postgres://app:PASSWORD@db:7/test`";
+    assert_usage_error(&["run", "host=db port=7 user=app password=x dbname=test"], &[hint]);
+}

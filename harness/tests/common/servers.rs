@@ -40,7 +40,7 @@ const POSTGRES: &str = "
     initdb -D data -U $USER --pwfile password -A scram-sha-256 --no-locale --no-sync
     echo 'create database test' | postgres --single -D data postgres
     sed -i '1i host all cleartext all password' data/pg_hba.conf
-    exec postgres -D data -h $IP -p $PORT -k '' -c fsync=off -c ssl=on \
+    exec postgres -D data -h $IP -p $PORT -k '' -c fsync=off -c wal_level=logical -c ssl=on \
         -c ssl_cert_file=$PWD/cert.pem -c ssl_key_file=$PWD/key.pem";
 
 const MYSQL_USERS: &str = r#"

@@ -1,6 +1,5 @@
 //! Executes the runs of a comparison: every setting under every fault profile, one run at a time.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -15,7 +14,7 @@ use super::theory::{ScalingLawParameters, ScalingPoint};
 use crate::campaign::{ChildRunSpec, RunPool};
 use crate::options::plan::{is_cluster_file, plan_from_args};
 use crate::report::stdout;
-use crate::results::LATEST;
+use crate::results::{LATEST, RunDirectory};
 use crate::seed::generator;
 use crate::seed::seed_for_run;
 use crate::seed::shuffle;
@@ -48,8 +47,8 @@ pub(crate) struct CompareOptions {
     pub(crate) out: PathBuf,
     /// Whether to keep the directory of every run.
     pub(crate) keep_runs: bool,
-    /// Whether the configurations are running clusters.
-    pub(crate) is_live: bool,
+    /// `--live` and its options if the configurations are running clusters, and otherwise nothing.
+    pub(crate) live_args: Vec<String>,
 }
 
 /// The throughput and latency of one system configuration as the number of clients grows.
@@ -117,8 +116,7 @@ pub(crate) fn run_comparison(
             let number = repetition as usize * jobs.len() + index + 1;
             let out = options.out.join(format!("run-{number}"));
             let args = job.to_run_args(options, &results.cells, repetition);
-            let live = options.is_live.then(|| "--live".to_owned());
-            let args = args.into_iter().chain(live).map(Into::into).collect();
+            let args = args.into_iter().chain(options.live_args.clone()).map(Into::into).collect();
             pool.spawn((), out.clone(), ChildRunSpec { args, ..ChildRunSpec::default() })?;
             if pool.wait_next()?.is_some_and(|done| done.interrupted) {
                 results.interrupted = true;
@@ -178,7 +176,7 @@ impl ComparisonResults {
             ComparisonRun::Cell(index) => index,
             ComparisonRun::Scaling(index, clients) => {
                 if measured.folder.is_none() {
-                    let _ = fs::remove_dir_all(out);
+                    RunDirectory::remove_all_unless_needed(out);
                 }
                 let latencies = [measured.read, measured.write];
                 let means: Vec<f64> =
@@ -218,7 +216,7 @@ impl ComparisonResults {
             cell.example = Some(out.join(LATEST).display().to_string());
         } else if measured.folder.is_none() {
             // Delete runs that are not needed as an example, to save disk space.
-            let _ = fs::remove_dir_all(out);
+            RunDirectory::remove_all_unless_needed(out);
         }
         let summary = format!("{}, {}: {summary}", cell.setting, cell.faults);
         cell.runs.push(measured);

@@ -207,7 +207,7 @@ impl GateExecutor {
                     runs.examples.push(latest.clone());
                 }
                 if !runs.examples.contains(&latest) {
-                    let _ = fs::remove_dir_all(&dir);
+                    RunDirectory::remove_all_unless_needed(&dir);
                 }
             }
             // One detection of an expected bug is enough.

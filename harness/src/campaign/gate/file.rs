@@ -10,6 +10,8 @@ use crate::download;
 use crate::image::is_image_reference;
 use crate::options::plan::{plan_from_args, read_or_generate_plan, read_plan, read_text};
 use crate::parse::typo;
+use crate::server_url::connection_strings::hide_passwords;
+use crate::server_url::credentials::take_credentials;
 use crate::statistics::runs_to_detect_bug;
 use crate::systems::cluster_file::setting_table::{ChosenSettings, setting_value_text};
 
@@ -163,7 +165,12 @@ impl GateFile {
     /// # Errors
     /// Returns a one-line message with the location of the error and the name of the check.
     pub(crate) fn from_toml(text: &str) -> Result<GateFile, String> {
-        let gate: GateFile = SourceDocument::from_toml(text)
+        let words = text.split(['\n', '"']).map(str::to_owned);
+        GateFile::parse(text).map_err(|error| hide_passwords(error, words))
+    }
+
+    fn parse(text: &str) -> Result<GateFile, String> {
+        let mut gate: GateFile = SourceDocument::from_toml(text)
             .and_then(|written| written.deserialise())
             .map_err(|error| {
                 let has_one_bracket = text.lines().any(|line| line.trim() == "[check]");
@@ -179,6 +186,9 @@ impl GateFile {
                 "`squall_gate` is {}, but this version of Squall reads only format {FORMAT}",
                 gate.squall_gate
             ));
+        }
+        for check in &mut gate.checks {
+            check.run = check.run.split(' ').map(take_credentials).collect::<Vec<_>>().join(" ");
         }
         if gate.checks.is_empty() {
             return Err("the file has no `[[check]]` table".into());

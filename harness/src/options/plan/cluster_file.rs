@@ -12,7 +12,8 @@ use crate::codec::SourceDocument;
 use crate::exit::{UsageError, usage};
 use crate::options::usual::{check_usual_table, is_usual_field};
 use crate::plan::schedule::profiles::FaultProfile;
-use crate::server_url::is_url;
+use crate::server_url::connection_strings::equivalent_url;
+use crate::server_url::{ServerUrl, is_url};
 use crate::systems::cluster_file::setting_table::setting_value_text;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings, RunDefaults};
 
@@ -25,6 +26,19 @@ const BYTES_MAX: u64 = 1 << 20;
 /// Returns true if `arg` names a cluster file rather than a built-in system.
 pub(crate) fn is_cluster_file(arg: &str) -> bool {
     arg.ends_with(".toml") || arg.contains('/')
+}
+
+/// Refuses a system that is no file, but the connection string of another client.
+pub(super) fn reject_connection_string(system: &str) -> Result<()> {
+    let is_supported = || ServerUrl::has_known_scheme(system) || Path::new(system).exists();
+    match (system.contains([':', '=']) && !is_supported()).then(|| equivalent_url(system)).flatten()
+    {
+        Some(url) => Err(usage(
+            "this form of connection string is not supported",
+            format!("give a URL instead, such as `{url}`"),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Reads a cluster file, with its default number of nodes.

@@ -7,7 +7,9 @@ use anyhow::Result;
 use clap::{Args, Parser};
 use squall_nemeses::Topology;
 
-use super::cluster_file::{default_system, is_cluster_file, read_cluster_file};
+use super::cluster_file::{
+    default_system, is_cluster_file, read_cluster_file, reject_connection_string,
+};
 use super::{ParsedRunArgs, PlanArgs};
 use crate::exit::usage;
 use crate::parse::database;
@@ -30,11 +32,13 @@ impl PlanArgs {
 
     /// Reads the cluster file, or returns `None` for a built-in system.
     pub(crate) fn cluster_file(&self) -> Result<Option<ClusterFile>> {
+        reject_connection_string(self.system_name())?;
         let name = Some(self.system_name()).filter(|name| is_cluster_file(name));
         name.map(|name| Ok(read_cluster_file(Path::new(name))?.cluster)).transpose()
     }
 
     pub(super) fn system_plan(&self, topology: Option<&Topology>) -> Result<SystemPlan> {
+        reject_connection_string(self.system_name())?;
         self.check_node_counts(is_cluster_file(self.system_name()))?;
         let nodes = |default| self.topology.node_count(topology, self.total_nodes(), default);
         let mut system = match self.system_name() {

@@ -12,6 +12,7 @@ use crate::report::formatting::truncate_chars;
 use crate::report::markup::strip_backticks;
 use crate::report::roles::named_roles;
 use crate::report::stats_text::describe_fault_target;
+use crate::results::unverified::is_unverified;
 
 /// Maximum number of fault kinds that get a row.
 const FAULT_KINDS_MAX: usize = 20;
@@ -96,6 +97,7 @@ fn add_fault_lane(axis: &mut TimeAxis, sources: &AxisSources<'_>) {
             let Some((from, to)) = fault_interval_us(axis, injection) else { continue };
             let fault_target = display_text(&describe_target(injection));
             let effect = match (injection.bit, injection.healed) {
+                _ if is_unverified(injection) => "not verified",
                 (Some(true), Some(true)) => "took effect, healed",
                 (Some(true), _) => "took effect, but was not healed",
                 _ => "no effect observed",

@@ -70,6 +70,8 @@ pub(super) fn faults_table(summary: &ReportSummary<'_>) -> Markup {
 
 fn fault_row(row: &FaultStats) -> ([Markup; 9], bool) {
     let verified = match (row.bit, row.healed) {
+        (true, true) if row.is_unverified() => "not verified",
+        (true, false) if row.is_unverified() => "not verified, not healed",
         (true, true) => "took effect, healed",
         (true, false) => "took effect, not healed",
         (false, _) if row.skipped.is_some() => "skipped",

@@ -8,6 +8,7 @@ use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
 use crate::report::formatting::plural;
+use crate::results::unverified::is_unverified;
 
 /// One row of the report's table of rules.
 #[derive(Debug, Serialize)]
@@ -39,7 +40,9 @@ pub(super) fn rule_rows(
         return rules;
     }
     let expected = timeline.exits.iter().filter(|exit| exit.expected).count() as u64;
-    let healed = timeline.injected().filter(|fault| fault.healed == Some(true)).count() as u64;
+    let healed =
+        timeline.injected().filter(|it| it.healed == Some(true) && !is_unverified(it)).count()
+            as u64;
     let ready = timeline.readiness.iter().filter(|ready| ready.ok).count() as u64;
     let passed = [
         ("crash", format!("no node crashed; injected faults caused {}", plural(expected, "exit"))),

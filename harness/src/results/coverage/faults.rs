@@ -7,6 +7,8 @@ use serde_json::Value;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
+use crate::results::unverified::is_unverified;
+
 /// The faults that were injected during a run, whether or not they had an effect.
 pub(super) struct RunFaultLog<'a> {
     all: Vec<&'a InjectionRecord>,
@@ -36,11 +38,12 @@ impl<'a> RunFaultLog<'a> {
         RunFaultLog { all, during_violation }
     }
 
-    /// Counts the faults that took effect, by kind.
+    /// Counts the faults that took effect, by kind. A custom fault without `check` is marked.
     pub(super) fn count_confirmed_by_kind(&self) -> BTreeMap<String, u32> {
         let mut counts = BTreeMap::new();
         for fault in self.all.iter().filter(|fault| fault.bit == Some(true)) {
-            *counts.entry(fault.kind.clone()).or_default() += 1;
+            let caveat = if is_unverified(fault) { " (not verified)" } else { "" };
+            *counts.entry(format!("{}{caveat}", fault.kind)).or_default() += 1;
         }
         counts
     }

@@ -23,6 +23,7 @@ use self::faults::LiveNemesis;
 use self::ledger::{FaultLedger, LockHolder, NodeLocks};
 use super::client_pool::ClientPool;
 use super::client_thread::ClientThread;
+use super::dropped_keys::DroppedKeyWatch;
 use super::faults::activity::ClientActivity;
 use super::header::build_header;
 use super::leader_watch::LeaderWatch;
@@ -241,6 +242,7 @@ impl LiveRun {
         let nodes: Arc<[Member]> = self.members.clone().into();
         let ClientPool { plan, history, .. } = &self.pool;
         let leaders = LeaderWatch::start(plan, &self.system, &nodes, |_| true, history);
+        let dropped_keys = DroppedKeyWatch::start(&self.pool, &self.system, &nodes).await;
         let load = self.pool.start_clients((&self.system, &nodes), nodes.len(), &activity);
         let service = ServiceWatch::start(&self.pool, (&self.system, &nodes), &activity.replies);
         let (began, faults) = (load.began, Arc::clone(&self.faults));
@@ -275,6 +277,7 @@ impl LiveRun {
             }
             stopped => stopped,
         };
+        dropped_keys.finish().await;
         progress.abort();
         finished.and(self.pool.switch.reason().map_or(Ok(()), Err))
     }

@@ -17,7 +17,7 @@ use super::redirects::redirect_to;
 use super::{ClusterFile, ClusterFileAdapter};
 use crate::server_url::credentials;
 use crate::systems::protocols::{
-    ProtocolClient, ProtocolSettings, ServerEndpoint, TlsFiles, TlsSettings,
+    CertificateCheck, ProtocolClient, ProtocolSettings, ServerEndpoint, TlsFiles, TlsSettings,
 };
 
 /// A built-in client that knows the cluster's leader.
@@ -110,6 +110,8 @@ impl ClusterFileAdapter {
                 tls: self.tls_settings(),
                 allows_cleartext: table.cleartext_password,
                 run_id: cluster.live_run_id().map(str::to_owned),
+                live: cluster.live_run_id().and(cluster.extensions().live_terms.clone()),
+                binds_channel: table.channel_binding,
                 isolation: values.isolation,
                 session: values.session,
                 has_several_nodes: self.settings.nodes > 1,
@@ -134,7 +136,14 @@ impl ClusterFileAdapter {
         let files = TlsFiles { ca: path(&table.ca, "ca.pem"), identity };
         let has_files = files.ca.is_some() || files.identity.is_some();
         let mode = table.tls.unwrap_or(if has_files { TlsMode::Verify } else { TlsMode::Off });
-        (mode != TlsMode::Off).then(|| TlsSettings::new(files, mode == TlsMode::Verify))
+        let check = match mode {
+            TlsMode::Off => return None,
+            TlsMode::Unverified => CertificateCheck::Nothing,
+            // Anyone can get a certificate from the system's authorities, for some name.
+            TlsMode::VerifyCa if files.ca.is_some() => CertificateCheck::Chain,
+            TlsMode::VerifyCa | TlsMode::Verify => CertificateCheck::ChainAndName,
+        };
+        Some(TlsSettings::new(files, check))
     }
 
     pub(super) fn new_built_in_client(

@@ -19,6 +19,8 @@ pub(super) enum TlsMode {
     Off,
     /// TLS, with a check of the server's certificate and name.
     Verify,
+    /// TLS, with a check that the authority in `ca` has issued the certificate, for any name.
+    VerifyCa,
     /// TLS with any certificate.
     Unverified,
 }
@@ -65,6 +67,9 @@ pub(crate) struct ConnectionTable {
     /// Whether the password may be sent in clear text without verified TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) cleartext_password: bool,
+    /// Whether a PostgreSQL login must use SCRAM with channel binding.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) channel_binding: bool,
 }
 
 /// Reads a string or an integer. The error does not repeat the value, which may be a password.
@@ -96,6 +101,11 @@ impl ConnectionTable {
             ("access_key", !is_s3 && self.access_key.is_some(), "`user`"),
             ("bucket", !is_s3 && self.bucket.is_some(), "`database`"),
             ("region", !is_s3 && self.region.is_some(), "no region"),
+            (
+                "channel_binding",
+                protocol != WireProtocol::Postgres && self.channel_binding,
+                "`tls`",
+            ),
         ];
         if let Some((field, _, instead)) = misplaced.iter().find(|(_, is_set, _)| *is_set) {
             let name = protocol.name();
@@ -161,8 +171,8 @@ impl ClusterFile {
     /// Returns a URL that names the servers of a running cluster with a built-in client.
     pub(crate) fn server_url(&self) -> Option<String> {
         let (protocol, user) = self.login().filter(|_| self.describes_existing_cluster())?;
-        let user = user.map(|user| format!("{}@", user.replace('%', "%25").replace(':', "%3A")));
+        let user = user.unwrap_or_default().replace('%', "%25").replace(':', "%3A");
         let addresses = self.server_addresses().join(",");
-        Some(format!("{}://{}{addresses}", protocol.name(), user.unwrap_or_default()))
+        Some(format!("{}://{}{addresses}", protocol.name(), protocol.format_login(&user)))
     }
 }

@@ -12,6 +12,7 @@ use squall_nemeses::{AdminRequestResult, FaultInfo, ProbeEvidence};
 
 use super::format::{ClusterFile, CommandVariables};
 use super::probe;
+use crate::results::unverified::UNVERIFIED_SUCCESS;
 use crate::systems::Member;
 
 /// Timeout of a fault's `start` or `end` command.
@@ -41,7 +42,7 @@ pub struct CustomFault {
     pub end: Option<String>,
     /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
     /// that the fault took effect and that it was healed. If omitted, Squall trusts the exit status
-    /// of `start` and `end`.
+    /// of `start` and `end`, and reports the fault as not verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
 }
@@ -156,7 +157,7 @@ impl CustomFaultRunner {
             ran.map_err(|why| format!("`{field}` of `fault.{name}`: {why}"))?;
         }
         let Some(check) = &fault.check else {
-            return Ok(format!("the `{field}` command exited with status 0"));
+            return Ok(format!("the `{field}` {UNVERIFIED_SUCCESS}"));
         };
         let (expect_healthy, timeout) = match step {
             CustomFaultStep::Start => (false, EFFECT_TIMEOUT),

@@ -212,6 +212,11 @@ cluster_file_fields! { released {
     /// The unique part of the names on a running server. Squall writes this field into plans.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     run_id: Option<String>,
+    /// What the run demanded of a running server, and what `--allow` permitted. Squall writes this
+    /// field into plans, and replaces it before each run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    live_terms: Option<crate::systems::LiveTerms>,
     /// The version that a running server reported. Squall writes this field into plans.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server_version: Option<String>,

@@ -15,6 +15,35 @@ use crate::systems::protocols::SqlIsolation;
 const PARAMETERS: [&str; 8] =
     ["tls", "ca", "cert", "key", "cleartext_password", "promises", "rate", "region"];
 
+/// Parameters of other clients that have no bearing on a test.
+const IGNORED_PARAMETERS: &str = "application_name fallback_application_name client_encoding \
+    charset connect_timeout keepalives keepalives_count keepalives_idle keepalives_interval \
+    tcp_user_timeout sslcompression sslsni load_balance_hosts";
+
+/// Returns whether a parameter asks for nothing that Squall does not do anyway.
+fn is_redundant(name: &str, value: &str) -> bool {
+    match name {
+        "target_session_attrs" => ["any", "read-write", "primary"].contains(&value),
+        "channel_binding" | "gssencmode" => ["disable", "prefer"].contains(&value),
+        _ => IGNORED_PARAMETERS.split(' ').any(|it| it == name),
+    }
+}
+
+/// Returns what replaces a parameter of libpq.
+fn replacement_of(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "host" | "hostaddr" | "port" | "dbname" | "service" => {
+            "write the address and the database as in `postgres://USER@HOST:PORT/DATABASE`"
+        }
+        "options" => {
+            "remove it, and write each `-c NAME=VALUE` as `--set 'session=set NAME = VALUE'`"
+        }
+        "target_session_attrs" => "remove it; `replica_reads=on` lets replicas answer reads",
+        "passfile" => "remove it, and put the password into `PGPASSWORD`",
+        _ => return None,
+    })
+}
+
 /// Translates the parameters that libpq and MySQL's clients have for TLS.
 fn standard_parameter<'a>(name: &'a str, value: &'a str) -> (&'a str, &'a str) {
     match (name, &*value.to_ascii_lowercase()) {
@@ -22,8 +51,10 @@ fn standard_parameter<'a>(name: &'a str, value: &'a str) -> (&'a str, &'a str) {
         ("sslmode" | "ssl-mode", "disable" | "disabled" | "allow" | "prefer" | "preferred") => {
             ("tls", "off")
         }
-        ("sslmode" | "ssl-mode", _) | ("tls", "true" | "on") => ("tls", "verify"),
-        ("tls", "false") => ("tls", "off"),
+        ("sslmode" | "ssl-mode", "verify-ca" | "verify_ca") => ("tls", "verify-ca"),
+        ("sslmode" | "ssl-mode", _) | ("tls" | "ssl", "true" | "on") => ("tls", "verify"),
+        ("tls" | "ssl", "false") => ("tls", "off"),
+        ("channel_binding", "require") => (name, "true"),
         ("sslrootcert" | "ssl-ca", "system") => ("tls", "verify"),
         ("sslrootcert" | "ssl-ca", _) => ("ca", value),
         ("sslcert" | "ssl-cert", _) => ("cert", value),
@@ -46,7 +77,7 @@ impl ClusterFileSettings {
         if url.has_tls_scheme || (is_s3 && url.addresses[0].ends_with(":443")) {
             connection["tls"] = "verify".into();
         }
-        for (name, value) in &url.parameters {
+        for (name, value) in url.parameters.iter().filter(|it| !is_redundant(&it.0, &it.1)) {
             let (name, value) = standard_parameter(name, value);
             let wrong = |expected: &str| format!("`{name}={value}` is invalid; use {expected}");
             match name {
@@ -56,7 +87,7 @@ impl ClusterFileSettings {
                     connection[name] = path.to_string_lossy().into();
                 }
                 "tls" | "region" => connection[name] = value.into(),
-                "cleartext_password" => {
+                "cleartext_password" | "channel_binding" => {
                     connection[name] =
                         value.parse::<bool>().map_err(|_| wrong("`true` or `false`"))?.into();
                 }
@@ -67,10 +98,13 @@ impl ClusterFileSettings {
                 }
                 _ => {
                     let known = [&PARAMETERS[..], client_setting_names(protocol)].concat();
-                    return Err(format!(
-                        "unknown parameter `{name}`{}",
-                        suggest_or_list(name, &known)
-                    ));
+                    return Err(match replacement_of(name) {
+                        Some(fix) => format!("the parameter `{name}` is not supported; {fix}"),
+                        None => format!(
+                            "remove the unknown parameter `{name}`{}",
+                            suggest_or_list(name, &known)
+                        ),
+                    });
                 }
             }
         }

@@ -46,6 +46,7 @@ mod redirects;
 mod response;
 mod role_table;
 mod server_setup;
+mod session_guard;
 pub(crate) mod setting_guarantee;
 pub(crate) mod setting_table;
 mod settings;
@@ -404,6 +405,16 @@ impl System for ClusterFileAdapter {
         let is_declared = self.settings.cluster.lists_keys();
         let missing = self.protocol_settings().and_then(|(it, _)| it.missing_listings());
         missing.filter(|_| is_declared).map_or(Ok(is_declared), Err)
+    }
+
+    fn count_dropped_keys<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> Option<SystemFuture<'a, Option<super::DroppedKeyCount>>> {
+        let (settings, cluster) = self.protocol_settings()?;
+        let endpoint = cluster.endpoint(&self.to_redirect_target(member));
+        (settings.may_drop_keys() && self.serves_clients(member))
+            .then(|| Box::pin(async move { endpoint.count_dropped_keys(settings).await }) as _)
     }
 
     fn try_more<'a>(

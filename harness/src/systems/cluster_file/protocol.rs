@@ -9,6 +9,7 @@ use squall_workloads::TransactionWorkloadKind;
 
 use super::format::{CommandVariables, referenced_files};
 use super::guarantee::{SQL, is_valid_guarantee, workload_names};
+use super::session_guard::changes_only_session;
 use super::{ClusterFile, LockLease, StoreGuarantee};
 use crate::server_url::WireProtocol;
 use crate::systems::protocols::SqlIsolation;
@@ -25,9 +26,6 @@ const WAIT_AOF: &str = "waitaof";
 const REDIS_LEASE: &str = "2s";
 
 const SCRIPT_BYTES_MAX: u64 = 64 << 10;
-
-/// Words with which `SET` changes more than the session. MariaDB's `SET STATEMENT` runs any other.
-const SERVER_WIDE_WORDS: &str = "global persist persist_only cluster config password statement";
 
 /// Where `promises` came from, if not from the cluster file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -206,6 +204,7 @@ impl ClusterFile {
             self.choose_guarantee(earlier.promises.clone());
         }
         self.usual.extensions.run_id.clone_from(&earlier.extensions().run_id);
+        self.usual.extensions.live_terms.clone_from(&earlier.extensions().live_terms);
         self.usual.extensions.server_version.clone_from(&earlier.extensions().server_version);
     }
 
@@ -275,7 +274,8 @@ impl ClusterFile {
         if self.describes_existing_cluster() && !session.iter().all(|it| changes_only_session(it)) {
             return Err(wrong(
                 SESSION,
-                "only `SET` statements for the session on a running server",
+                "only `SET` statements for the session on a running server, without functions, \
+                 backslashes or versioned comments",
             ));
         }
         Ok(ClientSettingValues {
@@ -288,16 +288,6 @@ impl ClusterFile {
             })?,
         })
     }
-}
-
-fn changes_only_session(statement: &str) -> bool {
-    let statement = statement.to_ascii_lowercase();
-    let mut words = statement.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-    words.next() == Some("set")
-        && !words.any(|word| SERVER_WIDE_WORDS.split(' ').any(|it| it == word))
-        && !statement.split_whitespace().take(2).eq(["set", "default"])
-        // A function can do anything.
-        && !statement.contains('(')
 }
 
 #[cfg(test)]

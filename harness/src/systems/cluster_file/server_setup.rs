@@ -1,18 +1,21 @@
 //! Prepares the servers for a built-in client before a run, and cleans up after a live run.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use sha2::{Digest, Sha256};
 use squall_nemeses::deadline::AdaptiveDeadline;
 
+use super::smoke_test::{MissingFeature, avoid_keys_of_worker, test_built_in_workload};
 use super::{ClusterFile, ClusterFileAdapter, ClusterFileSettings};
 use crate::exit::usage;
-use crate::systems::Member;
+use crate::server_url::{S3_FORM, WireProtocol};
 use crate::systems::protocols::{
-    ProtocolError, REDIRECT, ServerFacts, explain_wrong_protocol, key_prefix, row_table_name,
-    table_names,
+    ProtocolError, ProtocolSettings, REDIRECT, ServerEndpoint, ServerFacts, explain_wrong_protocol,
+    key_prefix, row_table_name, table_names,
 };
+use crate::systems::{LiveTerms, Member, WorkloadRequirements};
 
 /// Timeout for a login, and separately for creating the tables.
 const STEP_TIMEOUT: Duration = Duration::from_secs(6);
@@ -23,6 +26,9 @@ const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long all nodes that Squall started must give an error that has a fix before the run ends. A
 /// new user or database may still be on its way to a node.
 const CONFIGURATION_GRACE: Duration = Duration::from_secs(5);
+
+/// Follows the server's version in plans and reports, because it limits what the run has tested.
+const UNLOGGED: &str = ", unlogged tables";
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -48,6 +54,11 @@ impl ClusterFile {
         Some(rows.into_iter().chain(table_names(self.live_run_id())).collect::<Vec<_>>().join(", "))
     }
 
+    /// Returns whether the run's tables are unlogged, to keep them out of a publication.
+    pub(crate) fn has_unlogged_tables(&self) -> bool {
+        self.extensions().server_version.as_ref().is_some_and(|it| it.ends_with(UNLOGGED))
+    }
+
     /// Describes what a built-in client creates on a running server.
     pub(crate) fn describe_live_data(&self) -> Option<String> {
         let run_id = self.live_run_id()?;
@@ -63,16 +74,15 @@ impl ClusterFileAdapter {
         self.find_existing_node(&member.id).map_or(&member.id, |node| &node.entry).clone()
     }
 
-    async fn set_up_server(&self, member: &Member) -> Result<ServerFacts, ProtocolError> {
+    fn endpoint_of(&self, member: &Member) -> (ServerEndpoint, &Arc<ProtocolSettings>) {
         let (settings, cluster) = self.protocol_settings().expect("the file has a protocol");
-        cluster.endpoint(&self.to_redirect_target(member)).set_up(settings, STEP_TIMEOUT).await
+        (cluster.endpoint(&self.to_redirect_target(member)), settings)
     }
 
-    async fn check_capacity(&self, member: &Member, count: u32) -> Result<(), ProtocolError> {
-        let (settings, cluster) = self.protocol_settings().expect("the file has a protocol");
-        let count = if settings.protocol.is_sql() { count } else { 0 };
-        let endpoint = cluster.endpoint(&self.to_redirect_target(member));
-        endpoint.check_capacity(settings, (count, STEP_TIMEOUT)).await
+    async fn set_up_server(&self, member: &Member) -> Result<ServerFacts, ProtocolError> {
+        let (endpoint, settings) = self.endpoint_of(member);
+        let facts = endpoint.inspect(settings, STEP_TIMEOUT).await?;
+        endpoint.set_up(settings, STEP_TIMEOUT).await.map(|()| facts)
     }
 
     async fn explain(&self, member: &Member, error: &ProtocolError) -> ServerProblem {
@@ -122,36 +132,71 @@ impl ClusterFileAdapter {
         }
     }
 
-    /// Sets up every server of a running cluster, except replicas. Returns the version of one.
-    /// The SQL servers, which often have a low limit, must together accept `n_clients` connections.
+    /// Inspects a running server. The inner error is that of a replica.
+    async fn inspect_running_server(
+        &self,
+        member: &Member,
+        looks_for_side_effects: bool,
+    ) -> Result<Result<String, ServerProblem>, ServerProblem> {
+        let (endpoint, settings) = self.endpoint_of(member);
+        let (outcome, mut refusal) = match endpoint.inspect(settings, STEP_TIMEOUT).await {
+            Ok(facts) => {
+                self.check_facts(member, &facts)?;
+                (Ok(facts.version), facts.refusal)
+            }
+            Err(error) if error.is_from_replica => (Err(self.explain(member, &error).await), None),
+            Err(error) => return Err(self.explain(member, &error).await),
+        };
+        if looks_for_side_effects && refusal.is_none() {
+            refusal = endpoint.check_connections(settings, STEP_TIMEOUT).await.err();
+        }
+        match refusal.filter(|_| looks_for_side_effects) {
+            Some(error) => Err(self.explain(member, &error).await),
+            None => Ok(outcome),
+        }
+    }
+
+    /// Sets up every server of a running cluster, except replicas, once all have been inspected.
+    /// Returns the version of one.
     async fn set_up_running_servers(
         &self,
         members: &[Member],
-        n_clients: u32,
+        looks_for_side_effects: bool,
     ) -> Result<String, ServerProblem> {
         members.iter().for_each(|member| self.allow_redirects_to(member));
-        let (mut version, mut replica) = (None, None);
+        let mut outcomes = Vec::new();
         for member in members {
-            match self.set_up_server(member).await {
-                Ok(facts) => {
-                    self.check_facts(member, &facts)?;
-                    if let Err(error) =
-                        self.check_capacity(member, n_clients / self.settings.nodes).await
-                    {
-                        return Err(self.explain(member, &error).await);
-                    }
-                    version = Some(facts.version);
-                }
-                Err(error) if error.is_from_replica => {
-                    replica = Some(self.explain(member, &error).await)
-                }
+            outcomes.push(self.inspect_running_server(member, looks_for_side_effects).await?);
+        }
+        for (member, outcome) in members.iter().zip(&mut outcomes).filter(|it| it.1.is_ok()) {
+            let (endpoint, settings) = self.endpoint_of(member);
+            match endpoint.set_up(settings, STEP_TIMEOUT).await {
+                Ok(()) => {}
+                Err(it) if it.is_from_replica => *outcome = Err(self.explain(member, &it).await),
                 Err(error) => return Err(self.explain(member, &error).await),
             }
         }
-        match (version, replica) {
-            (None, Some(problem)) => Err(problem),
-            (version, _) => Ok(version.unwrap_or_default()),
-        }
+        outcomes.into_iter().reduce(Result::or).expect("a cluster has a node")
+    }
+
+    /// Sets up the servers of a live run, and tries its first workload, which it cannot skip.
+    async fn prepare_live_run(
+        &self,
+        members: &[Member],
+        workload: &WorkloadRequirements,
+    ) -> Result<String, ServerProblem> {
+        let version = self.set_up_running_servers(members, true).await?;
+        avoid_keys_of_worker();
+        test_built_in_workload(self, members, workload).await.map_err(|error| {
+            let lacks = if error.is::<MissingFeature>() { "lacks a feature of" } else { "failed" };
+            ServerProblem {
+                cause: format!("the server {lacks} the workload: {error:#}"),
+                fix: Some(
+                    "choose another workload with `--workload`; see docs/protocols.md".into(),
+                ),
+            }
+        })?;
+        Ok(version)
     }
 
     /// Sets up one of the nodes that Squall started, as soon as one accepts writes.
@@ -188,7 +233,11 @@ impl ClusterFileAdapter {
         let result = match (self.settings.cluster.protocol(), self.existing_nodes.is_empty()) {
             (None, _) => Ok(()),
             (_, true) => self.set_up_started_servers(members, timeout).await,
-            (_, false) => self.set_up_running_servers(members, 0).await.map(drop),
+            (_, false) => {
+                // Without `setup`, the servers were checked before the run began.
+                let is_unchecked = self.settings.cluster.setup.is_some();
+                self.set_up_running_servers(members, is_unchecked).await.map(drop)
+            }
         };
         result.map_err(|ServerProblem { cause, fix }| match fix {
             Some(fix) => anyhow!("{cause}; {fix}"),
@@ -211,35 +260,49 @@ fn new_run_id() -> String {
 
 impl ClusterFileSettings {
     /// Gives a live run with a built-in client its own names, and checks that the servers can be
-    /// tested. An ID from an earlier run is never kept, so the clean-up removes only new data.
+    /// tested with `workload`. The ID and the terms of an earlier run are never kept, so the
+    /// clean-up removes only new data, and a saved run permits nothing.
     ///
     /// # Errors
     /// A usage error with the cause and the fix.
-    pub(crate) fn prepare_running_servers(&mut self, n_clients: u32) -> Result<()> {
+    pub(crate) fn prepare_running_servers(
+        &mut self,
+        terms: LiveTerms,
+        workload: &WorkloadRequirements,
+    ) -> Result<()> {
         if self.cluster.protocol().is_none() {
             return Ok(());
         }
         self.cluster.usual.extensions.run_id = Some(new_run_id());
+        self.cluster.usual.extensions.live_terms = Some(terms);
         // `setup` may create the database, and runs only once the run has begun.
         if self.cluster.setup.is_some() {
             return Ok(());
         }
-        let as_usage = |error: anyhow::Error| usage(format!("{error:#}"), "check the host name");
+        // The host of `s3://BUCKET/PREFIX`, the form of AWS's tools, is no endpoint.
+        let may_be_bucket = self.cluster.protocol() == Some(WireProtocol::S3)
+            && self.cluster.nodes[0].ends_with(":443");
+        let host_fix = if may_be_bucket { S3_FORM } else { "check the host name" };
+        let as_usage = |error: anyhow::Error| usage(format!("{error:#}"), host_fix);
         let members = self.resolve_existing_cluster_nodes().map_err(as_usage)?;
         let adapter = self.build_system_under_test(None)?;
-        match block_on(adapter.set_up_running_servers(&members, n_clients))? {
+        let prepared = block_on(adapter.prepare_live_run(&members, workload))?;
+        let (settings, _) = adapter.protocol_settings().expect("the file has a protocol");
+        match prepared {
             Ok(version) => {
-                let version = squall_checker::escape::printable(&version, 80).to_string();
+                let mut version = squall_checker::escape::printable(&version, 80).to_string();
+                version += if settings.has_unlogged_tables() { UNLOGGED } else { "" };
                 self.cluster.usual.extensions.server_version =
                     Some(version).filter(|it| !it.is_empty());
                 Ok(())
             }
-            Err(ServerProblem { cause, fix }) => {
-                if adapter.protocol_settings().is_some_and(|(it, _)| it.has_created_data()) {
-                    // The problem is the more useful error.
-                    let _ = self.clean_up_running_servers();
+            Err(ServerProblem { mut cause, fix }) => {
+                if settings.has_created_data() && self.clean_up_running_servers().is_err() {
+                    let data = self.cluster.describe_live_data().unwrap_or_default();
+                    cause += &format!(" (some of {data} may remain)");
                 }
-                Err(usage(cause, fix.unwrap_or_default()))
+                let form = (may_be_bucket && !settings.has_created_data()).then(|| S3_FORM.into());
+                Err(usage(cause, Vec::from_iter(fix.into_iter().chain(form)).join("; ")))
             }
         }
     }
@@ -247,7 +310,7 @@ impl ClusterFileSettings {
     /// Removes the tables or keys of a live run with a built-in client.
     ///
     /// # Errors
-    /// The first error of a server that is not a replica.
+    /// The first error of a server that is not a replica, with its fix.
     pub(crate) fn clean_up_running_servers(&self) -> Result<()> {
         let adapter = self.build_system_under_test(None)?;
         let Some((settings, cluster)) = adapter.protocol_settings() else { return Ok(()) };
@@ -256,7 +319,8 @@ impl ClusterFileSettings {
             let endpoint = cluster.endpoint(&adapter.to_redirect_target(&member));
             match block_on(endpoint.clean_up(settings, CLEAN_UP_TIMEOUT))? {
                 Err(error) if !error.is_from_replica && error.kind != REDIRECT => {
-                    result = result.and(Err(anyhow!("{}: {error}", adapter.server_name(&member))));
+                    let cause = format!("{}: {error}", adapter.server_name(&member));
+                    result = result.and(Err(usage(cause, error.fix.clone().unwrap_or_default())));
                 }
                 _ => {}
             }

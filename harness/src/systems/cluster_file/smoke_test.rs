@@ -153,9 +153,15 @@ async fn test_listing(
     listed.await.context("listings do not work; leave `list` out of `operations`")
 }
 
+static NEXT_TEST_ID: AtomicU32 = AtomicU32::new(1);
+
+/// Makes this process use keys that the smoke tests of its worker process do not reach.
+pub(super) fn avoid_keys_of_worker() {
+    NEXT_TEST_ID.fetch_max(1_000, Ordering::Relaxed);
+}
+
 /// Returns an unused key. Tests run concurrently, and all objects may share one namespace.
 fn new_key() -> String {
-    static NEXT_TEST_ID: AtomicU32 = AtomicU32::new(1);
     format!("{KEY_PREFIX}{}", NEXT_TEST_ID.fetch_add(1, Ordering::Relaxed))
 }
 

@@ -156,7 +156,8 @@ impl ProtocolError {
 
     pub(super) fn into_operation_error(self) -> OperationError {
         let ProtocolErrorDetails { kind, message, seen, .. } = *self.0;
-        OperationError { seen, ..OperationError::new(kind, message) }
+        // The history would keep a server's message of any length.
+        OperationError { seen, ..OperationError::new(kind, format!("{message:.1000}")) }
     }
 }
 

@@ -12,6 +12,7 @@ mod error;
 mod identify;
 mod redis;
 mod s3;
+mod side_effects;
 mod sql;
 #[cfg(test)]
 mod tests;
@@ -29,14 +30,19 @@ use tokio::time::Instant;
 pub(super) use self::client::ProtocolClient;
 pub(super) use self::error::{ProtocolError, UNSUPPORTED};
 pub(super) use self::identify::explain_wrong_protocol;
+use self::side_effects::ConnectionLimit;
+pub(crate) use self::side_effects::{DroppedKeyCount, LiveTerms, SideEffect};
 pub(crate) use self::sql::RowStatements;
 pub(super) use self::sql::{SqlIsolation, row_table_name, table_names};
-pub(super) use self::tls::{TlsFiles, TlsSettings};
+pub(super) use self::tls::{CertificateCheck, TlsFiles, TlsSettings};
 use crate::server_url::WireProtocol;
 use crate::server_url::credentials::ServerCredentials;
 
 /// The error kind of a redirect. The message is the target.
 pub(super) const REDIRECT: &str = "redirect";
+
+/// The pauses before the retries of a clean-up, in milliseconds.
+const CLEAN_UP_PAUSES_MS: [u64; 5] = [100, 400, 1_000, 2_000, 4_000];
 
 /// The settings that all built-in clients of a run share.
 pub(super) struct ProtocolSettings {
@@ -50,6 +56,10 @@ pub(super) struct ProtocolSettings {
     pub(super) allows_cleartext: bool,
     /// Makes the names of tables and keys unique on a running server. `None` if Squall started it.
     pub(super) run_id: Option<String>,
+    /// `None` if Squall started the server, which then has no other users.
+    pub(super) live: Option<LiveTerms>,
+    /// Whether a PostgreSQL login must prove that nobody relays the TLS connection.
+    pub(super) binds_channel: bool,
     pub(super) isolation: SqlIsolation,
     /// SQL statements to run on each new connection.
     pub(super) session: Vec<String>,
@@ -71,6 +81,11 @@ pub(super) struct SharedClientState {
     locks: redis::LockTokens,
     objects: s3::ObjectKnowledge,
     has_created_data: AtomicBool,
+    /// Whether the server only imitates the product whose documentation defines the errors.
+    is_other_product: AtomicBool,
+    has_unlogged_tables: AtomicBool,
+    /// Whether the lone word before the `@` of a Redis URL turned out to be a user.
+    logs_in_as_user: AtomicBool,
 }
 
 impl ProtocolSettings {
@@ -88,8 +103,22 @@ impl ProtocolSettings {
         self.shared.has_created_data.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether the tables are unlogged, which keeps them out of publications.
+    pub(super) fn has_unlogged_tables(&self) -> bool {
+        self.shared.has_unlogged_tables.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn may_drop_keys(&self) -> bool {
+        self.protocol == WireProtocol::Redis || self.has_unlogged_tables()
+    }
+
+    fn is_other_product(&self) -> bool {
+        self.shared.is_other_product.load(Ordering::Relaxed)
+    }
+
     fn may_send_cleartext(&self) -> bool {
-        self.allows_cleartext || self.tls.as_ref().is_some_and(|tls| tls.is_verified)
+        self.allows_cleartext
+            || self.tls.as_ref().is_some_and(|tls| tls.check != CertificateCheck::Nothing)
     }
 
     /// Returns why the server cannot list keys, if its set-up showed that it cannot.
@@ -121,6 +150,8 @@ pub(super) struct ServerFacts {
     pub(super) not_single_primary: Option<String>,
     /// The addresses of the primaries of a Redis Cluster.
     pub(super) cluster_primaries: Vec<String>,
+    /// Why a live run must not write to this server.
+    pub(super) refusal: Option<ProtocolError>,
 }
 
 /// One attempt at a request.
@@ -151,8 +182,25 @@ trait ServerConnection: Send {
         attempt: &'a mut RequestAttempt<'_>,
     ) -> BoxFuture<'a, ObservedValues>;
 
-    /// Checks that the server accepts writes, and creates what the run needs. It may be repeated.
-    fn set_up(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>>;
+    /// Finds out what the server is, and what a live run would do to its other users. Changes
+    /// nothing on the server. A replica gives an error.
+    fn inspect(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>>;
+
+    /// Returns the limits on connections that the server reveals.
+    fn connection_limits(&mut self) -> BoxFuture<'_, Result<Vec<ConnectionLimit>, ProtocolError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Checks that the server accepts writes, and creates what the run needs. It follows
+    /// [`ServerConnection::inspect`], and may be repeated.
+    fn set_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>>;
+
+    /// Returns `None` if the server drops no keys by design.
+    fn count_dropped_keys(
+        &mut self,
+    ) -> BoxFuture<'_, Result<Option<DroppedKeyCount>, ProtocolError>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Removes the tables or keys of this run.
     fn clean_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>>;
@@ -173,51 +221,94 @@ impl ServerEndpoint {
         })
     }
 
-    /// Logs in, checks that the server accepts writes, and creates what the run needs. Each of the
-    /// login and the rest may take `timeout`.
-    pub(super) async fn set_up(
+    /// Logs in and does `work`. Each of the two may take `timeout`.
+    async fn on_new_connection<T>(
+        &self,
+        (settings, timeout): (&Arc<ProtocolSettings>, Duration),
+        work: fn(&mut dyn ServerConnection) -> BoxFuture<'_, Result<T, ProtocolError>>,
+    ) -> Result<T, ProtocolError> {
+        let result = match within(timeout, Box::pin(self.connect(settings))).await {
+            Ok(mut connection) => within(timeout, work(&mut *connection)).await,
+            Err(error) => Err(error),
+        };
+        result.map_err(|error| error.redacted(&self.credentials))
+    }
+
+    /// See [`ServerConnection::inspect`].
+    pub(super) async fn inspect(
         &self,
         settings: &Arc<ProtocolSettings>,
         timeout: Duration,
     ) -> Result<ServerFacts, ProtocolError> {
-        let work = async {
-            let mut connection = within(timeout, Box::pin(self.connect(settings))).await?;
-            within(timeout, connection.set_up()).await
-        };
-        work.await.map_err(|error| error.redacted(&self.credentials))
+        self.on_new_connection((settings, timeout), |it| it.inspect()).await
     }
 
-    /// Checks that the server accepts `count` connections at once.
-    pub(super) async fn check_capacity(
+    /// See [`ServerConnection::set_up`].
+    pub(super) async fn set_up(
         &self,
         settings: &Arc<ProtocolSettings>,
-        (count, timeout): (u32, Duration),
+        timeout: Duration,
     ) -> Result<(), ProtocolError> {
+        self.on_new_connection((settings, timeout), |it| it.set_up()).await
+    }
+
+    /// Returns `None` if the server does not answer, or drops no keys by design.
+    pub(super) async fn count_dropped_keys(
+        &self,
+        settings: &Arc<ProtocolSettings>,
+    ) -> Option<DroppedKeyCount> {
+        let timeout = Duration::from_secs(2);
+        self.on_new_connection((settings, timeout), |it| it.count_dropped_keys()).await.ok()?
+    }
+
+    /// Checks that a live run leaves connections for others. The server's own figures come first,
+    /// because a trial takes every free connection for a moment. Only a trial finds a pooler's limit.
+    pub(super) async fn check_connections(
+        &self,
+        settings: &Arc<ProtocolSettings>,
+        timeout: Duration,
+    ) -> Result<(), ProtocolError> {
+        let terms = settings.live.as_ref().filter(|it| !it.allows(SideEffect::Connections));
+        let Some(terms) = terms.filter(|_| settings.protocol != WireProtocol::S3) else {
+            return Ok(());
+        };
+        let limits = self.on_new_connection((settings, timeout), |it| it.connection_limits());
+        limits.await?.iter().try_for_each(|limit| limit.check(terms))?;
         let mut open = Vec::new();
-        for _ in 0..count {
-            open.push(within(timeout, Box::pin(self.connect(settings))).await.map_err(
-                |error| {
-                    error.redacted(&self.credentials).with_fix(format!(
-                        "the run needs {count} connections, but the server accepted only {}; allow \
-                     more, or run one workload with fewer clients: \
-                     `--workload register --clients 3`",
-                        open.len()
-                    ))
-                },
-            )?);
+        for n_open in 0..terms.connections {
+            let connect = async {
+                let mut connection = self.connect(settings).await?;
+                // Redis accepts a connection before it refuses it.
+                connection.count_dropped_keys().await.map(|_| connection)
+            };
+            open.push(within(timeout, Box::pin(connect)).await.map_err(|error| {
+                let error = error.redacted(&self.credentials);
+                let but = format!("the server accepted only {n_open}: {error}");
+                terms.refuse_connections(&but).unwrap_or(error)
+            })?);
         }
         Ok(())
     }
 
-    /// Removes the tables or keys of a live run from this server.
+    /// Removes the tables or keys of a live run from this server. Removing is idempotent, so it is
+    /// retried within `timeout`, unless the user must first change something.
     pub(super) async fn clean_up(
         &self,
         settings: &Arc<ProtocolSettings>,
         timeout: Duration,
     ) -> Result<(), ProtocolError> {
         assert!(settings.run_id.is_some(), "without a run ID, every key would have the prefix");
-        let work = async { self.connect(settings).await?.clean_up().await };
-        within(timeout, Box::pin(work)).await.map_err(|error| error.redacted(&self.credentials))
+        let (deadline, mut pauses) = (Instant::now() + timeout, CLEAN_UP_PAUSES_MS.into_iter());
+        loop {
+            let result = self.on_new_connection((settings, timeout), |it| it.clean_up()).await;
+            let is_transient = |it: &ProtocolError| it.fix.is_none() && it.kind != REDIRECT;
+            match (&result, pauses.next()) {
+                (Err(error), Some(ms)) if is_transient(error) && Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(ms)).await;
+                }
+                _ => return result,
+            }
+        }
     }
 }
 

@@ -2,9 +2,10 @@
 
 mod requests;
 mod resp;
+mod server_setup;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use squall_checker::history::mark::REFUSED;
 use squall_workloads::{BoxFuture, CONFLICT, StoreRequest, TransactionPurpose};
@@ -12,13 +13,15 @@ use tokio::time::Instant;
 
 pub(super) use self::requests::LockTokens;
 use self::resp::{RedisReply, encode_command, receive_reply};
+use self::server_setup::format_address;
 use super::error::{ProtocolError, UNSUPPORTED};
 use super::transport::BufferedTransport;
 use super::{
-    ObservedValues, ProtocolSettings, REDIRECT, RequestAttempt, ServerConnection, ServerEndpoint,
-    ServerFacts,
+    ConnectionLimit, DroppedKeyCount, ObservedValues, ProtocolSettings, REDIRECT, RequestAttempt,
+    ServerConnection, ServerEndpoint, ServerFacts,
 };
 use crate::server_url::WireProtocol;
+use crate::server_url::credentials::ServerCredentials;
 
 /// The redirect for a key whose slot is being moved. The target must first get `ASKING`.
 pub(super) const ASK: &str = "ASK";
@@ -59,16 +62,12 @@ impl RedisSession {
             settings: Arc::clone(&settings),
             is_watching: false,
         };
-        let login = match (&settings.user, endpoint.credentials.password.as_deref()) {
-            (Some(user), password) => Some(command(&["AUTH", user, password.unwrap_or("")])),
-            (None, password) => password.map(|password| command(&["AUTH", password])),
-        };
-        if let Some(login) = login {
-            session.call(login).await.map_err(|error| match error.breaks_connection {
+        session.log_in(&endpoint.credentials).await.map_err(|error| {
+            match error.breaks_connection {
                 true => error,
                 false => error.with_login_fix(WireProtocol::Redis),
-            })?;
-        }
+            }
+        })?;
         if let Some(database) = settings.database.as_deref().filter(|number| *number != "0") {
             session.call(command(&["SELECT", database])).await.map_err(|error| {
                 match &*error.code {
@@ -86,6 +85,29 @@ impl RedisSession {
         Ok(session)
     }
 
+    async fn log_in(&mut self, credentials: &ServerCredentials) -> Result<(), ProtocolError> {
+        let settings = Arc::clone(&self.settings);
+        let (password, is_user) =
+            (credentials.password.as_deref(), &settings.shared.logs_in_as_user);
+        let as_user = |user| command(&["AUTH", user, password.unwrap_or("")]);
+        match (&settings.user, &credentials.access_key, password) {
+            (Some(user), ..) => self.call(as_user(user)).await.map(drop),
+            (None, None, Some(password)) => self.call(command(&["AUTH", password])).await.map(drop),
+            (None, None, None) => Ok(()),
+            // The lone word in `redis://WORD@HOST` is a password to `redis-cli`, and a user to
+            // most libraries.
+            (None, Some(word), _) => {
+                if !is_user.load(Ordering::Relaxed) {
+                    match self.call(command(&["AUTH", word])).await {
+                        Err(error) if !error.breaks_connection => {}
+                        result => return result.map(drop),
+                    }
+                }
+                self.call(as_user(word)).await.map(|_| is_user.store(true, Ordering::Relaxed))
+            }
+        }
+    }
+
     /// Classifies the error with which the server answered a command. The listed ones are raised by
     /// `processCommand` in Redis' server.c before the command runs or is queued.
     fn classify(&self, text: &str) -> ProtocolError {
@@ -93,14 +115,18 @@ impl RedisSession {
         let code = words.next().unwrap_or_default();
         let refused = || ProtocolError::rejected(REFUSED, text);
         let error = match code {
-            // "Redis cluster specification", "Redirection and resharding". An empty host means the
-            // one that answered.
-            "MOVED" | ASK => match words.nth(1).unwrap_or_default() {
-                port if port.starts_with(':') => {
-                    ProtocolError::rejected(REDIRECT, format!("{}{port}", self.host))
-                }
-                target => ProtocolError::rejected(REDIRECT, target),
-            },
+            // "Redis cluster specification", "Redirection and resharding".
+            "MOVED" | ASK => {
+                let target = format_address(words.nth(1).unwrap_or_default(), &self.host);
+                ProtocolError::rejected(REDIRECT, target)
+            }
+            // Another product may give these answers after it has run the command.
+            "TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS" | "OOM" | "MISCONF" | "MASTERDOWN"
+            | "BUSY"
+                if self.settings.is_other_product() =>
+            {
+                refused().not_definite()
+            }
             // The same specification: the keys are being moved, have no owner, or span slots.
             "TRYAGAIN" | "CLUSTERDOWN" | "CROSSSLOT" => refused(),
             // redis.conf: `replica-read-only`.
@@ -117,6 +143,8 @@ impl RedisSession {
                 "allow this user the commands, and the keys `squall-*`, with `ACL SETUSER`",
             ),
             "DENIED" => refused().with_fix("give the server a password, or `protected-mode no`"),
+            // The server closes the connection after this answer.
+            _ if text.starts_with("ERR max number of clients") => refused().breaking_connection(),
             _ if text.to_ascii_lowercase().starts_with("err unknown command") => {
                 ProtocolError::rejected(UNSUPPORTED, text)
             }
@@ -281,98 +309,6 @@ impl RedisSession {
             false => Err(ProtocolError::ambiguous("too few copies acknowledged the write")),
         }
     }
-
-    /// Returns the text that answers a command, or nothing if the server refuses the command.
-    async fn ask(&mut self, words: &[&str]) -> Result<String, ProtocolError> {
-        let replies = self.pipeline(&[command(words)]).await?;
-        Ok(replies.first().and_then(RedisReply::text).unwrap_or_default().to_owned())
-    }
-
-    async fn check_server(&mut self) -> Result<ServerFacts, ProtocolError> {
-        let info = self.ask(&["INFO"]).await?;
-        let field =
-            |name: &str| info.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':'));
-        if field("role") == Some("slave") {
-            return Err(ProtocolError::replica("the server is a read-only replica"));
-        }
-        if field("redis_mode") == Some("sentinel") {
-            let fix = "name the primary that it monitors";
-            return Err(ProtocolError::misconfigured("the server is a Sentinel", fix));
-        }
-        let key = format!("{}probe", self.key_prefix);
-        // The commands of the clean-up come first, so that no key is written that cannot be
-        // removed.
-        if self.settings.run_id.is_some() {
-            self.call(command(&["SCAN", "0", "COUNT", "1"])).await?;
-        }
-        for words in [&["DEL", &key][..], &["SET", &key, "0"], &["GET", &key], &["DEL", &key]] {
-            match self.call(command(words)).await {
-                Err(error) if error.kind != REDIRECT => return Err(error),
-                _ => self.settings.record_created_data(),
-            }
-        }
-        if self.settings.wait > 0 {
-            let deadline = Instant::now() + Duration::from_secs(4);
-            let waited = self.wait_for_copies("WAIT", &[self.settings.wait], deadline).await;
-            // The replicas of nodes that Squall has just started may still be connecting.
-            waited.map_err(|error| match self.settings.run_id {
-                Some(_) => error.with_fix("lower the setting `wait` to the number of replicas"),
-                None => error,
-            })?;
-        }
-        if self.settings.wait_aof != (0, 0) {
-            let local = self.settings.wait_aof.0.to_string();
-            let fix = "`waitaof` needs Redis 7.2 or later, with `appendonly yes`";
-            self.call(command(&["WAITAOF", &local, "0", "1"]))
-                .await
-                .map_err(|it| it.with_fix(fix))?;
-        }
-        if self.settings.has_several_nodes && !self.settings.reads_replicas {
-            let fix =
-                "Squall needs `ROLE` to recognize replicas; allow it, or set `replica_reads=on`";
-            self.call(command(&["ROLE"])).await.map_err(|error| error.with_fix(fix))?;
-        }
-        let products = ["valkey", "dragonfly", "kvrocks", "garnet", "redis"].into_iter();
-        let mut versions = products
-            .filter_map(|name| Some(format!("{name} {}", field(&format!("{name}_version"))?)));
-        let version = versions.next().unwrap_or_default();
-        let cluster_primaries = cluster_primaries(&self.ask(&["CLUSTER", "NODES"]).await?);
-        Ok(ServerFacts { version, cluster_primaries, ..ServerFacts::default() })
-    }
-
-    async fn delete_keys_of_run(&mut self) -> Result<(), ProtocolError> {
-        let (pattern, mut cursor) = (format!("{}*", self.key_prefix), "0".to_owned());
-        loop {
-            let page =
-                self.call(command(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000"])).await?;
-            let RedisReply::Array(parts) = &page else { return Err(unexpected(&page)) };
-            let [RedisReply::Text(next), RedisReply::Array(keys)] = &parts[..] else {
-                return Err(unexpected(&page));
-            };
-            let keys = keys.iter().filter_map(RedisReply::text);
-            // One key per command, because the keys of a cluster are in different slots.
-            let own = keys.filter(|key| key.starts_with(&self.key_prefix));
-            let deletes: Vec<RedisCommand> = own.map(|key| command(&["DEL", key])).collect();
-            for reply in self.pipeline(&deletes).await? {
-                self.check(reply)?;
-            }
-            if next == "0" {
-                return Ok(());
-            }
-            cursor.clone_from(next);
-        }
-    }
-}
-
-/// Returns the addresses of the other nodes that own slots, given the output of `CLUSTER NODES`.
-fn cluster_primaries(nodes: &str) -> Vec<String> {
-    let address = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, address, "master", _, _, _, _, _, _, ..] => {
-            address.split('@').next().map(str::to_owned)
-        }
-        _ => None,
-    };
-    nodes.lines().filter_map(address).collect()
 }
 
 impl ServerConnection for RedisSession {
@@ -394,8 +330,22 @@ impl ServerConnection for RedisSession {
         })
     }
 
-    fn set_up(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>> {
-        Box::pin(self.check_server())
+    fn inspect(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>> {
+        Box::pin(self.inspect_server())
+    }
+
+    fn connection_limits(&mut self) -> BoxFuture<'_, Result<Vec<ConnectionLimit>, ProtocolError>> {
+        Box::pin(self.query_connection_limit())
+    }
+
+    fn set_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>> {
+        Box::pin(self.try_writes())
+    }
+
+    fn count_dropped_keys(
+        &mut self,
+    ) -> BoxFuture<'_, Result<Option<DroppedKeyCount>, ProtocolError>> {
+        Box::pin(self.count_evicted_keys())
     }
 
     fn clean_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>> {

@@ -91,6 +91,7 @@ pub(super) async fn receive_reply(
             continue;
         };
         transport.input.advance(length);
+        transport.memory.add(1, 0)?;
         let mut value = match element {
             RespElement::Value(value) => value,
             RespElement::ArrayOf(_) if open_arrays.len() == DEPTH_MAX => {

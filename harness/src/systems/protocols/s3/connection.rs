@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HeaderValue;
@@ -14,12 +14,17 @@ use squall_workloads::CONFLICT;
 use tokio::task::JoinHandle;
 
 use super::super::error::{CONNECTION_LOST, ProtocolError};
-use super::super::transport::{BufferedTransport, REPLY_BYTES_MAX};
+use super::super::transport::{BufferedTransport, ReplyMemory, check_reply_size};
 use super::super::{ProtocolSettings, ServerEndpoint};
 use super::signature::{CanonicalRequest, encode, sha256_hex};
 use crate::server_url::WireProtocol;
 use crate::server_url::credentials::ServerCredentials;
 use crate::tasks;
+
+const ETAG_BYTES_MAX: usize = 256;
+
+/// A page of a listing has at most 1,000 objects, each with about ten elements.
+const XML_ELEMENTS_MAX: usize = 50_000;
 
 pub(super) struct BucketConnection {
     sender: SendRequest<Full<Bytes>>,
@@ -139,23 +144,26 @@ impl BucketConnection {
         }
         let (has_body, request) = (!request.body.is_empty(), self.sign(&request)?);
         self.sender.ready().await?;
-        let (head, body) = self.sender.send_request(request).await?.into_parts();
+        let (head, mut incoming) = self.sender.send_request(request).await?.into_parts();
         let is_close = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"close");
         // MinIO closes without saying so after it refuses a request whose body it has not read.
         self.is_closing = head.version == Version::HTTP_10
             || head.headers.get("connection").is_some_and(is_close)
             || (has_body && !head.status.is_success());
-        let body = Limited::new(body, REPLY_BYTES_MAX).collect().await.map_err(|error| {
-            match error.is::<LengthLimitError>() {
-                true => ProtocolError::malformed("the reply is longer than 16 MiB"),
-                false => ProtocolError::broken(CONNECTION_LOST, error.to_string()),
-            }
-        })?;
-        let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok());
+        let (mut body, mut memory) = (Vec::new(), ReplyMemory::default());
+        while let Some(frame) = incoming.frame().await {
+            let data = frame?.into_data().unwrap_or_default();
+            check_reply_size(body.len() + data.len())?;
+            memory.add(0, 2 * data.len())?;
+            body.extend_from_slice(&data);
+        }
+        // The clients remember every ETag.
+        let etag = head.headers.get("etag").filter(|etag| etag.len() <= ETAG_BYTES_MAX);
+        let etag = etag.and_then(|etag| etag.to_str().ok());
         Ok(BucketResponse {
             status: head.status.as_u16(),
             etag: etag.map(|etag| etag.trim_matches('"').to_owned()),
-            body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+            body: String::from_utf8_lossy(&body).into_owned(),
         })
     }
 }
@@ -175,6 +183,7 @@ impl BucketResponse {
                     text.clear();
                 }
                 Event::Start(_) => return None,
+                Event::End(_) if elements.len() == XML_ELEMENTS_MAX => return None,
                 Event::Text(part) => text += &part.decode().ok()?,
                 Event::CData(part) => text += &part.decode().ok()?,
                 Event::GeneralRef(name) => {
@@ -210,7 +219,9 @@ impl BucketResponse {
         let error = match (self.status, code) {
             // "How to prevent object overwrites with conditional writes": 412 if the condition does
             // not hold, and 409 if a concurrent request won. Neither writes the object.
-            (409 | 412, _) => ProtocolError::rejected(CONFLICT, text),
+            (412, _) | (409, "ConditionalRequestConflict") => {
+                ProtocolError::rejected(CONFLICT, text)
+            }
             // These refuse the request before it is served.
             (404, "NoSuchBucket") => {
                 refused(text).with_fix("create the bucket, or name one that exists")

@@ -20,8 +20,10 @@ use squall_workloads::{
 use self::connection::{BucketConnection, BucketRequest, BucketResponse};
 use self::signature::{encode, hex};
 use super::error::{ProtocolError, UNSUPPORTED};
+use super::transport::ReplyMemory;
 use super::{
-    ObservedValues, ProtocolSettings, RequestAttempt, ServerConnection, ServerEndpoint, ServerFacts,
+    ObservedValues, ProtocolSettings, RequestAttempt, ServerConnection, ServerEndpoint,
+    ServerFacts, SideEffect,
 };
 use crate::systems::transaction_steps::common_key_prefix;
 
@@ -33,6 +35,10 @@ const PAGES_MAX: usize = 1_000;
 
 const NO_SUCH_KEY: &str = "NoSuchKey";
 
+/// A host that names a bucket takes the bucket in the path for an object.
+const PATH_STYLE_FIX: &str = "requests are path-style, so name the endpoint without the bucket, as \
+    in `s3://s3.us-east-1.amazonaws.com/BUCKET`";
+
 /// What the clients of a run know about the server and its objects.
 #[derive(Default)]
 pub(super) struct ObjectKnowledge(Mutex<KnownObjects>);
@@ -43,6 +49,8 @@ struct KnownObjects {
     values: BTreeMap<String, BTreeMap<String, i64>>,
     /// Whether the server's ETags are something other than the MD5 of the body.
     has_opaque_etags: bool,
+    /// Whether the probe has shown that both a PUT and a GET give the MD5 of the body.
+    has_md5_etags: bool,
     missing_conditions: Option<String>,
     missing_listings: Option<String>,
     n_probes: u32,
@@ -94,17 +102,28 @@ impl S3Session {
         &self.settings.shared.objects
     }
 
-    async fn get(&mut self, object: &str) -> Result<ObservedValue, ProtocolError> {
+    /// Returns the object's value and ETag.
+    async fn get(
+        &mut self,
+        object: &str,
+    ) -> Result<(ObservedValue, Option<String>), ProtocolError> {
         let request = BucketRequest { object: Some(object), ..BucketRequest::default() };
-        let response = match self.connection.send(request).await?.success() {
-            Err(error) if error.code == NO_SUCH_KEY => return Ok(ObservedValue::Nothing),
+        let BucketResponse { body, etag, .. } = match self.connection.send(request).await?.success()
+        {
+            Err(error) if error.code == NO_SUCH_KEY => return Ok((ObservedValue::Nothing, None)),
             response => response?,
         };
-        let value = ObservedValue::from_text(Some(&response.body));
-        if let (ObservedValue::Number(number), Some(etag)) = (&value, response.etag) {
-            self.objects().learn(object, etag, *number);
+        let mut value = ObservedValue::from_text(Some(&body));
+        if let (ObservedValue::Number(number), Some(etag)) = (&value, &etag) {
+            // A weak ETag is no digest.
+            let is_digest = self.objects().lock().has_md5_etags && !etag.starts_with("W/");
+            if is_digest && !etag.eq_ignore_ascii_case(&hex(&Md5::digest(&body))) {
+                value = ObservedValue::foreign(&format!("{number} with the wrong ETag {etag}"));
+            } else {
+                self.objects().learn(object, etag.clone(), *number);
+            }
         }
-        Ok(value)
+        Ok((value, etag))
     }
 
     async fn put(
@@ -170,7 +189,7 @@ impl S3Session {
     async fn run_operation(&mut self, operation: &ClientOperation) -> ObservedValues {
         let object = &*format!("{}{}", self.settings.key_prefix(), operation.key);
         match (operation.f, operation.argument) {
-            (ClientFunction::Read, _) => return Ok(vec![self.get(object).await?]),
+            (ClientFunction::Read, _) => return Ok(vec![self.get(object).await?.0]),
             (ClientFunction::Write, OperationArgument::None) => self.delete(object).await?,
             (ClientFunction::Write, OperationArgument::Value(value)) => {
                 self.put(object, value, None).await?.success()?;
@@ -187,18 +206,25 @@ impl S3Session {
     /// does not rely on their order.
     async fn list(&mut self, prefix: &str) -> Result<BTreeMap<String, String>, ProtocolError> {
         let (mut etags, mut start, mut n_keys) = (BTreeMap::new(), String::new(), FIRST_PAGE_KEYS);
+        let mut memory = ReplyMemory::default();
         for _ in 0..PAGES_MAX {
             let query = &*format!("{start}list-type=2&max-keys={n_keys}&prefix={}", encode(prefix));
             let page = self.connection.send(BucketRequest { query, ..Default::default() }).await?;
+            let page = page.success().map_err(|error| match &*error.code {
+                NO_SUCH_KEY => error.with_fix(PATH_STYLE_FIX),
+                _ => error,
+            })?;
             let invalid = || ProtocolError::malformed("the reply is not a listing");
             let (mut key, mut etag, mut is_truncated, mut token) = (None, None, None, None);
-            for (path, text) in page.success()?.xml_elements().ok_or_else(invalid)? {
+            for (path, text) in page.xml_elements().ok_or_else(invalid)? {
                 match path.split_once('/').map_or("", |(_, inner)| inner) {
                     "Contents/Key" => key = Some(text),
                     "Contents/ETag" => etag = Some(text.trim_matches('"').to_owned()),
                     "Contents" => {
                         let etag = etag.take().unwrap_or_default();
-                        etags.entry(key.take().ok_or_else(invalid)?).or_insert(etag);
+                        let key: String = key.take().ok_or_else(invalid)?;
+                        memory.add(2, key.len() + etag.len())?;
+                        etags.entry(key).or_insert(etag);
                     }
                     "IsTruncated" => is_truncated = text.trim().parse::<bool>().ok(),
                     "NextContinuationToken" => token = Some(text),
@@ -257,7 +283,32 @@ impl S3Session {
         Ok(None)
     }
 
-    async fn check_server(&mut self) -> Result<ServerFacts, ProtocolError> {
+    /// A default retention of Object Lock applies to every version that the run writes.
+    async fn inspect_bucket(&mut self) -> Result<ServerFacts, ProtocolError> {
+        let Some(terms) = self.settings.live.clone() else { return Ok(ServerFacts::default()) };
+        let request = BucketRequest { query: "object-lock=", ..BucketRequest::default() };
+        let response = self.connection.send(request).await?;
+        let mut elements = response.xml_elements().into_iter().flatten();
+        let is_locked = elements.any(|(path, _)| path.ends_with("DefaultRetention/Mode"));
+        let cause = "the bucket has a default retention, so Object Lock would keep every version \
+                     that the run writes";
+        let refusal = terms.refuse(SideEffect::Retention, cause.into(), "use another bucket");
+        Ok(ServerFacts { refusal: refusal.filter(|_| is_locked), ..ServerFacts::default() })
+    }
+
+    /// Deletes as many objects as the server allows, so that a retry has fewer left.
+    async fn delete_objects_of_run(&mut self) -> Result<(), ProtocolError> {
+        let (prefix, mut result) = (self.settings.key_prefix(), Ok(()));
+        for object in self.list(&prefix).await?.keys().filter(|it| it.starts_with(&prefix)) {
+            match self.delete(object).await {
+                Err(error) if error.breaks_connection || error.fix.is_some() => return Err(error),
+                deleted => result = result.and(deleted),
+            }
+        }
+        result
+    }
+
+    async fn try_writes(&mut self) -> Result<(), ProtocolError> {
         let is_own_server = self.settings.run_id.is_none();
         if is_own_server {
             // The bucket may exist, and the next request shows whether it does.
@@ -272,7 +323,9 @@ impl S3Session {
         let etag = self.put(object, 0, None).await?.success()?.etag;
         self.settings.record_created_data();
         self.objects().lock().has_opaque_etags = etag != Some(md5_etag(0));
-        self.get(object).await?;
+        self.objects().lock().has_md5_etags = false;
+        let read = self.get(object).await?.1;
+        self.objects().lock().has_md5_etags = etag == Some(md5_etag(0)) && read == etag;
         let missing_listings = match self.list(object).await {
             Ok(etags) if etags.get(object).is_some_and(|listed| Some(listed) != etag.as_ref()) => {
                 Some("a listing and a PUT give different ETags".to_owned())
@@ -290,7 +343,7 @@ impl S3Session {
         self.delete(object).await?;
         let mut known = self.objects().lock();
         (known.missing_conditions, known.missing_listings) = (missing_conditions, missing_listings);
-        Ok(ServerFacts::default())
+        Ok(())
     }
 }
 
@@ -317,17 +370,15 @@ impl ServerConnection for S3Session {
         })
     }
 
-    fn set_up(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>> {
-        Box::pin(self.check_server())
+    fn inspect(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>> {
+        Box::pin(self.inspect_bucket())
+    }
+
+    fn set_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>> {
+        Box::pin(self.try_writes())
     }
 
     fn clean_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>> {
-        Box::pin(async move {
-            let prefix = self.settings.key_prefix();
-            for object in self.list(&prefix).await?.keys().filter(|it| it.starts_with(&prefix)) {
-                self.delete(object).await?;
-            }
-            Ok(())
-        })
+        Box::pin(self.delete_objects_of_run())
     }
 }

@@ -10,6 +10,7 @@ mod postgres;
 mod row_statements;
 mod rows;
 mod server_facts;
+mod server_setup;
 mod statements;
 
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use self::statements::SqlStatements;
 pub(in crate::systems) use self::statements::{SqlIsolation, row_table_name, table_names};
 use super::error::{ProtocolError, UNSUPPORTED};
 use super::{
-    ObservedValues, ProtocolSettings, RequestAttempt, ServerConnection, ServerEndpoint, ServerFacts,
+    ConnectionLimit, DroppedKeyCount, ObservedValues, ProtocolSettings, RequestAttempt,
+    ServerConnection, ServerEndpoint, ServerFacts,
 };
 use crate::server_url::WireProtocol;
 use crate::systems::transaction_steps::{is_range_read, pause_between_steps};
@@ -37,6 +39,13 @@ const LOCK_TIMEOUT_DIVISOR: u32 = 10;
 
 /// The database that Squall creates on MySQL nodes that it started, if the cluster file names none.
 const DEFAULT_DATABASE: &str = "squall";
+
+/// A commit whose wait for a standby is cancelled says so only in a warning.
+const SHOW_WARNINGS: &str = "; set local client_min_messages = warning";
+
+/// Overrides server settings that would leave a transaction open after `COMMIT`, or cut reads short.
+const MYSQL_SESSION: &str =
+    "set session autocommit = 1, completion_type = 0, sql_select_limit = 18446744073709551615";
 
 /// The answer to a query that succeeded.
 #[derive(Debug, Default)]
@@ -94,6 +103,8 @@ pub(super) struct SqlSession {
     statements: SqlStatements,
     /// Whether the server has PostgreSQL's `lock_timeout`.
     has_lock_timeout: bool,
+    /// Whether the server has PostgreSQL's `client_min_messages`.
+    has_message_levels: bool,
     /// Whether this MySQL server was seen not to replicate from another one.
     is_known_source: bool,
     /// Every second read of several registers is one range query.
@@ -120,6 +131,7 @@ impl SqlSession {
             statements: SqlStatements::new(&settings),
             settings: Arc::clone(&settings),
             has_lock_timeout: false,
+            has_message_levels: false,
             is_known_source: false,
             reads_range_next: false,
             has_planner_settings: None,
@@ -133,17 +145,26 @@ impl SqlSession {
         }
         if session.is_postgres() {
             // A pooler may give the next transaction another session, so nothing is set for longer.
-            let probe = "begin; set local lock_timeout = 1000; rollback";
-            session.has_lock_timeout = session.try_query(probe).await?.is_some();
-            session.roll_back().await?;
+            let lock_timeout = "; set local lock_timeout = 1000";
+            let has_both =
+                session.accepts_in_transaction(&[lock_timeout, SHOW_WARNINGS].concat()).await?;
+            session.has_lock_timeout =
+                has_both || session.accepts_in_transaction(lock_timeout).await?;
+            session.has_message_levels =
+                has_both || session.accepts_in_transaction(SHOW_WARNINGS).await?;
         } else {
             let level = settings.isolation.sql();
             if settings.database.is_none() {
                 // The database does not exist before the set-up.
                 session.try_query(&format!("use {DEFAULT_DATABASE}")).await?;
             }
-            session.query("set session autocommit = 1").await?;
-            session.query(&format!("set session transaction isolation level {level}")).await?;
+            if session.try_query(MYSQL_SESSION).await?.is_none() {
+                session.query("set session autocommit = 1").await?;
+            }
+            let chosen = format!("set session transaction isolation level {level}");
+            if let Err(error) = session.query(&chosen).await {
+                return Err(session.explain_refused_isolation(error).await);
+            }
         }
         Ok(session)
     }
@@ -157,6 +178,24 @@ impl SqlSession {
             SqlConnection::Postgres(connection) => connection.query(sql).await,
             SqlConnection::Mysql(connection) => connection.query(sql).await,
         }
+        .map_err(|error| {
+            // Another product may report a commit of unknown outcome with the code of a conflict.
+            let may_have_committed = match self.is_postgres() {
+                true => !self.is_in_transaction(),
+                false => error.kind == CONFLICT && error.code != mysql::DUPLICATE_KEY,
+            };
+            match may_have_committed && self.settings.is_other_product() {
+                true => error.not_definite(),
+                false => error,
+            }
+        })
+    }
+
+    /// Tries PostgreSQL statements, each of which follows a `;`, and rolls them back.
+    async fn accepts_in_transaction(&mut self, statements: &str) -> Result<bool, ProtocolError> {
+        let reply = self.try_query(&format!("begin{statements}; rollback")).await?;
+        self.roll_back().await?;
+        Ok(reply.is_some())
     }
 
     /// Runs a query that not every server knows. Returns `None` if the server answers with an
@@ -191,8 +230,11 @@ impl SqlSession {
     /// Returns the statement that starts a transaction. A PostgreSQL standby refuses `read write`.
     fn begin_statement(&self, request: &StoreRequest) -> String {
         let access = if self.may_use_replica(request) { "read only" } else { "read write" };
+        let level = self.settings.isolation.sql();
+        let warnings =
+            if self.has_message_levels && !request.is_read_only() { SHOW_WARNINGS } else { "" };
         match self.is_postgres() {
-            true => format!("begin isolation level {}, {access}", self.settings.isolation.sql()),
+            true => format!("begin isolation level {level}, {access}{warnings}"),
             false => "begin".to_owned(),
         }
     }
@@ -361,19 +403,22 @@ impl ServerConnection for SqlSession {
         })
     }
 
-    fn set_up(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>> {
-        Box::pin(async move {
-            let facts = self.query_server_facts().await?;
-            if !self.is_postgres() && self.settings.database.is_none() {
-                self.query(&format!("create database if not exists {DEFAULT_DATABASE}")).await?;
-                self.query(&format!("use {DEFAULT_DATABASE}")).await?;
-            }
-            self.settings.record_created_data();
-            for statement in self.statements.set_up() {
-                self.query(&statement).await?;
-            }
-            Ok(facts)
-        })
+    fn inspect(&mut self) -> BoxFuture<'_, Result<ServerFacts, ProtocolError>> {
+        Box::pin(self.query_server_facts())
+    }
+
+    fn connection_limits(&mut self) -> BoxFuture<'_, Result<Vec<ConnectionLimit>, ProtocolError>> {
+        Box::pin(self.query_connection_limits())
+    }
+
+    fn set_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>> {
+        Box::pin(self.create_tables())
+    }
+
+    fn count_dropped_keys(
+        &mut self,
+    ) -> BoxFuture<'_, Result<Option<DroppedKeyCount>, ProtocolError>> {
+        Box::pin(self.count_resets_of_unlogged_tables())
     }
 
     fn clean_up(&mut self) -> BoxFuture<'_, Result<(), ProtocolError>> {

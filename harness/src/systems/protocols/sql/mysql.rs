@@ -6,7 +6,7 @@ use mysql_common::packets::ErrPacket;
 use mysql_common::proto::codec::PacketCodec;
 use squall_checker::history::mark::REFUSED;
 
-use super::super::error::ProtocolError;
+use super::super::error::{ProtocolError, UNSUPPORTED};
 use super::super::transport::{BufferedTransport, REPLY_BYTES_MAX};
 use super::{DATABASE_FIX, PRIVILEGE_FIX, SqlReply, conflict};
 use crate::server_url::WireProtocol;
@@ -58,7 +58,12 @@ fn classify(code: u16, message: &str) -> ProtocolError {
         1046 | 1049 => refused(text).with_fix(DATABASE_FIX),
         1130 => refused(text).with_fix("create a user that may connect from this host"),
         3159 => refused(text).with_fix("the server requires TLS; set `tls=verify`"),
-        1064 | 1146 => refused(text),
+        1146 => refused(text),
+        // A syntax error, `ER_NOT_SUPPORTED_YET`, and an unknown function.
+        1064 | 1235 | 1305 => ProtocolError::rejected(UNSUPPORTED, text),
+        _ if message.contains("unsupported") => {
+            ProtocolError::rejected(UNSUPPORTED, text).not_definite()
+        }
         _ => ProtocolError::ambiguous(text),
     };
     error.with_code(code.to_string())
@@ -155,6 +160,7 @@ impl MysqlConnection {
                 self.set_status(u16::from_le_bytes([self.packet[3], self.packet[4]]));
                 return Ok(reply);
             }
+            self.transport.memory.add(n_columns as usize + 2, 0)?;
             reply.rows.push(parse_row(&self.packet, n_columns).ok_or_else(|| malformed("row"))?);
         }
     }

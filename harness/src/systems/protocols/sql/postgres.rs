@@ -6,12 +6,14 @@ use std::io;
 
 use fallible_iterator::FallibleIterator;
 use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::authentication::sasl::{
+    ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
+};
 use postgres_protocol::message::backend::{DataRowBody, ErrorFields, Message};
 use postgres_protocol::message::frontend;
 use squall_checker::history::mark::REFUSED;
 
-use super::super::error::ProtocolError;
+use super::super::error::{ProtocolError, UNSUPPORTED};
 use super::super::transport::{BufferedTransport, check_reply_size};
 use super::super::{ProtocolSettings, ServerEndpoint};
 use super::{DATABASE_FIX, PRIVILEGE_FIX, SqlReply, conflict};
@@ -53,6 +55,9 @@ impl PostgresReport {
         let text = format!("{}: {}", self.code, self.message);
         let refused = |text| ProtocolError::rejected(REFUSED, text);
         let error = match (&*self.code, self.code.get(..2).unwrap_or_default()) {
+            // YugabyteDB's "Operation expired" can answer a commit that succeeds (issue 5228 of
+            // yugabyte-db), and a proxy may hide which product answers.
+            ("40001", _) if text.contains("expired") => conflict(text).not_definite(),
             // Manual, "Serialization Failure Handling": after `serialization_failure` and
             // `deadlock_detected` the whole transaction has been rolled back.
             ("40001" | "40P01", _) => conflict(text),
@@ -71,7 +76,12 @@ impl PostgresReport {
             // statement runs (`insufficient_privilege`, `invalid_schema_name`, and all of class
             // 42).
             ("42501" | "3F000", _) => refused(text).with_fix(PRIVILEGE_FIX),
-            (_, "42") | ("0A000", _) => refused(text),
+            // A new table may not have reached this node yet.
+            ("42P01", _) => refused(text),
+            ("0A000" | "42601" | "42704" | "42883", _) => {
+                ProtocolError::rejected(UNSUPPORTED, text)
+            }
+            (_, "42") => refused(text),
             _ => ProtocolError::ambiguous(text),
         };
         error.with_code(self.code)
@@ -133,6 +143,11 @@ impl PostgresConnection {
             password.map(str::as_bytes).ok_or_else(|| error.with_login_fix(WireProtocol::Postgres))
         };
         let (mut scram, malformed) = (None, ProtocolError::malformed);
+        let mut must_bind = settings.binds_channel;
+        let unbound = || {
+            let fix = "set `tls=verify` and use a SCRAM password, or remove `channel_binding`";
+            ProtocolError::misconfigured("the server offers no channel binding", fix)
+        };
         loop {
             if !self.transport.output.is_empty() {
                 self.transport.send().await?;
@@ -143,6 +158,31 @@ impl PostgresConnection {
                 (Message::ErrorResponse(body), _) => {
                     return Err(PostgresReport::parse(body.fields())?.into_login_error());
                 }
+                (Message::AuthenticationSasl(body), None) if must_bind => {
+                    let is_offered = body.mechanisms().any(|it| Ok(it == SCRAM_SHA_256_PLUS))?;
+                    let hash = self.transport.certificate_hash.take().filter(|_| is_offered);
+                    let binding = ChannelBinding::tls_server_end_point(hash.ok_or_else(unbound)?);
+                    let exchange = ScramSha256::new(password()?, binding);
+                    frontend::sasl_initial_response(
+                        SCRAM_SHA_256_PLUS,
+                        exchange.message(),
+                        output,
+                    )?;
+                    scram = Some((exchange, false));
+                }
+                (
+                    Message::AuthenticationSaslContinue(body),
+                    Some((exchange, is_answered @ false)),
+                ) => {
+                    exchange.update(body.data()).map_err(malformed)?;
+                    frontend::sasl_response(exchange.message(), output)?;
+                    *is_answered = true;
+                }
+                (Message::AuthenticationSaslFinal(body), Some((exchange, true))) => {
+                    exchange.finish(body.data()).map_err(malformed)?;
+                    (scram, must_bind) = (None, false);
+                }
+                _ if must_bind => return Err(unbound()),
                 (Message::AuthenticationCleartextPassword, _) if !settings.may_send_cleartext() => {
                     return Err(ProtocolError::cleartext_refused());
                 }
@@ -157,18 +197,6 @@ impl PostgresConnection {
                     let exchange = ScramSha256::new(password()?, ChannelBinding::unsupported());
                     frontend::sasl_initial_response(SCRAM_SHA_256, exchange.message(), output)?;
                     scram = Some((exchange, false));
-                }
-                (
-                    Message::AuthenticationSaslContinue(body),
-                    Some((exchange, is_answered @ false)),
-                ) => {
-                    exchange.update(body.data()).map_err(malformed)?;
-                    frontend::sasl_response(exchange.message(), output)?;
-                    *is_answered = true;
-                }
-                (Message::AuthenticationSaslFinal(body), Some((exchange, true))) => {
-                    exchange.finish(body.data()).map_err(malformed)?;
-                    scram = None;
                 }
                 (Message::ReadyForQuery(_), None) => return Ok(()),
                 (Message::AuthenticationOk | Message::BackendKeyData(_), None)
@@ -210,7 +238,9 @@ impl PostgresConnection {
             });
             match message? {
                 Message::DataRow(body) => {
-                    reply.rows.push(parse_row(&body).map_err(ProtocolError::malformed)?);
+                    let row = parse_row(&body).map_err(ProtocolError::malformed)?;
+                    self.transport.memory.add(row.len() + 2, 0)?;
+                    reply.rows.push(row);
                 }
                 Message::CommandComplete(body) => {
                     match body.tag().map_err(ProtocolError::malformed)? {

@@ -4,7 +4,7 @@ use squall_workloads::{
     ClientMicroOp, ClientTransaction, SqlAnswer, SqlRow, SqlShape, SqlStatement, SqlStatementKind,
 };
 
-use super::super::error::ProtocolError;
+use super::super::error::{ProtocolError, UNSUPPORTED};
 use super::super::{ObservedValues, RequestAttempt};
 use super::row_statements::RowStatements;
 use super::statements::row_table_name;
@@ -23,7 +23,7 @@ impl SqlSession {
             self.query("begin read write; rollback").await?;
         }
         for statement in [sql.schema(), sql.filler()].concat() {
-            self.query(&statement).await?;
+            self.query(&self.with_table_kind(&statement)).await?;
         }
         if let Some(statement) = sql.disable_statistics() {
             self.try_query(&statement).await?;
@@ -44,9 +44,7 @@ impl SqlSession {
         }
         let settings: String = sql.planner_settings().iter().map(|it| format!("; {it}")).collect();
         if !settings.is_empty() && self.has_planner_settings.is_none() {
-            let reply = self.try_query(&format!("begin{settings}; rollback")).await?;
-            self.has_planner_settings = Some(reply.is_some());
-            self.roll_back().await?;
+            self.has_planner_settings = Some(self.accepts_in_transaction(&settings).await?);
         }
         Ok(if self.has_planner_settings == Some(true) { settings } else { String::new() })
     }
@@ -94,7 +92,14 @@ impl SqlSession {
             self.query("set @rows = ''").await?;
         }
         self.has_empty_capture &= !may_find_rows;
-        let n_affected = self.query(sql).await?.n_affected;
+        let reply = self.query(sql).await.map_err(|error| match error.kind {
+            UNSUPPORTED if may_find_rows => {
+                let why = "the statement assigns a user variable with `:=`";
+                ProtocolError::rejected(UNSUPPORTED, format!("{error} ({why})"))
+            }
+            _ => error,
+        });
+        let n_affected = reply?.n_affected;
         let mut captured = String::new();
         if may_find_rows {
             self.query("select @rows").await?.value().unwrap_or("NULL").clone_into(&mut captured);

@@ -1,8 +1,10 @@
 //! Finds out whether an SQL server is a single PostgreSQL, MySQL or MariaDB primary. Only for those
 //! does the documentation say what each isolation level guarantees.
 
-use super::super::ServerFacts;
-use super::super::error::ProtocolError;
+use std::sync::atomic::Ordering;
+
+use super::super::error::{ProtocolError, UNSUPPORTED};
+use super::super::{ServerFacts, SideEffect};
 use super::{SqlReply, SqlSession};
 
 /// Words in the version of a server that imitates or extends PostgreSQL or MySQL, in lower case.
@@ -33,18 +35,55 @@ impl SqlSession {
     /// If the server is a replica.
     pub(super) async fn query_server_facts(&mut self) -> Result<ServerFacts, ProtocolError> {
         let version = self.query_text("select version()").await?.unwrap_or_default();
-        let (version, not_single_primary) = if self.is_postgres() {
+        let mut facts = ServerFacts::default();
+        let terms = self.settings.live.clone();
+        let is_other_product;
+        if self.is_postgres() {
             if self.query_text("select pg_is_in_recovery()").await?.as_deref() == Some("t") {
                 return Err(ProtocolError::replica("the server is a read-only standby"));
             }
-            let short = version.split(' ').take(2).collect::<Vec<_>>().join(" ");
-            (short, self.why_not_postgres(&version).await?)
+            facts.version = version.split(' ').take(2).collect::<Vec<_>>().join(" ");
+            facts.not_single_primary = self.why_not_postgres(&version).await?;
+            // CockroachDB documents 40001 as aborted, and has 40003 for an unknown outcome.
+            is_other_product =
+                facts.not_single_primary.is_some() && !version.starts_with("CockroachDB");
+            if let Some(terms) = terms.filter(|it| !it.allows(SideEffect::Replication)) {
+                let is_plain = facts.not_single_primary.is_none();
+                facts.refusal = self.avoid_publications(&terms, is_plain).await?;
+            }
         } else {
             self.refuse_mysql_replica().await?;
-            let reason = self.why_not_mysql(&version).await?;
-            (version, reason)
-        };
-        Ok(ServerFacts { version, not_single_primary, ..ServerFacts::default() })
+            (facts.not_single_primary, is_other_product) = self.why_not_mysql(&version).await?;
+            facts.version = version;
+            if self.is_replicating().await? {
+                facts.not_single_primary = Some("it is a replica of another server".into());
+                let cause = "the server is a replica, and writes that its source lacks can break \
+                             its replication or a failover";
+                let remedy = "name the source instead";
+                facts.refusal =
+                    terms.and_then(|it| it.refuse(SideEffect::Replication, cause.into(), remedy));
+            }
+        }
+        self.settings.shared.is_other_product.store(is_other_product, Ordering::Relaxed);
+        Ok(facts)
+    }
+
+    /// Names the product that refuses the isolation level, as TiDB refuses `SERIALIZABLE`. TiDB's
+    /// own message recommends a setting that would only hide the refusal.
+    pub(super) async fn explain_refused_isolation(
+        &mut self,
+        error: ProtocolError,
+    ) -> ProtocolError {
+        if error.breaks_connection || error.is_definite && error.kind != UNSUPPORTED {
+            return error;
+        }
+        let version = self.query_text("select version()").await.ok().flatten().unwrap_or_default();
+        let level = self.settings.isolation.sql();
+        ProtocolError::misconfigured(
+            format!("`{version}` refuses the isolation level `{level}` with error {}", error.code),
+            "choose a level that it has, and name the guarantee; for TiDB, add `--set \
+             isolation=repeatable-read --promises si`",
+        )
     }
 
     /// Fails on a MySQL replica, which answers reads, and often accepts writes too. Among several
@@ -77,7 +116,7 @@ impl SqlSession {
         Ok(self.query_text(MYSQL_REPLICATION_THREADS).await?.is_some())
     }
 
-    async fn query_text(&mut self, sql: &str) -> Result<Option<String>, ProtocolError> {
+    pub(super) async fn query_text(&mut self, sql: &str) -> Result<Option<String>, ProtocolError> {
         Ok(self.try_query(sql).await?.as_ref().and_then(SqlReply::value).map(str::to_owned))
     }
 
@@ -92,10 +131,11 @@ impl SqlSession {
         Ok(other_product(version).or(extension.map(|name| format!("it has the setting `{name}`"))))
     }
 
-    async fn why_not_mysql(&mut self, version: &str) -> Result<Option<String>, ProtocolError> {
-        if self.is_replicating().await? {
-            return Ok(Some("it is a replica of another server".into()));
-        }
+    /// Also returns whether the server is not MySQL or MariaDB at all.
+    async fn why_not_mysql(
+        &mut self,
+        version: &str,
+    ) -> Result<(Option<String>, bool), ProtocolError> {
         // Proxies answer exactly this query themselves.
         let comment =
             self.query_text("select @@version_comment limit 1").await?.unwrap_or_default();
@@ -109,6 +149,8 @@ impl SqlSession {
             None if !has("innodb") => Some("it has no InnoDB"),
             None => None,
         };
-        Ok(other_product(&format!("{version} {comment}")).or(reason.map(str::to_owned)))
+        let other = other_product(&format!("{version} {comment}"));
+        let is_other = other.is_some() || !has("innodb");
+        Ok((other.or(reason.map(str::to_owned)), is_other))
     }
 }

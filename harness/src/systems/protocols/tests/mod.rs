@@ -26,6 +26,8 @@ fn settings(protocol: WireProtocol) -> ProtocolSettings {
         tls: None,
         allows_cleartext: false,
         run_id: Some("1".into()),
+        live: None,
+        binds_channel: false,
         isolation: SqlIsolation::Serializable,
         session: Vec::new(),
         has_several_nodes: false,

@@ -94,7 +94,7 @@ fn mysql(first_sequence: u8, packets: &[&[u8]]) -> Vec<u8> {
     let encode = |(sequence, body): (u8, &&[u8])| {
         [&(body.len() as u32).to_le_bytes()[..3], &[sequence], body].concat()
     };
-    (first_sequence..).zip(packets).flat_map(encode).collect()
+    (first_sequence..=u8::MAX).zip(packets).flat_map(encode).collect()
 }
 
 fn mysql_greeting(plugin: &str) -> Vec<u8> {
@@ -141,6 +141,7 @@ async fn a_postgres_commit_fails_only_if_the_server_guarantees_it() {
         (vec![('C', "COMMIT\0")], "ok"),
         (vec![('C', "ROLLBACK\0")], "failed"),
         (vec![('E', &*error("40001"))], "failed conflict"),
+        (vec![('E', "C40001\0MOperation expired\0\0")], "unknown"),
         (vec![('E', &*error("23505"))], "failed"),
         (vec![('E', &*error("40003"))], "unknown"),
         (vec![('E', &*error("08P01"))], "unknown"),
@@ -175,6 +176,91 @@ async fn a_mysql_transaction_rolls_back_after_any_error_and_sends_nothing_more()
 }
 
 #[tokio::test]
+async fn another_product_gets_no_credit_for_the_errors_of_the_one_it_imitates() {
+    let deadlock = [mysql_ok(true), mysql_ok(true), mysql_error(1213), mysql_ok(false)];
+    for (protocol, script, request) in [
+        (Postgres, postgres_script(&[('E', "C40001\0Mno\0\0")]), two_appends("k")),
+        (Mysql, mysql_script(&deadlock), two_appends("k")),
+        (Redis, lines(&["-OOM no"]), write()),
+    ] {
+        for (is_other, expected) in [(false, "failed"), (true, "unknown")] {
+            let settings = settings(protocol);
+            settings.shared.is_other_product.store(is_other, Ordering::Relaxed);
+            let outcome = exchange(settings, script.clone(), &request).await.outcome();
+            assert!(outcome.starts_with(expected), "{protocol:?}: {outcome}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_login_that_must_bind_the_channel_accepts_no_other_method() {
+    for first in ["\0\0\0\0", "\0\0\0\x03", "\0\0\0\x0aSCRAM-SHA-256\0\0"] {
+        let settings = settings(Postgres);
+        let settings = ProtocolSettings { binds_channel: true, allows_cleartext: true, ..settings };
+        let seen = exchange(settings, vec![postgres(&[('R', first)])], &write()).await;
+        assert!(seen.outcome().contains("no channel binding") && !seen.received.contains(SECRET));
+    }
+}
+
+/// Sets up a bucket whose ETags are `first` in the probe, and then reads 7 with the ETag of 0.
+async fn read_with_wrong_etag(first: &str) -> ObservedValue {
+    let tagged = |etag: &str, body: &str| {
+        let head = format!("HTTP/1.1 200 X\r\netag: \"{etag}\"\r\ncontent-length: {}", body.len());
+        format!("{head}\r\n\r\n{body}").into_bytes()
+    };
+    let (listener, log) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Mutex::default());
+    let server = endpoint(listener.local_addr().unwrap(), &ServerCredentials::default());
+    let (settings, ok) = (Arc::new(settings(S3)), http(200, ""));
+    let probe =
+        vec![tagged(first, ""), tagged(first, "0"), listing_page(&[], None), ok.clone(), ok];
+    let (done, ()) =
+        tokio::join!(server.set_up(&settings, PATIENT), serve(&listener, S3, probe, &log));
+    done.unwrap();
+    let read = ClientOperation::read("k").into();
+    let client =
+        async { send(&mut ProtocolClient::new(settings, "c", ("n1", server)), &read).await };
+    let served = serve(&listener, S3, vec![tagged(MD5_OF_ZERO, "7")], &log);
+    match tokio::join!(client, served).0.0 {
+        ClientOutcome::Ok(value) => value,
+        other => panic!("{other:?}"),
+    }
+}
+
+const MD5_OF_ZERO: &str = "cfcd208495d565ef66e7dff9f98764da";
+
+#[tokio::test]
+async fn an_etag_must_match_its_body_only_where_the_probe_saw_digests() {
+    assert!(matches!(read_with_wrong_etag(MD5_OF_ZERO).await, ObservedValue::Foreign(_)));
+    assert_eq!(read_with_wrong_etag("opaque").await, ObservedValue::Number(7));
+}
+
+#[tokio::test]
+async fn a_clean_up_goes_on_after_an_error_and_is_retried() {
+    let (listener, log) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Mutex::default());
+    let server = endpoint(listener.local_addr().unwrap(), &ServerCredentials::default());
+    let served = async {
+        let both = listing_page(&[("k1", "e"), ("k2", "e")], None);
+        serve(&listener, S3, vec![both, s3_error(503, "SlowDown"), http(204, "")], &log).await;
+        serve(&listener, S3, vec![listing_page(&[("k1", "e")], None), http(204, "")], &log).await;
+    };
+    let settings = Arc::new(settings(S3));
+    tokio::join!(server.clean_up(&settings, PATIENT), served).0.unwrap();
+    assert_eq!(log.into_inner().unwrap().matches("DELETE").count(), 3);
+}
+
+#[tokio::test]
+async fn a_small_reply_with_countless_values_is_an_error() {
+    let columns = [&[&b"\xfc\0\x10"[..]][..], &[&b"x"[..]; 4096], &[b"\xfe\0\0\x02\0"]].concat();
+    let packets = columns.into_iter().chain([&[0xfb; 4096][..]; 1100]).zip(1_u32..);
+    let rows = packets.flat_map(|(packet, number)| mysql(number as u8, &[packet]));
+    let seen = exchange(settings(Mysql), mysql_script(&[rows.collect()]), &two_appends("k")).await;
+    assert!(seen.outcome().contains("256 MiB"), "{}", seen.outcome());
+    let page = format!("<L><IsTruncated>false</IsTruncated>{}</L>", "<a/>".repeat(60_000));
+    let seen = exchange(settings(S3), vec![http(200, &page)], &listing()).await;
+    assert!(seen.outcome().contains("malformed-reply"), "{}", seen.outcome());
+}
+
+#[tokio::test]
 async fn a_password_is_sent_in_clear_text_only_on_request() {
     let switch = mysql(2, &[b"\xfemysql_clear_password\0"]);
     for (protocol, script) in [
@@ -201,6 +287,7 @@ async fn a_redis_write_fails_only_if_it_was_refused_before_it_ran() {
     for (request, wait, replies, expected) in [
         (write(), 0, &["-OOM no"][..], "failed"),
         (write(), 0, &["-MOVED 1 :7001"], "failed redirect: 127.0.0.1:7001"),
+        (write(), 0, &["-MOVED 1 ::1:7001"], "failed redirect: [::1]:7001"),
         (write(), 0, &["-ERR anything"], "unknown"),
         (write(), 2, &["+OK", ":2"], "ok"),
         (write(), 2, &["+OK", ":1"], "unknown"),
@@ -255,6 +342,7 @@ async fn a_conditional_put_is_a_mismatch_only_if_the_condition_was_false() {
         (s3_error(404, "NoSuchKey"), "failed mismatch"),
         (s3_error(404, "NoSuchBucket"), "failed refused"),
         (s3_error(409, "ConditionalRequestConflict"), "failed conflict"),
+        (s3_error(409, "OperationAborted"), "unknown"),
         (s3_error(500, "InternalError"), "unknown"),
         (s3_error(503, "SlowDown"), "unknown"),
     ] {

@@ -1,0 +1,64 @@
+//! Records the keys that a server drops by design during a run, such as by eviction, so that the
+//! checker does not take them for lost writes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use squall_checker::check::DROPPED_KEYS;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::client_pool::ClientPool;
+use crate::systems::{DroppedKeyCount, Member, System};
+
+/// A restart resets a server's count, so the count is read during the run too.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Polls every node until [`DroppedKeyWatch::finish`].
+pub(super) struct DroppedKeyWatch {
+    stop: watch::Sender<bool>,
+    tasks: JoinSet<()>,
+}
+
+impl DroppedKeyWatch {
+    /// Call this before the clients start.
+    pub(super) async fn start(
+        pool: &ClientPool,
+        system: &Arc<dyn System>,
+        nodes: &[Member],
+    ) -> DroppedKeyWatch {
+        let (stop, mut tasks) = (watch::Sender::new(false), JoinSet::new());
+        for node in nodes {
+            let mut since_ns = pool.clock.now_ns();
+            let Some(first) = system.count_dropped_keys(node) else { continue };
+            let mut last = first.await.and_then(|count| count.total);
+            let (system, node, mut stop) = (Arc::clone(system), node.clone(), stop.subscribe());
+            let (history, clock) = (pool.history.clone(), pool.clock.clone());
+            tasks.spawn(async move {
+                let mut is_last = false;
+                while !is_last {
+                    is_last = tokio::time::timeout(POLL_INTERVAL, stop.changed()).await.is_ok();
+                    let asked_ns = clock.now_ns();
+                    let Some(count) = system.count_dropped_keys(&node) else { return };
+                    let Some(DroppedKeyCount { cause, total }) = count.await else { continue };
+                    let keys = total.map(|it| it.checked_sub(last.unwrap_or(0)).unwrap_or(it));
+                    if keys != Some(0) {
+                        let keys = keys.unwrap_or(0);
+                        let event = json!({ "node": node.id, "cause": cause, "keys": keys, "since_ns": since_ns });
+                        history.record_info(DROPPED_KEYS.into(), event);
+                    }
+                    is_last |= total.is_none();
+                    (last, since_ns) = (total, asked_ns);
+                }
+            });
+        }
+        DroppedKeyWatch { stop, tasks }
+    }
+
+    /// Polls once more. Call this after the last read.
+    pub(super) async fn finish(self) {
+        self.stop.send_replace(true);
+        self.tasks.join_all().await;
+    }
+}

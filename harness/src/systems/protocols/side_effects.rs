@@ -1,0 +1,86 @@
+//! The ways in which a live run can harm the other users of a server.
+
+use serde::{Deserialize, Serialize};
+
+use super::error::ProtocolError;
+
+/// A kind of harm that a live run refuses to risk, unless `--allow` names it.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, strum::Display,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub(crate) enum SideEffect {
+    Replication,
+    Eviction,
+    Connections,
+    Retention,
+}
+
+/// What a live run demands of its servers, and what it may do to them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LiveTerms {
+    /// The most connections that the run keeps open to one server.
+    pub(crate) connections: u32,
+    pub(crate) operations: u64,
+    pub(crate) has_faults: bool,
+    pub(crate) allowed: Vec<SideEffect>,
+}
+
+impl LiveTerms {
+    pub(super) fn allows(&self, effect: SideEffect) -> bool {
+        self.allowed.contains(&effect)
+    }
+
+    /// Returns the refusal of a run that would have `effect`, unless the user allows it.
+    pub(super) fn refuse(
+        &self,
+        effect: SideEffect,
+        cause: String,
+        remedy: &str,
+    ) -> Option<ProtocolError> {
+        let fix = format!("{remedy}; to go on knowingly, add `--allow {effect}`");
+        (!self.allows(effect)).then(|| ProtocolError::misconfigured(cause, fix))
+    }
+
+    pub(super) fn refuse_connections(&self, but: &str) -> Option<ProtocolError> {
+        self.refuse(
+            SideEffect::Connections,
+            format!("the run needs {} connections, but {but}", self.connections),
+            "raise the limit, or run one workload with fewer clients, as in `--workload register \
+             --clients 3`",
+        )
+    }
+}
+
+/// A limit on the connections to a server.
+pub(super) struct ConnectionLimit {
+    /// The name of the setting.
+    pub(super) name: String,
+    pub(super) limit: u64,
+    /// The open connections, including the one that asked.
+    pub(super) n_open: u64,
+}
+
+impl ConnectionLimit {
+    /// Refuses a run that would leave less than a tenth of the limit free.
+    pub(super) fn check(&self, terms: &LiveTerms) -> Result<(), ProtocolError> {
+        let ConnectionLimit { name, limit, n_open } = self;
+        let (n_free, reserve) =
+            (limit.saturating_sub(n_open.saturating_sub(1)), limit.div_ceil(10));
+        let is_tight = n_free < u64::from(terms.connections) + reserve;
+        let but = format!(
+            "{name} leaves {n_free} of {limit} free, and {reserve} must stay free for others"
+        );
+        terms.refuse_connections(&but).filter(|_| is_tight).map_or(Ok(()), Err)
+    }
+}
+
+/// A server's count of the keys that it has dropped by design, such as by eviction.
+#[derive(Debug, Clone, Copy)]
+pub struct DroppedKeyCount {
+    /// The cause, as the history names it.
+    pub(crate) cause: &'static str,
+    /// The count since the server started, or `None` if the server does not tell.
+    pub(crate) total: Option<u64>,
+}
