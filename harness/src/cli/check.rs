@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use squall_checker::check::{
-    ModelChoiceSource, NodeTraceAvailability, check_interpretations_at_level,
+    CheckOptions, ModelChoiceSource, NodeTraceAvailability, check_interpretations_at_level,
     check_transaction_file, check_with_external_model, uses_isolation_checker,
 };
 use squall_checker::history::History;
+use squall_checker::trace::NodeTraces;
+use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
 use super::interrupt::InterruptHandler;
@@ -150,21 +152,7 @@ pub(super) fn check_and_print_verdict(
     command_run: ReportingSubcommand,
 ) -> Result<u8> {
     let command = check_args.model_program.as_deref();
-    // Only an HTML report, a proof and a model program need the operations' full contents.
-    let is_outlined = input.run_dir().is_none()
-        && outputs.report.is_none()
-        && outputs.proof.is_none()
-        && command.is_none();
-    let is_verbatim = command.is_some();
-    let history_args =
-        &HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
-    let contents =
-        history_file::read_history_or_transactions(&input.history_path(), history_args, |file| {
-            is_outlined && uses_isolation_checker(file, check_args.model)
-        })?;
-    if let (HistoryFileContents::History(read), Some(_)) = (&contents, &outputs.proof) {
-        history_file::ensure_history_is_exportable(&read.main.history, "a proof")?;
-    }
+    let contents = read_input(input, history_args, check_args, outputs)?;
     // A run handles signals itself.
     let interrupt =
         (command_run != ReportingSubcommand::Run).then(InterruptHandler::install).transpose()?;
@@ -189,30 +177,8 @@ pub(super) fn check_and_print_verdict(
             || command_run != (ReportingSubcommand::Check { numbers: false }),
         pictures: is_stored || outputs.picture.is_some(),
     };
-    let run_checker = || match contents {
-        HistoryFileContents::Transactions(file) => {
-            let (result, history) = check_transaction_file(*file, &check_args, level);
-            let numbers = RunStats::from_history(&history, extent.latencies);
-            (Report::from_check_result(&history, extent, result, numbers), history, None)
-        }
-        HistoryFileContents::History(interpretations) => {
-            let history = &interpretations.main.history;
-            let node_traces = input.run_dir().map(|dir| read_traces(dir, history));
-            let traces = node_traces
-                .as_ref()
-                .map_or(NodeTraceAvailability::Missing, NodeTraceAvailability::AtHand);
-            let report = Report::from_check(history, extent, || match &mut program {
-                Some(model) => {
-                    check_with_external_model(&interpretations, traces, model, &check_args.options)
-                }
-                None => {
-                    check_interpretations_at_level(&interpretations, traces, &check_args, level)
-                }
-            });
-            let report = report.with_ignored_fields(interpretations.ignored_fields());
-            (report, interpretations.main.history, node_traces)
-        }
-    };
+    let run_checker =
+        || check_contents(contents, input, (&check_args, level), program.as_mut(), extent);
     let (mut report, history, node_traces) = match &interrupt {
         Some(interrupt) => interrupt.run_interruptible(run_checker),
         None => run_checker(),
@@ -222,19 +188,7 @@ pub(super) fn check_and_print_verdict(
     let history = &history;
     add_budget_note(&mut report, &deadline);
     let ended_early = interrupt.as_ref().is_some_and(InterruptHandler::was_stop_requested)
-        && report
-            .judgement
-            .examination
-            .objects
-            .iter()
-            .any(|object| object.verdict() == Verdict::Unknown);
-    if ended_early {
-        report.judgement.interrupted |= report.judgement.verdict == Verdict::Unknown;
-        report.judgement.notes.push(
-            "the check was interrupted; keys that were still undecided are reported as unknown"
-                .into(),
-        );
-    }
+        && note_undecided_keys(&mut report);
     report.judgement.notes.extend(input.run_dir().and_then(note_if_server_is_child_process));
     report_inferred_model(history, &report);
     // Keep the stored verdict: it may be more complete, and it depends on no external model
@@ -277,6 +231,76 @@ pub(super) fn check_and_print_verdict(
         save_binary_history(dir, history);
     }
     Ok(report.exit_code())
+}
+
+/// Reads as much of the history as the check and its outputs need.
+fn read_input(
+    input: &CheckInput,
+    history_args: &HistoryArgs,
+    check_args: &CheckerArgs,
+    outputs: &CheckOutputArgs,
+) -> Result<HistoryFileContents> {
+    let is_verbatim = check_args.model_program.is_some();
+    // Only an HTML report, a proof and a model program need the operations' full contents.
+    let is_outlined = input.run_dir().is_none()
+        && outputs.report.is_none()
+        && outputs.proof.is_none()
+        && !is_verbatim;
+    let history_args =
+        &HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
+    let contents =
+        history_file::read_history_or_transactions(&input.history_path(), history_args, |file| {
+            is_outlined && uses_isolation_checker(file, check_args.model)
+        })?;
+    if let (HistoryFileContents::History(read), Some(_)) = (&contents, &outputs.proof) {
+        history_file::ensure_history_is_exportable(&read.main.history, "a proof")?;
+    }
+    Ok(contents)
+}
+
+/// Runs the checker. Also returns the history and the nodes' traces, for the pages and proofs.
+fn check_contents(
+    contents: HistoryFileContents,
+    input: &CheckInput,
+    (check_args, level): (&CheckOptions<'_>, Option<IsolationLevel>),
+    program: Option<&mut ModelProgram<'_>>,
+    extent: ReportSections,
+) -> (Report, History, Option<NodeTraces>) {
+    match contents {
+        HistoryFileContents::Transactions(file) => {
+            let (result, history) = check_transaction_file(*file, check_args, level);
+            let numbers = RunStats::from_history(&history, extent.latencies);
+            (Report::from_check_result(&history, extent, result, numbers), history, None)
+        }
+        HistoryFileContents::History(interpretations) => {
+            let history = &interpretations.main.history;
+            let node_traces = input.run_dir().map(|dir| read_traces(dir, history));
+            let traces = node_traces
+                .as_ref()
+                .map_or(NodeTraceAvailability::Missing, NodeTraceAvailability::AtHand);
+            let report = Report::from_check(history, extent, || match program {
+                Some(model) => {
+                    check_with_external_model(&interpretations, traces, model, &check_args.options)
+                }
+                None => check_interpretations_at_level(&interpretations, traces, check_args, level),
+            });
+            let report = report.with_ignored_fields(interpretations.ignored_fields());
+            (report, interpretations.main.history, node_traces)
+        }
+    }
+}
+
+/// Notes the keys that an interruption left undecided, and returns whether there are any.
+fn note_undecided_keys(report: &mut Report) -> bool {
+    let judgement = &mut report.judgement;
+    let has_any = judgement.examination.objects.iter().any(|it| it.verdict() == Verdict::Unknown);
+    if has_any {
+        judgement.interrupted |= judgement.verdict == Verdict::Unknown;
+        let note =
+            "the check was interrupted; keys that were still undecided are reported as unknown";
+        judgement.notes.push(note.into());
+    }
+    has_any
 }
 
 /// Adds a note to the report if the check ran out of time. The note is omitted if every isolation

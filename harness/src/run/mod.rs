@@ -205,13 +205,8 @@ async fn execute_and_record(
     stop_run_on_full_disk(&run_dir, stop_signal.clone());
     let stall = StallMeter::start(history.clone())
         .context("cannot start the thread that detects stalls of the harness")?;
-    let clocks = match plan.has_clock_faults() {
-        true => Some(
-            NodeClocks::create(&plan.node_names(), plan.seed)
-                .context("cannot set up adjustable clocks for the nodes")?,
-        ),
-        false => None,
-    };
+    let clocks = plan.has_clock_faults().then(|| NodeClocks::create(&plan.node_names(), plan.seed));
+    let clocks = clocks.transpose().context("cannot set up adjustable clocks for the nodes")?;
     // If there is no fault disk to hold an fsync, the built-in nodes wait at a gate just before it.
     let gate = (plan.needs_gates() || (plan.has_fsync_triggers() && disks.is_none()))
         .then_some(gate::GATE_SOCKET);
@@ -224,38 +219,10 @@ async fn execute_and_record(
         history.clone(),
         clock.clone(),
     )?;
-    cluster.set_roles(plan.system.roles());
-    if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
-        cluster.set_versions(upgrade.initial_node_versions(&plan)?);
-    }
-    if let SystemPlan::ClusterFile(settings) = &plan.system
-        && let Some(log) = &settings.cluster.log
-    {
-        let rules = log
-            .compile_rules()
-            .map_err(|why| anyhow!(why))
-            .context("cannot read the `[log]` table of the cluster file")?;
-        let alarm =
-            freeze_ms.map(|_| forbidden_log_line_callback(history.clone(), stop_signal.clone()));
-        cluster.scan_logs(rules, settings.cluster.setup.is_none(), alarm);
-    }
-    let events = Arc::new(TriggerWatcher::default());
-    if gate.is_some() {
-        for member in cluster.nodes() {
-            gate::listen_for_trace_events(&member.id, cluster.node_dir(&member.id), &events)?;
-        }
-    }
-    if plan.has_fsync_triggers() {
-        for member in cluster.nodes() {
-            if let Some(disk) = cluster.disk(&member.id) {
-                held_fsync::install_disk_hook(&member.id, disk, &events, plan.has_crash_points());
-            }
-        }
-    }
-    if plan.has_packet_triggers() {
-        held_packet::install_packet_hook(&network, &events)
-            .context("cannot set up the triggers that inject a fault when a node sends a packet")?;
-    }
+    let alarm =
+        freeze_ms.map(|_| forbidden_log_line_callback(history.clone(), stop_signal.clone()));
+    configure_cluster(&cluster, &plan, &run_dir, alarm)?;
+    let events = install_triggers(&plan, &cluster, &network, gate.is_some())?;
     stop_run_on_failure(
         cluster.subscribe_to_harness_failure(),
         stop_signal.clone(),
@@ -288,10 +255,72 @@ async fn execute_and_record(
         file_baseline: OnceLock::new(),
     };
 
+    let ended = run_and_stop(run).await;
+    if let Some(online) = online {
+        online.finish();
+    }
+    if let Some(trace_watch) = trace_watch {
+        trace_watch.stop();
+    }
+    close_history(recorder, ended).await
+}
+
+/// Gives the cluster its roles, the versions of an upgrade, and the rules for its logs.
+fn configure_cluster(
+    cluster: &NodeCluster,
+    plan: &RunPlan,
+    run_dir: &RunDirectory,
+    alarm: Option<ForbiddenLineCallback>,
+) -> Result<()> {
+    cluster.set_roles(plan.system.roles());
+    if let Some(upgrade) = RollingUpgrade::from_run_dir(run_dir)? {
+        cluster.set_versions(upgrade.initial_node_versions(plan)?);
+    }
+    if let SystemPlan::ClusterFile(settings) = &plan.system
+        && let Some(log) = &settings.cluster.log
+    {
+        let rules = log
+            .compile_rules()
+            .map_err(|why| anyhow!(why))
+            .context("cannot read the `[log]` table of the cluster file")?;
+        cluster.scan_logs(rules, settings.cluster.setup.is_none(), alarm);
+    }
+    Ok(())
+}
+
+/// Watches for the events that trigger the plan's faults.
+fn install_triggers(
+    plan: &RunPlan,
+    cluster: &NodeCluster,
+    network: &Arc<RunNetwork>,
+    has_gate: bool,
+) -> Result<Arc<TriggerWatcher>> {
+    let events = Arc::new(TriggerWatcher::default());
+    if has_gate {
+        for member in cluster.nodes() {
+            gate::listen_for_trace_events(&member.id, cluster.node_dir(&member.id), &events)?;
+        }
+    }
+    if plan.has_fsync_triggers() {
+        for member in cluster.nodes() {
+            if let Some(disk) = cluster.disk(&member.id) {
+                held_fsync::install_disk_hook(&member.id, disk, &events, plan.has_crash_points());
+            }
+        }
+    }
+    if plan.has_packet_triggers() {
+        held_packet::install_packet_hook(network, &events)
+            .context("cannot set up the triggers that inject a fault when a node sends a packet")?;
+    }
+    Ok(events)
+}
+
+/// Runs the phases, and then stops the nodes and everything that observes them.
+async fn run_and_stop(run: SandboxedRun) -> Result<(), RunStopReason> {
     let ended = run.run_phases().await;
     run.cluster.stop_all().await;
     if let Some(Some(before)) = run.file_baseline.into_inner() {
-        before.record_changes(&history).await;
+        before.record_changes(&run.pool.history).await;
     }
     if let Err(error) = run.network.stop_capture() {
         tracing::warn!(%error, "some packets were not captured");
@@ -300,6 +329,11 @@ async fn execute_and_record(
     // Best effort: the nodes' data directories have the same contents, so a leftover is only a
     // duplicate.
     let _ = std::fs::remove_dir_all(run.dir.disks_dir());
+    ended
+}
+
+/// Records why the run ended, and closes its history.
+async fn close_history(recorder: Recorder, ended: Result<(), RunStopReason>) -> Result<()> {
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
         Err(RunStopReason::Interrupted) => (EndReason::Interrupted, None),
@@ -309,19 +343,12 @@ async fn execute_and_record(
         }
         Err(RunStopReason::HarnessError(why)) => (EndReason::HarnessError, Some(why)),
     };
-    if let Some(online) = online {
-        online.finish();
-    }
-    if let Some(trace_watch) = trace_watch {
-        trace_watch.stop();
-    }
     info!(?reason, ?detail, "end");
-    history.record_finding(HarnessObservation::End { reason, detail });
+    recorder.handle().record_finding(HarnessObservation::End { reason, detail });
     let recorded = tasks::run_blocking(move || recorder.close())
         .await
         .context("cannot close the history file")?;
-    recorded.context("cannot write the history file")?;
-    Ok(())
+    recorded.map(drop).context("cannot write the history file")
 }
 
 /// Returns the callback for when a node logs a line that must never appear in its log. The callback

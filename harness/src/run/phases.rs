@@ -99,18 +99,7 @@ impl SandboxedRun {
         if self.self_test_only {
             return self.pool.await_unless_run_stops(self.run_client_self_test()).await?;
         }
-        self.pool
-            .await_unless_run_stops(clock_watch::check_clock_faults_reach_nodes(
-                &self.cluster,
-                &self.pool.history,
-            ))
-            .await?;
-        if self.pool.plan.needs_disks() {
-            let capture = FileBaseline::hash_current_files(&self.cluster, &self.dir);
-            // Cannot fail: the baseline is set only once per run.
-            let _ = self.file_baseline.set(self.pool.await_unless_run_stops(capture).await?);
-        }
-        self.save_server_program_info();
+        self.observe_started_cluster().await?;
         let activity = ClientActivity::new(self.pool.plan.workload.clients());
         let serving = self.members_serving_clients();
         let mut feeds = FeedTasks::start(&self.pool.plan, &self.dir, &serving, &self.pool.history)
@@ -142,52 +131,19 @@ impl SandboxedRun {
             custom_faults.map(Arc::new),
         );
 
-        let mut read_timeout = Duration::ZERO;
-        let recovered = match self.run_fault_phase(&load, &activity, &faults, &service).await {
-            // Do not heal, so that the user can inspect the state that caused the violation.
-            Err(stop @ RunStopReason::Violation(_)) => Err(stop),
-            fault_result => {
-                // Heal even after an early stop: a remaining partition or pause would hang the last
-                // operations and the shutdown.
-                let healed = match faults.heal_all().await {
-                    Ok(()) if !self.pool.plan.schedule.is_empty() => {
-                        faults.check_no_leftovers().await
-                    }
-                    healed => healed,
-                };
-                match fault_result
-                    .and(healed.map_err(|error| RunStopReason::HarnessError(format!("{error:#}"))))
-                {
-                    Ok(()) => {
-                        let recovery = self.run_recovery_phase(&load, &activity, &service);
-                        let recovered = self.await_or_give_up_after_crash(recovery).await;
-                        recovered
-                            .unwrap_or(Ok(UNREADY_READ_TIMEOUT))
-                            .map(|timeout| read_timeout = timeout)
-                    }
-                    stopped => stopped,
-                }
-            }
-        };
+        let recovered = self.inject_and_recover(&load, &activity, &faults, &service).await;
         load.stop();
         drop(leaders);
-        let mut frozen = self.freeze_nodes_if_violation(&recovered, &faults).await;
+        let mut frozen =
+            self.freeze_nodes_if_violation(&recovered.clone().map(drop), &faults).await;
         let keys = self.pool.join_load(load).await;
-        let finished = match recovered {
-            Ok(()) => {
-                feeds.start_draining();
-                match self
-                    .await_or_give_up_after_crash(self.run_final_reads(&keys, read_timeout))
-                    .await
-                {
-                    None | Some(Ok(())) => {
-                        self.pool.await_unless_run_stops(feeds.wait_until_drained()).await
-                    }
-                    Some(stopped) => stopped,
-                }
-            }
-            stopped => stopped,
+        let finished = async {
+            let reads = self.run_final_reads(&keys, recovered?);
+            feeds.start_draining();
+            self.await_or_give_up_after_crash(reads).await.unwrap_or(Ok(()))?;
+            self.pool.await_unless_run_stops(feeds.wait_until_drained()).await
         };
+        let finished = finished.await;
         dropped_keys.finish().await;
         progress.abort();
         if let Some(health) = health {
@@ -203,6 +159,47 @@ impl SandboxedRun {
             self.keep_frozen_for_inspection(why, nodes).await;
         }
         ended
+    }
+
+    /// Records what must be known about the nodes before the first operation.
+    async fn observe_started_cluster(&self) -> Result<(), RunStopReason> {
+        self.pool
+            .await_unless_run_stops(clock_watch::check_clock_faults_reach_nodes(
+                &self.cluster,
+                &self.pool.history,
+            ))
+            .await?;
+        if self.pool.plan.needs_disks() {
+            let capture = FileBaseline::hash_current_files(&self.cluster, &self.dir);
+            // Cannot fail: the baseline is set only once per run.
+            let _ = self.file_baseline.set(self.pool.await_unless_run_stops(capture).await?);
+        }
+        self.save_server_program_info();
+        Ok(())
+    }
+
+    /// Runs the fault phase, heals, and waits for recovery. Returns the timeout of the final reads.
+    async fn inject_and_recover(
+        &self,
+        load: &RunningLoad,
+        activity: &ClientActivity,
+        faults: &Arc<FaultEngine>,
+        service: &ServiceWatch,
+    ) -> Result<Duration, RunStopReason> {
+        let injected = self.run_fault_phase(load, activity, faults, service).await;
+        // Do not heal, so that the user can inspect the state that caused the violation.
+        if let Err(stop @ RunStopReason::Violation(_)) = injected {
+            return Err(stop);
+        }
+        // Heal even after an early stop: a remaining partition or pause would hang the last
+        // operations and the shutdown.
+        let healed = match faults.heal_all().await {
+            Ok(()) if !self.pool.plan.schedule.is_empty() => faults.check_no_leftovers().await,
+            healed => healed,
+        };
+        injected.and(healed.map_err(|error| RunStopReason::HarnessError(format!("{error:#}"))))?;
+        let recovery = self.run_recovery_phase(load, activity, service);
+        self.await_or_give_up_after_crash(recovery).await.unwrap_or(Ok(UNREADY_READ_TIMEOUT))
     }
 
     /// Waits for `work` to finish. If a node crashes, `work` gets only a grace period, after which

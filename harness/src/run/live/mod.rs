@@ -15,9 +15,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use squall_checker::history::mark::{EndReason, HarnessObservation};
+use squall_checker::history::mark::HarnessObservation;
 use tokio::time::Instant;
-use tracing::info;
 
 use self::faults::LiveNemesis;
 use self::ledger::{FaultLedger, LockHolder, NodeLocks};
@@ -39,7 +38,6 @@ use crate::report::formatting::plural;
 use crate::results::RunDirectory;
 use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultStep};
 use crate::systems::{Member, System, SystemPlan};
-use crate::tasks;
 
 /// Timeout for the nodes to become ready at the start of the run.
 const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -196,23 +194,8 @@ async fn run_and_record(
     };
     let run = LiveRun { pool, system, members, faults };
     let ended = run.run_phases(&run_dir).await;
-    let ClientPool { stall, history, .. } = run.pool;
-    stall.stop();
-    let (reason, detail) = match ended {
-        Ok(()) => (EndReason::Complete, None),
-        Err(RunStopReason::Interrupted) => (EndReason::Interrupted, None),
-        Err(RunStopReason::Violation(what)) => (EndReason::Violation, Some(what)),
-        Err(RunStopReason::RecordingFailed(why) | RunStopReason::HarnessError(why)) => {
-            (EndReason::HarnessError, Some(why))
-        }
-    };
-    info!(?reason, ?detail, "end");
-    history.record_finding(HarnessObservation::End { reason, detail });
-    let recorded = tasks::run_blocking(move || recorder.close())
-        .await
-        .context("cannot close the history file")?;
-    recorded.context("cannot write the history file")?;
-    Ok(())
+    run.pool.stall.stop();
+    super::close_history(recorder, ended).await
 }
 
 /// A test run against an existing cluster.
