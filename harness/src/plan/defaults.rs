@@ -50,11 +50,17 @@ impl RunPlan {
         if is_omitted("lasting_keys") && is_omitted("version") {
             self.lasting_keys = LASTING_KEYS_DEFAULT;
         }
-        let (seed, workload) = (self.seed, self.workload.name());
-        let has_seed =
-            |path: &str| document.pointer(&format!("/workload/{workload}/{path}")).is_some();
-        if !has_seed("seed") && !has_seed("load/seed") {
-            self.workload.set_seed(seed);
+        let has_seed = |path: String| {
+            let mut tables =
+                document.pointer(&path).and_then(Value::as_object).into_iter().flatten();
+            tables.any(|(_, it)| it.pointer("/seed").or(it.pointer("/load/seed")).is_some())
+        };
+        match &mut self.workload {
+            RunWorkload::Mixed(mixed) => {
+                mixed.set_seed(self.seed, |part| has_seed(format!("/workload/mixed/{part}")))
+            }
+            single if !has_seed("/workload".into()) => single.set_seed(self.seed),
+            _ => {}
         }
         if let SystemPlan::Quorum(settings) = &mut self.system {
             let is_omitted =
@@ -140,6 +146,15 @@ fault = { kill = { target = "majority" } }
         );
         assert_eq!((plan.workload.name(), plan.timing.storm_ms), ("set", 9_000));
         assert_eq!(plan.timing.warm_up_ms, RunTiming::default().warm_up_ms);
+    }
+
+    #[test]
+    fn each_part_of_a_mixed_workload_keeps_the_seed_that_it_has() {
+        let parts = "register = {}\n[[workload.mixed]]\nset = { seed = 102 }";
+        let plan =
+            RunPlan::from_toml(&format!("{MINIMAL_PLAN}[[workload.mixed]]\n{parts}")).unwrap();
+        let seeds = plan.workload.component_workloads().into_iter().map(|it| it.options().seed);
+        assert_eq!(Vec::from_iter(seeds), [7, 102]);
     }
 
     #[test]

@@ -67,15 +67,15 @@ pub(super) fn validate_feeds(plan: &RunPlan) -> Result<(), String> {
     if plan.feeds > FEEDS_MAX {
         return Err(format!("`feeds` is {}, but the maximum is {FEEDS_MAX}", plan.feeds));
     }
-    let has_client = match &plan.system {
-        SystemPlan::ClusterFile(settings) => {
-            settings.cluster.feed_command().is_some()
-                && !settings.cluster.describes_existing_cluster()
+    match &plan.system {
+        SystemPlan::ClusterFile(file) if file.cluster.describes_existing_cluster() => {
+            return Err(
+                "change feeds need a cluster that Squall starts; this one is already running"
+                    .into(),
+            );
         }
-        _ => false,
-    };
-    if has_client {
-        return Ok(());
+        SystemPlan::ClusterFile(file) if file.cluster.feed_command().is_some() => return Ok(()),
+        _ => {}
     }
     Err(format!(
         "`{}` does not support change feeds, which need a cluster file with a client program \

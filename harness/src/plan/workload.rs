@@ -228,7 +228,7 @@ impl RunWorkload {
     /// Sets the seed from which the clients' operations are generated.
     pub(crate) fn set_seed(&mut self, seed: u64) {
         match self {
-            RunWorkload::Mixed(mixed) => mixed.set_seed(seed),
+            RunWorkload::Mixed(mixed) => mixed.set_seed(seed, |_| false),
             single => single.options_mut().seed = seed,
         }
     }

@@ -84,7 +84,7 @@ impl MixedWorkload {
         let pinned = workload_with_pinned_clients(system, &parts, rate);
         let mut mixed =
             MixedWorkload(parts.into_iter().map(MixedPart::from).chain(pinned).collect());
-        mixed.set_seed(seed);
+        mixed.set_seed(seed, |_| false);
         mixed
     }
 }

@@ -159,9 +159,10 @@ impl MixedWorkload {
         &mut self.0[0].workload
     }
 
-    /// Gives the first workload `seed`, and each of the others a seed derived from it.
-    pub(super) fn set_seed(&mut self, seed: u64) {
-        for (number, part) in (0..).zip(&mut self.0) {
+    /// Gives the first workload `seed`, and each of the others a seed derived from it. The parts
+    /// whose number `is_kept` keep theirs.
+    pub(super) fn set_seed(&mut self, seed: u64, is_kept: impl Fn(u64) -> bool) {
+        for (number, part) in (0..).zip(&mut self.0).filter(|it| !is_kept(it.0)) {
             let part_seed = if number == 0 { seed } else { seed_for_run(seed, number) };
             part.workload.options_mut().seed = part_seed;
         }
