@@ -123,6 +123,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "serde",
             "serde_json",
             "sha2",
+            "shlex",
             "strsim",
             "strum",
             "tar",

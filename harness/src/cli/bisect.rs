@@ -31,12 +31,13 @@ pub(super) struct BisectArgs {
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     bad: String,
 
-    /// Shell command that builds the store; it runs in a separate Git worktree
+    /// Shell command that builds the store; it runs in a separate Git worktree. A script needs none
     #[arg(long, value_name = "COMMAND")]
-    build: String,
+    build: Option<String>,
 
     /// Path of the built binary, relative to the worktree [default: the newest of bin/etcd,
-    /// target/release/squall and target/debug/squall]
+    /// target/release/squall and target/debug/squall; otherwise the files that the cluster file starts
+    /// from its own directory]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
 
@@ -93,7 +94,7 @@ pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
         repository: args.repository.clone(),
         good: args.good.clone(),
         bad: args.bad.clone(),
-        build: args.build.clone(),
+        build: args.build.clone().unwrap_or_default(),
         program: args.program.clone(),
         out_dir: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
     };

@@ -12,16 +12,16 @@ use crate::campaign::compare::{
 };
 use crate::campaign::expected_duration;
 use crate::exit::{self, usage};
-use crate::options::plan::{parse_run_args, parse_setting, plan_from_args};
-use crate::options::program::{self, ProgramArgs};
+use crate::options::plan::parse_setting;
+use crate::options::program::ProgramArgs;
+use crate::options::run_options::RunOptions;
 use crate::parse::duration::parse_time_ms;
 use crate::plan::schedule::profiles;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::seed::random_seed;
-use crate::systems::SystemPlan;
-use crate::systems::cluster_file::ClusterFile;
 use crate::systems::quorum::VersionSchemeOption;
+use crate::systems::{BUILT_IN_HEADING, SystemPlan};
 
 /// Arguments of `squall compare`.
 #[derive(Debug, clap::Args)]
@@ -48,23 +48,24 @@ pub(super) struct CompareArgs {
     sql: Vec<(String, String)>,
 
     /// For the `quorum` store: number of replicas of each key [default: 3]
-    #[arg(long, value_name = "NUM")]
+    #[arg(long, help_heading = BUILT_IN_HEADING, value_name = "NUM")]
     n: Option<u32>,
 
     /// For the `quorum` store: number of replies that a read waits for, as a number or a range
     /// [default: 1..N]
-    #[arg(long, value_name = "RANGE", value_parser = parse_range)]
+    #[arg(long, help_heading = BUILT_IN_HEADING, value_name = "RANGE", value_parser = parse_range)]
     r: Option<QuorumSizeRange>,
 
     /// For the `quorum` store: number of acknowledgements that a write waits for, as a number or a
     /// range [default: 1..N]
-    #[arg(long, value_name = "RANGE", value_parser = parse_range)]
+    #[arg(long, help_heading = BUILT_IN_HEADING, value_name = "RANGE", value_parser = parse_range)]
     w: Option<QuorumSizeRange>,
 
     /// For the `quorum` store: whether reads write the value back to a quorum before they return;
     /// `on,off` compares both
     #[arg(
         long,
+        help_heading = BUILT_IN_HEADING,
         value_name = "on|off",
         value_delimiter = ',',
         default_value = "on",
@@ -80,6 +81,7 @@ pub(super) struct CompareArgs {
     /// as a comma-separated list to compare, such as `quorum,wall-clock`
     #[arg(
         long,
+        help_heading = BUILT_IN_HEADING,
         value_name = "SCHEMES",
         value_delimiter = ',',
         default_value = "quorum",
@@ -89,9 +91,14 @@ pub(super) struct CompareArgs {
 
     /// Faults to test each configuration under, as a comma-separated list. Each item is a fault
     /// profile, or fault kinds joined by `+`, and gets its own table row [default: `none,storm`;
-    /// for a cluster file with `[settings]` or default faults, `none` and the faults of `squall run`]
+    /// for a cluster file with `[settings]`, `survives` or default faults, `none` and the faults of
+    /// `squall run`]
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     profiles: Vec<String>,
+
+    /// Faults for one table row, as for `squall run`; repeat the option for more rows
+    #[arg(long, value_name = "KINDS")]
+    faults: Vec<String>,
 
     /// Also run each configuration without a rate limit at these client counts, such as
     /// `4,8,16,32,64`. With five or more counts, the report shows how throughput scales
@@ -118,7 +125,7 @@ pub(super) struct CompareArgs {
     /// Number of runs of each configuration under each set of faults
     #[
         arg(
-            long, value_name = "NUM", default_value_t = 3,
+            long, visible_alias = "runs", value_name = "NUM", default_value_t = 3,
             value_parser = clap::value_parser!(u32).range(1..=1_000)
         )
     ]
@@ -146,7 +153,7 @@ pub(super) struct CompareArgs {
     keep_runs: bool,
 
     /// Directory for the HTML report and the tables [default: results/compare-SEED]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
@@ -215,31 +222,41 @@ pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
 }
 
 /// Decides the configurations, the faults and the length of the runs.
-fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
+pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
     let mut configurations = variants_from_args(args)?;
-    for configuration in &mut configurations {
-        configuration.args.extend(args.workload.iter().map(|name| format!("--workload={name}")));
-        configuration
-            .args
-            .extend(args.sql.iter().map(|(name, value)| format!("--sql={name}={value}")));
+    for ComparedConfiguration { name, run } in &mut configurations {
+        let test = &mut run.test;
+        let shared = [
+            (test.time.is_some(), "--time"),
+            (test.faults.is_some(), "--faults"),
+            (test.seed.is_some(), "--seed"),
+            (test.workload.is_some() && args.workload.is_some(), "--workload"),
+        ];
+        if let Some((_, flag)) = shared.iter().find(|it| it.0) {
+            return Err(usage(
+                format!("the configuration `{name}` has `{flag}`, which all configurations share"),
+                format!("pass `{flag}` to `squall compare` itself, outside the quotes"),
+            ));
+        }
+        test.workload = test.workload.take().or(args.workload.clone());
+        test.sql.extend(args.sql.iter().cloned());
     }
-    let files = configurations.iter().map(|it| parse_run_args(&it.args)?.plan.cluster_file());
+    let files =
+        configurations.iter().map(|it| Ok(it.run.test.read_cluster_file()?.map(|it| it.cluster)));
     // Empty unless every configuration is a cluster file.
-    let files = files.collect::<Result<Option<Vec<ClusterFile>>>>()?.unwrap_or_default();
+    let files = files.collect::<Result<Option<Vec<_>>>>()?.unwrap_or_default();
     let compares_settings = files.iter().any(|file| !file.extensions().settings.is_empty());
-    let mut faults: Vec<String> = args.profiles.iter().map(|it| it.replace('+', ",")).collect();
-    if faults.is_empty() {
+    let profiles = args.profiles.iter().map(|it| it.replace('+', ","));
+    let mut faults: Vec<String> = profiles.chain(args.faults.iter().cloned()).collect();
+    let has_default_faults = faults.is_empty();
+    if has_default_faults {
         faults = vec!["none".into(), profiles::DEFAULT.into()];
         if args.live
             || compares_settings
             || files.first().is_some_and(|file| file.usual.faults.is_some())
+            || files.iter().any(|file| !file.extensions().survives.is_empty())
         {
-            let first = parse_run_args(&configurations[0].args)?;
-            if first.upgrade.upgrade_from.is_some() {
-                first.plan.keep_default_faults_at_fixed_times();
-            }
-            first.plan.generate_plan(seed)?;
-            first.plan.faults_spec().clone_into(&mut faults[1]);
+            configurations[0].run.planner()?.faults_spec().clone_into(&mut faults[1]);
             if args.live && files.iter().all(|file| file.fault.is_empty()) {
                 faults.pop();
             }
@@ -252,6 +269,7 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
     let mut options = CompareOptions {
         variants: combine_variants_with_programs(variants, &args.program)?,
         faults,
+        has_default_faults,
         client_counts: args.concurrency.clone(),
         time_ms,
         calm_time_ms: time_ms,
@@ -263,7 +281,7 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
         live_args: args.allow.live_run_args(args.live),
     };
     for variant in &options.variants {
-        let mut plan = plan_from_args(&variant.args)?;
+        let mut plan = variant.run.to_plan()?;
         super::live::validate_live_flag(&plan, args.live)?;
         if args.live {
             super::live::check_servers(&mut plan, &args.allow)?;
@@ -274,6 +292,20 @@ fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
     }
     if !compares_settings {
         options.calm_time_ms = options.time_ms;
+    }
+    if let Some(faults) = options.faults.last().filter(|_| has_default_faults) {
+        for variant in &options.variants {
+            let planner = options.run_options(variant, faults, 0).planner()?;
+            let why = planner
+                .given
+                .test
+                .faults
+                .as_ref()
+                .map(|_| "all configurations get the same faults; `--faults` chooses them");
+            let why = why.filter(|_| planner.usual.test.named_faults().is_none());
+            let plans = planner.first_plans(seed, args.repetitions);
+            planner.describe_untested_claims(&plans, why).inspect(|it| stdout::print_note_once(it));
+        }
     }
     Ok(options)
 }
@@ -337,7 +369,7 @@ fn combine_variants_with_programs(
     variants: Vec<ComparedConfiguration>,
     programs: &[String],
 ) -> Result<Vec<ComparedConfiguration>> {
-    let runs: Vec<_> = variants.iter().map(|variant| variant.args.clone()).collect();
+    let runs: Vec<_> = variants.iter().map(|variant| variant.run.clone()).collect();
     let mut all = Vec::new();
     for program in programs {
         let named = program.split_once('=').filter(|_| !Path::new(program).exists());
@@ -348,7 +380,7 @@ fn combine_variants_with_programs(
             if programs.len() > 1 || named.is_some() {
                 variant.name = format!("{}, {name}", variant.name);
             }
-            variant.args.extend(path.as_deref().map(program::program_arg));
+            variant.run.program.program = path.or(variant.run.program.program);
             all.push(variant);
         }
     }
@@ -363,12 +395,9 @@ fn combine_variants_with_programs(
 /// Measures how many keys move to other nodes when the membership changes. Uses the first variant
 /// that runs the `quorum` store; returns `None` if there is none.
 fn measure_quorum_key_movement(variants: &[ComparedConfiguration]) -> Option<compare::KeyMovement> {
-    let plan = |variant: &ComparedConfiguration| {
-        let run_args = [&variant.args[..], &["--seed=1".to_owned()]].concat();
-        match plan_from_args(&run_args).ok()?.system {
-            SystemPlan::Quorum(settings) => Some(settings),
-            _ => None,
-        }
+    let plan = |variant: &ComparedConfiguration| match variant.run.planner().ok()?.store {
+        SystemPlan::Quorum(settings) => Some(settings),
+        _ => None,
     };
     variants.iter().find_map(plan).and_then(|it| compare::measure_key_movement(it.nodes, it.n))
 }
@@ -381,11 +410,10 @@ fn variants_from_args(args: &CompareArgs) -> Result<Vec<ComparedConfiguration>> 
                 "put these options inside a configuration, such as `\"quorum --r 1 --w 3\"`",
             ));
         }
-        let variant = |text: &String| ComparedConfiguration {
-            name: text.clone(),
-            args: text.split_whitespace().map(str::to_owned).collect(),
+        let variant = |text: &String| {
+            Ok(ComparedConfiguration { name: text.clone(), run: RunOptions::from_line(text)? })
         };
-        return Ok(args.settings.iter().map(variant).collect());
+        return args.settings.iter().map(variant).collect();
     }
     let n = args.n.unwrap_or(3);
     let all = QuorumSizeRange(1, n);
@@ -435,7 +463,10 @@ fn quorum_variant(
         run_args.push("--no-write-back".into());
         name.push_str(" no write-back");
     }
-    ComparedConfiguration { name, args: run_args }
+    ComparedConfiguration {
+        name,
+        run: RunOptions::parse(&run_args).expect("these are options of `run`"),
+    }
 }
 
 #[cfg(test)]
@@ -465,8 +496,7 @@ mod tests {
                 .unwrap()
                 .args;
             for variant in variants_from_args(&args).unwrap() {
-                let run_args = [variant.args, vec!["--seed=1".into()]].concat();
-                assert!(crate::options::plan::plan_from_args(&run_args).is_ok(), "{run_args:?}");
+                assert!(variant.run.to_plan().is_ok(), "{variant:?}");
             }
         }
     }

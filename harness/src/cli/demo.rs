@@ -42,7 +42,7 @@ pub(super) struct DemoArgs {
     recorded: bool,
 
     /// Directory for the demo's files and runs [default: results/demo-NAME]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 }
 

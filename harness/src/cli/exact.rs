@@ -73,10 +73,17 @@ pub(super) fn record_and_check(request: RecordRequest<'_>) -> Result<u8> {
         .map_or(Ok(exit::INTERRUPTED), super::run::check_run_and_print_verdict)
 }
 
+/// Replaces the default rate by one that the emulated machine can sustain.
+pub(super) fn lower_default_rate(plan: &mut RunPlan) {
+    if plan.workload.options().rate == squall_workloads::Options::default().rate {
+        plan.workload.set_rate(DEFAULT_RATE);
+    }
+}
+
 /// Records one execution of a plan, or returns `None` if the user interrupted it. A different
 /// `seed` gives a different execution of the same plan.
 fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirectory>> {
-    let RecordRequest { mut plan, program, faults, out } = request;
+    let RecordRequest { plan, program, faults, out } = request;
     let nodes = plan.system.nodes() + plan.spares;
     if nodes > NODES_MAX {
         return Err(usage(
@@ -85,9 +92,6 @@ fn record_run(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirecto
             ),
             format!("use at most {NODES_MAX} nodes, or remove `--exact`"),
         ));
-    }
-    if plan.workload.options().rate == squall_workloads::Options::default().rate {
-        plan.workload.set_rate(DEFAULT_RATE);
     }
     // Resolve the image here, since the emulated machine has no container engine.
     let default_program =

@@ -18,7 +18,8 @@ use crate::download::limit_downloads_to;
 use crate::exit::{self, usage};
 use crate::options::checking::parse_byte_size;
 use crate::options::plan::{is_cluster_file, parse_setting};
-use crate::options::program::{self, ProgramArgs};
+use crate::options::program::ProgramArgs;
+use crate::options::run_options::RunOptions;
 use crate::parse::database;
 use crate::parse::duration::parse_time_ms;
 use crate::report::formatting::{escape_text, wrap_text};
@@ -46,6 +47,10 @@ pub(super) struct FuzzArgs {
     /// Number of runs to execute in parallel [default: number of CPUs]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
+
+    /// Faults of every run, as for `squall run` [default: each run draws its own]
+    #[arg(long, value_name = "KINDS")]
+    faults: Option<String>,
 
     #[command(flatten)]
     program: ProgramArgs,
@@ -90,7 +95,7 @@ pub(super) struct FuzzArgs {
 
     /// Directory for the results; an interrupted campaign in this directory is resumed [default:
     /// results/fuzz-SEED]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 
     /// `squall run` options to apply to every run: `squall fuzz raft -- --nodes 5`
@@ -112,7 +117,7 @@ pub(super) struct MergeArgs {
 
     /// Directory to write the merged campaign to: its records, its failed runs, and its summary as
     /// text, Markdown, HTML, JSON and JUnit XML
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
@@ -239,18 +244,24 @@ fn parse_size(text: &str) -> Result<u64, String> {
 /// Returns the command-line arguments to append to every run of the campaign. If they name a
 /// program under test, checks that it can be used with each of `systems`.
 fn args_shared_by_all_runs(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
-    let names_program = |arg: &String| arg.split('=').next() == Some("--program");
-    let mut extra = args.with.clone();
-    if args.program.program.is_some() || extra.iter().any(names_program) {
-        let mut program = None;
-        for system in systems {
-            let run_args = std::iter::once(system).chain(&args.with).cloned().collect();
-            program = args.program.programs_for_runs(&[run_args])?.pop().flatten();
-        }
-        extra.extend(program.as_deref().map(program::program_arg));
+    let mut shared = RunOptions::parse_for_job(&args.with)?;
+    if let Some(system) = &shared.test.system {
+        return Err(usage(format!("`{system}` is not an option"), "name the systems before `--`"));
     }
-    extra.extend(fuzz::setting_choices(systems, &args.set, &args.draw)?);
-    Ok(extra)
+    if let Some(faults) = &args.faults
+        && shared.test.faults.replace(faults.clone()).is_some()
+    {
+        return Err(usage("`--faults` is given twice", "remove the one after `--`"));
+    }
+    let mut run = shared.clone();
+    let has_program = args.program.program.is_some() || run.program.program.is_some();
+    for system in systems.iter().filter(|_| has_program) {
+        run.test.system = Some(system.clone());
+        let program = args.program.programs_for_runs(std::slice::from_ref(&run))?.pop().flatten();
+        shared.program.program = program.or(shared.program.program);
+    }
+    shared.test.set.extend(fuzz::setting_choices(systems, &args.set, &args.draw)?);
+    Ok(shared.to_args())
 }
 
 fn resolve_systems(named: &[String], has_program: bool) -> Result<Vec<String>> {

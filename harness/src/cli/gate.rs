@@ -12,7 +12,6 @@ use crate::campaign::gate::{
 };
 use crate::codec;
 use crate::exit::{self, usage};
-use crate::options::plan::read_or_generate_plan;
 use crate::options::program::ProgramArgs;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
@@ -39,7 +38,7 @@ pub(super) struct GateArgs {
 
     /// Directory for the summary and for the runs that violated a guarantee [default:
     /// results/gate-SEED]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
@@ -67,7 +66,6 @@ pub(super) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
     write_gate_reports(&checks, &out, &format!("{named}, seed {seed}, {today} UTC"))?;
     stdout::print(&report::render_text(&checks));
-    super::clean::mention_kept_data(&out);
     stdout::print_note(&format!("report: {}", out.join("gate.html").display()));
     Ok(match checks.iter().map(|check| check.outcome).max() {
         Some(GateOutcome::Failed) => exit::INVALID,
@@ -85,8 +83,8 @@ fn assign_programs(gate: &mut GateFile, args: &GateArgs) -> Result<()> {
     let is_generated = |check: &&mut GateCheck| check.plan.is_none() && check.squall.is_none();
     let mut generated: Vec<&mut GateCheck> = gate.checks.iter_mut().filter(is_generated).collect();
     let run_args = |check: &&mut GateCheck| match args.dry_run {
-        true => check.run_args_without_downloads(1),
-        false => check.run_args(1, TestedVersion::New),
+        true => check.run_options_without_downloads(1),
+        false => check.run_options(1, TestedVersion::New),
     };
     let runs: Vec<_> = generated.iter().map(run_args).collect();
     let programs = match &args.program.program {
@@ -111,6 +109,7 @@ fn print_runs(check: &GateCheck, seed: u64) {
         let command = escape_text(&check.command_line(seed, version));
         stdout::print(&format!("{:>4} x {command}\n", check.n_runs()));
     }
+    check.describe_untested_claims(seed, check.n_runs()).inspect(|it| stdout::print_note(it));
 }
 
 /// Describes how long the release gate's checks will take. If the plan for a run cannot be
@@ -120,7 +119,7 @@ fn describe_expected_duration(gate: &GateFile, seed: u64) -> String {
     for check in &gate.checks {
         let runs =
             u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some()));
-        let plan = read_or_generate_plan(&check.run_args(seed, TestedVersion::New));
+        let plan = check.run_options(seed, TestedVersion::New).to_plan();
         n_runs += runs;
         load_ms += runs * plan.map(|plan| plan.timing).unwrap_or_default().total_ms();
     }

@@ -28,7 +28,7 @@ pub(super) struct InitArgs {
     kind: Option<InitSource>,
 
     /// Directory to write the files to
-    #[arg(long, value_name = "DIR", default_value = ".")]
+    #[arg(long, visible_alias = "to", value_name = "DIR", default_value = ".")]
     out: PathBuf,
     /// Print the JSON schema of cluster files instead, for use in editors
     #[arg(long, conflicts_with_all = ["kind", "out"])]

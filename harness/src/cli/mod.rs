@@ -16,6 +16,8 @@ mod gate;
 mod hold;
 mod init;
 mod interrupt;
+#[cfg(test)]
+mod job_matrix;
 mod kv;
 mod list;
 mod live;
@@ -55,7 +57,6 @@ use crate::download;
 use crate::exit;
 use crate::image;
 use crate::options::program::program_arg;
-use crate::options::usual::with_usual_options;
 use crate::report::stdout;
 use crate::sandbox::enter::SandboxArgs;
 use crate::sandbox::groups;
@@ -296,9 +297,8 @@ pub fn main() -> ExitCode {
     if let Some(args) = check::CheckArgs::parse_fast_path(&argv) {
         return run_and_report(|| check::run_check(&args));
     }
-    let completed = with_cluster_file_defaults(argv.clone());
+    let parsed = self::overview::with_grouped_help(Cli::command()).try_get_matches_from(&argv);
     let argv: Vec<String> = argv.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let parsed = self::overview::with_grouped_help(Cli::command()).try_get_matches_from(completed);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
@@ -317,17 +317,6 @@ pub fn main() -> ExitCode {
     image::set_progress_callback(stdout::print_note);
     image::users::allow_self_reexec();
     run_and_report(|| dispatch(cli.verb))
-}
-
-/// Adds the options from a cluster file's `[usual]` table to a command line that plans a run.
-fn with_cluster_file_defaults(mut argv: Vec<std::ffi::OsString>) -> Vec<std::ffi::OsString> {
-    let complete = match argv.get(1).and_then(|word| word.to_str()) {
-        Some("run") => with_usual_options::<run::RunArgs>,
-        Some("plan") => with_usual_options::<plan::PrintPlanArgs>,
-        _ => return argv,
-    };
-    let arguments = complete(argv.split_off(2));
-    [argv, arguments].concat()
 }
 
 /// Runs a subcommand, prints its error if it fails, and converts the result to an exit code.

@@ -3,11 +3,12 @@
 use anyhow::Result;
 
 use crate::exit;
-use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings};
+use crate::options::plan::{PlanArgs, Planner, UsualScope, plan_argument_ids, print_plan_warnings};
 use crate::options::program::ProgramArgs;
+use crate::options::run_options::RunOptions;
+use crate::parse::duration::format_time_ms;
 use crate::plan::RunPlan;
 use crate::report::stdout;
-use crate::seed::random_seed;
 
 /// Arguments of `squall plan`.
 #[derive(Debug, clap::Args)]
@@ -22,8 +23,12 @@ pub(super) struct PrintPlanArgs {
     #[arg(long)]
     toml: bool,
 
+    /// Print the nodes, the workload, the faults and the duration instead, each with its reason
+    #[arg(long, conflicts_with_all = ["toml", "schema"])]
+    explain: bool,
+
     /// Print the JSON schema of plan files instead, for use in editors
-    #[arg(long, conflicts_with_all = PLAN_ARGUMENTS)]
+    #[arg(long, conflicts_with_all = plan_argument_ids())]
     schema: bool,
 }
 
@@ -33,14 +38,34 @@ pub(super) fn print_plan(args: &PrintPlanArgs) -> Result<u8> {
         stdout::print(&RunPlan::schema());
         return Ok(exit::VALID);
     }
-    let (as_toml, program, args) = (args.toml, &args.program, &args.plan_args);
-    let seed = args.seed.map_or_else(random_seed, Ok)?;
-    let plan = args.generate_plan(seed)?;
-    program.program_from_flag(&plan.system)?;
-    args.print_expected_duration(&plan);
-    args.warn_about_short_faults(&plan);
-    args.print_omitted_faults_with_reasons(&plan);
+    let (test, program) = (args.plan_args.clone(), args.program.clone());
+    let given = RunOptions { test, program, ..RunOptions::default() };
+    let planner = Planner::new(&given, UsualScope::WithoutModeOrUpgrade)?;
+    let plan = planner.plan(planner.first_seed()?)?;
+    planner.options.program.program_from_flag(&plan.system)?;
+    planner.print_notes(&plan);
+    planner.print_omitted_faults_with_reasons(&plan);
     print_plan_warnings(&plan);
-    stdout::print(&if as_toml { plan.to_toml() } else { plan.to_json() });
+    stdout::print(&match (args.explain, args.toml) {
+        (true, _) => explain(&planner, &plan)?,
+        (_, true) => plan.to_toml(),
+        _ => plan.to_json(),
+    });
     Ok(exit::VALID)
+}
+
+fn explain(planner: &Planner, plan: &RunPlan) -> Result<String> {
+    let workloads: Vec<_> =
+        plan.workload.component_workloads().iter().map(|it| it.name()).collect();
+    let kinds = Vec::from_iter(plan.fault_kinds());
+    let choices = [
+        ("nodes", plan.system.nodes().to_string()),
+        ("workloads", workloads.join(", ")),
+        ("faults", if kinds.is_empty() { "none".into() } else { kinds.join(", ") }),
+        ("duration", format_time_ms(plan.timing.total_ms())),
+    ];
+    let lines = choices.iter().zip(planner.choose(plan.seed)?.1);
+    Ok(lines
+        .map(|((name, choice), why)| format!("{name:<10} {choice}\n{:11}{why}\n", ""))
+        .collect())
 }

@@ -58,8 +58,12 @@ pub(super) struct ReplayArgs {
     /// How to replay the original run's faults: when each fault starts, and which nodes it targets
     /// [default: `events` for a run with episodes, otherwise `recorded`; with `--fixed`, the level
     /// at which the failure rate was measured]
-    #[arg(long, value_name = "LEVEL", value_enum)]
+    #[arg(long, value_name = "LEVEL", value_enum, default_value_if("sim", "true", "simulator"))]
     level: Option<ReplayLevel>,
+
+    /// The same as `--level simulator`
+    #[arg(long, conflicts_with_all = ["level", "exact"])]
+    sim: bool,
 
     /// Verify a fix: rerun until enough runs have passed to show, with 95 % confidence, that the
     /// failure rate is lower than before the fix. RATE is the rate before the fix as FAILURES/RUNS,
@@ -178,34 +182,10 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         && let Some(dir) = input.run_dir()
         && let Some(recording) = VmRecording::load(dir)?
     {
-        if !args.with.is_empty()
-            || args.program.program.is_some()
-            || args.cluster_dir.files.is_some()
-        {
-            return Err(usage(
-                "an exact recording cannot be replayed with different options or a different \
-                 program",
-                "remove `--exact` to start a new run with these options",
-            ));
-        }
-        if let Ok(original) = RunToReplay::load(&input, &args.history, &[]) {
-            original.show_commands(&input, &args.program);
-        }
-        let out = &args.out;
-        return match (args.at, args.branch, args.gdb) {
-            (Some(at_ms), Some(count), _) => {
-                exact::run_alternative_continuations(dir, &recording, out, at_ms, count)
-            }
-            (Some(at_ms), _, Some(port)) => {
-                exact::pause_replay_for_debugger(dir, &recording, out, at_ms, port)
-            }
-            (at_ms, _, _) => {
-                exact::replay_recording(dir.clone(), &recording, out, args.runs.unwrap_or(1), at_ms)
-            }
-        };
+        return replay_exact_recording(args, &input, dir, &recording);
     }
-    let record = exact::exact_replay_command(&args.input, &args.out);
     if args.at.is_some() {
+        let record = exact::exact_replay_command(&args.input, &args.out);
         return Err(usage(
             "`--at` requires a run that was recorded with `--exact`",
             format!("record the run with `{record}`, then use `--at` on the new run"),
@@ -241,21 +221,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     }
     let symptom = args.symptom.target(input.run_dir(), plan.system.name());
     if args.exact {
-        let program = original.program_to_test(&args.program)?;
-        let request = exact::RecordRequest { plan, program, faults: None, out: &args.out };
-        if !args.until_fail {
-            if args.runs.is_some() {
-                return Err(usage(
-                    "`--exact --runs` requires a run that was recorded with `--exact`",
-                    format!("record the run with `{record}`, or add `--until-fail`"),
-                ));
-            }
-            return exact::record_and_check(request);
-        }
-        let target =
-            ViolationToReproduce::from_run(&input, &args.history)?.map(|violation| violation.rule);
-        let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
-        return exact::record_until_violation(request, target.as_deref(), &symptom, max_runs);
+        return record_exactly(args, &input, &original, plan, &symptom);
     }
     let mut run_args = original.select_program_under_test(&args.program, &input)?;
     run_args.extend(original.upgrade_args());
@@ -277,17 +243,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         replay = ReplaySession { level, plan, signals: Some(reproducer.into_signals()), ..replay };
     }
     if let Some(before) = before {
-        let (least, _) = wilson_interval(before.hits, before.runs);
-        let needed = known.as_ref().map(|(_, known)| known.clean_runs_needed());
-        let code = replay.confirm_bug_is_fixed(
-            before,
-            needed.unwrap_or_else(|| runs_needed_to_rule_out_rate(least)),
-        )?;
-        if let (exit::VALID, Some((list, known))) = (code, &known) {
-            list.mark_fixed(&known.name)?;
-            stdout::print_note("this failure is now marked as fixed in the corpus");
-        }
-        return Ok(code);
+        return verify_fix(&mut replay, before, known.as_ref());
     }
     let is_single = !args.until_fail && args.runs.unwrap_or(1) == 1;
     if is_single && args.level != Some(ReplayLevel::Best) {
@@ -300,6 +256,83 @@ pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
         super::clean::mention_kept_data(&args.out);
     }
     code
+}
+
+/// Replays a run that was recorded with `--exact`.
+fn replay_exact_recording(
+    args: &ReplayArgs,
+    input: &CheckInput,
+    dir: &RunDirectory,
+    recording: &VmRecording,
+) -> Result<u8> {
+    if !args.with.is_empty() || args.program.program.is_some() || args.cluster_dir.files.is_some() {
+        return Err(usage(
+            "an exact recording cannot be replayed with different options or a different \
+                 program",
+            "remove `--exact` to start a new run with these options",
+        ));
+    }
+    if let Ok(original) = RunToReplay::load(input, &args.history, &[]) {
+        original.show_commands(input, &args.program);
+    }
+    let out = &args.out;
+    match (args.at, args.branch, args.gdb) {
+        (Some(at_ms), Some(count), _) => {
+            exact::run_alternative_continuations(dir, recording, out, at_ms, count)
+        }
+        (Some(at_ms), _, Some(port)) => {
+            exact::pause_replay_for_debugger(dir, recording, out, at_ms, port)
+        }
+        (at_ms, _, _) => {
+            exact::replay_recording(dir.clone(), recording, out, args.runs.unwrap_or(1), at_ms)
+        }
+    }
+}
+
+/// Reruns `plan` in a virtual machine, and records it.
+fn record_exactly(
+    args: &ReplayArgs,
+    input: &CheckInput,
+    original: &RunToReplay,
+    mut plan: RunPlan,
+    symptom: &TargetSymptom,
+) -> Result<u8> {
+    let program = original.program_to_test(&args.program)?;
+    exact::lower_default_rate(&mut plan);
+    let request = exact::RecordRequest { plan, program, faults: None, out: &args.out };
+    if !args.until_fail {
+        if args.runs.is_some() {
+            let record = exact::exact_replay_command(&args.input, &args.out);
+            return Err(usage(
+                "`--exact --runs` requires a run that was recorded with `--exact`",
+                format!("record the run with `{record}`, or add `--until-fail`"),
+            ));
+        }
+        return exact::record_and_check(request);
+    }
+    let target =
+        ViolationToReproduce::from_run(input, &args.history)?.map(|violation| violation.rule);
+    let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
+    exact::record_until_violation(request, target.as_deref(), symptom, max_runs)
+}
+
+/// Reruns until a fix is confirmed or refuted, and tells the corpus of a `known` failure.
+fn verify_fix(
+    replay: &mut ReplaySession<'_>,
+    before: MeasuredRate,
+    known: Option<&(KnownFailureList, KnownFailure)>,
+) -> Result<u8> {
+    let (least, _) = wilson_interval(before.hits, before.runs);
+    let needed = known.map(|(_, known)| known.clean_runs_needed());
+    let code = replay.confirm_bug_is_fixed(
+        before,
+        needed.unwrap_or_else(|| runs_needed_to_rule_out_rate(least)),
+    )?;
+    if let (exit::VALID, Some((list, known))) = (code, known) {
+        list.mark_fixed(&known.name)?;
+        stdout::print_note("this failure is now marked as fixed in the corpus");
+    }
+    Ok(code)
 }
 
 /// Loads the run and finds its files. Also returns whether it is replayed against a running cluster.

@@ -24,10 +24,8 @@ use crate::command_line::TypedArguments;
 use crate::exit::{self, UsageError, usage};
 use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
-use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings, read_plan};
-use crate::options::program::{self, ProgramArgs};
-use crate::options::run_mode::RunModeArgs;
-use crate::options::upgrade::UpgradeArgs;
+use crate::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
+use crate::options::run_options::RunOptions;
 use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD};
 use crate::plan::upgrade::UPGRADE_FORMAT;
 use crate::plan::{RunPlan, fault_info};
@@ -42,7 +40,6 @@ use crate::sandbox::disks;
 use crate::sandbox::enter::{self, SandboxArgs, SandboxHandle};
 use crate::sandbox::groups::{CgroupManagerProcess, HostResources};
 use crate::sandbox::node_files::NodeFilesGuard;
-use crate::seed::random_seed;
 use crate::seed::seed_for_run;
 use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
 
@@ -50,26 +47,11 @@ use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, 
 #[derive(Debug, clap::Args)]
 pub(super) struct RunArgs {
     #[command(flatten)]
-    plan_args: PlanArgs,
-
-    /// Run this plan file (JSON or TOML, with at most 100000 faults) instead of generating a plan;
-    /// `-` reads standard input. If SYSTEM is a cluster file, Squall uses that file instead of the
-    /// copy stored in the plan
-    #[arg(long, value_name = "FILE", conflicts_with_all = PLAN_ARGUMENTS[1..].iter().copied())]
-    plan: Option<PathBuf>,
-
-    #[command(flatten)]
-    program: ProgramArgs,
-
-    #[command(flatten)]
-    upgrade: UpgradeArgs,
+    options: RunOptions,
 
     /// Directory in which to store the results
-    #[arg(long, value_name = "DIR", default_value = "results")]
+    #[arg(long, visible_alias = "to", value_name = "DIR", default_value = "results")]
     out: PathBuf,
-
-    #[command(flatten)]
-    mode: RunModeArgs,
 
     /// Test an already running cluster, which a URL or the `nodes` field of the cluster file names
     #[arg(long, conflicts_with_all = ["stop_on_violation", "program", "exact"])]
@@ -113,15 +95,19 @@ pub(super) struct RunArgs {
 }
 
 impl RunArgs {
-    /// Reads or generates the plan of the first run.
-    pub(super) fn plan_for_first_run(&self) -> Result<RunPlan> {
-        if self.mode.exact || self.upgrade.upgrade_from.is_some() {
-            self.plan_args.keep_default_faults_at_fixed_times();
+    /// Merges the options with those of `[usual]` that apply to this kind of run.
+    pub(super) fn planner(&self) -> Result<Planner> {
+        let scope = match (self.examine, self.supervised) {
+            (true, _) => UsualScope::WithoutModeOrUpgrade,
+            (_, true) => UsualScope::WithoutMode,
+            _ => UsualScope::All,
+        };
+        let mut planner = Planner::new(&self.options, scope)?;
+        if self.live {
+            let RunOptions { program, mode, .. } = &mut planner.options;
+            (program.program, mode.stop_on_violation, mode.hold) = Default::default();
         }
-        match &self.plan {
-            Some(path) => self.plan_args.override_cluster_file(read_plan(path)?),
-            None => self.plan_args.generate_plan(self.plan_args.seed.map_or_else(random_seed, Ok)?),
-        }
+        Ok(planner)
     }
 
     /// Returns the directory in which run directories are created.
@@ -142,42 +128,34 @@ impl RunArgs {
         }
     }
 
-    /// Prints notes before a run: its expected duration, and any faults that the user requested but
-    /// the generated plan leaves out.
-    fn print_plan_notes(&self, plan: &RunPlan) {
-        self.plan_args.print_expected_duration(plan);
-        if self.plan.is_none() {
-            self.plan_args.warn_about_short_faults(plan);
-        }
-        if self.plan.is_none() && !self.plan_args.has_default_faults() {
-            self.plan_args.print_omitted_faults_with_reasons(plan);
-        }
-    }
-
     /// Prints the default faults that the plan left out. Does so only with `--verbose`, and only if
     /// the user did not choose the faults.
-    fn print_omitted_default_faults(&self, plan: &RunPlan) {
-        if self.mode.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
+    fn print_omitted_default_faults(&self, planner: &Planner, plan: &RunPlan) {
+        if planner.options.mode.verbose
+            && self.options.plan.is_none()
+            && planner.has_default_faults()
+        {
             let options = self.typed_arguments().accepted_by::<PlanArgs>();
-            self.plan_args.print_omitted_fault_kinds(plan, &options);
+            planner.print_omitted_fault_kinds(plan, &options);
         }
-    }
-
-    /// Returns how long `--stop-on-violation` keeps the nodes frozen so that the user can inspect
-    /// them, or `None` without that option. The duration is 0 if stderr is not a terminal.
-    fn freeze_duration_ms(&self) -> Option<u64> {
-        let has_terminal = std::io::stderr().is_terminal();
-        self.mode.stop_on_violation.then_some(if has_terminal { self.mode.hold } else { 0 })
     }
 
     /// Returns the user's choice of faults: either the value of `--faults` or the path of a plan
     /// file.
-    fn fault_selection(&self) -> FaultRequestSource<'_> {
-        match (&self.plan, &self.asked) {
+    fn fault_selection<'a>(&'a self, planner: &'a Planner) -> FaultRequestSource<'a> {
+        match (&self.options.plan, &self.asked) {
             (Some(_), Some(faults)) => FaultRequestSource::Flag(faults),
             (Some(path), None) => FaultRequestSource::Plan(path),
-            (None, _) => FaultRequestSource::Flag(self.plan_args.faults_spec()),
+            (None, _) => FaultRequestSource::Flag(planner.faults_spec()),
         }
+    }
+}
+
+/// Prints the notes on a plan, and the faults that the user requested but it leaves out.
+fn print_plan_notes(planner: &Planner, plan: &RunPlan) {
+    planner.print_notes(plan);
+    if planner.options.plan.is_none() && !planner.has_default_faults() {
+        planner.print_omitted_faults_with_reasons(plan);
     }
 }
 
@@ -186,29 +164,31 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.supervised {
         enter::die_with_parent()?;
     }
-    if !args.mode.verbose {
+    let planner = &args.planner()?;
+    let options = &planner.options;
+    if !options.mode.verbose {
         stdout::enable_brief_output();
     }
-    let mut first = args.plan_for_first_run()?;
+    let mut first = planner.plan(planner.first_seed()?)?;
     live::validate_live_flag(&first, args.live)?;
     // The servers of a plan file may be someone else's choice.
-    if args.plan.is_none() || args.plan_args.names_system() {
+    if options.plan.is_none() || options.test.system.is_some() {
         live::allow_environment_credentials(&first);
     }
     live::confirm_servers(&first, args.server.as_deref())?;
-    let program = args.program.program_for_run(&first.system)?;
-    if args.plan.is_none() {
-        args.upgrade.add_to_plan(&mut first, program.as_ref())?;
+    let program = options.program.program_for_run(&first.system)?;
+    if options.plan.is_none() {
+        options.upgrade.add_to_plan(&mut first, program.as_ref())?;
     }
-    if args.mode.runs > 1 {
-        args.print_plan_notes(&first);
-        let code = run_repeatedly(args, first.seed)?;
-        args.print_omitted_default_faults(&first);
+    if let Some(n_runs @ 2..) = options.mode.runs {
+        print_plan_notes(planner, &first);
+        let code = run_repeatedly(args, planner, first.seed, n_runs)?;
+        args.print_omitted_default_faults(planner, &first);
         return Ok(code);
     }
     if args.live {
         stdout::print_note(&format!("seed {}", first.seed));
-        args.plan_args.print_expected_duration(&first);
+        planner.print_notes(&first);
         print_plan_warnings(&first);
         let keeps_data = (args.keep_data || args.remove_data).then_some(args.keep_data);
         return live::run_live(first, (&args.out, keeps_data), &args.allow, &|dir| {
@@ -216,9 +196,12 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
             check_run_and_print_verdict(dir)
         });
     }
-    if args.mode.exact {
-        args.print_plan_notes(&first);
-        let faults = args.plan.is_none().then_some(args.plan_args.faults_spec());
+    if options.mode.exact {
+        print_plan_notes(planner, &first);
+        let faults = options.plan.is_none().then_some(planner.faults_spec());
+        if planner.given.test.rate.is_none() {
+            exact::lower_default_rate(&mut first);
+        }
         return exact::record_and_check(exact::RecordRequest {
             plan: first,
             program,
@@ -231,16 +214,16 @@ pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     let system = first.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
     // Print the seed first, so that whatever happens next can be reproduced.
     stdout::print_note(&format!("seed {}", first.seed));
-    args.print_plan_notes(&first);
+    print_plan_notes(planner, &first);
     print_plan_warnings(&first);
     drop(system);
-    let dir = execute_run(&first, program, args, unsupported)?;
+    let dir = execute_run(&first, program, args, planner, unsupported)?;
     if args.only_record {
         return Ok(exit::VALID);
     }
     dir.save_typed_arguments(&args.typed_arguments());
     // Print these notes before the verdict, since the output must end with the link to the report.
-    args.print_omitted_default_faults(&first);
+    args.print_omitted_default_faults(planner, &first);
     warn_if_self_test_not_passed(&args.out, &first, &dir);
     check_run_and_print_verdict(dir)
 }
@@ -266,6 +249,7 @@ pub(super) fn check_run_and_print_verdict(dir: RunDirectory) -> Result<u8> {
 /// results. If the test does not finish, prints why and breaks with the exit code.
 pub(super) fn run_client_self_test(
     args: &RunArgs,
+    planner: &Planner,
     plan: &RunPlan,
 ) -> Result<ControlFlow<u8, RunDirectory>> {
     if plan.system.settings().is_existing_cluster() {
@@ -277,9 +261,9 @@ pub(super) fn run_client_self_test(
     }
     let mut plan = plan.clone();
     let unsupported = network::select_network(&mut plan)?;
-    let program = args.program.program_for_run(&plan.system)?;
+    let program = planner.options.program.program_for_run(&plan.system)?;
     plan.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
-    let dir = execute_run(&plan, program, args, unsupported)?;
+    let dir = execute_run(&plan, program, args, planner, unsupported)?;
     if dir.client_self_test_file().is_file() {
         return Ok(ControlFlow::Continue(dir));
     }
@@ -310,6 +294,7 @@ fn execute_run(
     plan: &RunPlan,
     program: Option<TestedProgram>,
     args: &RunArgs,
+    planner: &Planner,
     unsupported_faults: BTreeMap<String, String>,
 ) -> Result<RunDirectory> {
     let dir = RunDirectory::create(&args.out, plan.system.name(), plan.seed)
@@ -328,7 +313,7 @@ fn execute_run(
     program.as_ref().map_or(Ok(()), |program| save_program(&dir, program))?;
     versioned_json::write(&dir.machine_info(), MACHINE_FORMAT_FIELD, &HostMachineInfo::current())
         .with_context(|| format!("cannot write {}", dir.machine_info().display()))?;
-    if let Some(upgrade) = args.upgrade.resolve_upgrade(&plan.system)? {
+    if let Some(upgrade) = planner.options.upgrade.resolve_upgrade(&plan.system)? {
         versioned_json::write(&dir.upgrade_info_file(), UPGRADE_FORMAT, &upgrade)
             .with_context(|| format!("cannot write {}", dir.upgrade_info_file().display()))?;
     }
@@ -341,7 +326,7 @@ fn execute_run(
     let mut adapted = plan.clone();
     adapted.kill_where_power_is_unsupported(&provided.left_out);
     if let Some(refusal) =
-        args.fault_selection().unsupported_error(&adapted.fault_kinds(), &provided.left_out)
+        args.fault_selection(planner).unsupported_error(&adapted.fault_kinds(), &provided.left_out)
     {
         // Nothing was recorded, so the directory is of no use.
         dir.discard();
@@ -349,7 +334,12 @@ fn execute_run(
     }
     print_unsupported_faults(&provided.left_out);
     let orders = SandboxArgs {
-        hold_ms: args.freeze_duration_ms(),
+        // Without a terminal, nobody can inspect the frozen nodes.
+        hold_ms: planner
+            .options
+            .mode
+            .hold_ms()
+            .map(|ms| if std::io::stderr().is_terminal() { ms } else { 0 }),
         provided: (provided != HostResources::default()).then(|| codec::to_json(&provided)),
         examine: args.examine,
     };
@@ -470,27 +460,17 @@ fn stop_host_diagnostics(process: Option<Child>) {
 
 /// Executes several runs, each in its own process, and returns the exit code of the most severe
 /// verdict. Stops at the first violation unless `--keep-going` is set.
-fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
-    let mut runs = VerdictTally::default();
+fn run_repeatedly(args: &RunArgs, planner: &Planner, first_seed: u64, n_runs: u32) -> Result<u8> {
+    let (mut runs, keep_going) = (VerdictTally::default(), planner.options.mode.keep_going);
     let mut pool = RunPool::new()?;
-    for number in 0..args.mode.runs {
-        let plan = match &args.plan {
-            Some(path) => args.plan_args.override_cluster_file(read_plan(path)?)?,
-            None => {
-                let mut plan =
-                    args.plan_args.generate_plan(seed_for_run(first_seed, number.into()))?;
-                let program = args.program.program_from_flag(&plan.system)?;
-                args.upgrade.add_to_plan(&mut plan, program.as_ref())?;
-                plan
-            }
-        };
-        stdout::print_note(&format!(
-            "run {} of {}, seed {}",
-            number + 1,
-            args.mode.runs,
-            plan.seed
-        ));
-        pool.spawn_with_inherited_output((), args.out.clone(), child_run_spec(&plan, args))?;
+    for number in 0..n_runs {
+        let plan = planner.plan_with_upgrade(seed_for_run(first_seed, number.into()))?;
+        stdout::print_note(&format!("run {} of {n_runs}, seed {}", number + 1, plan.seed));
+        pool.spawn_with_inherited_output(
+            (),
+            args.out.clone(),
+            child_run_spec(&plan, args, planner),
+        )?;
         let Some(ended) = pool.wait_next()? else { break };
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
         if ended.interrupted {
@@ -501,20 +481,17 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
             Some(exit::VALID) => Verdict::Valid,
             Some(exit::UNKNOWN) => Verdict::Unknown,
             Some(exit::VACUOUS) => Verdict::Vacuous,
-            None if ended.was_cut_off_with_violation && !args.mode.keep_going => {
+            None if ended.was_cut_off_with_violation && !keep_going => {
                 return Ok(exit::INVALID);
             }
             None if ended.was_cut_off_with_violation => Verdict::Invalid,
             Some(exit::HARNESS_ERROR) | None => Verdict::HarnessError,
-            Some(exit::INVALID) if args.mode.keep_going => Verdict::Invalid,
+            Some(exit::INVALID) if keep_going => Verdict::Invalid,
             // Further runs would not change a violation, an interruption or a usage error.
             Some(code) => {
-                let left = args.mode.runs - number - 1;
+                let left = n_runs - number - 1;
                 if left > 0 {
-                    stdout::print_note(&format!(
-                        "skipped the remaining {left} of {} runs",
-                        args.mode.runs
-                    ));
+                    stdout::print_note(&format!("skipped the remaining {left} of {n_runs} runs"));
                 }
                 return Ok(code);
             }
@@ -522,7 +499,7 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
         runs.record_run(verdict, plan.seed, &args.out);
     }
     stdout::print(&runs.summary());
-    if args.mode.keep_going {
+    if keep_going {
         stdout::print(&runs.describe_rate());
     }
     Ok(exit::code_for_verdict(runs.overall_verdict(), false))
@@ -530,28 +507,18 @@ fn run_repeatedly(args: &RunArgs, first_seed: u64) -> Result<u8> {
 
 /// Returns the plan and command-line arguments for a child process. With `--runs`, each run has its
 /// own process.
-fn child_run_spec(plan: &RunPlan, args: &RunArgs) -> ChildRunSpec {
-    let hold = args
-        .mode
-        .stop_on_violation
-        .then(|| ["--stop-on-violation".to_owned(), format!("--hold={}ms", args.mode.hold)]);
-    let faults_arg =
-        args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults_spec()));
-    let program = args.program.program.as_deref().map(program::program_arg);
+fn child_run_spec(plan: &RunPlan, args: &RunArgs, planner: &Planner) -> ChildRunSpec {
+    let mut options = RunOptions { test: PlanArgs::default(), ..planner.options.clone() };
+    let asked = options.plan.take().is_none().then(|| format!("--asked={}", planner.faults_spec()));
+    (options.mode.runs, options.mode.keep_going) = (None, false);
     let keeps_data = args.keep_data.then(|| "--keep-data".to_owned());
     let live = args.allow.live_run_args(args.live).into_iter().chain(keeps_data);
-    let verbose = args.mode.verbose.then(|| "--verbose".to_owned());
-    let run_args = hold.into_iter().flatten().chain(live).chain(verbose).chain(faults_arg);
     let typed = format!("--typed={}", codec::to_json(&args.typed_arguments()));
-    let run_args = run_args.chain(program).chain(args.upgrade.to_run_args()).chain([typed]);
+    let run_args = options.to_args().into_iter().chain(live).chain(asked).chain([typed]);
     ChildRunSpec {
         args: run_args.map(Into::into).collect(),
         plan: Some(plan.to_json()),
-        freeze_time: Duration::from_millis(if args.mode.stop_on_violation {
-            args.mode.hold
-        } else {
-            0
-        }),
+        freeze_time: Duration::from_millis(options.mode.hold_ms().unwrap_or(0)),
         ..ChildRunSpec::default()
     }
 }

@@ -14,7 +14,6 @@ use sha2::{Digest, Sha256};
 use super::run::{self, RunArgs};
 use crate::codec;
 use crate::exit;
-use crate::options::usual::{first_paragraph, with_usual_options};
 use crate::plan::RunPlan;
 use crate::report::formatting::wrap_line;
 use crate::report::rerun::ClusterFileRun;
@@ -56,10 +55,9 @@ pub(super) fn run_self_test(
     let file =
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
     let argv = argv.into_iter().chain([file.as_str()]).chain(options.iter().map(String::as_str));
-    let argv = with_usual_options::<RunArgs>(argv.map(Into::into).collect());
-    let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)
-        .map_err(|error| exit::usage(first_paragraph(&error), "see `squall doctor --help`"))?;
-    let mut plan = run.plan_for_first_run()?;
+    let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
+    let planner = run.planner()?;
+    let mut plan = planner.plan(1)?;
     let allowance_ms =
         plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::timeout_extension_ms);
     let wait_ms = wait_ms.unwrap_or(DEFAULT_RECOVERY_TIMEOUT_MS + allowance_ms);
@@ -69,7 +67,7 @@ pub(super) fn run_self_test(
         "expected duration: 15 s, plus a restart and a failover of at most {} s each",
         wait_ms.div_ceil(1_000)
     ));
-    let dir = match run::run_client_self_test(&run, &plan)? {
+    let dir = match run::run_client_self_test(&run, &planner, &plan)? {
         ControlFlow::Continue(dir) => dir,
         ControlFlow::Break(code) => return Ok(code),
     };

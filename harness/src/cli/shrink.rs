@@ -44,7 +44,7 @@ pub(super) struct ShrinkArgs {
 
     /// For the `quorum` and `raft` stores: run in the simulator, which completes many runs per
     /// second. Faults that it cannot simulate are omitted
-    #[arg(long, conflicts_with = "program")]
+    #[arg(long, visible_alias = "sim", conflicts_with = "program")]
     simulator: bool,
 
     /// Shrink a run against the already running cluster that it tested, one run at a time: write

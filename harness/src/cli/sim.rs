@@ -12,7 +12,8 @@ use crate::checking;
 use crate::codec;
 use crate::command_line::{SquallCommand, TypedArguments};
 use crate::exit::{self, usage};
-use crate::options::plan::{PlanArgs, parse_run_args, plan_from_args, read_plan};
+use crate::options::plan::{PlanArgs, Planner, plan_from_args, read_plan};
+use crate::options::run_options::RunOptions;
 use crate::plan::RunPlan;
 use crate::report::stdout;
 use crate::seed::random_seed;
@@ -46,7 +47,7 @@ pub(super) struct SimArgs {
     jobs: Option<u8>,
 
     /// Directory to save runs in; only the first run of each distinct failure is saved
-    #[arg(long, value_name = "DIR", default_value = "results")]
+    #[arg(long, visible_alias = "to", value_name = "DIR", default_value = "results")]
     out: PathBuf,
 }
 
@@ -56,18 +57,19 @@ enum SimPlanSource<'a> {
     /// delays and fault targets.
     Plan(Box<RunPlan>, &'a Path),
     /// Command-line options, from which each seed generates its own schedule.
-    Generated(&'a PlanArgs),
+    Generated(Box<Planner>),
 }
 
 impl SimPlanSource<'_> {
     fn from_args(args: &PlanArgs) -> Result<SimPlanSource<'_>> {
         let name = args.system_name();
         if SYSTEMS.iter().any(|system| system.name == name) || !Path::new(name).is_file() {
-            return Ok(SimPlanSource::Generated(args));
+            let options = RunOptions { test: args.clone(), ..RunOptions::default() };
+            return Ok(SimPlanSource::Generated(Box::new(options.planner()?)));
         }
-        let mut defaults = parse_run_args(&[name.to_owned()])?.plan;
+        let mut defaults = RunOptions::parse(&[name])?.test;
         defaults.seed = args.seed;
-        if format!("{defaults:?}") != format!("{args:?}") {
+        if defaults != *args {
             return Err(usage(
                 format!(
                     "`{name}` is a plan file, so only its seed can be overridden on the command \
@@ -89,7 +91,7 @@ impl SimPlanSource<'_> {
     fn plan(&self, seed: u64) -> Result<RunPlan> {
         match self {
             SimPlanSource::Plan(plan, _) => Ok(plan.with_seed(seed)),
-            SimPlanSource::Generated(args) => args.generate_plan(seed),
+            SimPlanSource::Generated(planner) => planner.plan(seed),
         }
     }
 

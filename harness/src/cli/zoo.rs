@@ -62,7 +62,7 @@ pub(super) struct ZooArgs {
 
     /// Before the real runs, test each planted bug and each bug-free store this many times in the
     /// simulator. These results get a separate column and do not count towards the detection rate
-    #[arg(long, value_name = "NUM", default_value_t = 0)]
+    #[arg(long, visible_alias = "sim", value_name = "NUM", default_value_t = 0)]
     simulated: u32,
 
     /// Number of runs to execute in parallel [default: 3 per CPU; 1 per CPU with `--outside`]
@@ -74,7 +74,7 @@ pub(super) struct ZooArgs {
     json: bool,
 
     /// Directory in which to create the results directory, `zoo-TIME-seedSEED`
-    #[arg(long, value_name = "DIR", default_value = "results")]
+    #[arg(long, visible_alias = "to", value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
     /// Test the stores like any other database: through a cluster file and a client program, with

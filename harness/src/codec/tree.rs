@@ -94,8 +94,13 @@ impl de::Error for TreeError {
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> TreeError {
-        match near_miss(field, expected.iter().copied()) {
+        let offered = || expected.iter().copied().filter(|it| !super::INTERNAL_FIELDS.contains(it));
+        match near_miss(field, offered()) {
             Some(meant) => Self::custom(format!("unknown field `{field}`{}", did_you_mean(meant))),
+            None if offered().count() < expected.len() => {
+                let names = Vec::from_iter(offered()).join("`, `");
+                Self::custom(format!("unknown field `{field}`, expected one of `{names}`"))
+            }
             None => Self::custom(de::value::Error::unknown_field(field, expected)),
         }
     }

@@ -48,7 +48,7 @@ pub(crate) struct CheckerArgs {
     /// (read-uncommitted) or, for SQL histories, statement (statement-level snapshots).
     /// Prefix a level with `session-` to also require each client's order, or
     /// with `strong-` to require real-time order [default: the level in the history's header]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, visible_alias = "promises", value_name = "LEVEL")]
     pub(crate) level: Option<IsolationLevel>,
 
     /// Time limit, memory limit, or both, for the checker. Keys that are undecided when a limit is

@@ -7,5 +7,6 @@ pub(crate) mod near_misses;
 pub(crate) mod plan;
 pub(crate) mod program;
 pub(crate) mod run_mode;
+pub(crate) mod run_options;
 pub(crate) mod upgrade;
 pub(crate) mod usual;

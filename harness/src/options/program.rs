@@ -4,20 +4,21 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::plan::plan_and_program_path_from_args;
+use super::run_options::{RunOptions, write_path};
 use crate::image::{CachedImage, users};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 use crate::systems::program::{TestedProgram, UnvalidatedProgram};
 
 /// The `--program` option, shared by several commands.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, serde::Serialize, clap::Args)]
 pub(crate) struct ProgramArgs {
     /// Program under test. For a cluster file, this sets the variable `$PROGRAM` in its commands,
     /// or replaces its container `image`; for etcd, it is an `etcd` binary; for the built-in
     /// stores, another build of `squall` [default: the program in the cluster file, the installed
     /// `etcd`, or this binary]
     #[arg(long, value_name = "PATH")]
+    #[serde(serialize_with = "write_path")]
     pub(crate) program: Option<PathBuf>,
 }
 
@@ -66,16 +67,14 @@ impl ProgramArgs {
     ///
     /// # Errors
     /// A usage error if a program cannot be tested or no run can use it.
-    pub(crate) fn programs_for_runs(
-        &self,
-        args_per_run: &[Vec<String>],
-    ) -> Result<Vec<Option<PathBuf>>> {
+    pub(crate) fn programs_for_runs(&self, runs: &[RunOptions]) -> Result<Vec<Option<PathBuf>>> {
         let candidate = self.program.as_deref().map(UnvalidatedProgram::from_path).transpose()?;
         let mut first_error = None;
         let mut programs = Vec::new();
-        for args in args_per_run {
-            let (plan, own) = plan_and_program_path_from_args(args)?;
-            if let Some(own) = &own {
+        for run in runs {
+            // A program from `[usual]` gives way to that of a job.
+            let (plan, own) = (run.to_plan()?, &run.program.program);
+            if let Some(own) = own {
                 TestedProgram::from_user_path(own, &plan.system)?;
             }
             let candidate = candidate.as_ref().filter(|_| own.is_none());

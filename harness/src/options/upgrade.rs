@@ -1,9 +1,10 @@
 //! Defines `--upgrade-from`, which tests a rolling upgrade during the fault phase.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 
+use super::run_options::RunOptions;
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::plan::upgrade::{RollingUpgrade, add_rolling_restarts};
@@ -11,18 +12,19 @@ use crate::systems::SystemPlan;
 use crate::systems::program::TestedProgram;
 
 /// Rolling-upgrade options, shared by the commands that support upgrades.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, serde::Serialize, clap::Args)]
 pub(crate) struct UpgradeArgs {
     /// Test a rolling upgrade from this older program. The nodes start with it, and during the
     /// fault phase restart one at a time with the program under test, keeping their data. They are
     /// then rolled back if the store supports a downgrade
     #[arg(long, value_name = "PATH")]
+    #[serde(serialize_with = "super::run_options::write_path")]
     pub(crate) upgrade_from: Option<PathBuf>,
 
     /// For the `quorum` store: enable a planted upgrade bug in which the new version writes values
     /// to a field that the old version drops. Requires a build with the Cargo feature `bugs`
-    #[arg(long, requires = "upgrade_from")]
-    schema_bug: bool,
+    #[arg(long, help_heading = crate::systems::BUILT_IN_HEADING)]
+    pub(crate) schema_bug: bool,
 }
 
 impl UpgradeArgs {
@@ -68,21 +70,11 @@ impl UpgradeArgs {
         let can_downgrade = can_downgrade.map_err(|why| usage(why, ""))?;
         add_rolling_restarts(plan, can_downgrade).map_err(|why| usage(why, ""))
     }
-
-    /// Returns these options as arguments for `squall run`.
-    pub(crate) fn to_run_args(&self) -> Vec<String> {
-        let from = self.upgrade_from.as_deref().map(format_upgrade_from_flag);
-        from.into_iter().chain(self.schema_bug.then(|| "--schema-bug".to_owned())).collect()
-    }
-}
-
-fn format_upgrade_from_flag(program: &Path) -> String {
-    format!("--upgrade-from={}", program.display())
 }
 
 /// Returns the `squall run` arguments that repeat a saved run's upgrade.
 pub(crate) fn upgrade_args_for_replay(upgrade: &RollingUpgrade) -> Vec<String> {
     let RollingUpgrade { from, schema_bug } = upgrade;
-    let args = UpgradeArgs { upgrade_from: Some(from.path.clone()), schema_bug: *schema_bug };
-    args.to_run_args()
+    let upgrade = UpgradeArgs { upgrade_from: Some(from.path.clone()), schema_bug: *schema_bug };
+    RunOptions { upgrade, ..RunOptions::default() }.to_args()
 }

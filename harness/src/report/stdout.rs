@@ -3,7 +3,9 @@
 //! Write errors are ignored, because a reader may close the pipe early
 //! (`squall list faults | head -1`).
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstyle::{AnsiColor, Style};
@@ -40,6 +42,14 @@ pub fn print_note(text: &str) {
         false => format!("{text}\n"),
     };
     let _ = anstream::stderr().lock().write_all(lines.as_bytes());
+}
+
+/// Prints a note unless this process has printed it before. A job plans many runs from one file.
+pub(crate) fn print_note_once(text: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if PRINTED.lock().is_ok_and(|mut printed| printed.insert(text.to_owned())) {
+        print_note(text);
+    }
 }
 
 /// Whether output is limited to the essentials, as it is for `squall run` without `--verbose`.

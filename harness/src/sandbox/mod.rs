@@ -33,6 +33,7 @@ pub(crate) mod node_files;
 pub mod overlay;
 pub mod pids;
 pub(crate) mod programs;
+pub(crate) mod quoting;
 pub(crate) mod scratch;
 pub mod time;
 pub mod user;

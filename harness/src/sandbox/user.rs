@@ -92,8 +92,19 @@ pub fn exec_as_node_user(task_json: &str) -> Result<i32> {
         run_init_command(line, marker)?;
     }
     let home = std::env::var_os("HOME").unwrap_or_else(|| COMMANDS_HOME.into());
-    let error = Command::new("/bin/sh").args(["-c", &task_json.run]).env("HOME", home).exec();
+    let error = node_shell(&task_json.run).env("HOME", home).exec();
     Err(error).context("cannot start /bin/sh")
+}
+
+/// Returns the shell for `line`, which has this process's environment and directory.
+fn node_shell(line: &str) -> Command {
+    let value_of = |name: &str| match name {
+        "PWD" => std::env::current_dir().ok().map(|dir| dir.display().to_string()),
+        _ => std::env::var(name).ok(),
+    };
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", &super::quoting::quote_paths(line, value_of)]);
+    shell
 }
 
 /// Enters a user namespace that maps the current user to [`NODE_USER_ID`].
@@ -118,8 +129,7 @@ pub(super) fn switch_to_ids(new_uid: u32, new_gid: u32) -> Result<()> {
 fn run_init_command(line: &str, marker: &Path) -> Result<()> {
     let dir = std::env::current_dir().context("cannot determine the current directory")?;
     clear_dir(&dir)?;
-    let status =
-        Command::new("/bin/sh").args(["-c", line]).status().context("cannot start /bin/sh")?;
+    let status = node_shell(line).status().context("cannot start /bin/sh")?;
     if !status.success() {
         bail!("the `init` command failed with {status}");
     }

@@ -189,6 +189,9 @@ pub struct WorkloadRequirements {
     pub(crate) declared_operations: Vec<cluster_file::OptionalOperation>,
 }
 
+/// The heading in `--help` of the options that apply only to built-in systems.
+pub(crate) const BUILT_IN_HEADING: &str = "Built-in systems";
+
 /// A database under test with its settings.
 pub trait System: Send + Sync {
     /// Returns a short description of the system and its settings, such as `quorum N=3 R=2 W=2`.

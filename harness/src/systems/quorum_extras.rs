@@ -27,36 +27,36 @@ pub enum TombstoneRemovalOption {
 pub struct QuorumAdvancedOptions {
     /// For the `quorum` store: with `--versions hlc`, query a majority of replicas for their
     /// versions before each write
-    #[arg(long, help_heading = "System")]
+    #[arg(long, help_heading = super::BUILT_IN_HEADING)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub version_read: bool,
 
     /// For the `quorum` store: read the value from one replica, and only a version and a checksum
     /// from the others
-    #[arg(long, help_heading = "System")]
+    #[arg(long, help_heading = super::BUILT_IN_HEADING)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub digest_reads: bool,
 
     /// For the `quorum` store: interval between a replica's anti-entropy exchanges, in
     /// milliseconds; 0 disables anti-entropy [default: 500]
-    #[arg(long, value_name = "MS", help_heading = "System")]
+    #[arg(long, value_name = "MS", help_heading = super::BUILT_IN_HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anti_entropy_ms: Option<u64>,
 
     /// For the `quorum` store: disable hinted handoff, so that coordinators do not store writes for
     /// replicas that did not acknowledge them
-    #[arg(long, help_heading = "System")]
+    #[arg(long, help_heading = super::BUILT_IN_HEADING)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_hints: bool,
 
     /// For the `quorum` store: when to remove the tombstone of a deleted key [default: safe]
-    #[arg(long, value_name = "RULE", value_enum, help_heading = "System")]
+    #[arg(long, value_name = "RULE", value_enum, help_heading = super::BUILT_IN_HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reaping: Option<TombstoneRemovalOption>,
 
     /// For the `quorum` store: minimum age of a tombstone before it may be removed, in milliseconds
     /// [default: 2000]
-    #[arg(long, value_name = "MS", help_heading = "System")]
+    #[arg(long, value_name = "MS", help_heading = super::BUILT_IN_HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reap_after_ms: Option<u64>,
 }

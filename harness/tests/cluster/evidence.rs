@@ -137,7 +137,7 @@ fn a_plan_adapts_to_a_slow_store_and_warns_of_too_short_faults() {
     for seed in 1..=5 {
         let output = run_subcommand(&squall, "plan", &format!("--seed {seed}"));
         assert!(
-            output.stderr.starts_with("expected duration") && !output.stderr.contains("warning"),
+            output.stderr.contains("expected duration") && !output.stderr.contains("are shorter"),
             "{}",
             output.stderr
         );

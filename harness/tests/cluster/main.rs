@@ -20,6 +20,7 @@ mod feeds;
 mod fuzz;
 mod fuzz_budget;
 mod images;
+mod jobs;
 mod kv;
 mod limits;
 mod link_faults;

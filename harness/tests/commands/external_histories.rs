@@ -82,13 +82,14 @@ fn every_file_gets_its_verdict_at_once_or_after_the_first_hint() {
     for (line, first, after_hint) in CASES {
         let output = check_file(&squall, line);
         assert_eq!(exit_code(&output), first, "{line}\n{}", output.text());
-        let Some(hint) = suggested_options(&output).into_iter().next() else { continue };
+        let hint = suggested_options(&output).into_iter().next();
         match after_hint {
             Some(code) => {
+                let hint = hint.unwrap_or_else(|| panic!("no hint: {line}\n{}", output.text()));
                 let output = check_file(&squall, &format!("{line} {hint}"));
                 assert_eq!(exit_code(&output), code, "{line} {hint}\n{}", output.text());
             }
-            None => assert_eq!(hint, "--model-program", "{line}"),
+            None => assert!(hint.is_none_or(|it| it == "--model-program"), "{line}"),
         }
     }
 }

@@ -4,13 +4,15 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use super::worktree::list_revisions;
-use super::{BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision};
+use super::{
+    BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision, list_revisions,
+};
 use crate::campaign::{AttemptOutcome, Reproducer, TargetSymptom};
 use crate::options::program;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::report::stdout;
+use crate::systems::SystemPlan;
 
 /// Number of times that the violation must reproduce on the bad revision before bisecting starts.
 /// These runs give a first estimate of how often it reproduces.
@@ -79,7 +81,8 @@ pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
     )?;
     let search = BayesianBisection::new(revisions.len());
     let mut driver = BisectDriver {
-        plan: &options.plan,
+        system: &options.plan.system,
+        plan: options.plan.clone(),
         revisions,
         trials,
         tree,
@@ -93,7 +96,9 @@ pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
 }
 
 struct BisectDriver<'a> {
-    plan: &'a RunPlan,
+    system: &'a SystemPlan,
+    /// The plan that tests the revision that is currently built.
+    plan: RunPlan,
     revisions: Vec<GitRevision>,
     trials: Reproducer,
     tree: BuildWorktree,
@@ -160,18 +165,21 @@ impl BisectDriver<'_> {
         if self.built_index != Some(index) {
             self.built_index = None;
             stdout::print_note(&format!("building {name}"));
-            match self.tree.build(&revision, &self.plan.system, self.trials.signals())? {
-                BuildOutcome::Interrupted => return Ok(RevisionTestResult::Interrupted),
-                BuildOutcome::Failed(reason) => return Ok(self.skip_revision(index, reason)),
-                BuildOutcome::Program(built) => {
-                    self.trials.set_run_args(vec![program::program_arg(&built.path).into()]);
-                    self.built_index = Some(index);
-                }
-            }
+            let (system, args) =
+                match self.tree.build(&revision, self.system, self.trials.signals())? {
+                    BuildOutcome::Interrupted => return Ok(RevisionTestResult::Interrupted),
+                    BuildOutcome::Failed(reason) => return Ok(self.skip_revision(index, reason)),
+                    BuildOutcome::Program(built) => {
+                        (self.system.clone(), vec![program::program_arg(&built.path).into()])
+                    }
+                    BuildOutcome::Files(system) => (*system, Vec::new()),
+                };
+            self.trials.set_run_args(args);
+            (self.plan.system, self.built_index) = (system, Some(index));
         }
         let mut last_output = String::new();
         for _ in 0..INCONCLUSIVE_MAX {
-            let Some(trial) = self.trials.run(self.plan)? else {
+            let Some(trial) = self.trials.run(&self.plan)? else {
                 return Ok(RevisionTestResult::Interrupted);
             };
             if trial.outcome == AttemptOutcome::Inconclusive {

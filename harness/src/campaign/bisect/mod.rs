@@ -10,4 +10,4 @@ mod worktree;
 
 pub(crate) use self::driver::{BisectOptions, BisectOutcome, run_bisection};
 use self::search::{BayesianBisection, BisectAction};
-use self::worktree::{BuildOutcome, BuildWorktree, GitRevision};
+pub(crate) use self::worktree::{BuildOutcome, BuildWorktree, GitRevision, list_revisions};

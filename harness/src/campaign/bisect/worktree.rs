@@ -12,8 +12,10 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use crate::exit::usage;
+use crate::pack;
 use crate::supervise::{SignalReceiver, spawn_unblocked};
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::ClusterFileSettings;
 use crate::systems::program::TestedProgram;
 
 /// Paths that are searched for the built binary if `--program` is not given.
@@ -31,6 +33,8 @@ pub(crate) struct GitRevision {
 pub(crate) enum BuildOutcome {
     /// The build produced this binary.
     Program(TestedProgram),
+    /// The store consists of files next to its cluster file, and this system uses the revision's.
+    Files(Box<SystemPlan>),
     /// The revision cannot be tested, for this reason.
     Failed(String),
     /// The user interrupted the build.
@@ -120,8 +124,31 @@ impl BuildWorktree {
         }
         let program =
             self.find_program().and_then(|path| TestedProgram::from_user_path(&path, system));
-        Ok(program
-            .map_or_else(|error| BuildOutcome::Failed(format!("{error:#}")), BuildOutcome::Program))
+        let outcome = match (program, self.cluster_dir_in_tree(system)) {
+            (Err(_), Some((settings, dir))) => use_files_in(&dir, settings),
+            (program, _) => program.map(BuildOutcome::Program),
+        };
+        Ok(outcome.unwrap_or_else(|error| BuildOutcome::Failed(format!("{error:#}"))))
+    }
+
+    /// Returns the cluster file and its directory in the worktree, if the nodes start from files in
+    /// the repository and `--program` names no other.
+    fn cluster_dir_in_tree<'a>(
+        &self,
+        system: &'a SystemPlan,
+    ) -> Option<(&'a ClusterFileSettings, PathBuf)> {
+        let SystemPlan::ClusterFile(settings) = system else { return None };
+        let top =
+            run_git(&self.repository, ["rev-parse", "--show-toplevel"].map(OsStr::new), []).ok()?;
+        let (top, files) =
+            (Path::new(top.trim_end_matches('\n')), settings.files.canonicalize().ok()?);
+        let is_named = |file: &PathBuf| {
+            self.program
+                .as_ref()
+                .is_none_or(|it| top.join(it).canonicalize().ok() == file.canonicalize().ok())
+        };
+        let dir = self.root.join(files.strip_prefix(top).ok()?);
+        settings.node_files().iter().any(is_named).then_some((settings, dir))
     }
 
     fn find_program(&self) -> Result<PathBuf> {
@@ -153,6 +180,23 @@ impl Drop for BuildWorktree {
     fn drop(&mut self) {
         self.remove();
     }
+}
+
+/// Moves the cluster file to `dir`. Helpers that the revision lacks, such as a client, are copied
+/// there. The store's own files are not, since that would test another revision.
+fn use_files_in(dir: &Path, settings: &ClusterFileSettings) -> Result<BuildOutcome> {
+    let (node_files, mut moved) = (settings.node_files(), settings.clone());
+    for file in node_files.iter().chain(&settings.cluster.command_files(&settings.files)) {
+        let copy = pack::rebase_path(file, &settings.files, dir);
+        if !copy.exists() && node_files.contains(file) {
+            bail!("the revision has no {}", file.strip_prefix(&settings.files)?.display());
+        } else if !copy.exists() {
+            fs::create_dir_all(copy.parent().unwrap_or(dir))
+                .and_then(|()| fs::copy(file, &copy))?;
+        }
+    }
+    pack::move_cluster_dir(&mut moved, dir);
+    Ok(BuildOutcome::Files(Box::new(SystemPlan::ClusterFile(Box::new(moved)))))
 }
 
 /// Lists the revisions after `good` up to `bad`, oldest first. Only first parents are followed.

@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use super::ComparedConfiguration;
 use crate::exit::usage;
-use crate::options::plan::{parse_run_args, setting_arg};
 use crate::plan::RunPlan;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::setting_table::{ChosenSettings, format_settings};
@@ -67,12 +66,12 @@ pub(crate) fn cross_settings(
         for settings in open_combinations(configuration, only)? {
             let name = match configurations {
                 _ if settings.is_empty() => configuration.name.clone(),
-                [alone] if !alone.name.contains("--set") => format_settings(&settings),
+                [alone] if alone.run.test.set.is_empty() => format_settings(&settings),
                 _ => format!("{} {}", configuration.name, format_settings(&settings)),
             };
-            let mut args = configuration.args.clone();
-            args.extend(settings.iter().map(|(name, value)| setting_arg(name, value)));
-            crossed.push(ComparedConfiguration { name, args });
+            let mut run = configuration.run.clone();
+            run.test.set.extend(settings);
+            crossed.push(ComparedConfiguration { name, run });
         }
     }
     Ok(crossed)
@@ -83,9 +82,9 @@ fn open_combinations(
     only: &[(String, String)],
 ) -> Result<Vec<ChosenSettings>> {
     let wrong = |why: String| usage(format!("--set: {}: {why}", configuration.name), "");
-    let args = parse_run_args(&configuration.args)?.plan;
+    let args = &configuration.run.test;
     let mut combinations = vec![ChosenSettings::new()];
-    let Some(mut file) = args.cluster_file()? else {
+    let Some(mut file) = args.read_cluster_file()?.map(|it| it.cluster) else {
         let why = "only a cluster file has settings";
         return if only.is_empty() { Ok(combinations) } else { Err(wrong(why.into())) };
     };
@@ -127,15 +126,15 @@ mod tests {
         let text = "port = 1\nrun = 'x'\nclient = 'x'\n[settings]\nr = [1, 2, 3]\nw = ['all', 1]";
         std::fs::write(&path, text).unwrap();
         let names = |option: &str, only: &[&str]| {
-            let args = vec![path.clone(), option.into()];
+            let run = crate::options::run_options::RunOptions::parse(&[&path, option]).unwrap();
             let only: Vec<_> = only.iter().map(|it| ("r".into(), (*it).into())).collect();
             let crossed =
-                cross_settings(&[ComparedConfiguration { name: "db".into(), args }], &only);
+                cross_settings(&[ComparedConfiguration { name: "db".into(), run }], &only);
             crossed.map(|all| all.into_iter().map(|it| it.name).collect::<Vec<_>>())
         };
         assert_eq!(names("--rate=9", &[]).unwrap().len(), 6);
         assert_eq!(names("--rate=9", &["2"]).unwrap(), ["r=2 w=all", "r=2 w=1"]);
-        assert_eq!(names("--set=w=1", &["1", "3"]).unwrap(), ["r=1", "r=3"]);
+        assert_eq!(names("--set=w=1", &["1", "3"]).unwrap(), ["db r=1", "db r=3"]);
         assert!(names("--rate=9", &["4"]).is_err());
     }
 }

@@ -12,7 +12,8 @@ use super::measurements::{RunMeasurements, anomaly_of_latest_run, measure_latest
 use super::predict;
 use super::theory::{ScalingLawParameters, ScalingPoint};
 use crate::campaign::{ChildRunSpec, RunPool};
-use crate::options::plan::{is_cluster_file, plan_from_args};
+use crate::options::plan::is_cluster_file;
+use crate::options::run_options::RunOptions;
 use crate::report::stdout;
 use crate::results::{LATEST, RunDirectory};
 use crate::seed::generator;
@@ -20,12 +21,11 @@ use crate::seed::seed_for_run;
 use crate::seed::shuffle;
 
 /// A configuration of the system under test, to be measured against others by `squall compare`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct ComparedConfiguration {
     /// The configuration's name in reports.
     pub(crate) name: String,
-    /// The `squall run` arguments that select the configuration.
-    pub(crate) args: Vec<String>,
+    pub(crate) run: RunOptions,
 }
 
 /// The system configurations, faults and run parameters of a comparison.
@@ -34,6 +34,8 @@ pub(crate) struct CompareOptions {
     pub(crate) variants: Vec<ComparedConfiguration>,
     /// Fault profiles, in the syntax of `--faults`.
     pub(crate) faults: Vec<String>,
+    /// Whether the user has named no faults.
+    pub(crate) has_default_faults: bool,
     /// Numbers of clients at which to measure throughput. Each configuration gets an extra run per
     /// number, without faults or a rate limit.
     pub(crate) client_counts: Vec<u32>,
@@ -115,7 +117,7 @@ pub(crate) fn run_comparison(
         for (index, job) in order.into_iter().enumerate() {
             let number = repetition as usize * jobs.len() + index + 1;
             let out = options.out.join(format!("run-{number}"));
-            let args = job.to_run_args(options, &results.cells, repetition);
+            let args = job.run_options(options, repetition).to_args();
             let args = args.into_iter().chain(options.live_args.clone()).map(Into::into).collect();
             pool.spawn((), out.clone(), ChildRunSpec { args, ..ChildRunSpec::default() })?;
             if pool.wait_next()?.is_some_and(|done| done.interrupted) {
@@ -143,7 +145,7 @@ impl ComparisonResults {
         let mut results = ComparisonResults::default();
         for variant in &options.variants {
             for faults in &options.faults {
-                let plan = plan_from_args(&build_run_args(options, variant, faults, 0))?;
+                let plan = options.run_options(variant, faults, 0).to_plan()?;
                 results.cells.push(ComparisonCell {
                     setting: variant.name.clone(),
                     faults: faults.clone(),
@@ -225,27 +227,18 @@ impl ComparisonResults {
 }
 
 impl ComparisonRun {
-    fn to_run_args(
-        self,
-        options: &CompareOptions,
-        cells: &[ComparisonCell],
-        repetition: u32,
-    ) -> Vec<String> {
+    fn run_options(self, options: &CompareOptions, repetition: u32) -> RunOptions {
         match self {
             ComparisonRun::Cell(index) => {
-                let variant = &options.variants[index / options.faults.len()];
-                build_run_args(options, variant, &cells[index].faults, repetition)
+                let (variant, faults) =
+                    (index / options.faults.len(), index % options.faults.len());
+                options.run_options(&options.variants[variant], &options.faults[faults], repetition)
             }
             ComparisonRun::Scaling(index, clients) => {
-                let mut args =
-                    build_run_args(options, &options.variants[index], "none", repetition);
-                let per_key = clients.min(CLIENTS_PER_KEY);
-                args.extend([
-                    format!("--clients={clients}"),
-                    format!("--clients-per-key={per_key}"),
-                    "--rate=0".into(),
-                ]);
-                args
+                let mut run = options.run_options(&options.variants[index], "none", repetition);
+                (run.test.clients, run.test.rate) = (Some(clients), Some(0));
+                run.test.clients_per_key = Some(clients.min(CLIENTS_PER_KEY));
+                run
             }
         }
     }
@@ -263,9 +256,9 @@ impl CompareOptions {
     /// the result is 0. Invalid configurations are skipped here and reported when they run.
     pub(crate) fn longest_default_duration_ms(&self) -> u64 {
         let default_ms = |variant: &ComparedConfiguration, faults: &String| {
-            let mut args = build_run_args(self, variant, faults, 0);
-            args.retain(|arg| !arg.starts_with("--time="));
-            let plan = plan_from_args(&args).ok().filter(|plan| !plan.schedule.is_empty())?;
+            let mut run = self.run_options(variant, faults, 0);
+            run.test.time = None;
+            let plan = run.to_plan().ok().filter(|plan| !plan.schedule.is_empty())?;
             let counts =
                 self.compares_settings || plan.system.settings().recovery_times().is_some();
             counts.then(|| plan.timing.total_ms())
@@ -274,27 +267,32 @@ impl CompareOptions {
             |variant| self.faults.iter().filter_map(move |it| default_ms(variant, it));
         self.variants.iter().flat_map(variant_times).max().unwrap_or(0)
     }
-}
 
-/// Builds the `squall run` arguments for one run. The seed depends on `repetition` but not on
-/// `variant`, so that every configuration faces the same operations and faults.
-fn build_run_args(
-    options: &CompareOptions,
-    variant: &ComparedConfiguration,
-    faults: &str,
-    repetition: u32,
-) -> Vec<String> {
-    let seed = seed_for_run(options.seed, repetition.into());
-    let common = [
-        format!("--faults={faults}"),
-        format!("--time={}ms", options.run_time_ms(faults)),
-        format!("--seed={seed}"),
-    ];
-    // Default to the register workload, which the theory covers. A cluster file selects its own.
-    let selects_workload = |arg: &String| arg.starts_with("--workload") || is_cluster_file(arg);
-    let default_workload =
-        (!variant.args.iter().any(selects_workload)).then(|| "--workload=register".to_owned());
-    variant.args.iter().cloned().chain(default_workload).chain(common).collect()
+    /// Returns the options of one run. The seed depends on `repetition` but not on `variant`, so
+    /// that every configuration faces the same operations and faults.
+    pub(crate) fn run_options(
+        &self,
+        variant: &ComparedConfiguration,
+        faults: &str,
+        repetition: u32,
+    ) -> RunOptions {
+        let mut own = RunOptions::default();
+        // Faults that are left unnamed include those that the store `survives`.
+        let is_default = self.has_default_faults
+            && variant
+                .run
+                .planner()
+                .is_ok_and(|it| it.faults_spec() == faults && it.named_faults().is_none());
+        own.test.faults = (!is_default).then(|| faults.into());
+        own.test.time = Some(self.run_time_ms(faults));
+        own.test.seed = Some(seed_for_run(self.seed, repetition.into()));
+        let mut run = own.or(&variant.run);
+        // Default to the register workload, which the theory covers. A cluster file selects its own.
+        if !is_cluster_file(run.test.system_name()) {
+            run.test.workload.get_or_insert("register".into());
+        }
+        run
+    }
 }
 
 impl ClientScalingSeries {

@@ -9,7 +9,6 @@ use squall_checker::transactions::{IsolationLevel, OrderConstraint, SqlLevelTall
 use super::{
     CompareOptions, ComparedConfiguration, ComparisonCell, ComparisonResults, run_comparison,
 };
-use crate::options::plan::{parse_run_args, plan_from_args, setting_arg};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::SQL_ISOLATION_VALUES;
@@ -80,28 +79,27 @@ impl MeasuredIsolation {
 pub(crate) fn isolation_survey(options: &CompareOptions) -> Result<Option<CompareOptions>> {
     let mut variants = Vec::new();
     for variant in &options.variants {
-        let (args, plan) = (parse_run_args(&variant.args)?.plan, plan_from_args(&variant.args)?);
+        let (args, plan) = (&variant.run.test, variant.run.to_plan()?);
         let has_sql_client = matches!(&plan.system, SystemPlan::ClusterFile(file)
             if file.cluster.protocol().is_some_and(|it| it.is_sql()));
-        let names_workload =
-            |arg: &String| arg.starts_with("--workload") || arg.starts_with("--sql");
-        let sql_args =
-            [&variant.args[..], &["--workload=sql".into(), "--sql=shape=standard".into()]].concat();
+        let mut run = variant.run.clone();
+        run.test.workload = Some("sql".into());
+        run.test.sql = vec![("shape".into(), "standard".into())];
+        let names_workload = args.workload.is_some() || !args.sql.is_empty();
         if !has_sql_client
             || plan.workload.name() == "sql"
-            || variant.args.iter().any(names_workload)
-            || plan_from_args(&sql_args).is_err()
+            || names_workload
+            || run.to_plan().is_err()
         {
             continue;
         }
-        let with_level = |level: &str| ComparedConfiguration {
-            name: format!("{} {ISOLATION}={level}", variant.name),
-            args: [&sql_args[..], &[setting_arg(ISOLATION, level)]].concat(),
+        let with_level = |level: &str| {
+            let mut run = run.clone();
+            run.test.set.push((ISOLATION.into(), level.into()));
+            ComparedConfiguration { name: format!("{} {ISOLATION}={level}", variant.name), run }
         };
         match args.sets(ISOLATION) {
-            true => {
-                variants.push(ComparedConfiguration { name: variant.name.clone(), args: sql_args })
-            }
+            true => variants.push(ComparedConfiguration { name: variant.name.clone(), run }),
             false => variants.extend(SQL_ISOLATION_VALUES.map(with_level)),
         }
     }

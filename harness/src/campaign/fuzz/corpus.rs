@@ -11,7 +11,7 @@ use super::known::{KnownFailure, KnownFailureList};
 use super::record::{RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
-use crate::options::plan::{cluster_file_path, is_cluster_file, read_or_generate_plan};
+use crate::options::plan::{cluster_file_path, is_cluster_file, plan_from_args};
 use crate::plan::RunPlan;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
@@ -104,7 +104,7 @@ impl Corpus {
     pub(super) fn replayed_failure_name(&self, record: &RunRecord) -> Option<String> {
         let plan = record.plan_file().filter(|_| record.why == RunPurpose::Corpus)?;
         let known = self.known.read().unwrap_or_default();
-        known.into_iter().find(|known| known.has_plan_file(plan)).map(|known| known.name)
+        known.into_iter().find(|known| known.has_plan_file(&plan)).map(|known| known.name)
     }
 
     /// Returns the plans that must be replayed to find out whether a known failure is fixed. A
@@ -148,7 +148,7 @@ impl Corpus {
                 .collect(),
         };
         let Some(name) = names.iter().find(|name| !self.dir.join(name).exists()) else { return };
-        let written = read_or_generate_plan(&record.words).and_then(|plan| {
+        let written = plan_from_args(&record.words).and_then(|plan| {
             fs::write(self.dir.join(name), plan.to_json())
                 .context("cannot write a plan to the corpus")
         });
@@ -261,12 +261,12 @@ mod tests {
             let corpus = Corpus::open(dir.path(), &systems).unwrap();
             let [entry] = &corpus.plans[..] else { panic!("one plan: {:?}", corpus.plans) };
             assert_eq!(entry.system, typed, "a failure has one name, however it is found");
-            let plan = read_or_generate_plan(&entry.run_args()).unwrap();
+            let plan = plan_from_args(&entry.run_args()).unwrap();
             assert!(plan.to_json().contains("store --mended"), "{}", plan.to_json());
         }
         fs::remove_file(&file).unwrap();
         let corpus = Corpus::open(dir.path(), &[]).unwrap();
-        let then = read_or_generate_plan(&corpus.plans[0].run_args()).unwrap().to_json();
+        let then = plan_from_args(&corpus.plans[0].run_args()).unwrap().to_json();
         assert!(then.contains("store --broken"), "it is all that is left: {then}");
     }
 

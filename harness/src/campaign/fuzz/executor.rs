@@ -10,7 +10,6 @@ use squall_checker::check::serving::SERVING_RULE;
 use super::batch::{BatchId, BatchPurpose, BatchRecord};
 use super::budget::CampaignBudget;
 use super::corpus::Corpus;
-use super::generate::OVERLAP_FLAG;
 use super::pairs::kinds_to_pair;
 use super::record::{RunId, RunPurpose, RunRecord};
 use super::run_facts::{read_history_facts, read_run_summary, read_symptoms};
@@ -21,6 +20,7 @@ use super::store::CampaignStore;
 use crate::campaign::{ChildRun, ChildRunSpec, ExitedRun, RunPool, read_batch_outcomes};
 use crate::exit;
 use crate::options::plan::is_cluster_file;
+use crate::options::run_options::RunOptions;
 use crate::report::formatting::plural;
 use crate::report::stdout;
 use crate::results::group;
@@ -422,9 +422,9 @@ impl<'a> CampaignExecutor<'a> {
             .unwrap_or_default();
         let summary = found.as_ref().and_then(|_| read_run_summary(&out));
         let symptoms = results.as_ref().map(|results| read_symptoms(&out, &system, results));
-        let has_pairs = args.iter().any(|arg| arg.starts_with(OVERLAP_FLAG));
+        let with_pairs = RunOptions::parse(&args).ok().filter(|it| !it.test.overlap.is_empty());
         RunRecord {
-            paired_kinds: if has_pairs { kinds_to_pair(&args) } else { Default::default() },
+            paired_kinds: with_pairs.as_ref().map(kinds_to_pair).unwrap_or_default(),
             why: purpose,
             number,
             attempt,

@@ -11,7 +11,8 @@ use squall_nemeses::FaultMechanism;
 use super::pairs::{kinds_to_pair, pairs_for_turn};
 use super::settings::draw_settings;
 use crate::exit::usage;
-use crate::options::plan::{is_cluster_file, plan_from_args};
+use crate::options::plan::{DurabilityRulesArg, Planner, is_cluster_file};
+use crate::options::run_options::RunOptions;
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::{RunPlan, fault_info};
 use crate::sandbox::disks;
@@ -29,9 +30,6 @@ const TRIES_IN_TURN: u64 = 20;
 /// Length of the cycle of runs with and without fault pairs. It is a prime, so that every shard gets
 /// runs of both kinds.
 const ROUNDS_PER_CYCLE: u64 = 7;
-
-/// The flag that gives a run its pairs of fault kinds.
-pub(super) const OVERLAP_FLAG: &str = "--overlap=";
 
 /// Percentage of runs under strict disk rules, if a cluster file allows them.
 const STRICT_DISK_RULES_PERCENT: u32 = 35;
@@ -157,25 +155,18 @@ impl RunGenerator<'_> {
     pub(crate) fn run_args(&self, number: u64) -> Result<Vec<String>> {
         // Derive the run's seed in the same way as `--runs`.
         let seed = crate::seed::seed_for_run(self.base_seed(), number);
-        let extra_args = &draw_settings(self.extra_args, seed);
-        RunGenerator { extra_args, ..*self }.args_for_fixed_settings(number, seed)
-    }
-
-    fn args_for_fixed_settings(&self, number: u64, seed: u64) -> Result<Vec<String>> {
-        let turn = (!self.simulated).then(|| self.turn(number));
+        let turn = (!self.simulated).then(|| self.turn(number, seed));
         let fitting = (0..TRIES_MAX).find_map(|attempt| {
             let mut rng = generator(seed ^ attempt.rotate_right(8), "fuzz.run");
             let turn = turn.as_ref().filter(|_| attempt < TRIES_IN_TURN);
-            let mut args = self.sample_args(&mut rng, seed, turn);
-            args.retain(|arg| !is_overridden(arg, self.extra_args));
-            args.extend(self.extra_args.iter().cloned());
-            let plan = plan_from_args(&args).ok()?;
-            if !self.supports_workload(&plan) || !self.has_supported_node_count(&plan) {
-                return None;
-            }
-            if replaces_usual_option(&args[..args.len() - self.extra_args.len()], &plan) {
-                return None;
-            }
+            let drawn = &self.systems[rng.random_range(0..self.systems.len())];
+            let given = self.given_options(turn.map_or(drawn, |turn| turn.system), seed).ok()?;
+            let options = self.draw_options(&mut rng, &given, seed, turn)?;
+            let plan = options.to_plan().ok()?;
+            // Transactions are drawn only for a store that declares an isolation level.
+            let is_checkable = plan.workload.transaction_workload_kind().is_none()
+                || plan.system.isolation_level().is_some()
+                || options.test.workload == given.test.workload;
             let is_possible = match self.simulated {
                 true => {
                     crate::sim::ensure_plan_can_be_simulated(&plan).is_ok()
@@ -183,13 +174,21 @@ impl RunGenerator<'_> {
                 }
                 false => is_supported_on_host(&plan),
             };
-            is_possible.then_some(args)
+            (is_checkable && is_possible).then(|| options.to_args())
         });
         fitting.ok_or_else(|| self.incompatible_args_error(seed))
     }
 
+    /// Returns the user's options for a run of `system`, with one value for each setting.
+    fn given_options(&self, system: &String, seed: u64) -> Result<RunOptions> {
+        let args: Vec<&String> = [system].into_iter().chain(self.extra_args).collect();
+        let mut given = RunOptions::parse_for_job(&args)?;
+        given.test.set = draw_settings(&given.test.set, seed);
+        Ok(given)
+    }
+
     /// Returns the system and the fault pairs of real run `number`.
-    fn turn(&self, number: u64) -> RunTurn<'_> {
+    fn turn(&self, number: u64, seed: u64) -> RunTurn<'_> {
         let n_systems = self.systems.len() as u64;
         let round = number / n_systems;
         // Each round starts with a random system, so that every shard gets all systems.
@@ -197,31 +196,13 @@ impl RunGenerator<'_> {
         let system = &self.systems[((first + number) % n_systems) as usize];
         // The other profiles are tuned to the built-in systems, which therefore get more of them.
         let n_with_pairs = if is_cluster_file(system) { 5 } else { 2 };
-        let sets_faults =
-            |arg: &String| matches!(arg.split('=').next(), Some("--faults" | "--overlap"));
-        if round % ROUNDS_PER_CYCLE >= n_with_pairs || self.extra_args.iter().any(sets_faults) {
+        let mut given = self.given_options(system, seed).unwrap_or_default();
+        if round % ROUNDS_PER_CYCLE >= n_with_pairs || given.test.named_faults().is_some() {
             return RunTurn { system, pairs: Vec::new() };
         }
-        let args = [&[system.clone(), format!("--faults={EPISODES}")], self.extra_args].concat();
+        given.test.faults = Some(EPISODES.into());
         let turn = round / ROUNDS_PER_CYCLE * n_with_pairs + round % ROUNDS_PER_CYCLE;
-        RunTurn { system, pairs: pairs_for_turn(&kinds_to_pair(&args), self.seed, turn) }
-    }
-
-    /// Returns whether this generator may use the plan's workload. A transactional workload is
-    /// allowed only if the store declares an isolation level or the user passed `--workload`.
-    fn supports_workload(&self, plan: &RunPlan) -> bool {
-        let is_explicit = || self.extra_args.iter().any(|arg| arg.starts_with("--workload"));
-        plan.workload.transaction_workload_kind().is_none()
-            || plan.system.isolation_level().is_some()
-            || is_explicit()
-    }
-
-    /// Returns whether this generator may use the plan's number of nodes. A number that is set in a
-    /// cluster file must be kept, unless the user passed `--nodes`.
-    fn has_supported_node_count(&self, plan: &RunPlan) -> bool {
-        let SystemPlan::ClusterFile(settings) = &plan.system else { return true };
-        settings.cluster.usual.nodes.is_none_or(|nodes| nodes == settings.nodes)
-            || self.extra_args.iter().any(|arg| arg.starts_with("--nodes"))
+        RunTurn { system, pairs: pairs_for_turn(&kinds_to_pair(&given), self.seed, turn) }
     }
 
     /// Returns the seed from which each run's seed is derived. It differs for simulated and real
@@ -234,10 +215,8 @@ impl RunGenerator<'_> {
     }
 
     fn incompatible_args_error(&self, seed: u64) -> anyhow::Error {
-        let generated = self.sample_args(&mut generator(seed, "fuzz.run"), seed, None);
-        let args: Vec<String> =
-            generated.into_iter().take(2).chain(self.extra_args.iter().cloned()).collect();
-        let reason = plan_from_args(&args).err().map_or_else(
+        let plan = |system| self.given_options(system, seed)?.to_plan();
+        let reason = self.systems.iter().find_map(|system| plan(system).err()).map_or_else(
             || match self.simulated {
                 true => "the options that you specified are not supported by the simulator, or \
                      conflict with the options that the fuzzer generates for each run"
@@ -257,15 +236,18 @@ impl RunGenerator<'_> {
         usage(message, "see `squall run --help`")
     }
 
-    fn sample_args(
+    /// Adds random options to `given`. The seed, the faults, the duration and the rate replace those
+    /// of `[usual]`. Returns `None` if the drawn store options would replace any that are fixed.
+    fn draw_options(
         &self,
         rng: &mut ChaCha8Rng,
+        given: &RunOptions,
         seed: u64,
         turn: Option<&RunTurn<'_>>,
-    ) -> Vec<String> {
-        let drawn = &self.systems[rng.random_range(0..self.systems.len())];
-        let system = turn.map_or(drawn, |turn| turn.system);
-        let settings = match system.as_str() {
+    ) -> Option<RunOptions> {
+        let system = given.test.system_name();
+        let file = is_cluster_file(system).then(|| given.planner()).transpose().ok()?;
+        let settings = match system {
             "quorum" => QUORUM,
             "raft" => RAFT,
             "etcd" => ETCD,
@@ -275,62 +257,51 @@ impl RunGenerator<'_> {
         let time_s = rng.random_range(time_s);
         let clients = if self.simulated { SIMULATED_CLIENTS } else { CLIENTS };
         // If the system has no transactions, the plan is rejected and another one is generated.
-        let transactions = match system.as_str() {
+        let transactions = match system {
             "quorum" => None,
             "raft" | "etcd" => Some(TRANSACTIONS),
             _ => Some(TRANSACTIONS_OF_ANY_LEVEL),
         };
         let transactions = transactions.filter(|_| rng.random_range(0..100) < TRANSACTIONS_PERCENT);
         let settings = transactions.unwrap_or(settings);
-        let sampled = [pick_weighted(rng, settings), pick_weighted(rng, clients)];
-        let profiles = fault_profiles(self.simulated);
-        let faults = pick_weighted(rng, &profiles);
-        let mut args = vec![system.clone(), format!("--seed={seed}")];
-        // A store that declares its recovery time keeps the default duration, which fits its
-        // faults.
-        let file_plan = is_cluster_file(system).then(|| plan_from_args(&args).ok()).flatten();
-        if file_plan.as_ref().is_none_or(|plan| plan.system.settings().recovery_times().is_none()) {
-            args.push(format!("--time={time_s}s"));
+        let choices = [pick_weighted(rng, settings), pick_weighted(rng, clients)];
+        let [store, clients] = choices.map(|it| RunOptions::from_line(it).expect("valid options"));
+        let faults = pick_weighted(rng, &fault_profiles(self.simulated));
+        let usual = file.as_ref().map(|it| it.usual.clone()).unwrap_or_default();
+        let has_fixed_size = file.as_ref().and_then(Planner::fixed_node_count).is_some();
+        if store.without(given).without(&usual) != store
+            || (has_fixed_size && !store.test.nodes.is_empty())
+        {
+            return None;
         }
-        match turn.map(|turn| turn.pairs.join(",")).filter(|pairs| !pairs.is_empty()) {
-            Some(pairs) => {
-                args.extend([format!("--faults={EPISODES}"), format!("{OVERLAP_FLAG}{pairs}")]);
-            }
-            None => args.push(format!("--faults={faults}")),
-        }
-        if file_plan.as_ref().is_some_and(allows_strict_disk_rules)
+        let mut drawn = store.or(&clients.without(&usual));
+        let test = &mut drawn.test;
+        (test.seed, test.rate) = (Some(seed), clients.test.rate);
+        // A store that declares its recovery time keeps the default duration, which fits its faults.
+        let is_slow =
+            file.as_ref().is_some_and(|it| it.store.settings().recovery_times().is_some());
+        test.time = (!is_slow).then_some(time_s * 1_000);
+        test.overlap = turn.map(|turn| turn.pairs.clone()).unwrap_or_default();
+        test.faults = Some(if test.overlap.is_empty() { faults } else { EPISODES }.into());
+        if file.as_ref().is_some_and(allows_strict_disk_rules)
             && rng.random_range(0..100) < STRICT_DISK_RULES_PERCENT
         {
-            args.push("--disk-rules=posix-strict".into());
+            test.disk_rules = Some(DurabilityRulesArg::PosixStrict);
         }
-        args.extend(sampled.iter().flat_map(|args| args.split_whitespace()).map(str::to_owned));
-        args
+        Some(given.or(&drawn))
     }
 }
 
-/// Returns whether a `drawn` argument overrides what the plan's cluster file fixes: the sizes of its
-/// roles or its topology, or an option in `[usual]` other than the faults, length, rate and seed.
-fn replaces_usual_option(drawn: &[String], plan: &RunPlan) -> bool {
-    let SystemPlan::ClusterFile(file) = &plan.system else { return false };
-    let is_usual = |field: &str| file.cluster.usual.options.contains_key(field);
-    let mut options = drawn.iter().filter_map(|arg| arg.strip_prefix("--")?.split('=').next());
-    options.any(|option| match option {
-        "seed" | "overlap" => false,
-        "nodes" => !file.role_sizes().is_empty() || is_usual("topology") || is_usual(option),
-        _ => is_usual(&option.replace('-', "_")),
-    })
-}
-
-/// Returns whether the plan's cluster file claims to survive power failures, and leaves the disk
-/// rules open.
-fn allows_strict_disk_rules(plan: &RunPlan) -> bool {
-    let SystemPlan::ClusterFile(settings) = &plan.system else { return false };
+/// Returns whether a cluster file claims to survive power failures, and leaves the disk rules open.
+fn allows_strict_disk_rules(planner: &Planner) -> bool {
+    let SystemPlan::ClusterFile(settings) = &planner.store else { return false };
     settings.cluster.claims_to_survive("power")
         && settings.cluster.extensions().disk_rules.is_none()
+        && planner.disk_rules.is_none()
 }
 
 /// Returns whether this machine can inject disk faults.
-pub(super) fn has_simulated_disks() -> bool {
+pub(crate) fn has_simulated_disks() -> bool {
     static HAS_DISKS: LazyLock<bool> = LazyLock::new(|| disks::unavailable_reason().is_none());
     *HAS_DISKS
 }
@@ -360,15 +331,6 @@ pub(crate) fn fault_profiles(simulated: bool) -> Vec<WeightedChoice> {
     let fits =
         |(_, profile): &&WeightedChoice| !simulated || !UNSIMULATED_PROFILES.contains(profile);
     FAULTS.iter().filter(fits).copied().collect()
-}
-
-/// Returns whether `extra_args` sets the same flag as the generated argument `arg`, which has the
-/// form `--flag=value`. Other conflicts are resolved by generating a different run.
-fn is_overridden(arg: &str, extra_args: &[String]) -> bool {
-    let flag = arg.split_once('=').map(|(flag, _)| flag);
-    flag.is_some_and(|flag| {
-        extra_args.iter().any(|user_arg| user_arg.split('=').next() == Some(flag))
-    })
 }
 
 fn pick_weighted(rng: &mut ChaCha8Rng, choices: &[WeightedChoice]) -> &'static str {

@@ -138,7 +138,7 @@ impl KnownFailure {
     /// Returns whether `run` replayed one of this failure's plans.
     fn is_rerun_in(&self, run: &RunRecord) -> bool {
         run.why == RunPurpose::Corpus
-            && run.plan_file().is_some_and(|plan| self.has_plan_file(plan))
+            && run.plan_file().is_some_and(|plan| self.has_plan_file(&plan))
     }
 
     /// Replaces a name that is only a hash with the full name, taken from a run that reproduced the

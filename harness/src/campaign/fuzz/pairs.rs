@@ -8,7 +8,7 @@ use squall_nemeses::{FaultInfo, FaultMechanism};
 
 use super::RunRecord;
 use super::generate::has_simulated_disks;
-use crate::options::plan::plan_from_args;
+use crate::options::run_options::RunOptions;
 use crate::plan::omission_reason;
 use crate::plan::schedule::episode::mix::pairable_kinds;
 use crate::results::coverage::fault_pair_name;
@@ -20,10 +20,9 @@ const PAIRS_PER_RUN: u64 = 2;
 /// Maximum number of untried pairs that the summary names.
 const LISTED_PAIRS_MAX: usize = 12;
 
-/// Returns the fault kinds that a campaign pairs up, for the system that the `squall run` arguments
-/// `args` describe.
-pub(super) fn kinds_to_pair(args: &[String]) -> BTreeSet<String> {
-    let Ok(plan) = plan_from_args(args) else { return BTreeSet::new() };
+/// Returns the fault kinds that a campaign pairs up for the system of `run`.
+pub(super) fn kinds_to_pair(run: &RunOptions) -> BTreeSet<String> {
+    let Ok(plan) = run.to_plan() else { return BTreeSet::new() };
     let deployment =
         squall_nemeses::DeploymentFeatures { spares: true, ..plan.deployment_features() };
     let is_possible = |info: &&FaultInfo| {

@@ -1,7 +1,7 @@
 //! The record stored for each real run of a campaign, with enough detail to repeat and evaluate it.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
@@ -152,8 +152,8 @@ impl RunRecord {
     }
 
     /// Returns the plan file that the run replayed, or `None` if its plan was generated.
-    pub(crate) fn plan_file(&self) -> Option<&Path> {
-        self.words.iter().find_map(|arg| arg.strip_prefix("--plan=")).map(Path::new)
+    pub(crate) fn plan_file(&self) -> Option<PathBuf> {
+        crate::options::run_options::RunOptions::parse(&self.words).ok()?.plan
     }
 
     /// Returns whether the run counts towards violation rates, which requires that its faults were

@@ -18,6 +18,7 @@ use super::shrink_queue::ShrinkBudget;
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
 use super::{RunId, RunPurpose, RunRecord};
+use crate::options::run_options::RunOptions;
 use crate::sim::is_supported_system;
 
 /// Number of times the first run with a new kind of failure is rerun, to estimate how often the
@@ -185,7 +186,7 @@ impl<'a> JobScheduler<'a> {
         let record = store.records.values().find(needs_retry)?;
         Some(FuzzJob::Run {
             id: (RunPurpose::Search, record.number, 1),
-            args: record.words.iter().map(|arg| double_duration_in_arg(arg)).collect(),
+            args: with_double_duration(&record.words).unwrap_or_else(|_| record.words.clone()),
             system: record.system().to_owned(),
         })
     }
@@ -252,11 +253,11 @@ impl<'a> JobScheduler<'a> {
                 && !store.batches.contains_key(&id)
                 && !active.batches.contains(&id)
         })?;
-        let seed = crate::options::plan::plan_from_args(&first.words).ok()?.seed;
+        let mut run = RunOptions::parse(&first.words).ok()?;
+        let seed = run.to_plan().ok()?.seed;
         let reseeded = |number| {
-            let seed = format!("--seed={}", crate::seed::seed_for_run(seed, number));
-            let is_other = |arg: &&String| !arg.starts_with("--seed=");
-            first.words.iter().filter(is_other).cloned().chain([seed]).collect()
+            run.test.seed = Some(crate::seed::seed_for_run(seed, number));
+            run.to_args()
         };
         let args = (0..BATCH_SIZE / 4).map(reseeded).collect();
         Some(FuzzJob::Batch { id: (BatchPurpose::Trial, first.number), run_args: args })
@@ -342,9 +343,7 @@ impl<'a> JobScheduler<'a> {
 
     /// Builds a job that replays a corpus plan with this campaign's `--program`.
     fn replay_job(&self, id: RunId, entry: &CorpusEntry) -> FuzzJob {
-        let mut args = entry.run_args();
-        let is_program = |arg: &&String| arg.starts_with("--program=");
-        args.extend(self.options.with.iter().filter(is_program).cloned());
+        let args = [entry.run_args(), RunOptions::program_in(&self.options.with)].concat();
         FuzzJob::Run { id, args, system: entry.system.clone() }
     }
 
@@ -368,10 +367,10 @@ pub(super) fn mean_run_duration(store: &CampaignStore) -> Duration {
     Duration::from_millis(total_ms.checked_div(runs().count() as u64).unwrap_or(0))
 }
 
-/// Doubles the duration in an argument such as `--time=8s`. Other arguments are unchanged.
-fn double_duration_in_arg(arg: &str) -> String {
-    let seconds = arg.strip_prefix("--time=").and_then(|time| time.strip_suffix('s')?.parse().ok());
-    seconds.map_or_else(|| arg.to_owned(), |seconds: u64| format!("--time={}s", 2 * seconds))
+fn with_double_duration(args: &[String]) -> Result<Vec<String>> {
+    let mut run = RunOptions::parse(args)?;
+    run.test.time = Some(2 * run.to_plan()?.timing.total_ms());
+    Ok(run.to_args())
 }
 
 fn is_run_not_started(store: &CampaignStore, active: &ActiveJobs, id: &RunId) -> bool {

@@ -22,6 +22,7 @@ use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
 use crate::checking;
 use crate::command_line::SquallCommand;
 use crate::options::plan::plan_from_args;
+use crate::options::run_options::RunOptions;
 use crate::report::formatting::{escape_text, plural};
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::{read_last_error_line, read_witness_summary};
@@ -294,15 +295,16 @@ impl ShrinkRecord {
             small.plan = full_path(&small.plan);
             small.example = small.example.as_ref().and_then(existing_dir);
             // Plans do not record the campaign's `--program`, so the command must repeat it.
-            let program = program_argument(&self.command).map(|word| format!(" {word}"));
+            let words = shlex::split(&self.command).unwrap_or_default();
+            let program = RunOptions::program_in(words.get(2..).unwrap_or_default());
             small.command = match self.simulated {
                 true => {
                     SquallCommand::new("sim").path(&small.plan).option("--runs", 100).to_string()
                 }
-                false => {
-                    let command = SquallCommand::new("run").path_option("--plan", &small.plan);
-                    format!("{command}{}", program.unwrap_or_default())
-                }
+                false => SquallCommand::new("run")
+                    .path_option("--plan", &small.plan)
+                    .args(program)
+                    .to_string(),
             };
         }
         self
@@ -361,20 +363,6 @@ impl ShrinkRecord {
             (ShrinkStopReason::Failed(why), _) => format!("shrinking failed: {why}"),
         })
     }
-}
-
-/// Returns the last `--program=` argument of a formatted command, with its shell quoting.
-fn program_argument(command: &str) -> Option<&str> {
-    let mut is_quoted = false;
-    let mut previous = ' ';
-    let words = command.split(|char| {
-        is_quoted ^= char == '\'' && (is_quoted || previous != '\\');
-        previous = char;
-        char == ' ' && !is_quoted
-    });
-    words
-        .filter(|word| word.trim_start_matches('\'').starts_with("--program="))
-        .fold(None, |_, word| Some(word))
 }
 
 #[cfg(test)]

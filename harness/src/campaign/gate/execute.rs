@@ -37,6 +37,9 @@ pub(crate) struct GateCheckResult {
     pub(crate) reasons: Vec<String>,
     /// The outcome and measurement of each of the check's requirements.
     pub(crate) answers: Vec<RequirementResult>,
+    /// Names the entries of `survives` that no run injected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) untested: Option<String>,
     /// The runs whose directories were kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) examples: Vec<GateExampleRun>,
@@ -81,6 +84,7 @@ impl GateCheckResult {
             outcome: GateOutcome::Unknown,
             reasons: vec!["interrupted before this check finished".into()],
             answers: Vec::new(),
+            untested: None,
             examples: Vec::new(),
             runs: Vec::new(),
             old: Vec::new(),
@@ -156,6 +160,7 @@ pub(crate) fn run_checks(
             system: runs.system,
             outcome,
             reasons: answers.iter().map(RequirementResult::reason).collect(),
+            untested: check.describe_untested_claims(seed, runs.new.len() as u32),
             answers,
             examples: runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect(),
             runs: runs.new,
@@ -207,7 +212,7 @@ impl GateExecutor {
                     runs.examples.push(latest.clone());
                 }
                 if !runs.examples.contains(&latest) {
-                    RunDirectory::remove_all_unless_needed(&dir);
+                    let _ = fs::remove_dir_all(&dir);
                 }
             }
             // One detection of an expected bug is enough.
@@ -231,13 +236,12 @@ impl GateExecutor {
         dir: &Path,
     ) -> Result<Option<RunMeasurements>> {
         let seed = check.seed_of_run(self.seed, number);
-        let mut args = check.run_args(seed, version);
+        let mut run = check.run_options(seed, version);
         // Continuing after the violation wastes time, unless the check has limits to measure.
-        if check.expect == ExpectedVerdict::Invalid && !check.has_limits() {
-            args.push("--stop-on-violation".into());
-        }
+        run.mode.stop_on_violation =
+            check.expect == ExpectedVerdict::Invalid && !check.has_limits();
         let spec = ChildRunSpec {
-            args: args.into_iter().map(Into::into).collect(),
+            args: run.to_args().into_iter().map(Into::into).collect(),
             programs_dir: check.programs.clone().filter(|_| version == TestedVersion::New),
             squall: check.squall.clone(),
             ..ChildRunSpec::default()

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::run_args::strip_bug_flags;
 use crate::codec::SourceDocument;
 use crate::download;
 use crate::image::is_image_reference;
-use crate::options::plan::{plan_from_args, read_or_generate_plan, read_plan, read_text};
+use crate::options::plan::{read_plan, read_text};
 use crate::parse::typo;
 use crate::server_url::connection_strings::hide_passwords;
 use crate::server_url::credentials::take_credentials;
@@ -276,7 +275,7 @@ impl GateCheck {
                 Err("`run` and `plan` cannot be used together".into())
             }
             Some(_) if !self.settings.is_empty() => {
-                let plan = read_or_generate_plan(&self.run_args(1, TestedVersion::New));
+                let plan = self.run_options(1, TestedVersion::New).to_plan();
                 plan.map(drop).map_err(|error| format!("`plan`: {error:#}"))
             }
             Some(plan) => {
@@ -287,16 +286,24 @@ impl GateCheck {
                 Err("`run` must begin with the name of the store; remove the leading `squall run`"
                     .into())
             }
-            None => {
-                let args = self.run_args_without_downloads(1);
-                // The planted bug may exist only in the other Squall build.
-                let args = if self.squall.is_some() { strip_bug_flags(args) } else { args };
-                plan_from_args(&args).map(|_| ()).map_err(|error| {
-                    let error = format!("{error:#}");
-                    format!("`run`: {}", error.split("; choose from").next().unwrap_or(&error))
-                })
-            }
+            None => self.validate_run().map_err(|error| {
+                let error = format!("{error:#}");
+                format!("`run`: {}", error.split("; choose from").next().unwrap_or(&error))
+            }),
         }
+    }
+
+    fn validate_run(&self) -> anyhow::Result<()> {
+        let written = self.written_options()?;
+        anyhow::ensure!(written.test.seed.is_none(), "pass `--seed` to `squall gate` itself");
+        let has_two = self.program.is_some() && written.program.program.is_some();
+        anyhow::ensure!(!has_two, "`--program` and the field `program` cannot be used together");
+        let mut run = self.run_options_without_downloads(1);
+        // The planted bug may exist only in the other Squall build.
+        if self.squall.is_some() {
+            (run.test.bug, run.upgrade.schema_bug) = (None, false);
+        }
+        run.to_plan().map(drop)
     }
 }
 
@@ -331,8 +338,8 @@ expect = "invalid"
         assert_eq!(gate.checks.len(), 2);
         assert_eq!((gate.checks[0].n_runs(), gate.checks[0].expect), (5, ExpectedVerdict::Valid));
         assert_eq!(
-            gate.checks[1].run_args(7, TestedVersion::New).join(" "),
-            "quorum --r 1 --w 1 --seed=7"
+            gate.checks[1].run_options(7, TestedVersion::New).to_args().join(" "),
+            "quorum --seed=7 --r=1 --w=1"
         );
     }
 

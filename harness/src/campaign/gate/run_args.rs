@@ -1,65 +1,75 @@
-//! Turns a gate check into the arguments of `squall run`.
+//! Turns a gate check into the options of its runs.
 
 use std::path::{Path, PathBuf};
+
+use anyhow::Result;
 
 use super::file::{GateCheck, TestedVersion};
 use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::download::is_release_spec;
 use crate::image::is_image_reference;
-use crate::options::plan::{
-    cluster_file_path, parse_run_args, plan_from_args, read_plan, setting_arg,
-};
-use crate::options::program;
+use crate::options::plan::{cluster_file_path, read_plan};
+use crate::options::run_options::RunOptions;
 use crate::plan::schedule::profiles::DEFAULT;
 use crate::seed::seed_for_run;
 
-const PROGRAM: &str = "--program";
-const UPGRADE_FROM: &str = "--upgrade-from";
-const SCHEMA_BUG: &str = "--schema-bug";
-
 impl GateCheck {
-    /// Returns the program that the nodes run before a rolling upgrade.
-    pub(crate) fn upgrade_from_program(&self) -> Option<PathBuf> {
-        let from_usual_table = || {
-            let args: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
-            parse_run_args(&args).ok()?.upgrade.upgrade_from.filter(|_| self.plan.is_none())
-        };
-        let named = option_value(self.run.split_whitespace(), UPGRADE_FROM);
-        named.map(PathBuf::from).or_else(from_usual_table)
-    }
-
-    /// Returns the arguments of `squall run` for one run.
-    pub(crate) fn run_args(&self, seed: u64, version: TestedVersion) -> Vec<String> {
-        let mut args: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
+    /// Returns the options in `run`, or those that repeat `plan`, with the check's settings.
+    pub(super) fn written_options(&self) -> Result<RunOptions> {
+        let mut options = RunOptions::from_line(&self.run)?;
         if let Some(plan) = self.plan_file() {
             // Start the new version from the current cluster file, not the copy in the plan.
-            args.extend(read_plan(&plan).ok().as_ref().and_then(cluster_file_path));
-            args.push(format!("--plan={}", plan.display()));
-        } else {
-            args.push(format!("--seed={seed}"));
-            args.extend(self.needs_single_faults(&args).then(|| format!("--faults={DEFAULT}")));
+            options.test.system = read_plan(&plan).ok().as_ref().and_then(cluster_file_path);
+            options.plan = Some(plan);
         }
-        args.extend(self.settings.iter().map(|(name, value)| setting_arg(name, value)));
-        let old = self.old_version_program().filter(|_| version == TestedVersion::Old);
-        if old.is_some() {
-            args = without_option(strip_bug_flags(args), PROGRAM);
-        }
-        args.extend(old.or(self.program.clone()).as_deref().map(program::program_arg));
-        args
+        options.test.set.extend(self.settings.clone());
+        Ok(options)
     }
 
-    /// Returns whether the check limits outages or latency, and `args` would get episodes only by
-    /// default. Overlapping faults may leave no majority, which no such limit allows for.
-    fn needs_single_faults(&self, args: &[String]) -> bool {
-        let limits = [self.max_outage_ms, self.max_read_p99_ms, self.max_write_p99_ms];
-        let ratios = [self.max_outage_ratio, self.max_read_p99_ratio, self.max_write_p99_ratio];
-        let names_faults =
-            |arg: &String| arg.starts_with("--faults") || arg.starts_with("--overlap");
-        limits.iter().chain(&ratios).any(Option::is_some)
-            && !args.iter().any(names_faults)
-            // An upgrade never has episodes, and planning it would download the old release.
-            && self.upgrade_from_program().is_none()
-            && plan_from_args(args).is_ok_and(|plan| plan.has_episodes())
+    /// Returns the program that the nodes run before a rolling upgrade.
+    pub(crate) fn upgrade_from_program(&self) -> Option<PathBuf> {
+        let written = self.written_options().ok()?;
+        written
+            .upgrade
+            .upgrade_from
+            .clone()
+            .or_else(|| written.planner().ok()?.options.upgrade.upgrade_from)
+    }
+
+    /// Returns the options of one run of a check that has been validated.
+    pub(crate) fn run_options(&self, seed: u64, version: TestedVersion) -> RunOptions {
+        let mut run = self.written_options().unwrap_or_default();
+        if run.plan.is_none() {
+            run.test.seed = Some(seed);
+            run.test.faults =
+                self.needs_single_faults(&run).then(|| DEFAULT.into()).or(run.test.faults);
+        }
+        let old = self.old_version_program().filter(|_| version == TestedVersion::Old);
+        if old.is_some() {
+            (run.test.bug, run.upgrade.schema_bug) = (None, false);
+        }
+        run.program.program = old.or(self.program.clone()).or(run.program.program);
+        run
+    }
+
+    /// Returns whether the check limits outages or latency, and a cluster file would choose its
+    /// faults. Episodes and power failures may leave no majority, which no such limit allows for.
+    fn needs_single_faults(&self, run: &RunOptions) -> bool {
+        let is_open = self.has_limits() && run.test.named_faults().is_none();
+        is_open
+            && run.planner().is_ok_and(|it| match it.named_faults() {
+                Some(_) => it.plan(1).is_ok_and(|plan| plan.has_episodes()),
+                None => it.store.settings().is_from_cluster_file(),
+            })
+    }
+
+    /// Names the entries of `survives` that no run injects, unless the check chooses its faults.
+    pub(crate) fn describe_untested_claims(&self, seed: u64, n_runs: u32) -> Option<String> {
+        let is_limited = self.needs_single_faults(&self.written_options().ok()?);
+        let why = "limits on outages and latency assume single faults; add a check without limits";
+        let planner = self.run_options(seed, TestedVersion::New).planner().ok()?;
+        let plans = self.plan.is_none().then(|| planner.first_plans(seed, n_runs))?;
+        planner.describe_untested_claims(&plans, is_limited.then_some(why))
     }
 
     /// Returns the plan file to repeat. If `plan` is a run directory, that is the plan saved in it.
@@ -73,25 +83,20 @@ impl GateCheck {
         Some(kept.into_iter().find(|kept| kept.exists()).unwrap_or_else(|| plan.clone()))
     }
 
-    /// Returns the arguments of a run of the new version, changed so that planning the run fetches
+    /// Returns the options of a run of the new version, changed so that planning the run fetches
     /// nothing: if it names a release or an image, its programs are left out.
-    pub(crate) fn run_args_without_downloads(&self, seed: u64) -> Vec<String> {
-        let args = self.run_args(seed, TestedVersion::New);
-        let is_fetched = |option| {
-            let value = option_value(args.iter().map(String::as_str), option);
-            value.is_some_and(|value| needs_download(Path::new(value)))
-        };
-        if !is_fetched(PROGRAM) && !is_fetched(UPGRADE_FROM) {
-            return args;
+    pub(crate) fn run_options_without_downloads(&self, seed: u64) -> RunOptions {
+        let mut run = self.run_options(seed, TestedVersion::New);
+        if run.program.program.iter().chain(&run.upgrade.upgrade_from).any(|it| needs_download(it))
+        {
+            (run.program, run.upgrade) = Default::default();
         }
-        let mut args = without_option(without_option(args, PROGRAM), UPGRADE_FROM);
-        args.retain(|arg| arg != SCHEMA_BUG);
-        args
+        run
     }
 
     /// Returns whether the check names the program under test itself.
     pub(crate) fn names_program(&self) -> bool {
-        self.program.is_some() || option_value(self.run.split_whitespace(), PROGRAM).is_some()
+        self.run_options(1, TestedVersion::New).program.program.is_some()
     }
 
     /// Returns the seed of the run with this 0-based number. A saved plan has its own.
@@ -102,7 +107,8 @@ impl GateCheck {
 
     /// Returns the shell command that makes one of the check's runs.
     pub(crate) fn command_line(&self, seed: u64, version: TestedVersion) -> String {
-        let mut command = SquallCommand::new("run").args(self.run_args(seed, version)).to_string();
+        let mut command =
+            SquallCommand::new("run").args(self.run_options(seed, version).to_args()).to_string();
         if let Some(squall) = &self.squall {
             command = command.replacen("squall", &shell_quote_path(squall), 1);
         }
@@ -118,33 +124,6 @@ pub(crate) fn needs_download(program: &Path) -> bool {
     is_release_spec(program) || (is_image_reference(program) && !program.exists())
 }
 
-/// Returns the value of `option` in `args`, given as `--name VALUE` or `--name=VALUE`.
-fn option_value<'a>(mut args: impl Iterator<Item = &'a str>, option: &str) -> Option<&'a str> {
-    let arg = args.find(|arg| arg.split('=').next() == Some(option))?;
-    arg.split_once('=').map(|(_, value)| value).or_else(|| args.next())
-}
-
-/// Removes every use of `option`, with its value.
-fn without_option(args: Vec<String>, option: &str) -> Vec<String> {
-    let mut kept = Vec::new();
-    let mut args = args.into_iter();
-    while let Some(arg) = args.next() {
-        if arg == option {
-            args.next();
-        } else if arg.split('=').next() != Some(option) {
-            kept.push(arg);
-        }
-    }
-    kept
-}
-
-/// Removes the arguments that plant a bug.
-pub(super) fn strip_bug_flags(args: Vec<String>) -> Vec<String> {
-    let mut args = without_option(args, "--bug");
-    args.retain(|arg| arg != SCHEMA_BUG);
-    args
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,8 +133,8 @@ mod tests {
         let run = "quorum --upgrade-from /old/squall --schema-bug --bug Q01".to_owned();
         let check = GateCheck { run, ..GateCheck::default() };
         assert_eq!(check.upgrade_from_program(), Some("/old/squall".into()));
-        let old = check.run_args(7, TestedVersion::Old).join(" ");
-        assert_eq!(old, "quorum --upgrade-from /old/squall --seed=7 --program=/old/squall");
+        let old = check.run_options(7, TestedVersion::Old).to_args().join(" ");
+        assert_eq!(old, "quorum --seed=7 --program=/old/squall --upgrade-from=/old/squall");
     }
 
     #[test]
@@ -168,7 +147,7 @@ mod tests {
         };
         assert_eq!(
             check.command_line(7, TestedVersion::New),
-            "PATH=bin:\"$PATH\" squall run my.toml --time 3s --seed=7 '--program=new build/store'"
+            "PATH=bin:\"$PATH\" squall run my.toml --seed=7 --time=3s '--program=new build/store'"
         );
     }
 }

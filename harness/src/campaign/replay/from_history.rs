@@ -19,7 +19,7 @@ use squall_workloads::WorkloadKind;
 
 use crate::codec;
 use crate::exit::usage;
-use crate::options::plan::plan_from_args;
+use crate::options::run_options::RunOptions;
 use crate::plan::scope::FaultScope;
 use crate::plan::{
     FaultInjection, MIXED, PLAN_FIELD, RunPlan, RunTiming, ScriptedFunction, ScriptedOperation,
@@ -61,7 +61,7 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
             let run_args = merge_run_args(header, args);
             let run_args =
                 run_args.map_err(|error| unread.and_then(Result::err).unwrap_or(error))?;
-            let mut plan = plan_from_args(&run_args)?;
+            let mut plan = run_args.to_plan()?;
             plan.timing = recorded_timing(history, &timeline, began_ns, plan.timing);
             plan.lasting_keys = 0;
             add_recorded_operations(&mut plan, history, &timeline, began_ns, &mut omissions);
@@ -79,39 +79,28 @@ pub(crate) fn reconstruct_plan(history: &History, args: &[String]) -> Result<Rec
     Ok(ReconstructedPlan { plan, omissions })
 }
 
-/// Merges the settings in `header` with the user's `args` into arguments of `squall run`.
-fn merge_run_args(header: Option<&HistoryHeader>, args: &[String]) -> Result<Vec<String>> {
-    let mut merged =
-        header.map(|header| run_args_from_system_description(&header.system)).unwrap_or_default();
-    let names_system = args.first().is_some_and(|arg| !arg.starts_with('-'));
-    if names_system {
-        merged.clear();
+/// Merges the user's `args` with the settings in `header`.
+fn merge_run_args(header: Option<&HistoryHeader>, args: &[String]) -> Result<RunOptions> {
+    let mut merged = RunOptions::parse_for_job(args)?;
+    if let Some(header) = header.filter(|_| merged.test.system.is_none()) {
+        merged = merged.or(&RunOptions::parse(&run_args_from_system_description(&header.system))?);
     }
-    if merged.is_empty() && !names_system {
+    if merged.test.system.is_none() {
         return Err(usage(
             "this history does not specify which system it was recorded from",
             "name the system at the end of the command, for example `-- etcd --serializable`",
         ));
     }
-    let flag = |arg: &String| arg.split('=').next().unwrap_or_default().to_owned();
-    let given: BTreeSet<String> = sorting::collect_set(args.iter().map(flag));
-    merged.retain(|arg| !given.contains(&flag(arg)));
-    merged.extend(args.iter().cloned());
     // Operations can be replayed one by one if they all belong to one model.
     let workload = header.and_then(|header| match &*header.workload {
         "" => None,
         MIXED => header.extra.get(MODEL).map_or(Some(MIXED), |model| model.as_str()),
         name => Some(name),
     });
-    let seed = header.map_or(1, |header| header.seed.max(1));
-    let more = [
-        ("--workload", Some(workload.unwrap_or(WorkloadKind::Register.name()).to_owned())),
-        ("--seed", Some(seed.to_string())),
-        // The history's own faults are added to the plan later.
-        ("--faults", Some("none".to_owned())),
-    ];
-    let more = more.into_iter().filter(|(flag, _)| !given.contains(*flag));
-    merged.extend(more.filter_map(|(flag, value)| Some(format!("{flag}={}", value?))));
+    merged.test.workload.get_or_insert(workload.unwrap_or(WorkloadKind::Register.name()).into());
+    merged.test.seed.get_or_insert(header.map_or(1, |header| header.seed.max(1)));
+    // The history's own faults are added to the plan later.
+    merged.test.faults.get_or_insert("none".into());
     Ok(merged)
 }
 
@@ -420,7 +409,7 @@ mod tests {
     #[test]
     fn a_history_of_this_release_carries_its_settings() {
         let args = ["raft", "--seed=3", "--nodes=5", "--snapshot-every=9"].map(String::from);
-        let plan = plan_from_args(&args).expect("a plan");
+        let plan = crate::options::plan::plan_from_args(&args).expect("a plan");
         let header = serde_json::json!({"squall_history": 1, "nodes": ["n1"], "plan": plan.header_settings()});
         let again =
             reconstruct_plan(&parse_history(&format!("{header}\n")), &[]).expect("a plan").plan;

@@ -112,14 +112,6 @@ impl RunToReplay {
         if dir == old_dir {
             return Ok(());
         }
-        let has_space = |dir: &Path| dir.to_string_lossy().contains(char::is_whitespace);
-        if has_space(&dir) && !has_space(&old_dir) && !needs.runs_nothing {
-            stdout::print_note(&format!(
-                "{} contains a space, so commands that do not quote `$FILES` will fail; choose \
-                 another place with `--out` or `--files`",
-                dir.display()
-            ));
-        }
         pack::move_cluster_dir(settings, &dir);
         let older = self.upgrade.iter_mut().map(|upgrade| &mut upgrade.from);
         for program in self.original_program.iter_mut().chain(older) {

@@ -17,7 +17,7 @@ mod tests;
 use anyhow::Result;
 
 pub(crate) use self::cuts::PlanReduction;
-use self::cuts::{apply_reductions, candidate_reductions, opening_reductions};
+pub(crate) use self::cuts::{apply_reductions, candidate_reductions, opening_reductions};
 pub(crate) use self::execute::{Options, ShrinkResult, shrink_run};
 pub(crate) use self::hint::ShrinkHint;
 use self::search::BayesianShrinker;

@@ -137,6 +137,12 @@ pub(crate) struct FailureExample {
 }
 
 impl CampaignDigest {
+    /// Returns the campaign's options in one spelling, which stored digests may not have.
+    pub(super) fn options(&self) -> Option<String> {
+        let with = self.with.as_ref()?;
+        options_without_program(&Vec::from_iter(with.split_whitespace())).or(Some(with.clone()))
+    }
+
     /// Summarises the campaign that was read from `shard_dirs`. `root` is the archive root.
     pub(super) fn from_records(
         root: &Path,
@@ -155,7 +161,7 @@ impl CampaignDigest {
             seed: manifest.seed,
             verdict: result.verdict,
             headline: headline_without_run_count(&result),
-            with: Some(options_without_program(&manifest.with)),
+            with: options_without_program(&manifest.with),
             tested: BTreeMap::new(),
             found: Vec::new(),
             clean_again: BTreeMap::new(),
@@ -336,7 +342,7 @@ fn hash_of_failure_to_reproduce(record: &RunRecord, records: &CampaignRecords) -
         RunPurpose::Corpus => {
             let plan = record.plan_file()?;
             // A failure may have got its symptom after its plan was saved.
-            let known = records.known.iter().flatten().find(|known| known.has_plan_file(plan));
+            let known = records.known.iter().flatten().find(|known| known.has_plan_file(&plan));
             if let Some(known) = known.filter(|it| Symptom::split_name(&it.name).1.is_some()) {
                 return Some(coverage::short_hash(&known.name));
             }
@@ -353,19 +359,12 @@ fn hash_of_failure_to_reproduce(record: &RunRecord, records: &CampaignRecords) -
     }
 }
 
-/// Joins a campaign's options without `--program`, which differs in every campaign.
-fn options_without_program(options: &[String]) -> String {
-    let mut args = options.iter();
-    let mut kept = Vec::new();
-    while let Some(arg) = args.next() {
-        match arg.as_str() {
-            // Settings are part of the system's name.
-            "--program" | "--set" => drop(args.next()),
-            arg if arg.starts_with("--program=") || arg.starts_with("--set=") => {}
-            arg => kept.push(arg),
-        }
-    }
-    kept.join(" ")
+/// Joins a campaign's options in one spelling. The program differs in every campaign, and settings
+/// are part of the system's name, so both are left out.
+fn options_without_program(args: &[impl AsRef<str>]) -> Option<String> {
+    let mut options = crate::options::run_options::RunOptions::parse(args).ok()?;
+    (options.program.program, options.test.set) = Default::default();
+    Some(options.to_args().join(" "))
 }
 
 /// Returns `path` relative to `root`, or unchanged if it is outside `root`.

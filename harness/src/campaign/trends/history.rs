@@ -219,7 +219,7 @@ impl FailureTrend {
             observed.again + self.n_passing_reruns(campaign),
         );
         self.life.clean_campaigns = 0;
-        self.with.insert(campaign.with.clone());
+        self.with.insert(campaign.options());
         self.over_time.push(CampaignHitRate { night: campaign_index, hits: observed.hits, runs });
         self.sentence.clone_from(&observed.sentence);
         self.last = AffectedCampaign {
@@ -246,7 +246,7 @@ impl FailureTrend {
         }
         let is_like_before = campaign.with.is_none()
             || self.with.contains(&None)
-            || self.with.contains(&campaign.with);
+            || self.with.contains(&campaign.options());
         let is_masked = campaign.masked.iter().any(|id| may_be_same_failure(id, &self.id));
         if is_like_before && !is_masked {
             let SystemRunCounts { valid, simulated, .. } =

@@ -1,7 +1,7 @@
 //! Reads a cluster file named on the command line. An argument that ends in `.toml` or contains a
 //! `/` is a file, or a URL that stands for one; any other, such as `etcd`, is a built-in system.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Result;
 
@@ -10,12 +10,12 @@ use super::nodes::apply_usual_nodes;
 use super::recognize::InputFileKind;
 use crate::codec::SourceDocument;
 use crate::exit::{UsageError, usage};
-use crate::options::usual::{check_usual_table, is_usual_field};
+use crate::options::usual::{is_usual_field, usual_options};
 use crate::plan::schedule::profiles::FaultProfile;
 use crate::server_url::connection_strings::equivalent_url;
 use crate::server_url::{ServerUrl, is_url};
 use crate::systems::cluster_file::setting_table::setting_value_text;
-use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings, RunDefaults};
+use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 
 /// The cluster file that is used if no system is named.
 const DEFAULT_FILE: &str = "squall.toml";
@@ -79,31 +79,25 @@ pub(super) fn read_cluster_file(path: &Path) -> Result<ClusterFileSettings> {
         let located = document.map(|it| it.prefix_error_with_field_location(&what));
         file_error(&located.unwrap_or(what), "see docs/settings.md")
     };
-    check_usual_table(&settings.cluster).map_err(usual_error)?;
-    apply_usual_nodes(&mut settings).map_err(|why| usual_error(("nodes".into(), why)))?;
+    let usual = usual_options(&settings.cluster, &settings.files).map_err(usual_error)?;
+    apply_usual_nodes(&mut settings, &usual.test.nodes)
+        .map_err(|why| usual_error(("nodes".into(), why)))?;
     Ok(settings)
 }
 
 /// Returns the system to test if none is named.
-pub(crate) fn default_system() -> &'static str {
+pub(super) fn default_system() -> &'static str {
     if Path::new(DEFAULT_FILE).is_file() { DEFAULT_FILE } else { "quorum" }
 }
 
-/// Returns the `[usual]` table and the directory of `system`, if it is a valid cluster file.
-pub(crate) fn read_usual_table(system: &str) -> Option<(RunDefaults, PathBuf)> {
-    let path =
-        std::path::absolute(system).ok().filter(|it| is_cluster_file(system) && it.is_file())?;
-    let file = ClusterFile::from_toml(&read_text(&path, BYTES_MAX).ok()?).ok()?;
-    check_usual_table(&file).ok()?;
-    Some((file.usual, path.parent()?.to_owned()))
+/// Adds the line to a planning error that names an option together with its value in `[usual]`.
+pub(super) fn locate_in_usual_table(error: anyhow::Error, system: &str) -> anyhow::Error {
+    find_in_usual_table(&error, system).unwrap_or(error)
 }
 
-/// Adds the line to a planning error that names an option together with its value in `[usual]`.
-pub(super) fn locate_in_usual_table(error: &anyhow::Error, system: &str) -> Option<anyhow::Error> {
+fn find_in_usual_table(error: &anyhow::Error, system: &str) -> Option<anyhow::Error> {
     let (message, hint) = (error.to_string(), error.downcast_ref::<UsageError>()?.hint());
-    // The errors of an invalid file have their line already.
-    read_usual_table(system)?;
-    let text = read_text(Path::new(system), BYTES_MAX).ok()?;
+    let text = is_cluster_file(system).then(|| read_text(Path::new(system), BYTES_MAX))?.ok()?;
     let document = SourceDocument::from_toml(&text).ok()?;
     let subject = message.split(';').next()?;
     let words: Vec<&str> = subject.split([' ', '`', ':', ',']).collect();

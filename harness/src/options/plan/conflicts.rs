@@ -8,10 +8,19 @@ use crate::plan::schedule::episode::EPISODES;
 use crate::plan::{MIXED, feeds};
 
 impl PlanArgs {
+    /// Returns the value of `--faults`, or the one that `--overlap` implies.
+    pub(crate) fn named_faults(&self) -> Option<&str> {
+        self.faults.as_deref().or((!self.overlap.is_empty()).then_some(EPISODES))
+    }
+
+    pub(super) fn has_fixed_fault_times(&self) -> bool {
+        self.fault_every.is_some() || self.fault_for.is_some()
+    }
+
     /// Describes a contradiction that clap cannot detect, if there is one.
     pub(crate) fn contradiction(&self) -> Option<&'static str> {
-        let faults = self.faults_spec().split('@').next().unwrap_or_default();
-        let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
+        let faults = self.named_faults().unwrap_or_default().split('@').next().unwrap_or_default();
+        let is_timed = self.has_fixed_fault_times();
         let workload = self.workload.as_deref().unwrap_or(MIXED);
         let with_registers = [MIXED, WorkloadKind::Register.name(), feeds::FEED_WORKLOAD.name];
         let needs_registers = self.cas.or(self.deletes).or(self.feeds).is_some();
@@ -26,7 +35,7 @@ impl PlanArgs {
             && ![MIXED, TransactionWorkloadKind::Sql.name()].contains(&workload)
         {
             Some("`sql` conflicts with `workload`")
-        } else if self.retry != RetryPolicyArg::None
+        } else if self.retry.is_some_and(|it| it != RetryPolicyArg::None)
             && TransactionWorkloadKind::from_name(workload).is_some()
         {
             Some("`retry` conflicts with `workload`")

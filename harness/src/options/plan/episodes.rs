@@ -1,10 +1,9 @@
-//! Resolves `--faults episodes` and `--overlap` into a generated schedule, and decides when it is
-//! the default.
+//! Resolves `--faults episodes` and `--overlap` into a generated schedule.
 
 use anyhow::Result;
 use squall_nemeses::DeploymentFeatures;
 
-use super::PlanArgs;
+use super::Planner;
 use super::faults::parse_fault_kinds;
 use super::values::PercentRange;
 use crate::exit::usage;
@@ -23,22 +22,7 @@ const CALM_PHASE_MS: u64 = 1_000;
 /// the aimed clients, and for their final reads.
 const OVERHEAD_MS: u64 = 1_000;
 
-impl PlanArgs {
-    /// Makes the default faults start at fixed times, because another feature adds its own faults
-    /// or needs to know the schedule in advance.
-    pub(crate) fn keep_default_faults_at_fixed_times(&self) {
-        self.fixed_times.get_or_init(|| ());
-    }
-
-    /// Returns whether `system` gets episodes if no faults are named.
-    pub(super) fn defaults_to_episodes(&self, system: &SystemPlan) -> bool {
-        let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
-        system.settings().is_from_cluster_file()
-            && !system.settings().is_existing_cluster()
-            && !is_timed
-            && self.fixed_times.get().is_none()
-    }
-
+impl Planner {
     /// Returns the recipe for the episodes, or `None` if other faults are selected. `kinds` are the
     /// kinds of the profile that the system supports.
     pub(super) fn episode_recipe(
@@ -60,7 +44,7 @@ impl PlanArgs {
         if system.settings().is_existing_cluster() {
             return refuse("episodes need a cluster that Squall starts", "name the faults instead");
         }
-        if self.fault_every.is_some() || self.fault_for.is_some() {
+        if self.has_fixed_fault_times() {
             let hint = "remove --fault-every and --fault-for, or use `--faults storm`";
             return refuse("events decide when these faults start and end", hint);
         }
@@ -88,8 +72,7 @@ impl PlanArgs {
         let RunTiming { warm_up_ms, recovery_ms, .. } = plan.timing;
         let times = plan.system.settings().recovery_times();
         let needed_ms = times.map_or(0, |it| it.failover_ms.max(it.restart_ms)).max(CALM_PHASE_MS);
-        let total_ms =
-            plan.timing.total_ms() - if self.chosen_time_ms().is_none() { OVERHEAD_MS } else { 0 };
+        let total_ms = plan.timing.total_ms() - if self.time.is_none() { OVERHEAD_MS } else { 0 };
         let (warm_up_ms, recovery_ms) = (warm_up_ms.min(CALM_PHASE_MS), recovery_ms.min(needed_ms));
         let storm_ms = total_ms - warm_up_ms - recovery_ms;
         plan.timing = RunTiming { warm_up_ms, storm_ms, recovery_ms, ..plan.timing };

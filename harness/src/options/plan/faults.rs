@@ -6,10 +6,11 @@ use std::ops::RangeInclusive;
 use anyhow::Result;
 use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
 
-use super::PlanArgs;
+use super::Planner;
 use super::values::{DurationRange, PercentRange};
 use crate::command_line::{SquallCommand, TypedArguments};
 use crate::exit::usage;
+use crate::options::run_options::RunOptions;
 use crate::parse::fault::unknown_fault_message;
 use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
@@ -21,24 +22,60 @@ use crate::plan::{
     why_links_cannot_degrade,
 };
 use crate::report::stdout;
+use crate::seed::seed_for_run;
 use crate::systems::SystemPlan;
+use crate::systems::cluster_file::CONCURRENT_KILLS;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 
 /// Time that each further role or program adds to a run of default length.
 const TIME_PER_ROLE_MS: u64 = 7_000;
 
-impl PlanArgs {
-    /// Returns the fault selection, such as `all` or a profile name. `--faults` takes precedence,
-    /// then the cluster file (if already read), then the default profile.
+/// The faults of a run in the syntax of `--faults`, and why it has them.
+pub(super) struct FaultChoice {
+    spec: String,
+    /// Whether no option names the faults. A default includes those that the store `survives`.
+    is_default: bool,
+    pub(super) reason: &'static str,
+}
+
+impl FaultChoice {
+    pub(super) fn new(given: &RunOptions, merged: &RunOptions, system: &SystemPlan) -> FaultChoice {
+        let (named, storm) = (merged.test.named_faults(), profiles::DEFAULT);
+        let (spec, reason) = match named {
+            Some(spec) if given.test.named_faults().is_some() => (spec, "set on the command line"),
+            Some(spec) => (spec, "set in `[usual]`"),
+            None if !system.settings().is_from_cluster_file() => {
+                (storm, "the default for a built-in system")
+            }
+            None if system.settings().is_existing_cluster() => {
+                (storm, "a running cluster has only its custom faults")
+            }
+            None if merged.test.has_fixed_fault_times()
+                || merged.mode.exact
+                || merged.upgrade.upgrade_from.is_some() =>
+            {
+                (
+                    storm,
+                    "`--fault-for`, `--fault-every`, `--exact` and upgrades need fixed times; `survives` adds its faults",
+                )
+            }
+            None => (EPISODES, "the default for a cluster file; `survives` adds its faults"),
+        };
+        FaultChoice { spec: spec.to_owned(), is_default: named.is_none(), reason }
+    }
+}
+
+impl Planner {
+    /// Returns the fault selection, such as `all` or a profile name.
     pub(crate) fn faults_spec(&self) -> &str {
         self.faults_and_aim().0
     }
 
     /// Returns the fault selection and, for a profile or another set of kinds, the text after `@`.
     pub(super) fn faults_and_aim(&self) -> (&str, Option<&str>) {
-        match split_aim(self.faults_as_written()) {
+        match split_aim(&self.fault_choice.spec) {
             (set, aim) if describe_fault_set(set).is_some() => (set, aim),
-            _ => (self.faults_as_written(), None),
+            _ => (&self.fault_choice.spec, None),
         }
     }
 
@@ -56,12 +93,6 @@ impl PlanArgs {
             Some(why) => Err(usage(format!("--faults {set}@{aim}: {why}"), "")),
             None => Ok(kinds),
         }
-    }
-
-    fn faults_as_written(&self) -> &str {
-        let implied = (!self.overlap.is_empty()).then_some(EPISODES);
-        let usual = self.usual_faults.get().map(String::as_str);
-        self.faults.as_deref().or(implied).or(usual).unwrap_or(profiles::DEFAULT)
     }
 
     /// Returns whether a default fault profile is in use. These profiles are expected to include
@@ -124,6 +155,52 @@ impl PlanArgs {
         self.print_faults_omitted_for_time(plan);
     }
 
+    /// Returns the fault kinds in `survives`.
+    fn survived_kinds(&self) -> Vec<&'static FaultInfo> {
+        let SystemPlan::ClusterFile(file) = &self.store else { return Vec::new() };
+        squall_nemeses::FAULTS.iter().filter(|it| file.cluster.claims_to_survive(it.name)).collect()
+    }
+
+    /// Names the entries of `survives` that none of `plans` tests. `why` replaces the usual reason.
+    pub(crate) fn describe_untested_claims(
+        &self,
+        plans: &[RunPlan],
+        why: Option<&str>,
+    ) -> Option<String> {
+        let SystemPlan::ClusterFile(file) = &self.store else { return None };
+        let has_episodes = plans.iter().any(RunPlan::has_episodes);
+        let lists_kills =
+            file.cluster.extensions().survives.iter().any(|it| it == CONCURRENT_KILLS);
+        let mut kinds: Vec<&str> = self.survived_kinds().iter().map(|it| it.name).collect();
+        kinds.retain(|kind| plans.iter().all(|plan| !plan.fault_kinds().contains(kind)));
+        kinds.extend((lists_kills && !has_episodes).then_some(CONCURRENT_KILLS));
+        let usual = match (file.cluster.describes_existing_cluster(), has_episodes) {
+            (true, _) => "a running cluster has only its custom faults",
+            (_, true) => "each seed draws only some kinds; `--overlap` chooses the first ones",
+            _ => "faults at fixed times come one by one; a longer `--time` has room for more kinds",
+        };
+        let why =
+            why.or(self.fault_choice.is_default.then_some(usual)).filter(|_| !kinds.is_empty())?;
+        Some(format!("left out of `survives`: {} ({why})", kinds.join(", ")))
+    }
+
+    /// Returns the plans of the first runs of a series, which show what faults the series has.
+    pub(crate) fn first_plans(&self, seed: u64, n_runs: u32) -> Vec<RunPlan> {
+        let seeds = (0..n_runs.min(50)).map(|number| seed_for_run(seed, number.into()));
+        seeds.filter_map(|seed| self.plan(seed).ok()).collect()
+    }
+
+    /// Prints the notes that the user should see before `plan` and any further `--runs` start.
+    pub(crate) fn print_notes(&self, plan: &RunPlan) {
+        self.print_expected_duration(plan);
+        if self.options.plan.is_none() {
+            self.warn_about_limited_rate();
+            self.warn_about_short_faults(plan);
+            let plans = self.first_plans(plan.seed, self.options.mode.runs.unwrap_or(1));
+            self.describe_untested_claims(&plans, None).inspect(|it| stdout::print_note(it));
+        }
+    }
+
     /// With `--faults all`, prints the fault kinds that were left out because the run is too short.
     fn print_faults_omitted_for_time(&self, plan: &RunPlan) {
         if self.faults_spec() != "all" {
@@ -173,6 +250,11 @@ impl PlanArgs {
             EPISODES => claimed_kinds(system),
             name => FaultProfile::named(name).map(profile_kinds).unwrap_or_default(),
         };
+        if self.fault_choice.is_default {
+            let mut more = self.survived_kinds();
+            more.retain(|info| kinds.iter().all(|known| known.name != info.name));
+            kinds.extend(more);
+        }
         if ["all", "swarm", profiles::DEFAULT].contains(&self.faults_spec()) {
             kinds.extend(system.settings().user_defined_fault_kinds());
         }
@@ -194,10 +276,14 @@ impl PlanArgs {
         }
     }
 
-    /// Returns the run's duration: `--time`, or else a default long enough for the store's recovery
-    /// times.
-    pub(super) fn run_duration_ms(&self, system: &SystemPlan, recipe: &ScheduleRecipe) -> u64 {
-        let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
+    /// Returns the run's duration and its reason: `--time`, or else a default long enough for the
+    /// store's recovery times.
+    pub(super) fn run_duration_ms(
+        &self,
+        system: &SystemPlan,
+        recipe: &ScheduleRecipe,
+    ) -> (u64, &'static str) {
+        let is_timed = self.has_fixed_fault_times();
         let rhythm =
             system.settings().recovery_times().filter(|_| !recipe.kinds.is_empty() && !is_timed);
         let n_aims = match self.faults_and_aim() {
@@ -207,20 +293,26 @@ impl PlanArgs {
         };
         let default_ms = RunTiming::default().total_ms() + TIME_PER_ROLE_MS * (n_aims as u64 - 1);
         let n_kinds = n_aims.max(if recipe.all { recipe.kinds.len() } else { 0 });
-        let storm_ms = |total_ms| RunTiming::from_total(total_ms, self.operation_timeout).storm_ms;
-        self.chosen_time_ms().unwrap_or_else(|| {
-            rhythm.map_or(default_ms, |rhythm| {
-                rhythm.min_run_duration_ms(n_kinds, storm_ms).max(default_ms)
-            })
-        })
+        let storm_ms = |total_ms| self.timing_for(total_ms).storm_ms;
+        let needed_ms = rhythm.map_or(0, |rhythm| rhythm.min_run_duration_ms(n_kinds, storm_ms));
+        match self.time.zip(self.source_of(|it| it.time.is_some())) {
+            Some(chosen) => chosen,
+            None if needed_ms > default_ms => {
+                (needed_ms, "long enough for `returns` and `takes_over`")
+            }
+            None if n_aims > 1 => {
+                (default_ms, "the default, with 7 s for each further role or program")
+            }
+            None => (default_ms, "the default"),
+        }
     }
 
     /// Prints the expected and the maximum duration of the run.
-    pub(crate) fn print_expected_duration(&self, plan: &RunPlan) {
+    fn print_expected_duration(&self, plan: &RunPlan) {
         let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
         let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.timing.worst_case_ms());
         let is_stretched = plan.system.settings().recovery_times().is_some()
-            && self.chosen_time_ms().is_none()
+            && self.time.is_none()
             && total_ms > RunTiming::default().total_ms();
         let why = if is_stretched {
             " (longer than the default, to fit the restart time `returns` and the failover time \
@@ -237,7 +329,7 @@ impl PlanArgs {
     }
 
     /// Warns if faults end before the store has had time to fail over.
-    pub(crate) fn warn_about_short_faults(&self, plan: &RunPlan) {
+    fn warn_about_short_faults(&self, plan: &RunPlan) {
         let Some(rhythm) = plan.system.settings().recovery_times() else { return };
         let is_short = |injection: &&FaultInjection| {
             injection.for_ms < rhythm.failover_ms && !injection.is_paced_crash()
@@ -247,7 +339,7 @@ impl PlanArgs {
         if plan.has_episodes() && n_short < n_all {
             return;
         }
-        let remedy = match (&self.fault_for, self.chosen_time_ms()) {
+        let remedy = match (&self.fault_for, self.time) {
             _ if n_short == 0 => return,
             (Some(_), _) => "use a longer `--fault-for`",
             (None, Some(_)) => "use a longer `--time`, or remove `--time`",
@@ -323,9 +415,7 @@ impl PlanArgs {
                 ScheduleRecipe::from(parse_fault_kinds(("--faults", list), system, deployment)?)
             }
         };
-        let is_tuned = self.fault_every.is_some()
-            || self.fault_for.is_some()
-            || self.fault_intensity.is_some();
+        let is_tuned = self.has_fixed_fault_times() || self.fault_intensity.is_some();
         if recipe.aim == TargetPolicy::Combined && is_tuned {
             return Err(usage(
                 format!(

@@ -1,17 +1,25 @@
 //! Applies `--nodes`, which sets the size of a cluster or of some of its roles.
 
 use anyhow::Result;
+use serde::{Serialize, Serializer};
 use squall_nemeses::Topology;
 
-use super::PlanArgs;
+use super::{PlanArgs, Planner};
 use crate::exit::usage;
+use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 
 /// One value of `--nodes`: `5` or `master=5`.
-#[derive(Debug, Clone)]
-pub(super) struct NodeCount {
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct NodeCount {
     role: Option<String>,
     count: u32,
+}
+
+impl Serialize for NodeCount {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.role.iter().cloned().chain([self.count.to_string()]))
+    }
 }
 
 pub(super) fn parse_node_count(text: &str) -> Result<NodeCount, String> {
@@ -45,14 +53,33 @@ fn resize(file: &mut ClusterFileSettings, counts: &[NodeCount]) -> Result<(), St
 }
 
 /// Applies `nodes` from the `[usual]` table.
-pub(super) fn apply_usual_nodes(file: &mut ClusterFileSettings) -> Result<(), String> {
-    let mut values = file.cluster.usual.option_values("nodes")?;
-    values.extend(file.cluster.usual.nodes.map(|count| count.to_string()));
-    if !values.is_empty() && file.cluster.describes_existing_cluster() {
+pub(super) fn apply_usual_nodes(
+    file: &mut ClusterFileSettings,
+    counts: &[NodeCount],
+) -> Result<(), String> {
+    if !counts.is_empty() && file.cluster.describes_existing_cluster() {
         return Err("Squall cannot resize a running cluster; remove the field".into());
     }
-    let counts = values.iter().flat_map(|value| value.split(',')).map(parse_node_count);
-    resize(file, &counts.collect::<Result<Vec<_>, _>>()?)
+    resize(file, counts)
+}
+
+impl Planner {
+    /// Returns why the number of nodes is fixed, or `None` if it is only a default.
+    pub(crate) fn fixed_node_count(&self) -> Option<&'static str> {
+        let topology = self.layout.as_ref().map(|_| "the size of the topology");
+        topology.or(self.source_of(|it| !it.nodes.is_empty())).or_else(|| match &self.store {
+            SystemPlan::ClusterFile(file) if file.cluster.describes_existing_cluster() => {
+                Some("the running servers")
+            }
+            SystemPlan::ClusterFile(file) if !file.role_sizes().is_empty() => {
+                Some("the sizes of the roles")
+            }
+            SystemPlan::ClusterFile(file) if file.nodes == 1 => {
+                Some("a single server, because no command names another node")
+            }
+            _ => None,
+        })
+    }
 }
 
 impl PlanArgs {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::cluster_file::read_cluster_file;
 use super::file::read_text;
 use super::recognize::InputFileKind;
-use super::{parse_run_args, plan_from_args};
+use super::{PlanArgs, is_cluster_file};
 use crate::exit::usage;
 use crate::plan::RunPlan;
 use crate::systems::SystemPlan;
@@ -81,18 +81,26 @@ pub(crate) fn cluster_file_path(plan: &RunPlan) -> Option<String> {
     Some(settings.cluster_file_path()?.display().to_string())
 }
 
-/// Returns the plan for `squall run` with `args`: read from `--plan=FILE`, or else generated.
-///
-/// # Errors
-/// Those of [`plan_from_args`] and [`read_plan`].
-pub(crate) fn read_or_generate_plan(args: &[String]) -> Result<RunPlan> {
-    let Some(plan) = args.iter().find_map(|arg| arg.strip_prefix("--plan=")) else {
-        return plan_from_args(args);
-    };
-    let plan = read_plan(Path::new(plan))?;
-    let file = args.first().filter(|arg| !arg.starts_with('-'));
-    let changes = file.into_iter().chain(
-        args.iter().filter(|arg| arg.starts_with("--set=") || arg.starts_with("--promises=")),
-    );
-    parse_run_args(&changes.cloned().collect::<Vec<_>>())?.plan.override_cluster_file(plan)
+impl PlanArgs {
+    /// If the command line names a cluster file, replaces the copy stored in `plan` with it. Then
+    /// applies `--set`.
+    ///
+    /// # Errors
+    /// A usage error if the named system is not a cluster file or is incompatible with the plan.
+    pub(super) fn override_cluster_file(&self, plan: RunPlan) -> Result<RunPlan> {
+        let mut plan = match self.system.as_deref() {
+            Some(file) if is_cluster_file(file) => with_cluster_file(plan, Path::new(file)),
+            Some(system) => Err(usage(
+                format!(
+                    "the plan already specifies the system to test; remove `{system}` from the \
+                     command line"
+                ),
+                "with `--plan`, the only system that you can name is a cluster file, which \
+                 replaces the copy of the cluster file stored in the plan",
+            )),
+            None => Ok(plan),
+        }?;
+        self.choose_settings(&mut plan.system)?;
+        Ok(plan)
+    }
 }

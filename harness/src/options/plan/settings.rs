@@ -19,11 +19,6 @@ pub(super) fn parse_guarantee(word: &str) -> Result<StoreGuarantee, String> {
     StoreGuarantee::try_from(word.to_owned())
 }
 
-/// Formats a setting as an argument of `squall run`.
-pub(crate) fn setting_arg(name: &str, value: &str) -> String {
-    format!("--set={name}={value}")
-}
-
 impl PlanArgs {
     /// Returns whether `--set` names the setting `name`.
     pub(crate) fn sets(&self, name: &str) -> bool {
@@ -36,7 +31,8 @@ impl PlanArgs {
     /// A usage error if the system has no such setting or value, or a setting is given two values.
     pub(super) fn choose_settings(&self, system: &mut SystemPlan) -> Result<()> {
         let SystemPlan::ClusterFile(file) = system else {
-            let hint = "see the \"System\" section of `squall run --help` for its options";
+            let hint =
+                "see the section \"Built-in systems\" of `squall run --help` for its options";
             let option = match (self.set.is_empty(), &self.promises) {
                 (true, None) => return Ok(()),
                 (true, Some(_)) => "--promises",

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use clap::{Args, Parser};
 use squall_nemeses::Topology;
 
+use super::PlanArgs;
 use super::cluster_file::{
     default_system, is_cluster_file, read_cluster_file, reject_connection_string,
 };
-use super::{ParsedRunArgs, PlanArgs};
 use crate::exit::usage;
 use crate::parse::database;
+use crate::report::stdout;
 use crate::spelling::{did_you_mean, suggest_or_list};
-use crate::systems::cluster_file::ClusterFile;
-use crate::systems::quorum_extras::QuorumAdvancedOptions;
+use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
 use crate::systems::{SYSTEMS, SystemPlan, etcd, quorum, raft};
 
 impl PlanArgs {
@@ -25,35 +24,31 @@ impl PlanArgs {
         self.system.as_deref().unwrap_or(default_system())
     }
 
-    /// Returns whether the command line names the system.
-    pub(crate) fn names_system(&self) -> bool {
-        self.system.is_some()
-    }
-
     /// Reads the cluster file, or returns `None` for a built-in system.
-    pub(crate) fn cluster_file(&self) -> Result<Option<ClusterFile>> {
+    pub(crate) fn read_cluster_file(&self) -> Result<Option<ClusterFileSettings>> {
         reject_connection_string(self.system_name())?;
         let name = Some(self.system_name()).filter(|name| is_cluster_file(name));
-        name.map(|name| Ok(read_cluster_file(Path::new(name))?.cluster)).transpose()
+        name.map(|name| read_cluster_file(Path::new(name))).transpose()
     }
 
-    pub(super) fn system_plan(&self, topology: Option<&Topology>) -> Result<SystemPlan> {
-        reject_connection_string(self.system_name())?;
-        self.check_node_counts(is_cluster_file(self.system_name()))?;
+    /// Builds the system from `file`, which [`PlanArgs::read_cluster_file`] returned.
+    pub(super) fn system_plan(
+        &self,
+        file: Option<ClusterFileSettings>,
+        topology: Option<&Topology>,
+    ) -> Result<SystemPlan> {
+        self.check_node_counts(file.is_some())?;
+        let bug = self.bug.as_deref().map(str::parse).transpose();
+        let bug = bug.map_err(|why| usage(format!("--bug: {why}"), "see `squall list bugs`"))?;
         let nodes = |default| self.topology.node_count(topology, self.total_nodes(), default);
-        let mut system = match self.system_name() {
-            name if is_cluster_file(name) => {
-                let mut file = read_cluster_file(Path::new(name))?;
-                let default = &file.cluster.usual;
-                self.usual.get_or_init(|| default.clone());
-                if let Some(faults) = &default.faults {
-                    self.usual_faults.get_or_init(|| faults.clone());
-                }
+        let mut system = match (self.system_name(), file) {
+            (_, Some(mut file)) => {
                 self.resize_cluster(&mut file, topology)?;
                 self.reject_flags_of_built_in_systems()?;
+                file.warnings().for_each(|warning| stdout::print_note_once(&warning));
                 SystemPlan::ClusterFile(Box::new(file))
             }
-            "quorum" => {
+            ("quorum", None) => {
                 self.reject_inapplicable_flags(
                     "quorum",
                     &[self.raft_only_cli_flags(), self.etcd_only_cli_flags()].concat(),
@@ -70,10 +65,10 @@ impl PlanArgs {
                     clock_offset_ms: self.clock_offset.iter().cloned().collect::<BTreeMap<_, _>>(),
                     domains: self.topology.failure_domain_by_node(topology)?,
                     extras: self.extras.clone(),
-                    bug: self.bug,
+                    bug,
                 })
             }
-            "raft" => {
+            ("raft", None) => {
                 self.reject_inapplicable_flags(
                     "raft",
                     &[self.quorum_only_cli_flags(), self.etcd_only_cli_flags()].concat(),
@@ -83,10 +78,10 @@ impl PlanArgs {
                     nodes: nodes(default.nodes)?,
                     reads: self.read_mode.unwrap_or(default.reads),
                     snapshot_every: self.snapshot_every.unwrap_or(default.snapshot_every),
-                    bug: self.bug,
+                    bug,
                 })
             }
-            "etcd" => {
+            ("etcd", None) => {
                 let bug = vec![("--bug", self.bug.is_some())];
                 self.reject_inapplicable_flags(
                     "etcd",
@@ -97,7 +92,7 @@ impl PlanArgs {
                     serializable: self.serializable,
                 })
             }
-            other => {
+            (other, None) => {
                 let known: Vec<&str> = SYSTEMS.iter().map(|system| system.name).collect();
                 let file = format!("{other}.toml");
                 let advice = match Path::new(&file).is_file() {
@@ -128,16 +123,9 @@ impl PlanArgs {
         self.set.iter().try_for_each(|(name, value)| file.allow_client_setting(name, value))?;
         let settings = &file.extensions().settings;
         self.set.iter().try_for_each(|(name, value)| settings.check_value(name, value))?;
-        self.contradiction().map_or(Ok(()), |why| Err(format!("{why}; remove one of them")))
-    }
-
-    /// Returns the names, without dashes, of the options that do not apply to a cluster file.
-    pub(crate) fn flags_of_built_in_systems() -> Vec<String> {
-        let flags = ParsedRunArgs::parse_from(["run"]).plan.built_in_only_cli_flags();
-        let extras = QuorumAdvancedOptions::augment_args(clap::Command::new("run"));
-        let extras = extras.get_arguments().filter_map(clap::Arg::get_long);
-        let names = flags.iter().map(|(flag, _)| flag.trim_start_matches('-'));
-        names.chain(extras).chain(["schema-bug"]).map(str::to_owned).collect()
+        // These three give way to the table's other fields.
+        let rest = PlanArgs { faults: None, workload: None, nodes: Vec::new(), ..self.clone() };
+        rest.contradiction().map_or(Ok(()), |why| Err(format!("{why}; remove one of them")))
     }
 
     fn reject_flags_of_built_in_systems(&self) -> Result<()> {
@@ -185,7 +173,7 @@ impl PlanArgs {
         match flags.iter().find(|(_, given)| *given) {
             Some((flag, _)) => Err(usage(
                 format!("{flag} does not apply to {system}"),
-                "see the \"System\" section of `squall run --help`",
+                "see the section \"Built-in systems\" of `squall run --help`",
             )),
             None => Ok(()),
         }

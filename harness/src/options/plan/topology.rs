@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use squall_nemeses::Topology;
 use squall_nemeses::topology::subnets::Cidr;
 use squall_nemeses::topology::{DomainLatency, DomainTier};
@@ -18,8 +18,8 @@ use crate::plan::Overlay;
 use crate::report::formatting::plural;
 
 /// Options that describe the network topology.
-#[derive(Debug, Clone, clap::Args)]
-pub(super) struct TopologyArgs {
+#[derive(Debug, Clone, Default, PartialEq, Serialize, clap::Args)]
+pub(in crate::options) struct TopologyArgs {
     /// Layout of the nodes in racks, zones and regions. `3x2` is three racks of two nodes each,
     /// `2x3x2` is two zones with that layout, and `2x2x3x2` is two regions of two such zones. Also
     /// accepts a .toml or .json file that contains a plan's `[topology]` table
@@ -27,26 +27,21 @@ pub(super) struct TopologyArgs {
     topology: Option<String>,
 
     /// IP address range to divide into one subnet per rack [default: 10.77.0.0/16]
-    #[arg(long, value_name = "CIDR", requires = "topology", help_heading = "Topology")]
+    #[arg(long, value_name = "CIDR", help_heading = "Topology")]
     cidr: Option<Cidr>,
 
     /// Number of spine switches that connect the racks' leaf switches [default: 2]
-    #[arg(long, value_name = "NUM", requires = "topology", help_heading = "Topology")]
+    #[arg(long, value_name = "NUM", help_heading = "Topology")]
     spines: Option<u32>,
 
     /// One-way latency between racks in a zone, between zones in a region, and between regions:
     /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network (see `--network`)
-    #[
-        arg(
-            long, value_name = "TIMES", requires = "topology", value_parser = parse_latency,
-            help_heading = "Topology"
-        )
-    ]
-    latency: Option<DomainLatency>,
+    #[arg(long, value_name = "TIMES", value_parser = check_latency, help_heading = "Topology")]
+    latency: Option<String>,
 
     /// For the `quorum` store: how to spread the replicas of a key over racks, zones or regions,
     /// where possible [default: ring]
-    #[arg(long, value_name = "POLICY", value_enum, help_heading = "Topology")]
+    #[arg(long, value_name = "POLICY", value_enum, help_heading = crate::systems::BUILT_IN_HEADING)]
     placement: Option<PlacementArg>,
 
     /// Put a load balancer in front of the nodes: clients connect to one address, and NAT
@@ -60,12 +55,9 @@ pub(super) struct TopologyArgs {
     pub(super) overlay: Option<Overlay>,
 }
 
-/// Argument IDs of [`TopologyArgs`], all of which conflict with `--plan`.
-pub(super) const ARGUMENT_IDS: [&str; 7] =
-    ["topology", "cidr", "spines", "latency", "placement", "lb", "overlay"];
-
 /// How the replicas of a key are placed across failure domains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
 enum PlacementArg {
     /// On consecutive nodes of the hash ring, ignoring the topology
     Ring,
@@ -84,6 +76,15 @@ enum PlacementArg {
 const TABLE_BYTES_MAX: u64 = 1 << 20;
 
 impl TopologyArgs {
+    pub(in crate::options) fn has_layout(&self) -> bool {
+        self.topology.is_some()
+    }
+
+    /// Returns whether an option is given that needs `--topology`.
+    pub(in crate::options) fn refines_layout(&self) -> bool {
+        self.cidr.is_some() || self.spines.is_some() || self.latency.is_some()
+    }
+
     /// Builds the topology from `--topology` and its related options, if it is given.
     ///
     /// # Errors
@@ -105,7 +106,11 @@ impl TopologyArgs {
         let mut topology: Topology = read.map_err(to_usage_error)?;
         topology.cidr = self.cidr.unwrap_or(topology.cidr);
         topology.spines = self.spines.unwrap_or(topology.spines);
-        topology.latency = self.latency.unwrap_or(topology.latency);
+        topology.latency = self
+            .latency
+            .as_deref()
+            .map_or(Ok(topology.latency), parse_latency)
+            .map_err(to_usage_error)?;
         topology.check().map_err(to_usage_error)?;
         Ok(Some(topology))
     }
@@ -206,6 +211,10 @@ fn read_topology_file(path: &Path) -> Result<Topology, String> {
             format!("{what}; {hint}")
         }
     })
+}
+
+fn check_latency(text: &str) -> Result<String, String> {
+    parse_latency(text).map(|_| text.to_owned())
 }
 
 /// Parses `racks=500us,zones=2ms,regions=40ms`, or any subset of it.

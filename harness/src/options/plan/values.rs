@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use serde::{Serialize, Serializer};
 use squall_nemeses::NetworkKind;
 
-use crate::parse::duration::parse_time_ms;
+use crate::parse::duration::{format_time_ms, parse_time_ms};
 
 /// An inclusive range of durations, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +14,18 @@ pub(super) struct DurationRange(pub(super) RangeInclusive<u64>);
 /// An inclusive range of percentages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PercentRange(pub(super) RangeInclusive<u32>);
+
+impl Serialize for DurationRange {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        [*self.0.start(), *self.0.end()].map(format_time_ms).join("..").serialize(to)
+    }
+}
+
+impl Serialize for PercentRange {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        format!("{}..{}", self.0.start(), self.0.end()).serialize(to)
+    }
+}
 
 pub(super) fn parse_duration_range(text: &str) -> Result<DurationRange, String> {
     parse_range(text, parse_time_ms).map(DurationRange)

@@ -5,8 +5,8 @@ use squall_workloads::{
     Options, TRANSACTION_WORKLOADS, TransactionWorkloadKind, WORKLOADS, WorkloadKind,
 };
 
+use super::Planner;
 use super::sql::choose_shape;
-use super::{PlanArgs, parse_setting};
 use crate::exit::usage;
 use crate::plan::schedule::TargetPolicy;
 use crate::plan::schedule::profiles::FaultProfile;
@@ -26,21 +26,19 @@ const OPS_PER_KEY_AT_CRASHES: u32 = 30;
 const EXISTING_CLUSTER_CAS_PERCENT: u32 = 35;
 const EXISTING_CLUSTER_DELETES_PERCENT: u32 = 20;
 
-impl PlanArgs {
-    /// Returns the workload and the number of change feeds that run alongside it.
-    pub(super) fn workload_plan(
-        &self,
-        system: &SystemPlan,
-        seed: u64,
-    ) -> Result<(RunWorkload, u32)> {
-        let options = self.workload_options(system, seed);
-        let rate = options.rate;
-        let (mut workload, feeds) = self.choose_workload(system, options)?;
+impl Planner {
+    /// Returns the workload, the number of change feeds that run alongside it, and the reason for
+    /// the workload.
+    pub(super) fn workload_plan(&self, seed: u64) -> Result<(RunWorkload, u32, &'static str)> {
+        let (system, options) = (&self.store, self.workload_options(seed));
+        let (rate, (name, reason)) = (options.rate, self.workload_name());
+        let (mut workload, feeds) = self.choose_workload(name, options)?;
         match workload.sql_shape_mut() {
+            // `--sql` overrides the entries of `[usual.sql]` one by one.
             Some(shape) => {
-                *shape = choose_shape(seed, &[self.usual_sql_options(), self.sql.clone()].concat())?
+                *shape = choose_shape(seed, &[&self.usual.test.sql[..], &self.sql].concat())?
             }
-            None if !self.has_typed_sql_option() => {}
+            None if self.sql.is_empty() => {}
             None => {
                 return Err(usage(
                     "--sql applies only to the workload `sql`",
@@ -53,30 +51,50 @@ impl PlanArgs {
         {
             mixed.share_rate(rate);
         }
-        Ok((workload, feeds))
+        Ok((workload, feeds, reason))
     }
 
-    /// Returns the entries of `[usual.sql]`, which `--sql` overrides one by one.
-    fn usual_sql_options(&self) -> Vec<(String, String)> {
-        let entries = self.usual.get().and_then(|usual| usual.option_values("sql").ok());
-        entries.iter().flatten().filter_map(|entry| parse_setting(entry).ok()).collect()
+    /// Returns the name of the workload and its reason.
+    ///
+    /// `mixed` runs several workloads, each with its own clients. So if the user sets an option such as
+    /// `--clients 3`, a built-in store gets a single workload instead, with three clients in total.
+    fn workload_name(&self) -> (&str, &'static str) {
+        let (declared, sql) =
+            (self.store.settings().declared_workloads(), TransactionWorkloadKind::Sql.name());
+        let is_built_in = matches!(self.store, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
+        let numbers = [
+            self.clients,
+            self.clients_per_key,
+            self.keys_at_once,
+            self.ops_per_key,
+            self.rate,
+            self.reads,
+            self.cas,
+            self.deletes,
+        ];
+        let has_load_options = numbers.iter().any(Option::is_some) || self.retry.is_some();
+        let register = WorkloadKind::Register.name();
+        match (&self.workload, &self.usual.test.workload, declared.as_deref()) {
+            (Some(name), ..) => (name, "set on the command line"),
+            _ if !self.sql.is_empty() && declared.iter().flatten().all(|it| *it != sql) => {
+                (sql, "implied by `--sql`")
+            }
+            (_, Some(name), _) => (name, "set in `[usual]`"),
+            (.., Some([first, _, ..])) if runs_one_workload(&self.store) => {
+                (first, "the first that `promises` covers, as this running cluster takes only one")
+            }
+            (.., Some([_, _, ..])) => (MIXED, "all that `promises` covers"),
+            (.., Some([only])) => (only, "the one that `promises` covers"),
+            (.., None) if is_built_in && has_load_options => {
+                (register, "an option such as `--clients` or `--rate` describes one workload")
+            }
+            (.., None) if is_built_in => (MIXED, "the default for a built-in store"),
+            _ => (register, "the default, with the operations that the client declares"),
+        }
     }
 
-    /// Returns whether `--sql` comes from the command line, where it also selects its workload.
-    fn has_typed_sql_option(&self) -> bool {
-        !self.sql.is_empty() && self.sql != self.usual_sql_options()
-    }
-
-    fn choose_workload(&self, system: &SystemPlan, options: Options) -> Result<(RunWorkload, u32)> {
-        let seed = options.seed;
-        let sql = TransactionWorkloadKind::Sql.name();
-        let declares_sql =
-            system.settings().declared_workloads().is_some_and(|all| all.contains(&sql));
-        let name = match self.workload.as_deref() {
-            Some(name) => name,
-            None if self.has_typed_sql_option() && !declares_sql => sql,
-            None => default_workload(system, &options),
-        };
+    fn choose_workload(&self, name: &str, options: Options) -> Result<(RunWorkload, u32)> {
+        let (system, seed) = (&self.store, options.seed);
         let (name, feeds) =
             feeds::resolve_workload_and_feeds(name, self.feeds, system, self.workload.is_none());
         let has_crash_points = FaultProfile::named(self.faults_spec())
@@ -109,37 +127,46 @@ impl PlanArgs {
                 "see `squall list workloads`",
             )
         })?;
-        if self.workload.is_some() || has_chosen_operations || self.has_typed_sql_option() {
+        if self.workload.is_some() || has_chosen_operations || !self.sql.is_empty() {
             return Ok((workload, feeds));
         }
         Ok((add_declared_operations(system, workload, seed), feeds))
     }
 
-    /// Returns the workload options, with the rate capped at the system's maximum.
-    fn workload_options(&self, system: &SystemPlan, seed: u64) -> Options {
-        let chosen = self.rate.or_else(|| self.usual.get()?.rate);
-        let asked = chosen.unwrap_or(Options::default().rate);
-        let rate = match system.settings().ops_per_second_max() {
-            Some(max_rate) if asked == 0 => max_rate,
-            Some(max_rate) => asked.min(max_rate),
-            None => asked,
-        };
-        if chosen.is_some_and(|chosen| chosen != rate) {
+    /// Returns the operations per second, capped at the system's maximum.
+    fn limited_rate(&self) -> u32 {
+        match (
+            self.rate.unwrap_or(Options::default().rate),
+            self.store.settings().ops_per_second_max(),
+        ) {
+            (asked, Some(limit)) if asked == 0 || asked > limit => limit,
+            (asked, _) => asked,
+        }
+    }
+
+    pub(super) fn warn_about_limited_rate(&self) {
+        let rate = self.limited_rate();
+        if self.rate.is_some_and(|asked| asked != rate) {
             stdout::print_note(&format!(
                 "limiting the load to {rate} operations per second; raise `rate` in the cluster \
                  file or the URL to allow more"
             ));
         }
+    }
+
+    fn workload_options(&self, seed: u64) -> Options {
+        let default = Options::default();
+        let clients = self.clients.unwrap_or(default.clients);
         Options {
-            clients: self.clients,
-            clients_per_key: self.clients_per_key.min(self.clients),
-            keys_at_once: self.keys_at_once,
-            ops_per_key: self.ops_per_key.unwrap_or(Options::default().ops_per_key),
-            rate,
-            reads_percent: self.reads,
+            clients,
+            clients_per_key: self.clients_per_key.unwrap_or(default.clients_per_key).min(clients),
+            keys_at_once: self.keys_at_once.unwrap_or(default.keys_at_once),
+            ops_per_key: self.ops_per_key.unwrap_or(default.ops_per_key),
+            rate: self.limited_rate(),
+            reads_percent: self.reads.unwrap_or(default.reads_percent),
             cas_percent: self.cas.unwrap_or(0),
             deletes_percent: self.deletes.unwrap_or(0),
-            retry: self.retry.into(),
+            retry: self.retry.map_or(default.retry, Into::into),
             seed,
         }
     }
@@ -170,28 +197,5 @@ fn add_declared_operations(system: &SystemPlan, workload: RunWorkload, seed: u64
             MixedWorkload::with_declared_operations(system, workload, seed).into()
         }
         _ => workload,
-    }
-}
-
-/// Returns the workload to use if the user names none: the one that the cluster file declares, or
-/// `mixed` for Squall's own stores.
-///
-/// `mixed` runs several workloads, each with its own clients. So if the user sets an option such as
-/// `--clients 3`, a single workload is used instead, with three clients in total.
-fn default_workload<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
-    let settings = system.settings();
-    if let SystemPlan::ClusterFile(file) = system
-        && let Some(named) = &file.cluster.usual.workload
-    {
-        return named;
-    }
-    let is_built_in = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
-    let has_load_options = *options != Options { seed: options.seed, ..Options::default() };
-    match settings.declared_workloads().as_deref() {
-        Some([first, _, ..]) if runs_one_workload(system) => first,
-        Some([_, _, ..]) => MIXED,
-        Some([only]) => only,
-        None if is_built_in && !has_load_options => MIXED,
-        Some([]) | None => WorkloadKind::Register.name(),
     }
 }

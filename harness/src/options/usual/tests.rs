@@ -10,7 +10,7 @@ use crate::systems::cluster_file::setting_table::format_settings;
 fn write_file(tables: &str) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db.toml");
-    std::fs::write(&path, format!("port = 1\nrun = 'x'\nclient = 'x'\n{tables}")).unwrap();
+    std::fs::write(&path, format!("port = 1\nrun = 'x $PEERS'\nclient = 'x'\n{tables}")).unwrap();
     (dir, path.display().to_string())
 }
 

@@ -17,7 +17,7 @@ use squall_workloads::{
     ClientMicroOp, ClientOperation, ClientTransaction, TransactionWorkloadKind,
 };
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
@@ -301,11 +301,8 @@ impl ClientProcessPool {
             .log
             .as_ref()
             .and_then(|path| std::fs::File::options().create(true).append(true).open(path).ok());
-        let mut command = Command::from(user::shell(&self.command));
+        let mut command = self.variables.shell(&self.command, &self.path, &self.files);
         command
-            .env_clear()
-            .envs(self.variables.environment(&self.path))
-            .current_dir(&self.files)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log.map_or_else(Stdio::null, Stdio::from))

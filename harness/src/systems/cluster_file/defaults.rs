@@ -118,18 +118,18 @@ impl RunDefaults {
             _ => Ok(()),
         }
     }
+}
 
-    /// Returns a field of `options` as command-line values: one for each item of a list, and
-    /// `NAME=VALUE` for each entry of a table.
-    ///
-    /// # Errors
-    /// If an item is not a string, an integer or a boolean.
-    pub(crate) fn option_values(&self, field: &str) -> Result<Vec<String>, String> {
-        let entry = |(name, value)| Ok(format!("{name}={}", setting_value_text(value)?));
-        match self.options.get(field) {
-            Some(Value::Array(items)) => items.iter().map(setting_value_text).collect(),
-            Some(Value::Object(entries)) => entries.iter().map(entry).collect(),
-            value => value.into_iter().map(setting_value_text).collect(),
-        }
+/// Converts a field of `[usual]` to command-line values: one for each item of a list, and
+/// `NAME=VALUE` for each entry of a table.
+///
+/// # Errors
+/// If an item is not a string, an integer or a boolean.
+pub(crate) fn option_values(field: Option<&Value>) -> Result<Vec<String>, String> {
+    let entry = |(name, value)| Ok(format!("{name}={}", setting_value_text(value)?));
+    match field {
+        Some(Value::Array(items)) => items.iter().map(setting_value_text).collect(),
+        Some(Value::Object(entries)) => entries.iter().map(entry).collect(),
+        value => value.into_iter().map(setting_value_text).collect(),
     }
 }

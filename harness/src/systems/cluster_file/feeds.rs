@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout};
 
 use super::format::CommandVariables;
 use crate::sandbox::user;
@@ -42,11 +42,8 @@ impl ChangeFeedCommand {
     ) -> Result<ChangeFeedProcess, String> {
         let log = std::fs::File::options().create(true).append(true).open(&self.log).ok();
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
-        let mut command = Command::from(user::shell(&self.command));
+        let mut command = variables.shell(&self.command, &self.path, &self.files);
         command
-            .env_clear()
-            .envs(variables.environment(&self.path))
-            .current_dir(&self.files)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log.map_or_else(Stdio::null, Stdio::from))

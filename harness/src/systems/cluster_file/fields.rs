@@ -215,7 +215,7 @@ cluster_file_fields! { released {
     /// What the run demanded of a running server, and what `--allow` permitted. Squall writes this
     /// field into plans, and replaces it before each run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(skip)]
+    #[schemars(with = "Option<serde_json::Value>")]
     live_terms: Option<crate::systems::LiveTerms>,
     /// The version that a running server reported. Squall writes this field into plans.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,6 +16,8 @@ use super::log_table::LogSection;
 use super::misplaced::explain_misplaced_field;
 use crate::codec::{SCHEMA, SourceDocument};
 use crate::parse::fault::fault_info;
+use crate::sandbox::quoting::quote_paths;
+use crate::sandbox::user;
 use crate::server_url::credentials::CREDENTIALS_VARIABLE;
 
 /// Version of the protocol between Squall and a client program. It is passed as `SQUALL_PROTOCOL`,
@@ -86,6 +88,9 @@ impl ClusterFile {
         schema["properties"][SCHEMA] = json!({ "description": about, "type": "string" });
         schema["properties"]["squall_cluster"] =
             json!({ "description": "Version of the file format.", "const": FORMAT_VERSION });
+        if let Some(fields) = schema["properties"].as_object_mut() {
+            fields.retain(|name, _| !crate::codec::INTERNAL_FIELDS.contains(&name.as_str()));
+        }
         schema
     }
 
@@ -287,6 +292,16 @@ impl CommandVariables {
         filled + rest
     }
 
+    /// Returns the command that runs `line` with these variables in `dir`, with `path` as `PATH`.
+    pub(super) fn shell(&self, line: &str, path: &str, dir: &Path) -> tokio::process::Command {
+        let env = self.environment(path);
+        let line =
+            quote_paths(line, |name| env.get(if name == "PWD" { "FILES" } else { name }).cloned());
+        let mut command = tokio::process::Command::from(user::shell(&line));
+        command.env_clear().envs(env).current_dir(dir);
+        command
+    }
+
     /// Returns the full environment for a command, with `path` as its `PATH`.
     pub(super) fn environment(&self, path: &str) -> BTreeMap<String, String> {
         let more = [
@@ -333,10 +348,11 @@ pub(super) fn referenced_files(
     find_program: impl Fn(&str) -> Option<PathBuf>,
 ) -> Vec<PathBuf> {
     let is_end = |character: char| character.is_whitespace() || "'\"();&|<>".contains(character);
+    let command = command.replace("${FILES}", "$FILES").replace("\"$FILES\"", "$FILES");
     let words = command.split(is_end).filter(|word| !word.is_empty());
     let mut found = Vec::new();
     for (index, word) in words.enumerate() {
-        let word = word.replace("${FILES}", "$FILES").replace("$FILES/", "");
+        let word = word.replace("$FILES/", "");
         let beside = cluster_file_dir.join(&word);
         let named = if beside.is_file() {
             Some(beside)

@@ -56,6 +56,7 @@ mod sql_requests;
 mod sql_setup;
 mod transactions;
 mod version;
+mod warnings;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -73,7 +74,7 @@ use self::client_processes::ClientProcessPool;
 pub(crate) use self::container::conflicting_image_variables;
 pub use self::custom_faults::CustomFault;
 pub(crate) use self::custom_faults::{CustomFaultRunner, CustomFaultStep};
-pub(crate) use self::defaults::RunDefaults;
+pub(crate) use self::defaults::option_values;
 use self::existing::ExistingNode;
 pub(crate) use self::feeds::{ChangeFeedCommand, ChangeFeedProcess};
 use self::format::CommandVariables;

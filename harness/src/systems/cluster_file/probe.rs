@@ -197,8 +197,7 @@ fn shell_command(
     variables: &CommandVariables,
     (search_path, work_dir): (&str, &Path),
 ) -> Command {
-    let mut shell = Command::from(user::shell(command_line));
-    shell.env_clear().envs(variables.environment(search_path)).current_dir(work_dir);
+    let mut shell = variables.shell(command_line, search_path, work_dir);
     shell.process_group(0).kill_on_drop(true);
     shell
 }

@@ -1,13 +1,11 @@
 //! The `protocol` field of a cluster file: the workloads, settings and guarantees that a built-in
 //! client brings with it.
 
-use std::path::{Path, PathBuf};
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_workloads::TransactionWorkloadKind;
 
-use super::format::{CommandVariables, referenced_files};
+use super::format::CommandVariables;
 use super::guarantee::{SQL, is_valid_guarantee, workload_names};
 use super::session_guard::changes_only_session;
 use super::{ClusterFile, LockLease, StoreGuarantee};
@@ -24,8 +22,6 @@ const WAIT_AOF: &str = "waitaof";
 
 /// Without a lease, a lock whose acquisition has an unknown outcome would never be free again.
 const REDIS_LEASE: &str = "2s";
-
-const SCRIPT_BYTES_MAX: u64 = 64 << 10;
 
 /// Where `promises` came from, if not from the cluster file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -67,24 +63,6 @@ impl ClusterFile {
     /// Returns the command of the program that serves change feeds.
     pub(crate) fn feed_command(&self) -> Option<&String> {
         self.client.as_ref().or(self.extensions().feed_client.as_ref())
-    }
-
-    /// Returns whether the file has a built-in client, and neither its commands nor their scripts
-    /// in `dir` mention another node. Several such nodes would be unrelated servers.
-    pub(super) fn is_single_server(&self, dir: &Path) -> bool {
-        if self.protocol().is_none() || self.has_roles() {
-            return false;
-        }
-        let mut file = self.clone();
-        let mut texts: Vec<String> =
-            file.templates_mut().into_iter().map(|it| it.1.clone()).collect();
-        let scripts = texts.iter().flat_map(|line| referenced_files(line, dir, |_| None));
-        let is_small = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() < SCRIPT_BYTES_MAX);
-        let scripts: Vec<PathBuf> = scripts.filter(is_small).collect();
-        texts.extend(scripts.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
-        let is_in_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
-        let mut words = texts.iter().flat_map(|text| text.split(|it| !is_in_name(it)));
-        !words.any(|word| word.contains("PEERS") || ["n1", "n2", "N"].contains(&word))
     }
 
     /// Fills in what a file with `protocol` may leave out.

@@ -220,7 +220,7 @@ impl ClusterFile {
 
     /// Returns the value that `[usual]` chooses, or else the first.
     fn default_value<'a>(&self, name: &str, values: &'a SettingValues) -> &'a SettingValue {
-        let usual = self.usual.option_values("set").unwrap_or_default();
+        let usual = super::option_values(self.usual.options.get("set")).unwrap_or_default();
         let is_usual = |value: &&SettingValue| usual.contains(&format!("{name}={}", value.text));
         values.0.iter().find(is_usual).unwrap_or(&values.0[0])
     }

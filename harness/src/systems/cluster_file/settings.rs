@@ -76,7 +76,7 @@ impl ClusterFileSettings {
         let find = |word: &str| find_program(word);
         let nodes = if cluster.describes_existing_cluster() {
             u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX)
-        } else if cluster.is_single_server(&files) {
+        } else if cluster.protocol().is_some() && cluster.has_unrelated_nodes(&files) {
             1
         } else {
             cluster.n_nodes_in_roles().unwrap_or(nodes)
@@ -93,6 +93,14 @@ impl ClusterFileSettings {
         Ok(settings)
     }
 
+    /// Returns the files in the cluster file's directory that the nodes are started from.
+    pub(crate) fn node_files(&self) -> Vec<PathBuf> {
+        let lines =
+            self.cluster.host_start_commands().into_iter().chain(self.cluster.program.clone());
+        let files = lines.flat_map(|line| referenced_files(&line, &self.files, |_| None));
+        files.filter(|path| path.starts_with(&self.files)).collect()
+    }
+
     /// Returns the name of the system under test, derived from the path of its cluster file. The
     /// file is not read.
     pub(crate) fn system_name_for_path(path: &Path) -> String {
@@ -105,6 +113,14 @@ impl ClusterFileSettings {
         let names = [self.name.as_str(), DEFAULT_STEM].map(|stem| format!("{stem}.toml"));
         let mut files = names.into_iter().map(|name| self.files.join(name));
         files.find(|file| file.is_file() && system_name(file) == self.name)
+    }
+}
+
+impl ClusterFile {
+    /// Returns the files that any command names, for a cluster file in `dir`.
+    pub(crate) fn command_files(&self, dir: &Path) -> Vec<PathBuf> {
+        let files = |(_, line): (String, &mut String)| referenced_files(line, dir, |_| None);
+        self.clone().templates_mut().into_iter().flat_map(files).collect()
     }
 }
 

@@ -12,10 +12,14 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 impl ClusterFileSettings {
     /// Runs the `version` command and returns the first line of its output, if any.
     pub(super) fn query_version(&self, path: &str, program: Option<&Path>) -> Option<String> {
+        let value_of = |name: &str| {
+            Some(if name == PROGRAM { program? } else { &self.files }.display().to_string())
+        };
+        let line = crate::sandbox::quoting::quote_paths(self.cluster.version.as_ref()?, value_of);
         let mut command = std::process::Command::new("timeout");
         command
             .arg(VERSION_TIMEOUT.as_secs().to_string())
-            .args(["/bin/sh", "-c", self.cluster.version.as_ref()?])
+            .args(["/bin/sh", "-c", &line])
             .env_clear()
             .envs(self.cluster.current_settings())
             .envs([("PATH", path), ("FILES", &self.files.to_string_lossy())])

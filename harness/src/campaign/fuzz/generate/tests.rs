@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::options::plan::plan_from_args;
 
 fn run_generator<'a>(
     seed: u64,
@@ -23,7 +24,7 @@ fn user_arguments_appear_in_every_run_or_are_rejected() {
     let (raft, user_args) = (["raft".to_owned()], split("--nodes 5 --faults kill"));
     for number in 0..30 {
         let args = run_generator(1, &raft, &user_args).run_args(number).expect("they fit");
-        assert!(args.ends_with(&user_args), "{args:?}");
+        assert!(split("--nodes=5 --faults=kill").iter().all(|it| args.contains(it)), "{args:?}");
     }
     let error = run_generator(1, &raft, &split("--nodes 500")).run_args(0);
     let error = format!("{:#}", error.expect_err("there are at most 100"));
@@ -64,7 +65,9 @@ fn a_run_depends_on_the_seed_and_its_number_alone() {
 #[test]
 fn a_fifth_of_the_runs_does_transactions_where_there_are_any() {
     let kinds = squall_workloads::TransactionWorkloadKind::ALL;
-    let does = |args: &&Vec<String>| kinds.iter().any(|it| args.iter().any(|arg| arg == it.name()));
+    let does = |args: &&Vec<String>| {
+        kinds.iter().any(|it| args.iter().any(|arg| arg.ends_with(it.name())))
+    };
     for simulated in [false, true] {
         for (system, expected) in [("quorum", 0..=0), ("raft", 30..=50)] {
             let systems = [system.to_owned()];
@@ -111,8 +114,9 @@ fn clocks_and_power_failures_come_as_often_as_other_kinds() {
 
 #[test]
 fn every_choice_is_generated_but_no_unsafe_setting() {
-    let all: Vec<String> = (0..400).map(|number| args_for(1, number).join(" ")).collect();
-    let has = |part: &str| all.iter().any(|args| args.contains(part));
+    let all: Vec<String> =
+        (0..400).map(|number| args_for(1, number).join(" ").replace('=', " ")).collect();
+    let has = |part: &str| all.iter().any(|args| part.split(" --").all(|it| args.contains(it)));
     let choices = [FAULTS, CLIENTS, QUORUM, RAFT, ETCD, TRANSACTIONS].concat();
     // An unprivileged user may lack `/dev/fuse`, and then gets no runs with only disk faults.
     let is_refused = |part: &str| {
@@ -140,7 +144,7 @@ fn cluster_file_runs(fields: &str) -> Vec<Vec<String>> {
 #[test]
 fn a_campaign_asks_for_every_pair_of_the_kinds_that_are_not_disclaimed() {
     let runs = cluster_file_runs("disclaims = [\"clock\"]");
-    let lists = runs.iter().flatten().filter_map(|arg| arg.strip_prefix(OVERLAP_FLAG));
+    let lists = runs.iter().flatten().filter_map(|arg| arg.strip_prefix("--overlap="));
     let pairs: BTreeSet<&str> = lists.flat_map(|list| list.split(',')).collect();
     let kinds: BTreeSet<&str> = pairs.iter().flat_map(|pair| pair.split('+')).collect();
     assert!(kinds.contains("kill") && kinds.contains("delay") && !kinds.contains("clock"));

@@ -1,0 +1,247 @@
+//! Turns the options of a run into its plan. A [`Planner`] reads the files that the options name.
+//! From then on, the plan and the reason for each choice depend only on the seed.
+
+use std::ops::Deref;
+
+use anyhow::Result;
+use squall_nemeses::disk::DurabilityRules;
+use squall_nemeses::{DeploymentFeatures, Topology};
+
+use super::cluster_file::locate_in_usual_table;
+use super::faults::FaultChoice;
+use super::{PlanArgs, read_plan};
+use crate::exit::usage;
+use crate::options::run_options::RunOptions;
+use crate::options::usual::usual_options;
+use crate::plan::schedule::outage::excessive_quorum_loss_ms;
+use crate::plan::schedule::profiles;
+use crate::plan::{LASTING_KEYS_DEFAULT, NodeBinding, PlanOptions, RunPlan, RunTiming};
+use crate::report::stdout;
+use crate::seed::random_seed;
+use crate::systems::SystemPlan;
+use crate::systems::cluster_file::START_TIMEOUT_MS;
+use crate::systems::recovery_times::StoreRecoveryTimes;
+
+/// The options of `[usual]` that a command uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UsualScope {
+    All,
+    /// All but those that say how to execute a run, which a job decides itself.
+    WithoutMode,
+    /// Only those that determine the plan, and the program.
+    WithoutModeOrUpgrade,
+}
+
+/// The options of a run with everything that they refer to.
+pub(crate) struct Planner {
+    /// The options that were given, without those of `[usual]`.
+    pub(crate) given: RunOptions,
+    /// The options of `[usual]`.
+    pub(crate) usual: RunOptions,
+    /// Both, merged.
+    pub(crate) options: RunOptions,
+    pub(crate) store: SystemPlan,
+    pub(super) layout: Option<Topology>,
+    pub(super) fault_choice: FaultChoice,
+    /// The plan of `--plan`.
+    saved: Option<RunPlan>,
+}
+
+impl Deref for Planner {
+    type Target = PlanArgs;
+
+    fn deref(&self) -> &PlanArgs {
+        &self.options.test
+    }
+}
+
+/// Returns the plan that `squall run` would execute with `args`.
+///
+/// # Errors
+/// The usage error that `squall run` would report.
+pub(crate) fn plan_from_args(args: &[String]) -> Result<RunPlan> {
+    RunOptions::parse(args)?.to_plan()
+}
+
+impl RunOptions {
+    /// Returns the planner for a run of a job.
+    pub(crate) fn planner(&self) -> Result<Planner> {
+        Planner::new(self, UsualScope::WithoutMode)
+    }
+
+    /// Returns the plan for a run of a job, with a random seed if none is given.
+    pub(crate) fn to_plan(&self) -> Result<RunPlan> {
+        let planner = self.planner()?;
+        planner.plan_with_upgrade(planner.first_seed()?)
+    }
+}
+
+impl Planner {
+    /// # Errors
+    /// A usage error if a file is invalid, or an option does not fit the system.
+    pub(crate) fn new(given: &RunOptions, scope: UsualScope) -> Result<Planner> {
+        let has_system = given.plan.is_none() || given.test.system.is_some();
+        let file = has_system.then(|| given.test.read_cluster_file()).transpose()?.flatten();
+        let usual = file.as_ref().and_then(|it| usual_options(&it.cluster, &it.files).ok());
+        let usual = usual.unwrap_or_default();
+        let options = given.or(&given.applicable_defaults(&usual, scope));
+        given.check_requirements(&options).map_err(|why| usage(why, "see `squall run --help`"))?;
+        let saved =
+            given.plan.as_deref().map(|path| given.test.override_cluster_file(read_plan(path)?));
+        let (saved, layout) = (saved.transpose()?, options.test.topology.load_topology());
+        let locate = |error| locate_in_usual_table(error, given.test.system_name());
+        let layout = layout.map_err(locate)?;
+        let store = match &saved {
+            Some(plan) => plan.system.clone(),
+            None => options.test.system_plan(file, layout.as_ref()).map_err(locate)?,
+        };
+        let fault_choice = FaultChoice::new(given, &options, &store);
+        Ok(Planner { given: given.clone(), usual, options, store, layout, fault_choice, saved })
+    }
+
+    /// Returns the seed that is given, or else a random one.
+    pub(crate) fn first_seed(&self) -> Result<u64> {
+        self.saved.as_ref().map(|plan| plan.seed).or(self.seed).map_or_else(random_seed, Ok)
+    }
+
+    /// Returns the plan for `seed`, without the restarts of an upgrade. A saved plan keeps its seed.
+    ///
+    /// # Errors
+    /// A usage error if the options are inconsistent.
+    pub(crate) fn plan(&self, seed: u64) -> Result<RunPlan> {
+        let plan = self.saved.clone().map_or_else(|| Ok(self.choose(seed)?.0), Ok);
+        plan.map_err(|error| locate_in_usual_table(error, self.system_name()))
+    }
+
+    /// Returns the plan for `seed`. An upgrade needs the versions of both programs, so this may
+    /// download them.
+    pub(crate) fn plan_with_upgrade(&self, seed: u64) -> Result<RunPlan> {
+        let mut plan = self.plan(seed)?;
+        if self.saved.is_none() && self.options.upgrade.upgrade_from.is_some() {
+            let program = self.options.program.program_from_flag(&plan.system)?;
+            self.options.upgrade.add_to_plan(&mut plan, program.as_ref())?;
+        }
+        Ok(plan)
+    }
+
+    /// Returns the reason for a choice if an option has made it: the command line or `[usual]`.
+    pub(super) fn source_of(&self, is_given: fn(&PlanArgs) -> bool) -> Option<&'static str> {
+        match is_given(&self.given.test) {
+            true => Some("set on the command line"),
+            false => is_given(&self.usual.test).then_some("set in `[usual]`"),
+        }
+    }
+
+    /// Returns the parts of the deployment that some faults need: a topology, a load balancer and
+    /// spare nodes. Spare nodes are available unless `--spares 0` is given.
+    fn deployment_features(&self) -> DeploymentFeatures<'_> {
+        let (topology, balancer) = (self.layout.as_ref(), self.topology.lb);
+        DeploymentFeatures { topology, balancer, spares: self.spares != Some(0) }
+    }
+
+    /// Generates the plan for `seed`, and gives the reasons for its nodes, workload, faults and
+    /// duration.
+    pub(crate) fn choose(&self, seed: u64) -> Result<(RunPlan, [&'static str; 4])> {
+        let (system, deployment) = (&self.store, self.deployment_features());
+        let (workload, feeds, workload_reason) = self.workload_plan(seed)?;
+        let mut faults = self.schedule_recipe(system, deployment, seed)?;
+        let episodes = self.episode_recipe((system, deployment), &faults.kinds)?;
+        let (total_ms, duration_reason) = self.run_duration_ms(system, &faults);
+        let mut timing = self.timing_for(total_ms);
+        if matches!(system, SystemPlan::ClusterFile(_)) {
+            let rhythm = system.settings().recovery_times();
+            timing.start_bound_ms =
+                START_TIMEOUT_MS + rhythm.map_or(0, StoreRecoveryTimes::timeout_extension_ms);
+            timing.recovery_bound_ms +=
+                rhythm.map_or(0, StoreRecoveryTimes::final_recovery_allowance_ms);
+        }
+        if episodes.is_some() {
+            faults.kinds.clear();
+        }
+        let mut plan = RunPlan::generate(PlanOptions {
+            seed,
+            faults,
+            network: self.network,
+            pcap: self.pcap,
+            topology: self.layout.clone(),
+            spares: self.spares,
+            system: system.clone(),
+            workload,
+            bind: self.bind.unwrap_or_else(|| NodeBinding::default_for(system)),
+            timing,
+        })
+        .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help`"))?;
+        if let Some(profile) = profiles::FaultProfile::named(self.faults_spec()) {
+            profile.align_fault_pairs(seed, &mut plan.schedule);
+        }
+        plan.lasting_keys = self.lasting_keys.unwrap_or(LASTING_KEYS_DEFAULT);
+        plan.feeds = feeds;
+        plan.balancer = self.topology.lb;
+        plan.overlay = self.topology.overlay;
+        if let Some(recipe) = &episodes {
+            self.add_episodes(&mut plan, recipe);
+        }
+        plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), DurabilityRules::from);
+        match &mut plan.system {
+            SystemPlan::ClusterFile(it) => {
+                it.cluster.usual.flush_after_setup |= self.flush_after_setup
+            }
+            _ if self.flush_after_setup => {
+                return Err(usage(
+                    "--flush-after-setup needs a cluster file",
+                    "remove the option, or test a cluster file",
+                ));
+            }
+            _ => {}
+        }
+        plan.validate().map_err(|error| usage(error, "see `squall run --help`"))?;
+        let node_reason = self.fixed_node_count().unwrap_or("the default");
+        Ok((plan, [node_reason, workload_reason, self.fault_choice.reason, duration_reason]))
+    }
+
+    pub(super) fn timing_for(&self, total_ms: u64) -> RunTiming {
+        let default_ms = RunTiming::default().operation_timeout_ms;
+        RunTiming::from_total(total_ms, self.operation_timeout.unwrap_or(default_ms))
+    }
+}
+
+impl RunOptions {
+    /// Returns the part of `usual` that is merged with these options as a whole.
+    fn applicable_defaults(&self, usual: &RunOptions, scope: UsualScope) -> RunOptions {
+        let mut defaults = RunOptions { program: usual.program.clone(), ..RunOptions::default() };
+        // A saved plan describes the whole test, except for the program.
+        if self.plan.is_none() {
+            defaults = usual.clone();
+            // These are merged by name, or add to the file's own declarations.
+            let PlanArgs { nodes, set, sql, workload, .. } = &mut defaults.test;
+            (*nodes, *set, *sql, *workload) = Default::default();
+        }
+        if scope != UsualScope::All {
+            defaults.mode = Default::default();
+        }
+        if scope == UsualScope::WithoutModeOrUpgrade {
+            defaults.upgrade = Default::default();
+        }
+        defaults
+    }
+}
+
+/// Warns about settings that have no effect, and about faults that leave no majority for too long.
+pub(crate) fn print_plan_warnings(plan: &RunPlan) {
+    let idle = plan.topology.iter().flat_map(Topology::unused_latency_warnings);
+    idle.for_each(|why| stdout::print_note(&why));
+    if plan.retry() != plan.workload.options().retry {
+        stdout::print_note(&format!(
+            "{} has no idempotency keys, so `--retry idempotent` behaves like `--retry blind`: a \
+             retried write counts as a new write",
+            plan.system.name()
+        ));
+    }
+    if let Some(without_ms) = excessive_quorum_loss_ms(plan) {
+        stdout::print_note(&format!(
+            "for {without_ms} ms of the {} ms fault phase, the faults leave no majority of nodes \
+             up and connected, so this run may be inconclusive",
+            plan.timing.storm_ms
+        ));
+    }
+}

@@ -1,0 +1,71 @@
+//! Tests of reading, merging and writing the options of a run.
+
+use super::*;
+
+fn options(line: &str) -> RunOptions {
+    RunOptions::parse(&line.split_whitespace().collect::<Vec<_>>()).unwrap()
+}
+
+#[test]
+fn every_option_is_written_back_as_it_was_read() {
+    let samples =
+        "7 1500ms 1s..2s 20..80 a=b=c db=2 n1=-5 si switch 10.1.0.0/16 racks=5us,zones=2ms";
+    let all: Vec<clap::Arg> = definition().get_arguments().cloned().collect();
+    for option in &all {
+        let flag = option.get_long().map_or_else(String::new, |long| format!("--{long}"));
+        let words = option.get_possible_values();
+        let values = words.iter().map(|word| word.get_name()).chain(samples.split(' '));
+        let prefix = if flag.is_empty() { String::new() } else { format!("{flag}=") };
+        let args = values.map(|value| format!("{prefix}{value}")).chain([flag.clone()]);
+        let read: Vec<RunOptions> = args.filter_map(|arg| RunOptions::parse(&[arg]).ok()).collect();
+        assert!(!read.is_empty(), "no sample fits {flag}");
+        for given in read {
+            assert_ne!(given, RunOptions::default(), "{flag}");
+            assert_eq!(RunOptions::parse(&given.to_args()).unwrap(), given, "{flag}");
+        }
+    }
+}
+
+#[test]
+fn a_default_gives_way_to_an_option_that_repeats_or_contradicts_it() {
+    for (own, defaults, expected) in [
+        ("--clients 10", "raft --clients 3 --pcap", "raft --clients 10 --pcap"),
+        ("--faults none", "--overlap kill+pause --time 3s", "--faults none --time 3s"),
+        ("--nodes 5", "--topology 3x1", "--nodes 5"),
+        ("--runs 2", "--exact", "--runs 2"),
+    ] {
+        assert_eq!(options(own).or(&options(defaults)), options(expected));
+    }
+}
+
+#[test]
+fn an_option_with_its_default_value_counts_as_given() {
+    let workload = |line| options(line).to_plan().unwrap().workload.name().to_owned();
+    assert_eq!(workload("raft"), "mixed");
+    for line in ["raft --rate 1000", "raft --rate 999", "raft --clients 10", "raft --retry none"] {
+        assert_eq!(workload(line), "register", "{line}");
+    }
+}
+
+#[test]
+fn quotes_group_words_unless_the_line_works_with_them_as_text() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = "port = 1\nrun = 'x $PEERS'\nclient = 'x'\n[settings]\na = ['x y', \"'x'\", 'z']";
+    let [plain, spaced, quoted] = ["db", "a b", "it's"].map(|name| {
+        let path = dir.path().join(format!("{name}.toml"));
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    });
+    for (line, expected) in [
+        (format!("{plain} --set \"a=x y\""), vec![&*plain, "--set=a=x y"]),
+        (format!("{plain} --set a='z'"), vec![&*plain, "--set=a=z"]),
+        (format!("{plain} --set a='x'"), vec![&*plain, "--set=a='x'"]),
+        (format!("{plain} --program 'new'"), vec![&*plain, "--program=new"]),
+        (format!("'{spaced}' --pcap"), vec![&*spaced, "--pcap"]),
+        (spaced.clone(), vec![&*spaced]),
+        (format!("{quoted} --pcap"), vec![&*quoted, "--pcap"]),
+    ] {
+        assert_eq!(RunOptions::from_line(&line).unwrap().to_args(), expected);
+    }
+    assert!(RunOptions::from_line("raft --runs 2").is_err());
+}
