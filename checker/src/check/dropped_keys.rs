@@ -63,6 +63,9 @@ impl DroppedKeys {
             KeyDropCause::UnloggedTables => {
                 format!("a crash or a failover emptied the unlogged tables after {since}")
             }
+            _ if self.keys == 0 => format!(
+                "eviction after {since} cannot be ruled out, as a nearly full server lost its count"
+            ),
             _ => format!("the server's eviction removed {} {noun} after {since}", self.keys),
         }
     }

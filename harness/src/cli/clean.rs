@@ -85,6 +85,9 @@ pub(super) fn removal_advice(dir: &Path, cluster: &ClusterFile) -> String {
     let variable = password_variable(login.0);
     let has_password = cluster.server_addresses().iter().any(|it| !look_up(login, it).is_empty());
     match has_password && std::env::var_os(variable).is_none() {
+        true if login.0 == crate::server_url::WireProtocol::S3 => {
+            format!("remove them with `{command}`, with `AWS_ACCESS_KEY_ID` and `{variable}` set")
+        }
         true => {
             format!("remove them with `{command}`, and the password in that URL or in `{variable}`")
         }

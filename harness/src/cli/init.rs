@@ -58,6 +58,12 @@ impl TypedValueParser for TemplateOrImageParser {
         let template = EnumValueParser::<ClusterTemplate>::new().parse_ref(command, argument, word);
         match (template, word.to_str()) {
             (Ok(template), _) => Ok(InitSource::Template(template)),
+            (Err(_), Some(word)) if crate::server_url::ServerUrl::has_known_scheme(word) => {
+                Err(clap::Error::raw(
+                    clap::error::ErrorKind::InvalidValue,
+                    "a running server needs no cluster file; use `squall run URL --live`\n",
+                ))
+            }
             // An image name has a tag, and an image file has an extension or a directory.
             (Err(_), Some(word)) if word.contains([':', '.', '/']) || Path::new(word).exists() => {
                 Ok(InitSource::Image(word.to_owned()))

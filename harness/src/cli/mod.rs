@@ -17,7 +17,7 @@ mod hold;
 mod init;
 mod interrupt;
 #[cfg(test)]
-mod job_matrix;
+mod job_tests;
 mod kv;
 mod list;
 mod live;

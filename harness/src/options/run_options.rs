@@ -39,11 +39,11 @@ pub(crate) struct RunOptions {
 
     #[command(flatten)]
     #[serde(flatten)]
-    pub(crate) program: ProgramArgs,
+    pub(crate) upgrade: UpgradeArgs,
 
     #[command(flatten)]
     #[serde(flatten)]
-    pub(crate) upgrade: UpgradeArgs,
+    pub(crate) program: ProgramArgs,
 
     #[command(flatten)]
     #[serde(flatten)]

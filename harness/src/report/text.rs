@@ -241,7 +241,7 @@ pub(super) fn describe_faults(rows: &[FaultStats], refusals: &BTreeMap<u64, Stri
     let (unverified, probed): (Vec<&FaultStats>, Vec<_>) =
         injected.iter().partition(|row| row.is_unverified());
     let share = |part: usize| {
-        if part == all { "all".to_owned() } else { format!("{part} of {all}") }
+        if part == all { "all".to_owned() } else { format!("{part} of {}", all - unverified.len()) }
     };
     let effective = share(probed.iter().filter(|row| row.bit && !is_refused(row)).count());
     let healed = share(probed.iter().filter(|row| row.healed).count());

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::client_pool::ClientPool;
-use crate::systems::{DroppedKeyCount, Member, System};
+use crate::systems::{Member, System};
 
 /// A restart resets a server's count, so the count is read during the run too.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ impl DroppedKeyWatch {
         for node in nodes {
             let mut since_ns = pool.clock.now_ns();
             let Some(first) = system.count_dropped_keys(node) else { continue };
-            let mut last = first.await.and_then(|count| count.total);
+            let mut last = first.await;
             let (system, node, mut stop) = (Arc::clone(system), node.clone(), stop.subscribe());
             let (history, clock) = (pool.history.clone(), pool.clock.clone());
             tasks.spawn(async move {
@@ -41,15 +41,21 @@ impl DroppedKeyWatch {
                     is_last = tokio::time::timeout(POLL_INTERVAL, stop.changed()).await.is_ok();
                     let asked_ns = clock.now_ns();
                     let Some(count) = system.count_dropped_keys(&node) else { return };
-                    let Some(DroppedKeyCount { cause, total }) = count.await else { continue };
-                    let keys = total.map(|it| it.checked_sub(last.unwrap_or(0)).unwrap_or(it));
-                    if keys != Some(0) {
-                        let keys = keys.unwrap_or(0);
+                    let count = count.await;
+                    let dropped = match (&count, &last) {
+                        (Some(now), last) => now.dropped_since(last.as_ref()).zip(Some(now.cause)),
+                        // The server has taken its last evictions with it.
+                        (None, Some(last)) if is_last && last.is_nearly_full => Some((0, last.cause)),
+                        (None, _) => None,
+                    };
+                    if let Some((keys, cause)) = dropped {
                         let event = json!({ "node": node.id, "cause": cause, "keys": keys, "since_ns": since_ns });
                         history.record_info(DROPPED_KEYS.into(), event);
                     }
-                    is_last |= total.is_none();
-                    (last, since_ns) = (total, asked_ns);
+                    if let Some(count) = count {
+                        is_last |= count.total.is_none();
+                        (last, since_ns) = (Some(count), asked_ns);
+                    }
                 }
             });
         }

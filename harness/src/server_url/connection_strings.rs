@@ -4,12 +4,15 @@
 use regex::bytes::Regex;
 
 /// Patterns for a password. The first group precedes the password, and the second follows it.
-const PASSWORDS: [&str; 4] = [
+const PASSWORDS: [&str; 6] = [
     // libpq, ODBC, ADO.NET, JDBC and URL parameters. Their quoting differs, so all the rest goes.
     r"(\b(?:(?:pg|db_|ssl)?pass(?:word|wd)?|\w*(?:pwd|secret\w*|auth|token))\s*=\s*).+()",
     // URLs of any scheme, Go's `USER:PASSWORD@tcp(HOST)`, and the same without `tcp`.
     r"(://[^:@]*:|^[^:\s]*:)(?:[^/@]|/[^/]).*(@)",
     r"((?:redis|valkey)s?://)[^:]*(@)",
+    // A line of `.pgpass`, and Oracle's `USER/PASSWORD@HOST:PORT`.
+    r"^([^:\s]+:(?:\d+|\*):[^:\s]+:[^:\s]+:).+()",
+    r"^(\w+/).+(@[\w.-]+:\d)",
     // The command line of a client.
     r"(\s(?:-a\s|--pass(?:word)?\s|-p)\s*).+()",
 ];
@@ -26,7 +29,7 @@ fn find_groups(pattern: &str, text: &str) -> Option<Vec<String>> {
 /// only together with its surroundings, because it may be an ordinary word.
 pub(crate) fn hide_passwords(mut message: String, inputs: impl Iterator<Item = String>) -> String {
     // An image is named as in `db:1@sha256:…`.
-    for input in inputs.filter(|it| it.contains(['=', '@', ' ']) && !it.contains("@sha256:")) {
+    for input in inputs.filter(|it| it.contains(['=', '@', ' ', ':']) && !it.contains("@sha256:")) {
         // Some commands split an argument at its spaces.
         for text in std::iter::once(&*input).chain(input.split_whitespace()) {
             for found in PASSWORDS.iter().filter_map(|pattern| find_groups(pattern, text)) {
@@ -47,9 +50,16 @@ pub(crate) fn hide_typed_passwords(message: String) -> String {
 pub(crate) fn equivalent_url(text: &str) -> Option<String> {
     const EMBEDDED: &str =
         r"(postgres|mysql|mariadb|rediss?)[a-z0-9+]*://(?:(\w*):.*@|.*@)?([^?'\x22\s]*)";
+    // A suggestion that dropped this parameter would turn TLS off.
+    let tls = find_groups(r"ssl-?mode\s*=\s*'?([\w-]+)", text)
+        .map(|it| format!("?sslmode={}", it[1]))
+        .unwrap_or_default();
     if let Some([_, scheme, user, rest]) = find_groups(EMBEDDED, text).as_deref() {
+        let user = find_groups(r"[?&]user=(\w+)", text)
+            .and_then(|mut it| it.pop())
+            .unwrap_or(user.clone());
         let login = if user.is_empty() { String::new() } else { format!("{user}:PASSWORD@") };
-        return Some(format!("{scheme}://{login}{rest}"));
+        return Some(format!("{scheme}://{login}{rest}{tls}"));
     }
     if let Some([_, user, rest, path]) =
         find_groups(r"^(\w*).*@tcp\((.*)\)([^?]*)", text).as_deref()
@@ -66,7 +76,7 @@ pub(crate) fn equivalent_url(text: &str) -> Option<String> {
     let [host, user, database] = [(host, "HOST"), (user, "USER"), (database, "DATABASE")]
         .map(|(it, name)| it.unwrap_or(name.into()));
     let scheme = if value("uid").is_some() { "mysql" } else { "postgres" };
-    Some(format!("{scheme}://{user}:PASSWORD@{host}{port}/{database}"))
+    Some(format!("{scheme}://{user}:PASSWORD@{host}{port}/{database}{tls}"))
 }
 
 #[cfg(test)]
@@ -82,7 +92,13 @@ mod tests {
             ("app:a@hunter2@tcp(db:7)/x?tls=true", "mysql://app:PASSWORD@db:7/x"),
             ("psql 'postgresql://app:hunter2@db/x?a=b'", "postgres://app:PASSWORD@db/x"),
             ("URL=redis://hunter2@db:7", "redis://db:7"),
-            ("jdbc:mysql://db/x?user=app&PASSWORD=hunter2", "mysql://db/x"),
+            ("jdbc:mysql://db/x?user=app&PASSWORD=hunter2", "mysql://app:PASSWORD@db/x"),
+            (
+                "host=db sslmode=require password=hunter2",
+                "postgres://USER:PASSWORD@db/DATABASE?sslmode=require",
+            ),
+            ("db:5432:x:app:hunter2", ""),
+            ("app/hunter2@db:7", ""),
             ("app:hunter2@db:7/x", ""),
             ("db:7,password=hunter2", ""),
             ("mongodb://app:hunter2@db", ""),

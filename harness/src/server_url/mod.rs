@@ -142,8 +142,11 @@ impl<'a> UrlPieces<'a> {
         let password = password.filter(|it| !it.is_empty()).or(value(["password", "secret_key"]));
         let has_lone_word = !login.contains(':') && named_user.or(password).is_none();
         let user = named_user.unwrap_or(user);
-        parameters
-            .retain(|it| !it.split_once('=').is_some_and(|it| LOGIN_PARAMETERS.contains(&it.0)));
+        // A word without `=` may be the rest of a password that has an unencoded `&`.
+        let has_password = value(["password", "secret_key"]).is_some();
+        parameters.retain(|it| {
+            it.split_once('=').map_or(!has_password, |it| !LOGIN_PARAMETERS.contains(&it.0))
+        });
         Some(UrlPieces { scheme, user, password, has_lone_word, hosts, path, parameters })
     }
 }

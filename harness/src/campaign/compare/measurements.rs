@@ -1,5 +1,6 @@
 //! Computes the metrics of one run from its verdict, history and node traces.
 
+use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::path::Path;
@@ -27,6 +28,7 @@ use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
 use crate::results::saved_verdict::{SavedFinding, read_last_error_line};
+use crate::results::unverified::is_unverified;
 use crate::results::{self, LATEST, RunDirectory};
 
 /// The metrics of one run. Times are in milliseconds, and infinite if the event never happened.
@@ -64,6 +66,9 @@ pub(crate) struct RunMeasurements {
     /// Whether the run used an unoptimised build.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) debug_build: bool,
+    /// The custom faults whose effect no `check` has confirmed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) faults_not_verified: BTreeSet<String>,
     #[serde(flatten)]
     pub(crate) staleness: StalenessMetrics,
     /// Latency of successful reads in the fault phase.
@@ -249,6 +254,18 @@ pub(super) fn anomaly_of_latest_run(out: &Path) -> Option<String> {
     violation.map(|finding| finding.message).or_else(|| find_allowed_anomaly(history))
 }
 
+impl RunMeasurements {
+    /// Names the faults of `runs` that are not verified, if there are any.
+    pub(crate) fn describe_unverified_faults<'a>(
+        runs: impl Iterator<Item = &'a RunMeasurements>,
+    ) -> Option<String> {
+        let kinds: BTreeSet<&str> =
+            runs.flat_map(|it| &it.faults_not_verified).map(String::as_str).collect();
+        let kinds = Vec::from_iter(kinds).join(", ");
+        (!kinds.is_empty()).then(|| format!("faults not verified (no `check`): {kinds}"))
+    }
+}
+
 fn read_run(dir: &RunDirectory) -> Option<(VerdictFileFields, History)> {
     let file = codec::from_json(&fs::read_to_string(dir.verdict()).ok()?).ok()?;
     let history = std::io::BufReader::new(File::open(dir.history()).ok()?);
@@ -308,6 +325,11 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
             && numbers.faults.iter().any(|fault| fault.bit),
         operations,
         debug_build: debug_build::is_from_debug_build(history.header.as_ref()),
+        faults_not_verified: timeline
+            .injected()
+            .filter(|it| is_unverified(it))
+            .map(|it| it.kind.clone())
+            .collect(),
         staleness: StalenessMetrics::from_history(history, &timeline),
         read: load.latency_summary("read"),
         write: load.latency_summary("write"),

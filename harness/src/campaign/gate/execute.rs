@@ -37,9 +37,9 @@ pub(crate) struct GateCheckResult {
     pub(crate) reasons: Vec<String>,
     /// The outcome and measurement of each of the check's requirements.
     pub(crate) answers: Vec<RequirementResult>,
-    /// Names the entries of `survives` that no run injected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) untested: Option<String>,
+    /// Sentences that name the faults that were left out or not verified.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) caveats: Vec<String>,
     /// The runs whose directories were kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) examples: Vec<GateExampleRun>,
@@ -84,7 +84,7 @@ impl GateCheckResult {
             outcome: GateOutcome::Unknown,
             reasons: vec!["interrupted before this check finished".into()],
             answers: Vec::new(),
-            untested: None,
+            caveats: Vec::new(),
             examples: Vec::new(),
             runs: Vec::new(),
             old: Vec::new(),
@@ -160,7 +160,11 @@ pub(crate) fn run_checks(
             system: runs.system,
             outcome,
             reasons: answers.iter().map(RequirementResult::reason).collect(),
-            untested: check.describe_untested_claims(seed, runs.new.len() as u32),
+            caveats: check
+                .describe_untested_claims(seed, runs.new.len() as u32)
+                .into_iter()
+                .chain(RunMeasurements::describe_unverified_faults(runs.new.iter()))
+                .collect(),
             answers,
             examples: runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect(),
             runs: runs.new,

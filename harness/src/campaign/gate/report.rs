@@ -74,7 +74,7 @@ fn describe_system(check: &GateCheckResult) -> Option<String> {
 
 /// Returns the lines that explain a check's outcome: its reasons, then what it tested.
 fn detail_lines(check: &GateCheckResult) -> impl Iterator<Item = String> {
-    check.reasons.iter().chain(&check.untested).cloned().chain(describe_system(check))
+    check.reasons.iter().chain(&check.caveats).cloned().chain(describe_system(check))
 }
 
 /// Returns the warning to show if a debug build executed any of the runs.
@@ -188,7 +188,7 @@ fn render_requirements(check: &GateCheckResult, out: &Path) -> Markup {
         } @else {
             (html_table(["expected", "found", "result"], check.answers.iter().map(row)))
         }
-        @if let Some(note) = &check.untested { p { (to_sentence(&escape_text(note))) } }
+        @for note in &check.caveats { p { (to_sentence(&escape_text(note))) } }
         @for example in &check.examples {
             p.links { (escape_text(&example.sentence)) (run_links(out, &example.run)) }
         }
@@ -285,7 +285,7 @@ mod tests {
             outcome,
             reasons: vec!["the reason".into()],
             answers: Vec::new(),
-            untested: None,
+            caveats: Vec::new(),
             examples: Vec::new(),
             runs: Vec::new(),
             old: Vec::new(),

@@ -134,7 +134,7 @@ mod tests {
         let check = GateCheck { run, ..GateCheck::default() };
         assert_eq!(check.upgrade_from_program(), Some("/old/squall".into()));
         let old = check.run_options(7, TestedVersion::Old).to_args().join(" ");
-        assert_eq!(old, "quorum --seed=7 --program=/old/squall --upgrade-from=/old/squall");
+        assert_eq!(old, "quorum --seed=7 --upgrade-from=/old/squall --program=/old/squall");
     }
 
     #[test]

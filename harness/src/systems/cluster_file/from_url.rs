@@ -35,9 +35,7 @@ fn replacement_of(name: &str) -> Option<&'static str> {
         "host" | "hostaddr" | "port" | "dbname" | "service" => {
             "write the address and the database as in `postgres://USER@HOST:PORT/DATABASE`"
         }
-        "options" => {
-            "remove it, and write each `-c NAME=VALUE` as `--set 'session=set NAME = VALUE'`"
-        }
+        "options" => "remove it; write `-c NAME=VALUE` as `--set \"session=set NAME = 'VALUE'\"`",
         "target_session_attrs" => "remove it; `replica_reads=on` lets replicas answer reads",
         "passfile" => "remove it, and put the password into `PGPASSWORD`",
         _ => return None,

@@ -7,6 +7,9 @@
 const PHRASES: &str = "authorization character characteristics charset constraints names role schema time \
      transaction xml";
 
+/// The operators that are words.
+const OPERATORS: &str = "and binary collate div is like mod not or xor";
+
 fn is_in_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || "_.@".contains(character)
 }
@@ -22,7 +25,16 @@ fn tokenize(mut text: &str) -> Option<Vec<&str>> {
             '#' => text.find(['\r', '\n']).unwrap_or(text.len()),
             '\'' | '"' | '`' => text[1..].find(first)? + 2,
             ':' if text.starts_with(":=") => 2,
-            '=' | ',' | '+' | '-' | '*' | '/' | '|' | '<' | '>' => 1,
+            '=' | ',' | '+' | '-' | '*' | '/' | '%' | '|' | '&' | '^' | '~' | '<' | '>' => 1,
+            // PostgreSQL's quotes are a word to MySQL, so they may hold only a word.
+            '$' => {
+                text.strip_prefix("$$")?
+                    .split_once("$$")
+                    .filter(|it| it.0.chars().all(is_in_word))?
+                    .0
+                    .len()
+                    + 4
+            }
             _ if is_in_word(first) => text.find(|it| !is_in_word(it)).unwrap_or(text.len()),
             _ => return None,
         });
@@ -58,7 +70,10 @@ fn is_session_variable(name: &str) -> bool {
 /// Returns whether `tokens` are literals and operators. Two words in a row are syntax, as in
 /// MariaDB's `NEXT VALUE FOR`, which changes a sequence just as `.nextval` does.
 fn is_plain_value(tokens: &[&str]) -> bool {
-    !tokens.windows(2).any(|pair| pair.iter().all(|token| token.starts_with(is_in_word)))
+    let is_operand = |token: &&str| {
+        token.starts_with(is_in_word) && !OPERATORS.split(' ').any(|it| it == *token)
+    };
+    !tokens.windows(2).any(|pair| pair.iter().all(is_operand))
         && !tokens.iter().any(|token| token.ends_with("nextval") || ["=", ":="].contains(token))
 }
 
@@ -72,6 +87,8 @@ pub(super) fn changes_only_session(statement: &str) -> bool {
             [name, "=" | ":=" | "to", value @ ..] => {
                 is_session_variable(name) && is_plain_value(value)
             }
+            ["@", _, "=" | ":=", value @ ..] => is_plain_value(value),
+            [_, "from", "current"] => true,
             // Only the first item decides the kind of statement. The others continue a list.
             [word, ..] if !is_assignment => index > 0 || PHRASES.split(' ').any(|it| it == *word),
             _ => false,
@@ -96,6 +113,9 @@ mod tests {
             "set session characteristics as transaction isolation level serializable, read write",
             "set session transaction read write",
             "set role app",
+            "set @a = 7 % 2, @b = 1 div 2, @c = true and not false, @'d e' = 'x' collate utf8_bin",
+            "set application_name = $$a$$",
+            "set work_mem from current",
             "set session authorization 'app'",
             "set /* why */ work_mem = '8MB' -- global, it's not\r\n",
             "set sort_buffer_size = 1 << 20 # bytes",
@@ -124,6 +144,7 @@ mod tests {
             "set /* /* */ a = ' */ cluster setting b = 1 --'",
             "set @a = next value for s",
             "set @a = s.nextval",
+            "set @a = $$, global b = 1 -- $$",
             "set @a = sleep(9)",
             "set password = 'x'",
             "set password for app = 'x'",

@@ -77,10 +77,59 @@ impl ConnectionLimit {
 }
 
 /// A server's count of the keys that it has dropped by design, such as by eviction.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct DroppedKeyCount {
     /// The cause, as the history names it.
     pub(crate) cause: &'static str,
     /// The count since the server started, or `None` if the server does not tell.
     pub(crate) total: Option<u64>,
+    /// Whether the server may evict, and has used at least half of its memory.
+    pub(crate) is_nearly_full: bool,
+    /// Identifies the server's process, and counts the connections since its statistics began.
+    pub(crate) statistics: Option<(String, u64)>,
+}
+
+impl DroppedKeyCount {
+    pub(super) fn new(cause: &'static str, total: Option<u64>) -> DroppedKeyCount {
+        DroppedKeyCount { cause, total, is_nearly_full: false, statistics: None }
+    }
+
+    /// Returns the keys dropped since `last`, or 0 if some may have been dropped unseen.
+    pub(crate) fn dropped_since(&self, last: Option<&DroppedKeyCount>) -> Option<u64> {
+        let Some(total) = self.total else { return Some(0) };
+        // Each count is read on a new connection.
+        let is_reset = last.is_none_or(|last| {
+            let both = last.statistics.as_ref().zip(self.statistics.as_ref());
+            last.total > self.total
+                || both.is_some_and(|(old, new)| old.0 != new.0 || old.1 >= new.1)
+        });
+        let before = last.filter(|_| !is_reset).and_then(|it| it.total).unwrap_or(0);
+        let may_hide_some = is_reset && last.into_iter().chain([self]).any(|it| it.is_nearly_full);
+        (total > before || may_hide_some).then_some(total - before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reset_hides_evictions_only_on_a_nearly_full_server() {
+        let count = |(total, process, n_connections): (u64, &str, u64), is_nearly_full| {
+            let statistics = Some((process.into(), n_connections));
+            DroppedKeyCount { cause: "eviction", total: Some(total), is_nearly_full, statistics }
+        };
+        for (now, if_empty, if_full) in [
+            ((5, "a", 10), None, None),
+            ((7, "a", 10), Some(2), Some(2)),
+            ((0, "a", 1), None, Some(0)),
+            ((0, "b", 99), None, Some(0)),
+            ((6, "b", 99), Some(6), Some(6)),
+        ] {
+            let dropped =
+                |is_full| count(now, is_full).dropped_since(Some(&count((5, "a", 9), false)));
+            assert_eq!((dropped(false), dropped(true)), (if_empty, if_full), "{now:?}");
+        }
+    }
 }

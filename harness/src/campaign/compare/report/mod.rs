@@ -49,10 +49,14 @@ impl ComparisonReport<'_> {
         self.results.cells.iter().any(|cell| cell.combination.is_some())
     }
 
-    /// Returns a warning if any run used a debug build.
-    fn debug_build_warning(&self) -> Option<&'static str> {
-        let mut runs = self.results.cells.iter().flat_map(|cell| &cell.runs);
-        runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
+    /// Returns the warnings about debug builds and about faults that are not verified.
+    fn warnings(&self) -> Vec<String> {
+        let runs = || self.results.cells.iter().flat_map(|cell| &cell.runs);
+        let debug = runs().any(|run| run.debug_build).then(|| debug_build::WARNING.into());
+        debug
+            .into_iter()
+            .chain(super::RunMeasurements::describe_unverified_faults(runs()))
+            .collect()
     }
 }
 
@@ -137,9 +141,13 @@ pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     text.push_str("  killed: most nodes that the injected faults held down at the same time\n");
     report.results.scaling.iter().for_each(|scaling| append_scalability_table(&mut text, scaling));
     append_notes(&mut text, report);
-    text.extend(
-        report.debug_build_warning().map(|warning| format!("\n{}", wrap_text(warning, "", ""))),
-    );
+    text.extend(Some(
+        report
+            .warnings()
+            .iter()
+            .map(|it| format!("\n{}", wrap_text(it, "", "")))
+            .collect::<String>(),
+    ));
     text
 }
 

@@ -74,7 +74,7 @@ pub(crate) fn render_html(report: &ComparisonReport<'_>) -> String {
         main {
             p.crumb { b { "squall" } span { "compare" } span { (report.method) } }
             (headline(report))
-            @if let Some(warning) = report.debug_build_warning() { p.note { (warning) } }
+            @for warning in report.warnings() { p.note { (warning) } }
             nav { @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } } }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
             p.note {

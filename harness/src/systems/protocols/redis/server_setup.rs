@@ -89,11 +89,28 @@ impl RedisSession {
                 remedy,
             );
         }
-        let n_keys = self.call(command(&["DBSIZE"])).await.ok();
         let cause = "the server refuses `INFO`, so Squall cannot tell whether the run would evict \
                      the keys of others";
-        let refusal = terms.refuse(SideEffect::Eviction, cause.into(), "allow this user `INFO`");
-        refusal.filter(|_| n_keys != Some(RedisReply::Integer(0)))
+        let refusal = terms.refuse(SideEffect::Eviction, cause.into(), "allow this user `INFO`")?;
+        let is_empty = self.are_all_databases_empty().await;
+        let own = self.settings.database.clone().unwrap_or("0".into());
+        // This fails only where no other database could be selected.
+        let _ = self.call(command(&["SELECT", &own])).await;
+        (!is_empty).then_some(refusal)
+    }
+
+    /// Eviction takes keys from every database of the server.
+    async fn are_all_databases_empty(&mut self) -> bool {
+        for number in 0..1_024 {
+            match self.call(command(&["SELECT", &number.to_string()])).await {
+                Err(error) => return error.code == "ERR" && number > 0,
+                Ok(_)
+                    if self.call(command(&["DBSIZE"])).await.ok()
+                        == Some(RedisReply::Integer(0)) => {}
+                Ok(_) => return false,
+            }
+        }
+        false
     }
 
     pub(super) async fn query_connection_limit(
@@ -109,15 +126,20 @@ impl RedisSession {
         &mut self,
     ) -> Result<Option<DroppedKeyCount>, ProtocolError> {
         let info = RedisInfo(self.ask(&["INFO"]).await?);
-        let is_volatile =
-            info.field("maxmemory_policy").is_some_and(|it| it.starts_with("volatile"));
-        let cause = if is_volatile { "volatile-eviction" } else { "eviction" };
-        Ok(match info.number("evicted_keys") {
-            None if info.0.is_empty() && self.settings.live.is_some() => {
-                Some(DroppedKeyCount { cause: "unobserved", total: None })
-            }
-            total => total.map(|_| DroppedKeyCount { cause, total }),
-        })
+        if info.0.is_empty() && self.settings.live.is_some() {
+            return Ok(Some(DroppedKeyCount::new("unobserved", None)));
+        }
+        let policy = info.field("maxmemory_policy").unwrap_or("noeviction");
+        let cause = if policy.starts_with("volatile") { "volatile-eviction" } else { "eviction" };
+        let limit = info.number("maxmemory").filter(|limit| *limit > 0 && policy != "noeviction");
+        Ok(info.number("evicted_keys").map(|total| DroppedKeyCount {
+            is_nearly_full: limit.is_some_and(|it| info.number("used_memory_peak") >= Some(it / 2)),
+            statistics: info
+                .field("run_id")
+                .map(str::to_owned)
+                .zip(info.number("total_connections_received")),
+            ..DroppedKeyCount::new(cause, Some(total))
+        }))
     }
 
     pub(super) async fn try_writes(&mut self) -> Result<(), ProtocolError> {

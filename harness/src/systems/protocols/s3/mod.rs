@@ -118,7 +118,7 @@ impl S3Session {
             // A weak ETag is no digest.
             let is_digest = self.objects().lock().has_md5_etags && !etag.starts_with("W/");
             if is_digest && !etag.eq_ignore_ascii_case(&hex(&Md5::digest(&body))) {
-                value = ObservedValue::foreign(&format!("{number} with the wrong ETag {etag}"));
+                value = ObservedValue::foreign(&format!("{number} with a wrong ETag"));
             } else {
                 self.objects().learn(object, etag.clone(), *number);
             }

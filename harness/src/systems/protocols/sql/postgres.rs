@@ -146,7 +146,7 @@ impl PostgresConnection {
         let mut must_bind = settings.binds_channel;
         let unbound = || {
             let fix = "set `tls=verify` and use a SCRAM password, or remove `channel_binding`";
-            ProtocolError::misconfigured("the server offers no channel binding", fix)
+            ProtocolError::misconfigured("this connection has no channel binding", fix)
         };
         loop {
             if !self.transport.output.is_empty() {

@@ -123,7 +123,10 @@ impl SqlSession {
                 "the publication `{names}` would include the run's tables, and a subscriber that \
                  lacks them would stop applying all changes"
             ),
-            "use a database or a schema that is not published",
+            match is_plain && needs_log {
+                true => "use a database that is not published, or one server and `--faults none`",
+                false => "use a database or a schema that is not published",
+            },
         )
     }
 
@@ -136,7 +139,7 @@ impl SqlSession {
         let [_, counters, ..] = self.tables();
         let reply = self.try_query(&format!("select 1 from {counters} where k = {CANARY}")).await?;
         let total = |reply: super::SqlReply| Some(reply.rows.is_empty().into());
-        Ok(reply.map(|it| DroppedKeyCount { cause: "unlogged-tables", total: total(it) }))
+        Ok(reply.map(|it| DroppedKeyCount::new("unlogged-tables", total(it))))
     }
 
     pub(super) async fn query_connection_limits(
