@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::Context;
 use squall_checker::history::mark::HarnessObservation;
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
 use squall_nemeses::Capability;
@@ -21,6 +22,8 @@ use super::final_reads::{self, FinalReadProgress};
 use super::header::{final_readers_per_node, total_client_count};
 use super::lifeline::{RunStopReason, StopSignal};
 use super::metrics;
+use super::min_evidence::wait_for_warm_up;
+use super::serving::ServiceWatch;
 use super::stall::StallMeter;
 use crate::client::NodeSelector;
 use crate::codec;
@@ -32,7 +35,7 @@ use crate::report::progress::{ProgressTick, RunProgress};
 use crate::report::stdout;
 use crate::results::RunDirectory;
 use crate::run::faults::activity::ClientActivity;
-use crate::run::record::{RecorderHandle, RunClock};
+use crate::run::record::{Recorder, RecorderHandle, RunClock};
 use crate::systems::cluster_file::MissingFeature;
 use crate::systems::{Member, System, WorkloadRequirements};
 use crate::tasks;
@@ -72,6 +75,46 @@ impl RunningLoad {
 }
 
 impl ClientPool {
+    /// Opens the workload, and stops the run if `recorder` fails.
+    pub(super) fn start(
+        plan: RunPlan,
+        recorder: &Recorder,
+        switch: StopSignal,
+    ) -> anyhow::Result<ClientPool> {
+        let (history, failure) = (recorder.handle(), recorder.subscribe_to_failure());
+        super::stop_run_on_failure(failure, switch.clone(), RunStopReason::RecordingFailed);
+        let workload = plan.open_workload().map_err(anyhow::Error::msg);
+        Ok(ClientPool {
+            workload: workload.context("cannot set up the workload")?,
+            clients: ClientThread::start().context("cannot start the client thread")?,
+            stall: StallMeter::start(history.clone()).context("cannot start the stall meter")?,
+            clock: history.clock().clone(),
+            final_read_progress: Arc::default(),
+            skipped_workloads: OnceLock::new(),
+            plan,
+            history,
+            switch,
+        })
+    }
+
+    /// Waits out the warm-up of a load that `began` then, and enters the fault phase. Returns the
+    /// origin of the fault schedule, which is later if the warm-up had to be extended.
+    pub(super) async fn warm_up(
+        &self,
+        began: Instant,
+        activity: &ClientActivity,
+        service: &ServiceWatch,
+    ) -> Result<Instant, RunStopReason> {
+        let end = began + Duration::from_millis(self.plan.timing.warm_up_ms);
+        self.await_unless_run_stops(tokio::time::sleep_until(end)).await?;
+        let warm = Instant::now();
+        self.await_unless_run_stops(wait_for_warm_up(&self.plan, activity)).await?;
+        let origin = began + warm.elapsed();
+        service.end_warm_up();
+        self.enter_phase("storm");
+        Ok(origin)
+    }
+
     /// Awaits `work`, or returns the reason for stopping if the run is stopped first.
     pub(super) async fn await_unless_run_stops<T>(
         &self,

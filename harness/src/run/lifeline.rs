@@ -18,6 +18,12 @@ pub(super) enum RunStopReason {
     HarnessError(String),
 }
 
+impl From<anyhow::Error> for RunStopReason {
+    fn from(error: anyhow::Error) -> RunStopReason {
+        RunStopReason::HarnessError(format!("{error:#}"))
+    }
+}
+
 /// Broadcasts a stop request to all parts of a run. Only the first reason is kept.
 #[derive(Debug, Clone)]
 pub(super) struct StopSignal {

@@ -45,13 +45,11 @@ use tokio::sync::watch;
 use tracing::info;
 
 use self::client_pool::ClientPool;
-use self::client_thread::ClientThread;
 use self::header::build_header;
 use self::lifeline::{RunStopReason, StopSignal};
 use self::online::{CheckedWorkloads, OnlineCheck};
 use self::phases::SandboxedRun;
 use self::record::{Recorder, RecorderHandle, RunClock};
-use self::stall::StallMeter;
 use self::trace_watch::RaftTraceMonitor;
 use crate::codec;
 use crate::plan::RunPlan;
@@ -88,10 +86,7 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
     let provided =
         provided.context("cannot read the settings passed to the sandbox")?.unwrap_or_default();
     let run_dir = RunDirectory::from_path(run_dir);
-    let text = codec::read_file(run_dir.plan()).context("cannot read the plan")?;
-    let mut plan = RunPlan::from_json(&text)
-        .map_err(|error| anyhow!(error))
-        .context("cannot read the plan")?;
+    let mut plan = read_plan(&run_dir)?;
     plan.kill_where_power_is_unsupported(&provided.left_out);
     plan.remove_fault_kinds(&provided.left_out);
     let program = read_tested_program_info(&run_dir)?;
@@ -124,11 +119,7 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
         None => open_disks(&plan, &run_dir)?,
         Some(_) => None,
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("cannot start the async runtime")?;
+    let runtime = build_runtime()?;
     let done = runtime.block_on(execute_and_record(
         plan,
         system,
@@ -144,6 +135,16 @@ pub fn run_in_sandbox(run_dir: &Path, args: &SandboxArgs) -> Result<i32> {
         enter::report_fatal_error(&format!("{error:#}"));
     }
     done.map(|()| 0)
+}
+
+fn read_plan(run_dir: &RunDirectory) -> Result<RunPlan> {
+    let text = codec::read_file(run_dir.plan()).context("cannot read the plan")?;
+    RunPlan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")
+}
+
+fn build_runtime() -> Result<tokio::runtime::Runtime> {
+    let builder = &mut tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(2).enable_all().build().context("cannot start the async runtime")
 }
 
 /// Reads from `run_dir` which binary the user chose to test; `None` if the user chose none.
@@ -185,11 +186,6 @@ async fn execute_and_record(
     if plan.pcap {
         network.start_capture(&run_dir, &clock)?;
     }
-    stop_run_on_failure(
-        recorder.subscribe_to_failure(),
-        stop_signal.clone(),
-        RunStopReason::RecordingFailed,
-    );
     let online = tapped
         .map(|tapped| {
             let lanes = CheckedWorkloads::from_plan(&plan, header::total_client_count(&plan));
@@ -203,8 +199,6 @@ async fn execute_and_record(
         .transpose()
         .context("cannot start the online checker for node traces")?;
     stop_run_on_full_disk(&run_dir, stop_signal.clone());
-    let stall = StallMeter::start(history.clone())
-        .context("cannot start the thread that detects stalls of the harness")?;
     let clocks = plan.has_clock_faults().then(|| NodeClocks::create(&plan.node_names(), plan.seed));
     let clocks = clocks.transpose().context("cannot set up adjustable clocks for the nodes")?;
     // If there is no fault disk to hold an fsync, the built-in nodes wait at a gate just before it.
@@ -228,24 +222,8 @@ async fn execute_and_record(
         stop_signal.clone(),
         RunStopReason::HarnessError,
     );
-    let workload = plan
-        .open_workload()
-        .map_err(|error| anyhow!(error))
-        .context("cannot set up the workload")?;
-    let clients = ClientThread::start().context("cannot start the client thread")?;
-    let client_pool = ClientPool {
-        plan,
-        workload,
-        clients,
-        history: history.clone(),
-        clock,
-        switch: stop_signal,
-        stall,
-        final_read_progress: Arc::default(),
-        skipped_workloads: OnceLock::new(),
-    };
     let run = SandboxedRun {
-        pool: client_pool,
+        pool: ClientPool::start(plan, &recorder, stop_signal)?,
         cluster,
         network,
         events,

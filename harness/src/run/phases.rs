@@ -10,7 +10,6 @@ use squall_checker::check::evidence::WITHOUT_CLIENTS;
 use squall_checker::check::serving::NEED_NOT_SERVE;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tracing::info;
 
 use super::binding::BALANCER;
@@ -24,7 +23,7 @@ use super::metrics::MetricsCollector;
 use super::min_evidence::RecoveryBaseline;
 use super::serving::ServiceWatch;
 use super::stray_writes::FileBaseline;
-use super::{clock_watch, health, min_evidence};
+use super::{clock_watch, health};
 use crate::codec;
 use crate::plan::RunPlan;
 use crate::report::stdout;
@@ -103,9 +102,7 @@ impl SandboxedRun {
         let activity = ClientActivity::new(self.pool.plan.workload.clients());
         let serving = self.members_serving_clients();
         let mut feeds = FeedTasks::start(&self.pool.plan, &self.dir, &serving, &self.pool.history)
-            .map_err(|error| {
-                RunStopReason::HarnessError(format!("cannot start the change feeds: {error:#}"))
-            })?;
+            .map_err(|error| error.context("cannot start the change feeds"))?;
         self.pool.await_unless_run_stops(feeds.wait_until_open()).await?;
         let leaders = self.start_leader_polling();
         let dropped_keys =
@@ -118,9 +115,7 @@ impl SandboxedRun {
         let n_active_faults = move || network.n_active_faults.load(Ordering::Relaxed);
         let progress = self.pool.show_progress(load.began, &activity, n_active_faults);
         let health = health::spawn_health_checks(&self.cluster, &self.network);
-        let custom_faults = load_custom_faults(&self.pool.plan, &self.dir, self.cluster.nodes());
-        let custom_faults =
-            custom_faults.map_err(|error| RunStopReason::HarnessError(format!("{error:#}")))?;
+        let custom_faults = load_custom_faults(&self.pool.plan, &self.dir, self.cluster.nodes())?;
         let faults = FaultEngine::new(
             &self.cluster,
             &self.network,
@@ -197,7 +192,7 @@ impl SandboxedRun {
             Ok(()) if !self.pool.plan.schedule.is_empty() => faults.check_no_leftovers().await,
             healed => healed,
         };
-        injected.and(healed.map_err(|error| RunStopReason::HarnessError(format!("{error:#}"))))?;
+        injected.and(healed.map_err(Into::into))?;
         let recovery = self.run_recovery_phase(load, activity, service);
         self.await_or_give_up_after_crash(recovery).await.unwrap_or(Ok(UNREADY_READ_TIMEOUT))
     }
@@ -305,16 +300,14 @@ impl SandboxedRun {
         // The client self-test needs fresh clients, so start none in advance.
         let clients = if self.self_test_only { 0 } else { self.pool.plan.workload.clients() };
         let nodes = (self.cluster.system(), self.cluster.members());
-        let begun = self.pool.set_up_workloads(nodes, clients, &self.dir).await;
-        begun.map_err(|error| RunStopReason::HarnessError(format!("{error:#}")))?;
+        self.pool.set_up_workloads(nodes, clients, &self.dir).await?;
         self.cluster.mark_cluster_formed();
         if let SystemPlan::ClusterFile(settings) = &self.pool.plan.system
             && settings.cluster.usual.flush_after_setup
         {
             let cluster = Arc::clone(&self.cluster);
             let flushed = tasks::run_blocking(move || cluster.flush_disks()).await;
-            let flushed = flushed.unwrap_or_else(|panic| Err(panic.into()));
-            flushed.map_err(|error| RunStopReason::HarnessError(format!("{error:#}")))?;
+            flushed.unwrap_or_else(|panic| Err(panic.into()))?;
         }
         Ok(())
     }
@@ -373,24 +366,11 @@ impl SandboxedRun {
         service: &ServiceWatch,
     ) -> Result<(), RunStopReason> {
         let timing = self.pool.plan.timing;
-        self.pool
-            .await_unless_run_stops(tokio::time::sleep_until(
-                load.began + Duration::from_millis(timing.warm_up_ms),
-            ))
-            .await?;
-        let warm = Instant::now();
-        let enough = min_evidence::wait_for_warm_up(&self.pool.plan, activity);
-        self.pool.await_unless_run_stops(enough).await?;
-        // Shift the schedule by the time that the warm-up was extended.
-        let began = load.began + warm.elapsed();
-        service.end_warm_up();
-        self.pool.enter_phase("storm");
+        let began = self.pool.warm_up(load.began, activity, service).await?;
         let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
-        let result = self
-            .pool
+        self.pool
             .await_unless_run_stops(faults.run_schedule(&self.pool.plan, began, end))
-            .await?;
-        result.map_err(|error| RunStopReason::HarnessError(format!("{error:#}")))?;
+            .await??;
         self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await
     }
 

@@ -11,28 +11,24 @@ pub(crate) mod ledger;
 use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use squall_checker::history::mark::HarnessObservation;
 use tokio::time::Instant;
 
 use self::faults::LiveNemesis;
 use self::ledger::{FaultLedger, LockHolder, NodeLocks};
 use super::client_pool::ClientPool;
-use super::client_thread::ClientThread;
 use super::dropped_keys::DroppedKeyWatch;
 use super::faults::activity::ClientActivity;
 use super::header::build_header;
 use super::leader_watch::LeaderWatch;
 use super::lifeline::{RunStopReason, StopSignal};
-use super::min_evidence::{self, RecoveryBaseline};
+use super::min_evidence::RecoveryBaseline;
 use super::record::{Recorder, RunClock};
 use super::serving::ServiceWatch;
-use super::stall::StallMeter;
-use super::stop_run_on_failure;
-use crate::codec;
 use crate::plan::RunPlan;
 use crate::report::formatting::plural;
 use crate::results::RunDirectory;
@@ -50,10 +46,7 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// If the harness fails. The history recorded so far is kept.
 pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
     let run_dir = RunDirectory::from_path(run_dir);
-    let text = codec::read_file(run_dir.plan()).context("cannot read the plan")?;
-    let plan = RunPlan::from_json(&text)
-        .map_err(|error| anyhow!(error))
-        .context("cannot read the plan")?;
+    let plan = super::read_plan(&run_dir)?;
     crate::log::to_file(&run_dir.log())?;
     let _claim = NodeLocks::acquire(
         &existing_cluster_settings(&plan.system)?.cluster.nodes,
@@ -62,7 +55,7 @@ pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
     let stop_signal = StopSignal::new();
     watch_stdin_for_stop(stop_signal.clone())
         .context("cannot listen for messages from the parent process")?;
-    let runtime = build_runtime()?;
+    let runtime = super::build_runtime()?;
     runtime.block_on(run_and_record(plan, run_dir, stop_signal))?;
     runtime.shutdown_background();
     Ok(0)
@@ -82,7 +75,7 @@ pub(crate) fn heal_faults_from_earlier_run(nodes: &[String]) -> Result<i32> {
         None,
         false,
     )?;
-    build_runtime()?.block_on(async {
+    super::build_runtime()?.block_on(async {
         for fault in &unhealed.open {
             let (name, node) = fault;
             let proof = own.apply((name, node), CustomFaultStep::End).await;
@@ -122,11 +115,6 @@ pub(crate) fn existing_cluster_settings(system: &SystemPlan) -> Result<&ClusterF
     }
 }
 
-fn build_runtime() -> Result<tokio::runtime::Runtime> {
-    let builder = &mut tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(2).enable_all().build().context("cannot start the async runtime")
-}
-
 /// Spawns a thread that stops the run in an orderly way when the parent process writes `stop` to
 /// stdin or closes it.
 fn watch_stdin_for_stop(stop_signal: StopSignal) -> std::io::Result<()> {
@@ -160,38 +148,17 @@ async fn run_and_record(
     let header = build_header(&plan, (description, false), &run_dir, &BTreeMap::new());
     let recorder = Recorder::create(&run_dir.history(), &header, clock.clone());
     let recorder = recorder.context("cannot create the history file")?;
-    let history = recorder.handle();
-    stop_run_on_failure(
-        recorder.subscribe_to_failure(),
-        stop_signal.clone(),
-        RunStopReason::RecordingFailed,
-    );
-    let stall = StallMeter::start(history.clone())
-        .context("cannot start the thread that detects stalls of the harness")?;
-    let workload = plan.open_workload().map_err(|error| anyhow!(error))?;
     let faults = Arc::new(LiveNemesis {
         commands: own,
         ledger: FaultLedger::open(&settings.cluster.nodes)?,
         origin: (run_dir.root().to_owned(), plan.system.clone()),
         system: Arc::clone(&system),
         members: members.clone(),
-        history: history.clone(),
+        history: recorder.handle(),
         stop_signal: stop_signal.clone(),
         active_faults: Default::default(),
     });
-    let clients = ClientThread::start().context("cannot start the client thread")?;
-    let (read_count, left_out) = (Arc::default(), OnceLock::new());
-    let pool = ClientPool {
-        plan,
-        workload,
-        clients,
-        history,
-        clock,
-        switch: stop_signal,
-        stall,
-        final_read_progress: read_count,
-        skipped_workloads: left_out,
-    };
+    let pool = ClientPool::start(plan, &recorder, stop_signal)?;
     let run = LiveRun { pool, system, members, faults };
     let ended = run.run_phases(&run_dir).await;
     run.pool.stall.stop();
@@ -210,7 +177,6 @@ impl LiveRun {
     /// Runs all phases, or returns why the run stopped early. Either way, tries to heal every
     /// fault.
     async fn run_phases(&self, run_dir: &RunDirectory) -> Result<(), RunStopReason> {
-        let failed = |error: anyhow::Error| RunStopReason::HarnessError(format!("{error:#}"));
         self.pool
             .await_unless_run_stops(self.wait_until_ready("start", INITIAL_READY_TIMEOUT))
             .await?
@@ -218,7 +184,7 @@ impl LiveRun {
         let (nodes, n_clients) =
             ((&self.system, &*self.members), self.pool.plan.workload.clients());
         let begun = self.pool.set_up_workloads(nodes, n_clients, run_dir);
-        self.pool.await_unless_run_stops(begun).await?.map_err(failed)?;
+        self.pool.await_unless_run_stops(begun).await??;
 
         let timing = self.pool.plan.timing;
         let activity = ClientActivity::new(self.pool.plan.workload.clients());
@@ -231,17 +197,9 @@ impl LiveRun {
         let (began, faults) = (load.began, Arc::clone(&self.faults));
         let progress = self.pool.show_progress(began, &activity, move || faults.n_active_faults());
         let fault_phase = async {
-            let warm = began + Duration::from_millis(timing.warm_up_ms);
-            self.pool.await_unless_run_stops(tokio::time::sleep_until(warm)).await?;
-            self.pool
-                .await_unless_run_stops(min_evidence::wait_for_warm_up(plan, &activity))
-                .await?;
-            // Shift the schedule by the time that the warm-up was extended.
-            let began = began + warm.elapsed();
-            service.end_warm_up();
-            self.pool.enter_phase("storm");
+            let began = self.pool.warm_up(began, &activity, &service).await?;
             // Not cancelled on a stop request, so that every injected fault is healed first.
-            self.faults.run_schedule(&self.pool.plan.schedule, began).await.map_err(failed)?;
+            self.faults.run_schedule(&self.pool.plan.schedule, began).await?;
             let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
             self.pool.await_unless_run_stops(tokio::time::sleep_until(end)).await.map(|()| began)
         };
