@@ -22,6 +22,7 @@ use crate::codec;
 use crate::exit::usage;
 use crate::parse::duration::format_time_ms;
 use crate::spelling::did_you_mean;
+use crate::systems::BUILT_IN_HEADING;
 
 /// The options that describe a run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Args)]
@@ -151,6 +152,18 @@ impl RunOptions {
     /// Returns the arguments of `squall run` that give these options, beginning with the system.
     pub(crate) fn to_args(&self) -> Vec<String> {
         self.args_by_option().into_values().flatten().collect()
+    }
+
+    /// Returns a given flag of a built-in system other than `system`. The help of such a flag begins
+    /// with the systems that it is for.
+    pub(super) fn flag_of_other_system(&self, system: &str) -> Option<String> {
+        let (given, command) = (self.args_by_option(), definition());
+        let options = command.get_arguments().enumerate().filter(|it| given.contains_key(&it.0));
+        let mut built_in = options.filter(|it| it.1.get_help_heading() == Some(BUILT_IN_HEADING));
+        built_in.find_map(|(_, option)| {
+            let is_for_system = option.get_help()?.to_string().split(':').next()?.contains(system);
+            option.get_long().filter(|_| !is_for_system).map(|long| format!("--{long}"))
+        })
     }
 
     /// Returns the `--program` among `args`, as a list of at most one argument.

@@ -11,6 +11,7 @@ use super::cluster_file::{
     default_system, is_cluster_file, read_cluster_file, reject_connection_string,
 };
 use crate::exit::usage;
+use crate::options::run_options::RunOptions;
 use crate::parse::database;
 use crate::report::stdout;
 use crate::spelling::{did_you_mean, suggest_or_list};
@@ -44,15 +45,12 @@ impl PlanArgs {
         let mut system = match (self.system_name(), file) {
             (_, Some(mut file)) => {
                 self.resize_cluster(&mut file, topology)?;
-                self.reject_flags_of_built_in_systems()?;
+                self.reject_flags_of_other_systems("a cluster file")?;
                 file.warnings().for_each(|warning| stdout::print_note_once(&warning));
                 SystemPlan::ClusterFile(Box::new(file))
             }
             ("quorum", None) => {
-                self.reject_inapplicable_flags(
-                    "quorum",
-                    &[self.raft_only_cli_flags(), self.etcd_only_cli_flags()].concat(),
-                )?;
+                self.reject_flags_of_other_systems("quorum")?;
                 let nodes = nodes(quorum::default_nodes())?;
                 let n = self.n.unwrap_or_else(|| quorum::default_replicas(nodes));
                 SystemPlan::Quorum(quorum::QuorumSettings {
@@ -69,10 +67,7 @@ impl PlanArgs {
                 })
             }
             ("raft", None) => {
-                self.reject_inapplicable_flags(
-                    "raft",
-                    &[self.quorum_only_cli_flags(), self.etcd_only_cli_flags()].concat(),
-                )?;
+                self.reject_flags_of_other_systems("raft")?;
                 let default = raft::RaftSettings::default();
                 SystemPlan::Raft(raft::RaftSettings {
                     nodes: nodes(default.nodes)?,
@@ -82,11 +77,7 @@ impl PlanArgs {
                 })
             }
             ("etcd", None) => {
-                let bug = vec![("--bug", self.bug.is_some())];
-                self.reject_inapplicable_flags(
-                    "etcd",
-                    &[self.quorum_only_cli_flags(), self.raft_only_cli_flags(), bug].concat(),
-                )?;
+                self.reject_flags_of_other_systems("etcd")?;
                 SystemPlan::Etcd(etcd::EtcdSettings {
                     nodes: nodes(etcd::EtcdSettings::default().nodes)?,
                     serializable: self.serializable,
@@ -109,7 +100,7 @@ impl PlanArgs {
         {
             let is_file = system.settings().is_from_cluster_file();
             let name = if is_file { "a cluster file without `http.delete`" } else { system.name() };
-            self.reject_inapplicable_flags(name, &[("--deletes", true)])?;
+            return Err(inapplicable("--deletes", name));
         }
         self.choose_settings(&mut system)?;
         system.validate().map_err(|error| usage(error, ""))?;
@@ -118,7 +109,7 @@ impl PlanArgs {
 
     /// Checks options from the `[usual]` table of `file`.
     pub(crate) fn check_for_cluster_file(&self, file: &ClusterFile) -> Result<(), String> {
-        self.reject_flags_of_built_in_systems().map_err(|error| error.to_string())?;
+        self.reject_flags_of_other_systems("a cluster file").map_err(|error| error.to_string())?;
         let mut file = file.clone();
         self.set.iter().try_for_each(|(name, value)| file.allow_client_setting(name, value))?;
         let settings = &file.extensions().settings;
@@ -128,54 +119,14 @@ impl PlanArgs {
         rest.contradiction().map_or(Ok(()), |why| Err(format!("{why}; remove one of them")))
     }
 
-    fn reject_flags_of_built_in_systems(&self) -> Result<()> {
-        self.reject_inapplicable_flags("a cluster file", &self.built_in_only_cli_flags())
+    /// Rejects the options of built-in systems other than `system`.
+    fn reject_flags_of_other_systems(&self, system: &str) -> Result<()> {
+        let options = RunOptions { test: self.clone(), ..RunOptions::default() };
+        options.flag_of_other_system(system).map_or(Ok(()), |flag| Err(inapplicable(&flag, system)))
     }
+}
 
-    fn built_in_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
-        let bug = vec![("--bug", self.bug.is_some())];
-        let flags = [
-            self.quorum_only_cli_flags(),
-            self.raft_only_cli_flags(),
-            self.etcd_only_cli_flags(),
-            bug,
-        ];
-        flags.concat()
-    }
-
-    /// Returns the flags specific to the `quorum` store, each with whether it was given.
-    fn quorum_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
-        let extras = self.extras.used_flag_names().map(|name| (name, true));
-        let flags = [
-            ("--n", self.n.is_some()),
-            ("--r", self.r.is_some()),
-            ("--w", self.w.is_some()),
-            ("--no-write-back", self.no_write_back),
-            ("--versions", self.versions.is_some()),
-            ("--clock-offset", !self.clock_offset.is_empty()),
-            ("--placement", self.topology.has_placement()),
-        ];
-        flags.into_iter().chain(extras).collect()
-    }
-
-    fn raft_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
-        vec![
-            ("--read-mode", self.read_mode.is_some()),
-            ("--snapshot-every", self.snapshot_every.is_some()),
-        ]
-    }
-
-    fn etcd_only_cli_flags(&self) -> Vec<(&'static str, bool)> {
-        vec![("--serializable", self.serializable)]
-    }
-
-    fn reject_inapplicable_flags(&self, system: &str, flags: &[(&str, bool)]) -> Result<()> {
-        match flags.iter().find(|(_, given)| *given) {
-            Some((flag, _)) => Err(usage(
-                format!("{flag} does not apply to {system}"),
-                "see the section \"Built-in systems\" of `squall run --help`",
-            )),
-            None => Ok(()),
-        }
-    }
+fn inapplicable(flag: &str, system: &str) -> anyhow::Error {
+    let hint = "see the section \"Built-in systems\" of `squall run --help`";
+    usage(format!("{flag} does not apply to {system}"), hint)
 }

@@ -138,11 +138,6 @@ impl TopologyArgs {
         }
     }
 
-    /// Returns true if `--placement` was given.
-    pub(super) fn has_placement(&self) -> bool {
-        self.placement.is_some()
-    }
-
     /// Maps each node to the failure domain used to spread replicas; empty for ring placement.
     ///
     /// # Errors

@@ -69,3 +69,17 @@ fn quotes_group_words_unless_the_line_works_with_them_as_text() {
     }
     assert!(RunOptions::from_line("raft --runs 2").is_err());
 }
+
+#[test]
+fn every_option_of_a_built_in_system_names_its_systems() {
+    let command = definition().clone();
+    for option in
+        command.get_arguments().filter(|it| it.get_help_heading() == Some(BUILT_IN_HEADING))
+    {
+        let help = option.get_help().unwrap().to_string();
+        let systems = help.split(':').next().unwrap();
+        assert!(["quorum", "raft", "etcd"].iter().any(|it| systems.contains(it)), "{help}");
+    }
+    let flag = |arg, system| RunOptions::parse(&[arg]).unwrap().flag_of_other_system(system);
+    assert_eq!((flag("--bug=x", "raft"), flag("--bug=x", "etcd")), (None, Some("--bug".into())));
+}

@@ -48,38 +48,36 @@ pub enum ProfileDuration {
 /// Name of the profile that is used if `--faults` is not given.
 pub const DEFAULT: &str = "storm";
 
+/// The profile that the others vary.
+const STORM: FaultProfile = FaultProfile {
+    name: "storm",
+    about: "the default for built-in systems: faults that every store should tolerate \
+             (partitions, kills, pauses, leadership transfers, membership changes)",
+    kinds: &["partition", "kill", "pause", "transfer", "membership"],
+    aim: TargetPolicy::Drawn,
+    every_ms: None,
+    for_ms: ProfileDuration::Suggested,
+    intensity: (0, 100),
+    in_pairs: false,
+};
+
 /// All built-in fault profiles.
 pub const PROFILES: &[FaultProfile] = &[
-    FaultProfile {
-        name: "storm",
-        about: "the default for built-in systems: faults that every store should tolerate \
-             (partitions, kills, pauses, leadership transfers, membership changes)",
-        kinds: &["partition", "kill", "pause", "transfer", "membership"],
-        aim: TargetPolicy::Drawn,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
-    },
+    STORM,
     FaultProfile {
         name: "gentle",
         about: "short and mild faults, with time to recover between them",
         kinds: &["partition", "pause", "stutter", "cpu"],
-        aim: TargetPolicy::Drawn,
         every_ms: Some((2_000, 3_500)),
         for_ms: ProfileDuration::Between(300, 800),
         intensity: (0, 30),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "partitions",
         about: "network partitions only",
         kinds: &["partition"],
-        aim: TargetPolicy::Drawn,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "disk",
@@ -95,21 +93,13 @@ pub const PROFILES: &[FaultProfile] = &[
             "read-only",
             "disk-rate",
         ],
-        aim: TargetPolicy::Drawn,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "blackout",
         about: "nodes lose power, so unsynced writes are lost or only partly written",
         kinds: &["power", "torn"],
-        aim: TargetPolicy::Drawn,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "links",
@@ -128,21 +118,13 @@ pub const PROFILES: &[FaultProfile] = &[
             "swizzle",
             "client-cut",
         ],
-        aim: TargetPolicy::Drawn,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "domains",
         about: "whole racks and spine switches fail; needs failure domains (`--topology`)",
         kinds: &["rack-down", "spine-cut"],
-        aim: TargetPolicy::Drawn,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "skew",
@@ -151,8 +133,7 @@ pub const PROFILES: &[FaultProfile] = &[
         aim: TargetPolicy::Minority,
         every_ms: Some((1_800, 3_000)),
         for_ms: ProfileDuration::Between(800, 1_600),
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "leader-hunt",
@@ -163,7 +144,7 @@ pub const PROFILES: &[FaultProfile] = &[
         every_ms: Some((1_000, 1_800)),
         for_ms: ProfileDuration::Between(500, 1_000),
         intensity: (50, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "short-terms",
@@ -174,7 +155,7 @@ pub const PROFILES: &[FaultProfile] = &[
         every_ms: Some((450, 900)),
         for_ms: ProfileDuration::Between(350, 800),
         intensity: (50, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "members",
@@ -192,10 +173,7 @@ pub const PROFILES: &[FaultProfile] = &[
              store recovers; they are killed instead if the store disclaims `power`",
         kinds: &["power", "kill", "membership"],
         aim: TargetPolicy::CrashPoint,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "combos",
@@ -216,20 +194,15 @@ pub const PROFILES: &[FaultProfile] = &[
             "power",
         ],
         aim: TargetPolicy::Combined,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "one-down",
         about: "one node is down for the whole fault phase",
         kinds: &["kill"],
         aim: TargetPolicy::OneNode,
-        every_ms: None,
         for_ms: ProfileDuration::Storm,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "all-down",
@@ -237,10 +210,7 @@ pub const PROFILES: &[FaultProfile] = &[
              another replica",
         kinds: &["power"],
         aim: TargetPolicy::All,
-        every_ms: None,
-        for_ms: ProfileDuration::Suggested,
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "minority",
@@ -249,8 +219,7 @@ pub const PROFILES: &[FaultProfile] = &[
         aim: TargetPolicy::Minority,
         every_ms: Some((1_800, 3_000)),
         for_ms: ProfileDuration::Between(800, 1_600),
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
     FaultProfile {
         name: "majority",
@@ -259,8 +228,7 @@ pub const PROFILES: &[FaultProfile] = &[
         aim: TargetPolicy::Majority,
         every_ms: Some((2_200, 3_400)),
         for_ms: ProfileDuration::Between(600, 1_200),
-        intensity: (0, 100),
-        in_pairs: false,
+        ..STORM
     },
 ];
 
