@@ -7,7 +7,7 @@ use crate::options::plan::{PlanArgs, Planner, UsualScope, plan_argument_ids, pri
 use crate::options::program::ProgramArgs;
 use crate::options::run_options::RunOptions;
 use crate::parse::duration::format_time_ms;
-use crate::plan::RunPlan;
+use crate::plan::{RunPlan, RunWorkload};
 use crate::report::stdout;
 
 /// Arguments of `squall plan`.
@@ -55,8 +55,10 @@ pub(super) fn print_plan(args: &PrintPlanArgs) -> Result<u8> {
 }
 
 fn explain(planner: &Planner, plan: &RunPlan) -> Result<String> {
-    let workloads: Vec<_> =
-        plan.workload.component_workloads().iter().map(|it| it.name()).collect();
+    let workloads = match &plan.workload {
+        RunWorkload::Mixed(mixed) => mixed.labels().collect(),
+        single => vec![single.name().to_owned()],
+    };
     let kinds = Vec::from_iter(plan.fault_kinds());
     let choices = [
         ("nodes", plan.system.nodes().to_string()),

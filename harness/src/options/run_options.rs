@@ -127,6 +127,9 @@ impl RunOptions {
             Some(words) if !literal.as_ref().is_ok_and(is_runnable) => {
                 RunOptions::parse_for_job(&words)
             }
+            None if has_quotes(line) => {
+                literal.map_err(|it| usage(format!("{it}; is a quote not closed?"), ""))
+            }
             _ => literal,
         }
     }

@@ -56,10 +56,10 @@ impl FaultChoice {
             {
                 (
                     storm,
-                    "`--fault-for`, `--fault-every`, `--exact` and upgrades need fixed times; `survives` adds its faults",
+                    "`--fault-for`, `--fault-every`, `--exact` and upgrades need fixed times, with any faults in `survives`",
                 )
             }
-            None => (EPISODES, "the default for a cluster file; `survives` adds its faults"),
+            None => (EPISODES, "the default for a cluster file, with any faults in `survives`"),
         };
         FaultChoice { spec: spec.to_owned(), is_default: named.is_none(), reason }
     }
@@ -128,6 +128,7 @@ impl Planner {
         self.fault_kinds_in_selected_set(&plan.system)
             .into_iter()
             .filter(|info| info.unsupported_reason(deployment).is_none())
+            .filter(|info| !plan.fault_kinds().contains(info.name))
             .filter_map(|info| Some((info.name, omission_reason(info, &plan.system, deployment)?)))
             .collect()
     }
@@ -176,8 +177,12 @@ impl Planner {
         kinds.extend((lists_kills && !has_episodes).then_some(CONCURRENT_KILLS));
         let usual = match (file.cluster.describes_existing_cluster(), has_episodes) {
             (true, _) => "a running cluster has only its custom faults",
-            (_, true) => "each seed draws only some kinds; `--overlap` chooses the first ones",
-            _ => "faults at fixed times come one by one; a longer `--time` has room for more kinds",
+            (_, true) => {
+                "the seed and the duration select only some kinds; `--overlap` chooses the first ones"
+            }
+            _ => {
+                "faults at fixed times never overlap, and only as many kinds fit as `--time` allows"
+            }
         };
         let why =
             why.or(self.fault_choice.is_default.then_some(usual)).filter(|_| !kinds.is_empty())?;

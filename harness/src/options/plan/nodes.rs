@@ -74,9 +74,9 @@ impl Planner {
             SystemPlan::ClusterFile(file) if !file.role_sizes().is_empty() => {
                 Some("the sizes of the roles")
             }
-            SystemPlan::ClusterFile(file) if file.nodes == 1 => {
-                Some("a single server, because no command names another node")
-            }
+            SystemPlan::ClusterFile(file) if file.nodes == 1 => Some(
+                "a single server, because no command or script has `$PEERS`, `$N` or a node's name",
+            ),
             _ => None,
         })
     }

@@ -84,7 +84,9 @@ impl Planner {
                 (first, "the first that `promises` covers, as this running cluster takes only one")
             }
             (.., Some([_, _, ..])) => (MIXED, "all that `promises` covers"),
-            (.., Some([only])) => (only, "the one that `promises` covers"),
+            (.., Some([only])) => {
+                (only, "the one that `promises` covers, with any declared `operations`")
+            }
             (.., None) if is_built_in && has_load_options => {
                 (register, "an option such as `--clients` or `--rate` describes one workload")
             }

@@ -350,8 +350,10 @@ pub(super) fn referenced_files(
     let is_end = |character: char| character.is_whitespace() || "'\"();&|<>".contains(character);
     let command = command.replace("${FILES}", "$FILES").replace("\"$FILES\"", "$FILES");
     let words = command.split(is_end).filter(|word| !word.is_empty());
+    // A quoted name may contain spaces.
+    let quoted = command.split(['"', '\'']).filter(|it| it.contains(' '));
     let mut found = Vec::new();
-    for (index, word) in words.enumerate() {
+    for (index, word) in words.chain(quoted).enumerate() {
         let word = word.replace("$FILES/", "");
         let beside = cluster_file_dir.join(&word);
         let named = if beside.is_file() {

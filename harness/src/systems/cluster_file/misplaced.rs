@@ -9,7 +9,7 @@ use crate::codec;
 
 impl ClusterFile {
     pub(crate) fn has_top_level_field(name: &str) -> bool {
-        TOP_LEVEL_FIELDS.contains(&name)
+        TOP_LEVEL_FIELDS.contains(&name) && !codec::INTERNAL_FIELDS.contains(&name)
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn explain_misplaced_field(error: String, file: &Value) -> String {
         || tables.any(|it| it.get(field).is_some_and(is_default))
     {
         format!("{position}: `{field}` belongs in the table `[usual]`")
-    } else if TOP_LEVEL_FIELDS.contains(&field) {
+    } else if ClusterFile::has_top_level_field(field) {
         format!(
             "{position}: `{field}` does not belong in this table; move it above the first table"
         )

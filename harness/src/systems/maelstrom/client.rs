@@ -128,14 +128,22 @@ impl MaelstromClient {
 }
 
 /// Converts a key name to a number for Maelstrom. The workloads use two families of names: `k3`
-/// becomes 2 × 3, and `s3` (a key that lives long) becomes 2 × 3 + 1. Other names, such as those of
-/// smoke tests, are hashed to a number just below `KEY_SPACE`.
+/// becomes 2 × 3, and `s3` (a key that lives long) becomes 2 × 3 + 1. Other names, such as `a1-2` of
+/// an aimed client, are hashed. The numbers in them give the low bits, which tell sets apart.
 fn numeric_key_id(key: &str) -> u64 {
     let digits = |kind: &str| key.strip_prefix(kind)?.parse::<u64>().ok();
     match (digits("k"), digits("s")) {
         (Some(number), _) => 2 * number,
         (_, Some(number)) => 2 * number + 1,
-        _ => KEY_SPACE - 1 - key.bytes().map(u64::from).sum::<u64>() % 10_000,
+        _ => {
+            let numbers = key.split(|it: char| !it.is_ascii_digit()).flat_map(str::parse::<u16>);
+            let low =
+                numbers.fold(0, |low, it| (low * 1_024 + u64::from(it) + 1) % (KEY_SPACE / 2));
+            let hash =
+                key.bytes().fold(0u32, |hash, it| hash.wrapping_mul(257).wrapping_add(it.into()));
+            // The result fits a signed 32-bit integer.
+            u64::from(hash % (1 << 15)) * KEY_SPACE + KEY_SPACE / 2 + low
+        }
     }
 }
 
@@ -233,6 +241,14 @@ mod tests {
             reply_to_outcome(&read, &reply, MaelstromSetProtocol::Broadcast),
             json!({ "ok": [9] })
         );
+    }
+
+    #[test]
+    fn the_keys_of_aimed_clients_do_not_collide() {
+        let aimed = (0..20).flat_map(|client| (0..900).map(move |it| format!("a{client}-{it}")));
+        let names: Vec<String> = aimed.chain((0..900).map(|it| format!("k{it}"))).collect();
+        let ids = names.iter().map(|name| numeric_key_id(name) % KEY_SPACE);
+        assert_eq!(ids.collect::<std::collections::BTreeSet<_>>().len(), names.len());
     }
 
     #[test]
