@@ -84,7 +84,7 @@ struct Cli {
 #[command(defer = true)]
 enum CliCommand {
     /// Start a cluster, run a workload while injecting faults, and check the history
-    Run(DeferredArgs<run::RunArgs>),
+    Run(DeferredArgs<Box<run::RunArgs>>),
     /// Create a starter cluster file, which defines how to run and query a database
     #[command(name = "init")]
     Template(DeferredArgs<init::InitArgs>),
@@ -109,7 +109,7 @@ enum CliCommand {
     /// Convert a saved history for other checkers, such as Knossos and Elle
     Export(DeferredArgs<export::ExportArgs>),
     /// Print the plan (settings and fault schedule) that `squall run` would execute
-    Plan(DeferredArgs<plan::PrintPlanArgs>),
+    Plan(DeferredArgs<Box<plan::PrintPlanArgs>>),
     /// Check what this machine supports, or test the clients of a cluster file
     Doctor(DeferredArgs<DoctorArgs>),
     /// List the available systems, workloads, faults or planted bugs

@@ -52,9 +52,9 @@ const HTTP: &str = "\n[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALU
 fn write_files(squall: &Squall, cluster_file: &str) -> String {
     require_python();
     let dir = squall.dir().join(DIR);
-    fs::create_dir_all(&dir).unwrap();
-    fs::write(dir.join("store.py"), STORE).unwrap();
-    fs::write(dir.join("my store.toml"), cluster_file).unwrap();
+    fs::create_dir_all(&dir).expect("a file of the test");
+    fs::write(dir.join("store.py"), STORE).expect("a file of the test");
+    fs::write(dir.join("my store.toml"), cluster_file).expect("a file of the test");
     format!("{DIR}/my store.toml")
 }
 
@@ -96,7 +96,7 @@ fn run_job(squall: &Squall, job: &str, file: &str) -> String {
                 squall.dir().join("gate.toml"),
                 format!("squall_gate = 1\n[[check]]\n{check}"),
             )
-            .unwrap();
+            .expect("the test can write files and run git");
             passes(&["gate", "gate.toml", "--seed=1", "--to", &out])
         }
         _ => {
@@ -144,7 +144,7 @@ fn commit(dir: &Path, subject: &str) {
     let script = "git init -q && git add store.py && \
         git -c user.name=a -c user.email=a@b.c commit -q --allow-empty -m \"$0\"";
     let status = Command::new("sh").args(["-c", script, subject]).current_dir(dir).status();
-    assert!(status.unwrap().success());
+    assert!(status.expect("the test can write files and run git").success());
 }
 
 #[test]

@@ -254,7 +254,7 @@ impl RunGenerator<'_> {
             _ => CLUSTER_FILE,
         };
         let time_s = if self.simulated { 9..=12 } else { 6..=10 };
-        let time_s = rng.random_range(time_s);
+        let time_s: u32 = rng.random_range(time_s);
         let clients = if self.simulated { SIMULATED_CLIENTS } else { CLIENTS };
         // If the system has no transactions, the plan is rejected and another one is generated.
         let transactions = match system {
@@ -280,7 +280,7 @@ impl RunGenerator<'_> {
         // A store that declares its recovery time keeps the default duration, which fits its faults.
         let is_slow =
             file.as_ref().is_some_and(|it| it.store.settings().recovery_times().is_some());
-        test.time = (!is_slow).then_some(time_s * 1_000);
+        test.time = (!is_slow).then_some(u64::from(time_s) * 1_000);
         test.overlap = turn.map(|turn| turn.pairs.clone()).unwrap_or_default();
         test.faults = Some(if test.overlap.is_empty() { faults } else { EPISODES }.into());
         if file.as_ref().is_some_and(allows_strict_disk_rules)

@@ -163,3 +163,13 @@ fn strict_disk_rules_are_drawn_only_if_the_file_allows_them() {
         assert_eq!(has_strict, is_drawn, "{fields}");
     }
 }
+
+#[test]
+fn a_seed_draws_the_same_runs_as_in_release_0_2_0() {
+    let (systems, given) = (["quorum".to_owned()], ["--time=2s".into(), "--nodes=3".into()]);
+    let source = RunGenerator { simulated: true, ..run_generator(1, &systems, &given) };
+    assert_eq!(
+        source.run_args(0).unwrap().join(" "),
+        "quorum --seed=4992097431684450 --time=2s --faults=storm --clients=5 --rate=200 --nodes=3"
+    );
+}
