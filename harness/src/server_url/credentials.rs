@@ -130,6 +130,12 @@ pub(crate) fn process_arguments() -> Vec<OsString> {
 /// Removes the credentials from an argument: a URL, `--option=URL`, or a configuration of `squall
 /// compare`, in which options follow the URL.
 pub(crate) fn take_credentials(argument: &str) -> String {
+    let quote = argument.get(..1).filter(|it| ["'", "\""].contains(it));
+    if let Some((quote, (url, rest))) =
+        quote.and_then(|it| Some((it, argument[1..].split_once(it)?)))
+    {
+        return format!("{quote}{}{quote}{rest}", take_credentials(url));
+    }
     let start =
         if argument.starts_with("--") { argument.find('=').map_or(0, |at| at + 1) } else { 0 };
     let end = argument[start..].find(" --").map_or(argument.len(), |at| start + at);
@@ -152,6 +158,7 @@ mod tests {
         let taken = take_credentials("postgres://app:secret@Db7/test --set isolation=serializable");
         assert_eq!(taken, "postgres://app@Db7/test --set isolation=serializable");
         assert_eq!(take_credentials("--server=redis://:secret@db8"), "--server=redis://db8");
+        assert_eq!(take_credentials("'redis://:secret@db9' --rate 5"), "'redis://db9' --rate 5");
         assert_eq!(take_credentials("oci://db:1@sha256:00"), "oci://db:1@sha256:00");
         let password = |user, address| look_up((WireProtocol::Postgres, user), address).password;
         assert_eq!(password(Some("app"), "db7:5432").as_deref(), Some("secret"));
