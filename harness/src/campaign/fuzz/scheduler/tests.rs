@@ -141,7 +141,7 @@ fn a_simulated_campaign_starts_no_real_process() {
 #[test]
 fn a_retry_lasts_twice_as_long_however_the_duration_was_given() {
     for (args, total_ms) in
-        [("raft --time 8s", 16_000), ("raft --time=1500ms", 3_000), ("raft", 30_000)]
+        [("raft --time 8s", 16_000), ("raft --time=5500ms", 11_000), ("raft", 30_000)]
     {
         let args =
             with_double_duration(&Vec::from_iter(args.split(' ').map(String::from))).unwrap();
