@@ -186,6 +186,12 @@ fn redis_is_tested_by_its_url() {
         assert!(partial.stderr.contains(&note), "{}", partial.text());
     }
 
+    server.ask(&format!("acl setuser blind on >{PASSWORD} ~* +@all -info"));
+    server.ask("set squall-other 1");
+    let other_database = format!("{}/4", url.replace(USER, "blind"));
+    assert_refused(&squall, &other_database, ("refuses `INFO`", "--allow eviction"));
+    server.ask("flushall");
+
     server.ask(&format!("acl setuser default on >{PASSWORD} ~* +@all"));
     for word in [PASSWORD, USER] {
         let lone = format!("redis://{word}@{}", server.address);

@@ -99,15 +99,14 @@ impl RedisSession {
         (!is_empty).then_some(refusal)
     }
 
-    /// Eviction takes keys from every database of the server.
+    /// Eviction takes keys from every database, so this checks all that the user may select.
     async fn are_all_databases_empty(&mut self) -> bool {
-        for number in 0..1_024 {
-            match self.call(command(&["SELECT", &number.to_string()])).await {
-                Err(error) => return error.code == "ERR" && number > 0,
-                Ok(_)
-                    if self.call(command(&["DBSIZE"])).await.ok()
-                        == Some(RedisReply::Integer(0)) => {}
-                Ok(_) => return false,
+        for next in 0..1_024 {
+            if self.call(command(&["DBSIZE"])).await.ok() != Some(RedisReply::Integer(0)) {
+                return false;
+            }
+            if let Err(error) = self.call(command(&["SELECT", &next.to_string()])).await {
+                return !error.breaks_connection;
             }
         }
         false
