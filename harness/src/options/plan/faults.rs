@@ -172,21 +172,26 @@ impl Planner {
         let has_episodes = plans.iter().any(RunPlan::has_episodes);
         let lists_kills =
             file.cluster.extensions().survives.iter().any(|it| it == CONCURRENT_KILLS);
-        let mut kinds: Vec<&str> = self.survived_kinds().iter().map(|it| it.name).collect();
-        kinds.retain(|kind| plans.iter().all(|plan| !plan.fault_kinds().contains(kind)));
+        let mut missing = self.survived_kinds();
+        missing.retain(|it| plans.iter().all(|plan| !plan.fault_kinds().contains(it.name)));
+        let (mut kinds, mut parts) = (Vec::new(), Vec::new());
+        for info in missing {
+            match omission_reason(info, &self.store, plans.first()?.deployment_features()) {
+                Some(why) => parts.push(format!("{} ({why})", info.name)),
+                None => kinds.push(info.name),
+            }
+        }
         kinds.extend((lists_kills && !has_episodes).then_some(CONCURRENT_KILLS));
         let usual = match (file.cluster.describes_existing_cluster(), has_episodes) {
             (true, _) => "a running cluster has only its custom faults",
             (_, true) => {
                 "the seed and the duration select only some kinds; `--overlap` chooses the first ones"
             }
-            _ => {
-                "faults at fixed times never overlap, and only as many kinds fit as `--time` allows"
-            }
+            _ => "`--time` limits the kinds that fit, and only episodes plan concurrent kills",
         };
-        let why =
-            why.or(self.fault_choice.is_default.then_some(usual)).filter(|_| !kinds.is_empty())?;
-        Some(format!("left out of `survives`: {} ({why})", kinds.join(", ")))
+        let why = why.or(self.fault_choice.is_default.then_some(usual))?;
+        parts.extend((!kinds.is_empty()).then(|| format!("{} ({why})", kinds.join(", "))));
+        (!parts.is_empty()).then(|| format!("left out of `survives`: {}", parts.join("; ")))
     }
 
     /// Returns the plans of the first runs of a series, which show what faults the series has.

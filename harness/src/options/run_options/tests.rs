@@ -83,3 +83,14 @@ fn every_option_of_a_built_in_system_names_its_systems() {
     let flag = |arg, system| RunOptions::parse(&[arg]).unwrap().flag_of_other_system(system);
     assert_eq!((flag("--bug=x", "raft"), flag("--bug=x", "etcd")), (None, Some("--bug".into())));
 }
+
+#[test]
+fn a_survived_fault_that_the_cluster_cannot_have_gets_its_own_reason() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("store.toml");
+    std::fs::write(&file, "port = 1\nrun = 'x'\nclient = 'x'\nsurvives = ['loss']").unwrap();
+    let planner = RunOptions::parse(&[file.to_str().unwrap(), "--nodes=1"]).unwrap().planner();
+    let planner = planner.unwrap();
+    let note = planner.describe_untested_claims(&planner.first_plans(1, 1), None).unwrap();
+    assert!(note.contains("loss (this fault needs at least 2 nodes"), "{note}");
+}
