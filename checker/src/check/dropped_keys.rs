@@ -128,7 +128,7 @@ struct Addition {
     returned_ns: u64,
 }
 
-/// What was added to each key, and taken from queues.
+/// The elements that clients added to each key, and those that they dequeued.
 #[derive(Default)]
 struct Additions {
     by_key: BTreeMap<String, Vec<Addition>>,

@@ -28,7 +28,7 @@ pub(crate) fn is_cluster_file(arg: &str) -> bool {
     arg.ends_with(".toml") || arg.contains('/')
 }
 
-/// Refuses a system that is no file, but the connection string of another client.
+/// Refuses another client's connection string in place of a system.
 pub(super) fn reject_connection_string(system: &str) -> Result<()> {
     let is_supported = || ServerUrl::has_known_scheme(system) || Path::new(system).exists();
     match (system.contains([':', '=']) && !is_supported()).then(|| equivalent_url(system)).flatten()

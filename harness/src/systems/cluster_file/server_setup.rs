@@ -279,7 +279,7 @@ impl ClusterFileSettings {
         if self.cluster.setup.is_some() {
             return Ok(());
         }
-        // The host of `s3://BUCKET/PREFIX`, the form of AWS's tools, is no endpoint.
+        // AWS's tools write `s3://BUCKET/PREFIX`, so the host may be a bucket.
         let may_be_bucket = self.cluster.protocol() == Some(WireProtocol::S3)
             && self.cluster.nodes[0].ends_with(":443");
         let host_fix = if may_be_bucket { S3_FORM } else { "check the host name" };

@@ -115,7 +115,7 @@ impl S3Session {
         };
         let mut value = ObservedValue::from_text(Some(&body));
         if let (ObservedValue::Number(number), Some(etag)) = (&value, &etag) {
-            // A weak ETag is no digest.
+            // A weak ETag is not an MD5 digest.
             let is_digest = self.objects().lock().has_md5_etags && !etag.starts_with("W/");
             if is_digest && !etag.eq_ignore_ascii_case(&hex(&Md5::digest(&body))) {
                 value = ObservedValue::foreign(&format!("{number} with a wrong ETag"));
