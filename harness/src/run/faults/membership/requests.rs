@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_nemeses::{AdminRequestResult, ProbeEvidence, StateTransition};
 use tokio::time::Instant;
 
@@ -139,7 +140,8 @@ impl MembershipInjector {
         let began = Instant::now();
         let mut message = String::from(NO_LEADER);
         let mut ok = false;
-        while !ok && began.elapsed() < timeout {
+        let deadline = AdaptiveDeadline::for_process_tree(timeout);
+        while !ok && !deadline.is_over() {
             if let Some((leader, status)) = self.find_current_leader().await {
                 if request.is_applied(&leader.id, &status.member_list()) {
                     (ok, message) = (
