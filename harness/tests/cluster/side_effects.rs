@@ -21,7 +21,9 @@ fn no_row_of_a_run_reaches_a_publication_unless_that_is_allowed() {
     };
     for options in [&[][..], &["--workload", "sql"]] {
         let run = run_url(&squall, &url, options);
-        assert!(exit_code(&run) == 0 && run.stdout.contains("unlogged tables"), "{}", run.text());
+        // With some seeds, `sql` finds an anomaly of PostgreSQL's own `ON CONFLICT DO NOTHING`.
+        let has_verdict = exit_code(&run) == 0 || (exit_code(&run) == 1 && !options.is_empty());
+        assert!(has_verdict && run.stdout.contains("unlogged tables"), "{}", run.text());
     }
     let logged = format!("{url}?replica_reads=on");
     assert_refused(&squall, &logged, ("publication `everything`", "--allow replication"));
