@@ -19,6 +19,7 @@ pub(super) const SHORT_FLOW_LENGTH: u32 = 41;
 const JITTER_US_MIN: u64 = 2_000;
 /// Name of the latency measurement in reports.
 pub(super) const MEDIAN_LATENCY_LABEL: &str = "median one-way latency in microseconds";
+const LOWEST_LATENCY_LABEL: &str = "lowest one-way latency in microseconds";
 /// Default interval between the datagrams of a flow.
 pub(super) const DEFAULT_SPACING: Duration = Duration::from_micros(100);
 /// Time to wait for in-flight datagrams, on top of the link's configured delay.
@@ -68,9 +69,11 @@ impl SmallPacketProbe {
         (n > 0).then(|| SmallPacketProbe { n, spacing, timeout: max_transit_time(now) })
     }
 
+    /// `idle_us` is the link's lowest latency before it was delayed.
     pub(super) fn compute_bounds(
         change: &LinkQualityChange,
         measured: &FlowMeasurement,
+        idle_us: u64,
     ) -> Vec<BoundedMeasurement> {
         let LinkQualityChange { before, now } = change;
         let n = measured.n_sent();
@@ -120,12 +123,20 @@ impl SmallPacketProbe {
         // Halve the lower bound: with a slow sender, not every delayed datagram is overtaken.
         add("overtaken", measured.n_reordered().into(), reorder != was_reorder, (least / 2, most));
         let delayed = before.delay_us != now.delay_us;
-        add(
-            MEDIAN_LATENCY_LABEL,
-            measured.median_us().unwrap_or(0),
-            delayed,
-            latency_range(before, now),
-        );
+        let (least, most) = latency_range(before, now);
+        // A busy machine delays most datagrams, but a delay holds back all of them. One datagram that
+        // is faster than the delay allowed therefore proves the heal.
+        let was_least = before.delay_us.saturating_sub(3 * before.jitter_us);
+        match most.filter(|most| *most < was_least && before.reorder.is_none()) {
+            Some(most) => {
+                let fastest_us = measured.fastest_us().unwrap_or(0);
+                add(LOWEST_LATENCY_LABEL, fastest_us, delayed, (least, Some(most + idle_us)));
+            }
+            None => {
+                let range = (least, most.map(|most| most + idle_us));
+                add(MEDIAN_LATENCY_LABEL, measured.median_us().unwrap_or(0), delayed, range);
+            }
+        }
         bounds
     }
 }

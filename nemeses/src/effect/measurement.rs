@@ -83,6 +83,11 @@ impl FlowMeasurement {
         times.get(times.len() / 2).map(|ns| ns / 1000)
     }
 
+    /// Returns the lowest one-way latency in microseconds, or `None` if nothing arrived.
+    pub(super) fn fastest_us(&self) -> Option<u64> {
+        self.one_way_ns().first().map(|ns| ns / 1000)
+    }
+
     /// Returns the number of arrivals whose latency is within `tolerance_us` of the median.
     #[must_use]
     pub fn n_near_median(&self, tolerance_us: u64) -> u64 {

@@ -87,6 +87,8 @@ impl LinkEffectReport {
 pub struct LinkProber {
     endpoints: Vec<TargetNode>,
     meter: LinkMeter,
+    /// The lowest latency of each link before it was last delayed, in microseconds.
+    idle_latency_us: BTreeMap<DirectedLink, u64>,
 }
 
 /// TCP connections opened before a change, over the links that the change will reset.
@@ -114,7 +116,33 @@ impl LinkProber {
     /// # Errors
     /// If a namespace cannot be entered or lacks its endpoint's address.
     pub fn open(endpoints: &[TargetNode]) -> Result<LinkProber> {
-        Ok(LinkProber { endpoints: endpoints.to_vec(), meter: LinkMeter::open(endpoints)? })
+        let (meter, idle_latency_us) = (LinkMeter::open(endpoints)?, BTreeMap::new());
+        Ok(LinkProber { endpoints: endpoints.to_vec(), meter, idle_latency_us })
+    }
+
+    /// Measures the latency of the healthy links that `changes` will delay, so that the heal can be
+    /// verified against it. Call this before applying the changes.
+    ///
+    /// # Errors
+    /// If an endpoint of a link is unknown, or a socket operation fails.
+    pub fn measure_idle_latency(
+        &mut self,
+        changes: &BTreeMap<DirectedLink, LinkQualityChange>,
+    ) -> Result<()> {
+        let delayed = changes.iter().filter(|(_, LinkQualityChange { before, now })| {
+            *before == LinkQuality::default() && now.delay_us > 0
+        });
+        let flow = ProbeFlowConfig {
+            n: JITTER_FLOW_LENGTH,
+            bytes: SMALL_PACKET_BYTES,
+            spacing: DEFAULT_SPACING.max(SPACING_PER_LINK * changes.len() as u32),
+            patience: ARRIVAL_GRACE,
+        };
+        let measured = self.meter.measure(delayed.map(|(pair, _)| pair.clone()), flow)?;
+        let latencies =
+            measured.into_iter().filter_map(|(pair, it)| Some((pair, it.fastest_us()?)));
+        self.idle_latency_us.extend(latencies);
+        Ok(())
     }
 
     /// Opens a TCP connection over each link on which `changes` will reset connections, so that the
@@ -242,7 +270,9 @@ impl LinkProber {
         Ok(measured
             .into_iter()
             .map(|(pair, measured)| {
-                (pair.clone(), SmallPacketProbe::compute_bounds(&changes[&pair], &measured))
+                let idle_us = self.idle_latency_us.get(&pair).copied().unwrap_or(0);
+                let bounds = SmallPacketProbe::compute_bounds(&changes[&pair], &measured, idle_us);
+                (pair, bounds)
             })
             .collect_btree())
     }

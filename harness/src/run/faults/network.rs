@@ -416,8 +416,10 @@ impl RunNetwork {
         links: &BTreeMap<DirectedLink, LinkQuality>,
         transitions: &BTreeMap<DirectedLink, LinkQualityChange>,
     ) -> Result<(LinkChangeSummary, ConnectionsAwaitingReset)> {
-        let prober = self.link_prober.lock().expect("no holder of this lock panics");
-        let prepared = prober.prepare(&self.add_baseline_to_changes(transitions))?;
+        let mut prober = self.link_prober.lock().expect("no holder of this lock panics");
+        let changes = self.add_baseline_to_changes(transitions);
+        prober.measure_idle_latency(&changes)?;
+        let prepared = prober.prepare(&changes)?;
         Ok((self.links.as_network().apply(&self.effective_link_qualities(links))?, prepared))
     }
 
