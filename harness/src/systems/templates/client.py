@@ -3,6 +3,8 @@
     {"ok": VALUE}        it happened; a read gives the value, or null where nothing was written
     {"failed": "why"}    it certainly did not happen, and never will
     {"unknown": "why"}   anything else: a time-out, a lost connection, an error that is not clear
+
+Squall replaces the process after `unknown`, unless `keep` says that no late response can follow.
 """
 
 import http.client
@@ -33,4 +35,6 @@ for line in sys.stdin:
         except (OSError, http.client.HTTPException) as error:
             outcome = {"unknown": repr(error)}  # It may have happened.
     node.close()
+    if "unknown" in outcome:
+        outcome["keep"] = True
     print(json.dumps(outcome), flush=True)

@@ -124,7 +124,7 @@ for line in sys.stdin:
             print(json.dumps(said), flush=True)
         break
     try:
-        if op["node"] not in nodes:
+        if op["node"] not in nodes or nodes[op["node"]].sock is None:
             node = http.client.HTTPConnection(op["node"], 2379, timeout=op["timeout"])
             node.connect()
             nodes[op["node"]] = node
@@ -133,6 +133,7 @@ for line in sys.stdin:
     else:
         try:
             node = nodes[op["node"]]
+            node.sock.settimeout(op["timeout"])
             if op["type"] == "lock":
                 print(json.dumps(lock(node, op)), flush=True)
                 continue
@@ -145,5 +146,7 @@ for line in sys.stdin:
             else:
                 outcome = {"differs": value_in(said["responses"][0]["response_range"])}
         except Exception as error:
-            outcome = {"unknown": repr(error)}  # It may have happened.
+            # It may have happened. A process that may hold a lock must end, to let the lock expire.
+            nodes.pop(op["node"]).close()
+            outcome = {"unknown": repr(error), "keep": op["type"] != "lock" and not released}
     print(json.dumps(outcome), flush=True)

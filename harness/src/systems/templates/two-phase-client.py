@@ -17,10 +17,13 @@ for line in sys.stdin:
         outcome = {"failed": str(error)}  # Nothing was sent.
     else:
         try:
+            if nodes[op["node"]].sock:
+                nodes[op["node"]].sock.settimeout(op["timeout"])
             nodes[op["node"]].request("POST", "/transact", json.dumps([steps]))
             outcome = json.loads(nodes[op["node"]].getresponse().read())
             if "ok" in outcome and op["f"] != "txn":
                 outcome = {"ok": outcome["ok"][0][2] if op["f"] == "read" else None}
         except (OSError, http.client.HTTPException, ValueError) as error:
-            outcome = {"unknown": repr(error)}  # It may have happened.
+            nodes.pop(op["node"]).close()
+            outcome = {"unknown": repr(error), "keep": True}  # It may have happened.
     print(json.dumps(outcome), flush=True)

@@ -91,7 +91,9 @@ for line in sys.stdin:
     else:
         try:
             server, path = nodes[op["node"]], "/" + op["key"]
+            server.socket.settimeout(op["timeout"])
             outcome = server.get(path) if op["f"] == "read" else server.set(path, str(op["value"]))
         except OSError as error:
-            outcome = {"unknown": repr(error)}  # It may have happened.
+            nodes.pop(op["node"]).socket.close()
+            outcome = {"unknown": repr(error), "keep": True}  # It may have happened.
     print(json.dumps(outcome), flush=True)
