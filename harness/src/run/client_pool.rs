@@ -390,6 +390,7 @@ pub(crate) fn workload_requirements(plan: &RunPlan, part: &RunWorkload) -> Workl
         sql_shape: part.sql_shape().cloned(),
         clients: 0,
         spare_clients: 0,
+        operation_timeout: Duration::from_millis(plan.timing.operation_timeout_ms),
         log: Default::default(),
         declared_operations: part.declared_operations(&plan.system),
     }

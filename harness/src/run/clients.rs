@@ -7,6 +7,7 @@ mod listing;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::json;
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
     StoreClient, StoreRequest, TransactionPurpose,
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
 use crate::run::record::{RecorderGone, RecorderHandle};
+use crate::systems::cluster_file::{CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY};
 
 /// How long an operation may be retried, as a multiple of the operation timeout.
 const RETRY_WINDOW_TIMEOUTS: u64 = 3;
@@ -68,8 +70,10 @@ impl ClientDriver {
     /// # Errors
     /// If the recorder has stopped, in which case the operation was not sent.
     pub async fn attempt(&mut self, request: &StoreRequest) -> Result<ClientOutcome, RecorderGone> {
-        let prepared = self.begin_operation(request).await;
-        self.execute_with_retries(request, prepared).await
+        match self.begin_operation(request).await {
+            Err(error) if is_shortage(&error) => Ok(ClientOutcome::Failed(error)),
+            prepared => self.execute_with_retries(request, prepared).await,
+        }
     }
 
     /// Returns the first and the last node of the latest attempt, if a redirect made them differ.
@@ -99,6 +103,16 @@ impl ClientDriver {
         self.prepare_to_send(request).await
     }
 
+    /// Like [`ClientDriver::begin_operation`], but waits for as long as the client has no process.
+    async fn begin_when_able(&mut self, request: &StoreRequest) -> Result<(), OperationError> {
+        loop {
+            match self.begin_operation(request).await {
+                Err(error) if is_shortage(&error) => {}
+                prepared => return prepared,
+            }
+        }
+    }
+
     async fn prepare_to_send(&mut self, request: &StoreRequest) -> Result<(), OperationError> {
         let (limit, stamp) = (self.operation_timeout, self.retry_state.idempotency_key());
         let prepared = timeout(limit, self.client.prepare(request, stamp, limit)).await;
@@ -108,6 +122,10 @@ impl ClientDriver {
                 format!("no connection within {} ms", limit.as_millis()),
             ))
         });
+        if prepared.as_ref().is_err_and(is_shortage) {
+            let process = self.retry_state.process();
+            self.history.record_info(CLIENT_SHORTAGE_EVENT.into(), json!({ "process": process }));
+        }
         if prepared.is_err() {
             self.client.abandon();
         }
@@ -182,6 +200,12 @@ impl ClientDriver {
     }
 }
 
+/// Returns whether Squall itself was unable to send an operation. The history omits such an
+/// operation, because its failure says nothing about the store.
+fn is_shortage(error: &OperationError) -> bool {
+    error.message == NO_PROCESS_READY
+}
+
 /// Returns how long an operation is retried: long enough to give up on a dead node and find its
 /// successor.
 pub(crate) fn retry_window_ns(operation_timeout: Duration) -> u64 {
@@ -211,7 +235,7 @@ pub async fn drive(
             RequestStep::Ask(request) => {
                 let prepared = tokio::select! {
                     biased;
-                    prepared = driver.begin_operation(&request) => prepared,
+                    prepared = driver.begin_when_able(&request) => prepared,
                     () = wait_for_stop(&mut stop) => break,
                 };
                 match driver.execute_with_retries(&request, prepared).await {

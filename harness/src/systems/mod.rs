@@ -182,6 +182,7 @@ pub struct WorkloadRequirements {
     pub spare_clients: u32,
     /// Log file for the error output of client programs.
     pub log: PathBuf,
+    pub(crate) operation_timeout: std::time::Duration,
     /// The shape of the table, if the workload is `sql`.
     pub(crate) sql_shape: Option<squall_workloads::SqlShape>,
     /// The operations of this workload that the system declares. If one of them does not work, the

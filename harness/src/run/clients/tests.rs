@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::{ClientDriver, ClientIndex, ClientStats, DriverSettings, drive};
 use crate::run::record::Recorder;
 use crate::run::record::test_support::{read_events, temp_recorder};
+use crate::systems::cluster_file::NO_PROCESS_READY;
 
 /// The scripted client's behaviour for one operation.
 #[derive(Clone, Copy)]
@@ -27,6 +28,7 @@ enum ScriptedAction {
     Hang,
     BeUnreachable,
     NeverConnect,
+    LackProcess,
 }
 
 /// A mock client that follows its script and then always succeeds.
@@ -53,6 +55,7 @@ impl StoreClient for ScriptedClient {
         Box::pin(async move {
             match action {
                 ScriptedAction::BeUnreachable => Err(OperationError::new("unreachable", "refused")),
+                ScriptedAction::LackProcess => Err(OperationError::new("client", NO_PROCESS_READY)),
                 ScriptedAction::NeverConnect => std::future::pending().await,
                 _ => Ok(()),
             }
@@ -159,6 +162,14 @@ fn recorded_lines(dir: &TempDir) -> Vec<String> {
         format!("{} {kind} {error}", event.process).trim_end().to_owned()
     };
     read_events(dir).into_iter().map(line).collect()
+}
+
+#[test]
+fn a_client_without_a_process_waits_and_records_no_failure() {
+    let script = [ScriptedAction::LackProcess, ScriptedAction::LackProcess];
+    let (report, lines) = run_script(&script, vec![ClientOperation::write("k", 1)]);
+    assert_eq!(lines, ["harness info", "harness info", "2 invoke", "2 ok"]);
+    assert_eq!((report.ok, report.failed), (1, 0));
 }
 
 #[test]

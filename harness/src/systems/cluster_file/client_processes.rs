@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -37,16 +38,14 @@ const UNWRITTEN_KEY: &str = "squall-unwritten";
 /// Error message for a client program that starts too slowly, possibly because of machine load.
 pub(super) const START_TIMED_OUT: &str = "timed out waiting for the response to the first request";
 
-/// Time for a new process to answer its first request; enough to start an interpreter under load.
-const START_TIMEOUT: Duration = Duration::from_secs(6);
+/// Time for a new process to read its first request; enough to start an interpreter under load.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout for the test request that a client process receives at start-up. It is sent in the
-/// request's `timeout` field.
-const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Lowest timeout for the test request that a client process receives at start-up.
+const FIRST_REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Timeout for the test request of a process that starts during the run. The process is needed soon,
-/// and the node that it asks may just have been hit by a fault.
-const REPLACEMENT_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
+/// Pause before a process is started in place of one whose test request had an unknown outcome.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A node that responds within this time is neither paused nor waiting for a quorum.
 const PROMPT_RESPONSE: Duration = Duration::from_millis(50);
@@ -80,8 +79,13 @@ pub(super) struct ClientProcessPool {
     responsive_node: Mutex<Option<String>>,
     /// Limits the starts for clients that found no spare process.
     start_permits: Semaphore,
-    /// The first node that serves clients.
-    first_node: OnceLock<String>,
+    /// The nodes that serve clients.
+    nodes: OnceLock<Vec<String>>,
+    /// The `timeout` of a test request. Many programs keep it for all later requests on the same
+    /// connection, so it is never shorter than that of an operation.
+    first_timeout: Duration,
+    /// Whether a test request has ever had a known outcome. Some programs do not implement it.
+    answers_test_request: AtomicBool,
     /// Processes with no request in flight, keyed by the client that last used them.
     idle: Mutex<LiteMap<String, Box<ClientProcess>>>,
 }
@@ -115,7 +119,9 @@ impl ClientProcessPool {
             spare: Mutex::default(),
             responsive_node: Mutex::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
-            first_node: OnceLock::new(),
+            nodes: OnceLock::new(),
+            first_timeout: FIRST_REQUEST_TIMEOUT_MIN,
+            answers_test_request: AtomicBool::new(false),
             idle: Mutex::default(),
         }
     }
@@ -144,6 +150,10 @@ impl ClientProcessPool {
         ClientProcessPool { first_transaction: first, ..self }
     }
 
+    pub(super) fn with_operation_timeout(self, timeout: Duration) -> ClientProcessPool {
+        ClientProcessPool { first_timeout: timeout.max(FIRST_REQUEST_TIMEOUT_MIN), ..self }
+    }
+
     /// Sets the node names to send in requests, in node order.
     pub(super) fn with_node_aliases(self, node_aliases: Vec<String>) -> ClientProcessPool {
         ClientProcessPool { node_aliases, ..self }
@@ -163,10 +173,10 @@ impl ClientProcessPool {
         n: usize,
     ) -> Result<(), String> {
         let mut starts = JoinSet::new();
+        self.nodes.get_or_init(|| nodes.iter().map(|node| node.id.clone()).collect());
         for node in nodes.iter().cycle().take(n) {
-            self.first_node.get_or_init(|| node.id.clone());
             let (programs, node) = (Arc::clone(self), node.id.clone());
-            starts.spawn(async move { programs.start(&node, FIRST_REQUEST_TIMEOUT).await });
+            starts.spawn(async move { programs.start_usable(&node, 2).await });
             if starts.len() >= MAX_CONCURRENT_STARTS {
                 self.add_spare_process(starts.join_next().await)?;
             }
@@ -220,6 +230,21 @@ impl ClientProcessPool {
         }
     }
 
+    /// Records that `node` has left a request unanswered, so that test requests go to another.
+    pub(super) fn record_silence(&self, node: &str) {
+        let mut responsive = lock(&self.responsive_node);
+        if responsive.as_deref() == Some(node) {
+            *responsive = self.nodes_after(node).next().map(str::to_owned);
+        }
+    }
+
+    /// Returns the nodes that follow `node`, over and over.
+    fn nodes_after(&self, node: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let nodes = self.nodes.get().map_or(&[][..], Vec::as_slice);
+        let index = nodes.iter().position(|it| it == node).unwrap_or(0);
+        nodes.iter().map(String::as_str).cycle().skip(index + 1)
+    }
+
     fn refill_spares(self: &Arc<Self>) {
         let mut spare = lock(&self.spare);
         while spare.ready.len() + spare.n_starting < spare.n_wanted
@@ -228,8 +253,9 @@ impl ClientProcessPool {
             spare.n_starting += 1;
             let pool = Arc::clone(self);
             tasks::spawn(async move {
-                let fallback = pool.first_node.get().map_or("n1", String::as_str);
-                let started = pool.start_replacement(fallback).await;
+                let first = pool.nodes.get().and_then(|nodes| nodes.first());
+                let node = pool.responsive_node_or(first.map_or("n1", String::as_str));
+                let started = pool.start_usable(&node, usize::MAX).await;
                 let is_started = started.is_ok();
                 let mut spare = lock(&pool.spare);
                 spare.n_starting -= 1;
@@ -249,30 +275,44 @@ impl ClientProcessPool {
         let _permit = self.start_permits.acquire().await;
         match self.take_spare() {
             Some(spare) => Ok(spare),
-            None => self.start_replacement(node).await,
+            // A client must be able to find out that the whole store hangs.
+            None => self.start_usable(&self.responsive_node_or(node), 2).await,
         }
     }
 
-    /// Starts a process during the run. Its test request goes to a node that responds, or else to
-    /// `fallback_node`, so that the process does not wait for the node that timed out.
-    async fn start_replacement(&self, fallback_node: &str) -> ProcessStartResult {
-        let responsive = lock(&self.responsive_node).clone();
-        match responsive {
-            Some(node) => self.start(&node, REPLACEMENT_REQUEST_TIMEOUT).await,
-            None => self.start(fallback_node, FIRST_REQUEST_TIMEOUT).await,
+    /// Returns the node for a test request, so that a new process does not wait for the node that
+    /// timed out.
+    fn responsive_node_or(&self, fallback: &str) -> String {
+        lock(&self.responsive_node).clone().unwrap_or_else(|| fallback.to_owned())
+    }
+
+    /// Starts a process. If its test request has an unknown outcome, its connection may be broken.
+    /// It is then replaced by one that asks the next node, up to `n_tries` processes in all.
+    async fn start_usable(&self, first_node: &str, n_tries: usize) -> ProcessStartResult {
+        let mut next_nodes = self.nodes_after(first_node).take(n_tries - 1);
+        let mut node = first_node;
+        loop {
+            let (process, is_known) = self.start(node).await?;
+            let is_implemented = self.answers_test_request.fetch_or(is_known, Ordering::Relaxed);
+            match next_nodes.next() {
+                Some(next) if is_implemented && !is_known && !process.keep_alive => node = next,
+                _ => return Ok(process),
+            }
+            drop(process);
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Starts a client process and waits until it answers a test request, which reads an unused
-    /// key.
-    async fn start(&self, node: &str, timeout: Duration) -> ProcessStartResult {
+    /// key. Also returns whether the outcome of that request is known.
+    async fn start(&self, node: &str) -> Result<(Box<ClientProcess>, bool), String> {
         let mut process = self.spawn()?;
-        let node = self.node_alias(node);
+        let (node, timeout) = (self.node_alias(node), self.first_timeout);
         let first = match &self.first_transaction {
             Some(transaction) => transactions::encode_request(transaction, node, timeout),
             None => encode_operation(&ClientOperation::read(UNWRITTEN_KEY), node, timeout),
         };
-        let limit = AdaptiveDeadline::for_new_process(START_TIMEOUT, process.child.id());
+        let limit = AdaptiveDeadline::for_new_process(START_TIMEOUT + timeout, process.child.id());
         match await_with_deadline(&limit, process.send_request(&first)).await {
             None => Err(process.diagnose_timeout().await),
             Some(Err(error)) => Err(match self.last_stderr_line() {
@@ -285,7 +325,7 @@ impl ClientProcessPool {
                 Err(format!("the client program returned {value} for a key that was never written"))
             }
             // Accept errors too: a partitioned node may refuse the read without any client bug.
-            Some(Ok(_)) => Ok(process),
+            Some(Ok(response)) => Ok((process, !matches!(response, ProgramResponse::Unknown(_)))),
         }
     }
 

@@ -189,6 +189,15 @@ impl ClusterFileAdapter {
         }));
     }
 
+    /// Runs `leads` on `member` now, and returns whether the node leads a group.
+    pub(super) async fn refresh_groups(&self, member: &Member, command: &str) -> bool {
+        let (variables, paths) =
+            (self.node_variables(member), (&*self.path, &*self.settings.files));
+        let output = probe::run_command(command, &variables, paths, LEADER_TIMEOUT).await;
+        self.leaders.record_groups(&member.id, output.as_deref().unwrap_or_default());
+        !self.leaders.groups(&member.id).is_empty()
+    }
+
     /// Waits until the `leader` probe has finished on some node.
     ///
     /// # Errors

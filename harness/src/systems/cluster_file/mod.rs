@@ -89,7 +89,9 @@ pub use self::log_table::{LeaderLogPattern, LogPattern, LogSection};
 use self::members::JoiningNodes;
 use self::prefixed::KeyPrefixingClient;
 use self::probe::NodeProber;
-pub(crate) use self::program_client::OPERATION_TIMED_OUT;
+pub(crate) use self::program_client::{
+    CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY, OPERATION_TIMED_OUT,
+};
 pub(crate) use self::protocol::SQL_ISOLATION_VALUES;
 use self::readiness::ClientPortTracker;
 use self::redirect_targets::RedirectTargets;
@@ -158,6 +160,7 @@ pub(super) struct ClusterFileAdapter {
     client_log: OnceLock<PathBuf>,
     /// The transactional workload that the clients run; `None` if they run no transactions.
     transaction_workload: OnceLock<Option<TransactionWorkloadKind>>,
+    operation_timeout: OnceLock<std::time::Duration>,
 }
 
 impl ClusterFileAdapter {
@@ -295,10 +298,11 @@ impl System for ClusterFileAdapter {
 
     fn is_leader_now<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
-            let OpenRole { role, file, .. } = self.role_of(member);
-            let Some(leader) = file.leader.as_ref().filter(|_| !role.has_groups) else {
-                return self.is_leader(member).await;
-            };
+            let OpenRole { file, .. } = self.role_of(member);
+            if let Some(command) = &file.extensions().leads {
+                return Ok(Some(self.refresh_groups(member, command).await));
+            }
+            let Some(leader) = &file.leader else { return self.is_leader(member).await };
             let leads = self.probe_member(member, leader).await.is_ok();
             self.leaders.record(&member.id, leads);
             Ok(Some(leads))
@@ -470,6 +474,7 @@ impl System for ClusterFileAdapter {
             // Cannot fail: no client has been created yet.
             let _ = self.client_log.set(work.log.clone());
             let _ = self.transaction_workload.set(work.transactions);
+            let _ = self.operation_timeout.set(work.operation_timeout);
             Box::pin(self.set_up_servers(members, 2 * timeout)).await?;
             let trial = smoke_test::run_smoke_test(self, members, work);
             if self.settings.cluster.client.is_none() {
@@ -482,6 +487,12 @@ impl System for ClusterFileAdapter {
             let stock = programs.start_spares(members, work.clients as usize);
             let (tried, stocked) = tokio::join!(trial, stock);
             tried?;
+            // The smoke test has taken some of the processes.
+            let n_missing = (work.clients as usize).saturating_sub(programs.n_spares());
+            let stocked = match stocked {
+                Ok(()) => programs.start_spares(members, n_missing).await,
+                failed => failed,
+            };
             stocked.map_err(|error| anyhow!("the client program failed: {error}"))?;
             programs.keep_spares(work.spare_clients as usize);
             self.wait_for_leader_probe().await

@@ -169,6 +169,7 @@ impl ClusterFileSettings {
             client_pool: OnceLock::new(),
             client_log: OnceLock::new(),
             transaction_workload: OnceLock::new(),
+            operation_timeout: OnceLock::new(),
         })
     }
 }

@@ -32,6 +32,12 @@ use crate::tasks;
 /// Error message for an operation that the client program did not answer by its deadline.
 pub(crate) const OPERATION_TIMED_OUT: &str = "the client program did not answer in time";
 
+/// Error message for an operation that was not sent, because its client had no process.
+pub(crate) const NO_PROCESS_READY: &str = "Squall had no process of the client program ready";
+
+/// Function name (`f`) of the history event that records such an operation.
+pub(crate) const CLIENT_SHORTAGE_EVENT: &str = "client-shortage";
+
 /// Extra time allowed for a response after the operation's deadline.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
 
@@ -101,7 +107,7 @@ impl ProgramClient {
         let began = Instant::now();
         let answer =
             tokio::time::timeout(deadline + GRACE_PERIOD, process.send_request(request)).await;
-        if let Ok(Ok(ProgramResponse::Ok(_) | ProgramResponse::Failed(_))) = answer {
+        if matches!(&answer, Ok(Ok(it)) if !matches!(it, ProgramResponse::Unknown(_))) {
             self.programs.record_response(&self.node, began.elapsed());
         }
         match answer {
@@ -118,6 +124,7 @@ impl ProgramClient {
         if !self.is_replacement_unused
             && matches!(&self.worker, ClientProgramState::Ready(process) if !process.keep_alive)
         {
+            self.programs.record_silence(&self.node);
             self.restart_process();
         }
     }
@@ -174,7 +181,9 @@ impl ClusterFileAdapter {
             leaders,
         );
         let addresses = self.existing_nodes.iter().map(|existing| existing.entry.clone()).collect();
-        Some(Arc::new(programs.with_startup_transaction(kind).with_node_aliases(addresses)))
+        let timeout = self.operation_timeout.get().copied().unwrap_or_default();
+        let programs = programs.with_startup_transaction(kind).with_operation_timeout(timeout);
+        Some(Arc::new(programs.with_node_aliases(addresses)))
     }
 }
 
@@ -231,10 +240,13 @@ impl StoreClient for ProgramClient {
         &'a mut self,
         _request: &'a StoreRequest,
         _stamp: IdempotencyKey,
-        _deadline: Duration,
+        deadline: Duration,
     ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
-            self.ensure_running().await.map_err(|error| OperationError::new("client", error))
+            // Give up before the caller does, which would take the node for unreachable.
+            let running = tokio::time::timeout(deadline * 9 / 10, self.ensure_running()).await;
+            let running = running.unwrap_or_else(|_| Err(NO_PROCESS_READY.into()));
+            running.map_err(|error| OperationError::new("client", error))
         })
     }
 
@@ -349,6 +361,25 @@ mod tests {
             // The count includes the request that is sent when the process starts.
             assert!(last_outcome.contains(&format!("\"{expected}\"")), "{keep}: {last_outcome}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_process_whose_test_request_had_an_unknown_outcome_is_not_used() {
+        // Like a client with a broken connection, a process that has asked n2 never works again.
+        let script = r#"while read line; do case "$line" in *n2*) broken=1;; esac
+            [ "$broken" ] && echo '{"unknown":"broken"}' || echo '{"ok":null}'; done"#;
+        let place = ("/usr/bin:/bin".to_owned(), PathBuf::from("/"));
+        let (variables, leaders) = (CommandVariables::default(), LeaderTracker::default());
+        let pool = Arc::new(ClientProcessPool::new(script.into(), variables, place, None, leaders));
+        let nodes = ["n1", "n2"].map(|id| Member { id: id.into(), address: [10, 0, 0, 1].into() });
+        pool.start_spares(&nodes, 1).await.expect("a shell starts");
+        drop(pool.take_spare());
+        pool.record_response("n2", Duration::ZERO);
+        let mut client = ProgramClient::new(pool, "c", "n1");
+        client.ensure_running().await.expect("a shell starts");
+        let request = StoreRequest::Operation(ClientOperation::read("k"));
+        let (outcome, _) = client.perform(&request, Duration::from_secs(30)).await;
+        assert!(matches!(outcome, ClientOutcome::Ok(_)), "{outcome:?}");
     }
 
     #[test]
