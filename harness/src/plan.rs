@@ -41,6 +41,7 @@ use squall_nemeses::{
 use squall_workloads::RetryPolicy;
 
 pub(crate) use self::aimed::AimedClientLayout;
+pub(crate) use self::kinds::{is_unclaimed_wipe, is_wipe};
 pub use self::kinds::{omission_reason, unsupported_reason};
 pub(crate) use self::mixed::{
     FinalReadGenerator, MIXED, PINNED_CLIENTS_FIELD, QuietPeriodWriteFilter,
@@ -221,6 +222,10 @@ pub struct FaultInjection {
     /// all nodes of `role`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_from: Vec<String>,
+    /// For a custom fault: the pause, in milliseconds, after which it is ended and started again,
+    /// for as long as it lasts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeat_ms: Option<u64>,
 }
 
 impl FaultInjection {
@@ -239,6 +244,7 @@ impl FaultInjection {
             program: None,
             group: None,
             cut_from: Vec::new(),
+            repeat_ms: None,
         }
     }
 }
@@ -499,6 +505,7 @@ impl RunPlan {
         }
         extra.extend(self.describe_workloads_for_header(n_clients));
         extra.extend(feeds::feed_deviations_header_field(self));
+        extra.extend(self.opening_header_field());
         let outside = self.faults_outside_fault_model();
         if !outside.is_empty() {
             extra.insert(OUTSIDE_THE_FAULT_MODEL.into(), outside.into());
@@ -519,6 +526,7 @@ impl RunPlan {
         let is_outside = |info: &FaultInfo| {
             let disclaims = self.system.settings().unsupported_fault_reason(info).is_some();
             info.is_outside_fault_model()
+                || is_unclaimed_wipe(info, &self.system)
                 || disclaims
                 || (is_too_strict && info.mechanism == FaultMechanism::Disks)
         };

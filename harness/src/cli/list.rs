@@ -114,8 +114,8 @@ fn list_faults() -> String {
     let kinds: String = squall_nemeses::FAULTS.iter().map(line).collect();
     let mut profiles: String = PROFILES.iter().map(profile).collect();
     profiles += &format!(
-        "{EPISODES:<14}the default for cluster files: generated groups of two or three overlapping \
-         faults, paced by the store's recovery\n{:<16}{}, and the kinds in the cluster file's \
+        "{EPISODES:<14}the default for cluster files: sequences of faults that are generated from \
+         the state of the cluster, and paced by the store\n{:<16}{}, and the kinds in the cluster file's \
          `survives`\n",
         "",
         COMMON_KINDS.join(", ")

@@ -132,6 +132,9 @@ impl TryFrom<FaultInjection> for Injection {
         if let Some(field) = injection.scope().first_field() {
             return Err(newer_field(field));
         }
+        if injection.repeat_ms.is_some() {
+            return Err(newer_field("repeat_ms"));
+        }
         let FaultInjection {
             id,
             at_ms,

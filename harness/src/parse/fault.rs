@@ -10,9 +10,8 @@ use crate::spelling::{did_you_mean, synonym_or_near_miss};
 /// # Errors
 /// A message that proposes a built-in kind, or lists them all.
 pub fn fault_info(name: &str) -> Result<&'static FaultInfo, String> {
-    let known = FAULTS.iter().find(|info| info.name == name);
-    known
-        .or_else(|| command::find_user_fault(name))
+    command::find_user_fault(name)
+        .or_else(|| FAULTS.iter().find(|info| info.name == name))
         .ok_or_else(|| unknown_fault_message(name, FAULTS.iter().map(|info| info.name)))
 }
 

@@ -1,7 +1,7 @@
 //! Validates the injections of a hand-written plan, so that one that could only be skipped is
 //! rejected before the run starts.
 
-use squall_nemeses::{Capability, ClusterLayout, NodeRoleQuery};
+use squall_nemeses::{Capability, ClusterLayout, FaultMechanism, NodeRoleQuery};
 
 use super::kinds::unsupported_reason;
 use super::{FaultInjection, RunPlan};
@@ -54,6 +54,13 @@ impl FaultInjection {
                     return Err(format!("`struck`: `{node}` is listed twice"));
                 }
             }
+        }
+        let can_repeat = self.fault.mechanism() == FaultMechanism::Commands
+            && !plan.system.settings().is_existing_cluster();
+        if self.repeat_ms.is_some_and(|ms| !can_repeat || !(1..=super::DAY_MS).contains(&ms)) {
+            return Err("`repeat_ms` needs a custom fault in a cluster that Squall starts, and a \
+                        time between 1 ms and one day"
+                .into());
         }
         if let Some(when) = &self.when {
             when.validate(&plan.system, layout.nodes)?;

@@ -24,7 +24,24 @@ pub fn omission_reason(
              anyway";
         info.is_outside_fault_model().then(|| why.to_owned())
     };
-    unsupported_reason(info, system, deployment).or_else(disclaimed).or_else(never_tolerated)
+    let unclaimed = || {
+        let why = "few systems tolerate the loss of a disk; list the fault in `survives` or \
+             `--faults` to inject it";
+        is_unclaimed_wipe(info, system).then(|| why.to_owned())
+    };
+    let unsupported = unsupported_reason(info, system, deployment);
+    unsupported.or_else(disclaimed).or_else(never_tolerated).or_else(unclaimed)
+}
+
+/// Returns whether `info` is the built-in `wipe`, rather than a custom fault of that name.
+pub(crate) fn is_wipe(info: &FaultInfo) -> bool {
+    info.name == "wipe" && info.mechanism == FaultMechanism::Life
+}
+
+/// Returns whether `info` is `wipe`, and `survives` does not name it.
+pub(crate) fn is_unclaimed_wipe(info: &FaultInfo, system: &SystemPlan) -> bool {
+    is_wipe(info)
+        && !matches!(system, SystemPlan::ClusterFile(it) if it.cluster.claims_to_survive("wipe"))
 }
 
 /// Returns why a fault cannot be injected into `system`, or `None` if it can.
@@ -82,6 +99,9 @@ pub fn unsupported_reason(
         && let Err(why) = squall_nemeses::clock::supported()
     {
         return Some(why.to_string());
+    }
+    if is_wipe(info) && system.roles().iter().all(|role| role.nodes.len() < 2) {
+        return Some("no node has a replica, so this fault would destroy the only copy".into());
     }
     let nodes = system.nodes();
     (nodes < info.nodes_min).then(|| {

@@ -15,7 +15,7 @@ use squall_nemeses::{
     ResolvedFault,
 };
 
-use super::FaultInjection;
+use super::{FaultInjection, is_wipe};
 use crate::codec;
 use crate::spelling::suggest_or_list;
 use crate::systems::roles::NodeRole;
@@ -63,7 +63,7 @@ pub(crate) fn program_target(node: &str, program: &str) -> String {
 
 /// Returns whether faults of this kind can hit a single program.
 pub(crate) fn can_hit_a_program(kind: &FaultInfo) -> bool {
-    matches!(kind.mechanism, FaultMechanism::Life | FaultMechanism::Motion)
+    matches!(kind.mechanism, FaultMechanism::Life | FaultMechanism::Motion) && !is_wipe(kind)
 }
 
 /// Returns whether faults of this kind can be limited to a role.
@@ -174,6 +174,9 @@ impl FaultInjection {
         let fault = codec::to_json(&self.fault);
         let is_share = fault.contains("\"minority\"") || fault.contains("\"majority\"");
         match own.iter().filter(|role| role.has_leader).count() {
+            _ if is_wipe(self.fault.info()) && (own.len() > 1 || own[0].nodes.len() < 2) => {
+                Err("`wipe` needs a `role` that has at least two nodes".into())
+            }
             _ if is_share && own.len() > 1 => {
                 Err("minorities and majorities are counted within a role; add `role`".into())
             }

@@ -10,13 +10,16 @@ use super::formatting::{escape_text, format_count, percent, plural};
 /// reads; 3 leader changes; 61 % of operations were concurrent`.
 pub(super) fn summarize_run_evidence(evidence: &RunEvidence) -> String {
     let mut facts = vec![describe_writes(&evidence.workloads)];
-    facts.extend(
-        evidence
-            .writes_after_last_heal
-            .map(|it| format!("{} after the last heal", plural(it, "write"))),
-    );
+    let after = evidence.writes_after_last_heal.map(format_count);
+    let after = after.map(|count| format!(" and {count} after the last heal")).unwrap_or_default();
+    let during = evidence.writes_during_faults;
+    facts.extend(during.map(|it| format!("{} during the faults{after}", plural(it, "write"))));
     facts.extend(evidence.leader_changes.map(|changes| {
         plural(changes, "leader change") + &describe_failovers(&evidence.failovers)
+    }));
+    facts.extend(evidence.leader_faults.as_ref().filter(|it| it.faults > 0).map(|it| {
+        let faults = plural(it.faults, "fault");
+        format!("a failover followed {} of {faults} on a leader", format_count(it.failovers))
     }));
     if evidence.answered_operations > 0 {
         let share = percent(evidence.overlapping_operations, evidence.answered_operations);

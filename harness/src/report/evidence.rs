@@ -8,6 +8,7 @@ use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 
 use super::cause::ViolationDiagnosis;
+use super::client_limits::client_limit_hints;
 use super::losses::{self, PowerLoss};
 use super::outages::Outages;
 use super::{Report, ReportSections};
@@ -25,6 +26,8 @@ pub(super) struct ReportEvidence {
     pub(super) refusals: BTreeMap<u64, String>,
     /// Unrecognised fields in a history from another tool.
     pub(super) ignored_fields: Vec<String>,
+    /// Advice for a run that its clients limited.
+    pub(super) client_hints: Vec<String>,
     pub(super) cause: ViolationDiagnosis,
 }
 
@@ -50,6 +53,7 @@ impl ReportEvidence {
             losses,
             refusals,
             ignored_fields: Vec::new(),
+            client_hints: client_limit_hints(history, &timeline),
             cause: ViolationDiagnosis::default(),
         }
     }

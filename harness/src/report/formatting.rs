@@ -269,6 +269,7 @@ mod tests {
         2 replaces
         2 certificates
         2 secede
+        2 wipes
         ");
         assert_eq!(
             [format_fault_count(1, "kill"), format_fault_count(1, "read-only")],

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anstyle::AnsiColor;
+use squall_checker::check::evidence::UNREACHED_REMEDY;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 
@@ -98,6 +99,8 @@ fn collect_hints(
     }
     hints.extend(commands.self_test().map(|(why, doctor)| format!("{why}: `{doctor}`")));
     hints.extend(commands.diagnosis().map(|(what, command)| format!("{what}: `{command}`")));
+    hints.extend(unreached_faults_hint(report));
+    hints.extend(report.objects.evidence.client_hints.iter().cloned());
     if let Some(untested) = untested::find_untested(report, run_dir) {
         hints.push(format!("this run did not test {}", untested.to_sentence()));
     }
@@ -108,6 +111,15 @@ fn collect_hints(
         ReportingSubcommand::Check { numbers: true } => {}
     }
     hints
+}
+
+/// Repeats the notes on faults that a valid run did not get to, which its brief output may omit.
+fn unreached_faults_hint(report: &Report) -> Option<String> {
+    let gaps = report.objects.evidence.run_evidence.iter().flat_map(|it| &it.gaps);
+    let unreached = gaps.filter(|gap| gap.remedy == UNREACHED_REMEDY);
+    let messages: Vec<&str> = unreached.map(|gap| gap.message.as_str()).collect();
+    (report.judgement.verdict == Verdict::Valid && !messages.is_empty())
+        .then(|| format!("{}; {UNREACHED_REMEDY}", messages.join("; ")))
 }
 
 /// Returns whether the plan in `header` includes a cluster file.

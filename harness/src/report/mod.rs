@@ -9,6 +9,7 @@ mod account;
 mod axis;
 mod brief;
 mod cause;
+mod client_limits;
 mod compressed_axis;
 mod crash_points;
 pub(crate) mod debug_build;

@@ -315,7 +315,9 @@ impl SandboxedRun {
     /// Runs the client self-test on the client thread and writes its results to the run directory.
     async fn run_client_self_test(&self) -> Result<(), RunStopReason> {
         let (cluster, plan) = (Arc::clone(&self.cluster), self.pool.plan.clone());
-        let self_test = async move { client_check::run_self_test(&cluster, &plan).await };
+        let custom_faults = load_custom_faults(&plan, &self.dir, cluster.nodes())?;
+        let self_test =
+            async move { client_check::run_self_test(&cluster, &plan, custom_faults).await };
         let joined = self.pool.clients.spawn(self_test).await;
         let found = joined.map_err(|panic| RunStopReason::HarnessError(panic.to_string()))?;
         let text = codec::to_pretty_json(&found);

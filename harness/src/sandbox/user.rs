@@ -138,7 +138,7 @@ fn run_init_command(line: &str, marker: &Path) -> Result<()> {
 }
 
 /// Removes the contents of `dir`.
-pub(super) fn clear_dir(dir: &Path) -> Result<()> {
+pub(crate) fn clear_dir(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir).context("cannot empty the directory")? {
         let path = entry.context("cannot empty the directory")?.path();
         let is_dir = path.symlink_metadata().is_ok_and(|data| data.is_dir());

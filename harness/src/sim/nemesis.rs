@@ -390,6 +390,7 @@ pub(super) fn unsupported_reason(injection: &FaultInjection) -> Option<&'static 
                  change to an isolated leader; simulated membership changes always go to the most \
                  recently elected leader",
         ),
+        _ if matches!(injection.fault, Fault::Wipe(_)) => Some("the simulator cannot erase a disk"),
         _ if injection.when.is_some() || injection.episode.is_some() => {
             Some("the simulator triggers faults only by time, not by events")
         }

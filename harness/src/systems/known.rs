@@ -12,7 +12,7 @@ use crate::parse::fault::fault_info;
 const CRASH: &str = "crash";
 
 /// Faults that terminate a node's processes without warning.
-const CRASH_FAULTS: [&str; 5] = ["kill", "restart-storm", "power", "torn", "memory"];
+const CRASH_FAULTS: [&str; 6] = ["kill", "restart-storm", "power", "torn", "memory", "wipe"];
 
 /// The old and the new wording of one phrase in violation messages. Known bugs in released cluster
 /// files still quote the old wording, so the two are treated as equal.

@@ -239,6 +239,18 @@ impl SimulatedDisk {
         core.lose_power(cut).map_err(Error::wrap_os_error("discard the data that was not synced"))
     }
 
+    /// Removes all files, as if the disk were replaced. Kill the node first.
+    ///
+    /// # Errors
+    /// If the backing store fails.
+    pub fn erase(&self) -> Result<()> {
+        let mut core = self.0.lock_fs();
+        self.0.epoch.fetch_add(1, Ordering::AcqRel);
+        self.0.gate.discard_blocked_operations();
+        self.0.damaged.store(false, Ordering::Relaxed);
+        core.erase().map_err(Error::wrap_os_error("erase a FUSE disk"))
+    }
+
     /// Returns the node's files that lost data in the last power cut, and clears that list. The
     /// file with the oldest lost change comes first.
     pub fn take_lost_files(&self) -> Vec<LostFile> {

@@ -29,6 +29,17 @@ impl BackingStore {
         Ok(BackingStore { objects: objects.to_owned(), mirror: mirror.to_owned() })
     }
 
+    /// Clears both directories.
+    pub(super) fn emptied(&self) -> io::Result<BackingStore> {
+        for entry in fs::read_dir(&self.mirror)? {
+            let entry = entry?;
+            let remove =
+                if entry.file_type()?.is_dir() { fs::remove_dir_all } else { fs::remove_file };
+            remove(entry.path())?;
+        }
+        BackingStore::new(&self.objects, &self.mirror)
+    }
+
     pub(super) fn mirror_dir(&self) -> &Path {
         &self.mirror
     }

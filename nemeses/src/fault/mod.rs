@@ -50,7 +50,7 @@ use self::links::{
 };
 use self::member::{MembershipFault, SecedeFault, ShrinkFault, TransferFault};
 use self::partition::PartitionFault;
-use self::process::{KillFault, PauseFault, RestartStormFault, StutterFault};
+use self::process::{KillFault, PauseFault, RestartStormFault, StutterFault, WipeFault};
 pub use self::resolved::{DutyCycle, ResolvedFault};
 pub use self::rng::FaultRng;
 use self::spare::{GrowFault, ReplaceFault};
@@ -184,6 +184,7 @@ pub const FAULTS: &[FaultInfo] = &[
     spare::REPLACE,
     certificates::CERTIFICATES,
     member::SECEDE,
+    process::WIPE,
 ];
 
 /// One fault in a plan.
@@ -288,6 +289,8 @@ pub enum Fault {
     Command(CommandFault),
     /// Cut the leader off and ask it to remove the others.
     Secede(SecedeFault),
+    /// Restart a node with an empty disk.
+    Wipe(WipeFault),
 }
 
 impl FaultInfo {
@@ -388,6 +391,7 @@ macro_rules! as_family {
             Fault::Certificates(fault) => fault,
             Fault::Command(fault) => fault,
             Fault::Secede(fault) => fault,
+            Fault::Wipe(fault) => fault,
         }
     };
 }
@@ -398,11 +402,10 @@ impl Fault {
     /// # Panics
     /// If the kind is unknown.
     pub fn generate(kind: &str, rng: &mut FaultRng<'_>) -> Fault {
-        match FAULTS.iter().find(|info| info.name == kind) {
-            Some(info) => (info.draw)(rng),
-            None => command::generate_user_fault(kind, rng)
-                .unwrap_or_else(|| panic!("`{kind}` is not a known fault")),
-        }
+        // A cluster file may define a fault whose name a later release gave to a built-in one.
+        command::generate_user_fault(kind, rng)
+            .or_else(|| FAULTS.iter().find(|info| info.name == kind).map(|info| (info.draw)(rng)))
+            .unwrap_or_else(|| panic!("`{kind}` is not a known fault"))
     }
 
     fn behaviour(&self) -> &dyn FaultBehaviour {

@@ -1,4 +1,5 @@
-//! Defines the faults that kill or pause a node's processes, once or repeatedly.
+//! Defines the faults that kill or pause a node's processes, once or repeatedly, and the
+//! kill that also erases its disk.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,19 @@ pub(super) const KILL: FaultInfo = FaultInfo {
     nodes_min: 1,
     mechanism: FaultMechanism::Life,
     draw: |dice| Fault::Kill(KillFault { target: dice.random_target_node() }),
+};
+
+pub(super) const WIPE: FaultInfo = FaultInfo {
+    name: "wipe",
+    about: "kill one node and erase its disk; healing restarts the node without its data",
+    needs: &[Capability::Kill, Capability::Restart],
+    nodes_min: 2,
+    mechanism: FaultMechanism::Life,
+    draw: |dice| {
+        let target = dice.aim.clone();
+        let target = target.unwrap_or_else(|| TargetChoice::Any { order: dice.shuffled_nodes() });
+        Fault::Wipe(WipeFault { target })
+    },
 };
 
 pub(super) const PAUSE: FaultInfo = FaultInfo {
@@ -69,6 +83,15 @@ pub(super) const STUTTER: FaultInfo = FaultInfo {
 #[schemars(rename = "Kill")]
 pub struct KillFault {
     /// The target nodes.
+    pub target: TargetChoice,
+}
+
+/// Kills one node and erases its disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WipeFault {
+    /// The target node.
     pub target: TargetChoice,
 }
 
@@ -143,6 +166,35 @@ impl FaultBehaviour for KillFault {
 
     fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
         resolve_kill(&self.target, context)
+    }
+}
+
+impl FaultBehaviour for WipeFault {
+    fn info(&self) -> &'static FaultInfo {
+        &WIPE
+    }
+
+    hits_target!();
+
+    fn validate_parameters(&self) -> Result<(), String> {
+        match self.target.minority_or_majority_label() {
+            Some(label) => Err(format!("`wipe` hits one node, not a {label}")),
+            None => Ok(()),
+        }
+    }
+
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, FaultSkipReason> {
+        let resolved = resolve_kill(&self.target, context)?;
+        let is_out = |node| context.now.down.contains(node) || context.now.removed.contains(node);
+        if resolved.nodes.len() > 1 {
+            return Err(FaultSkipReason("`wipe` hits one node at a time".into()));
+        }
+        if context.nodes.len() < 2 || context.nodes.iter().any(is_out) {
+            return Err(FaultSkipReason(
+                "a wipe needs all other nodes, because it could destroy the last copy".into(),
+            ));
+        }
+        Ok(resolved)
     }
 }
 

@@ -70,6 +70,36 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
     }
 }
 
+/// Header field with the faults that a run's episodes begin with: `kinds` lists the custom faults
+/// and any wipe, and `isolates_leader` says whether a leader is to be cut off from all other nodes.
+pub const OPENING_FIELD: &str = "opening";
+
+/// The remedy for each of those faults that a run did not get to.
+pub const UNREACHED_REMEDY: &str = "use a longer `--time`";
+
+/// Notes the faults that the run was to begin with, but did not get to.
+pub(super) fn check_opening_was_reached(
+    context: &EvidenceCheckInputs<'_>,
+    evidence: &mut RunEvidence,
+) {
+    let Some(opening) = context.header.extra.get(OPENING_FIELD) else { return };
+    for kind in opening["kinds"].as_array().into_iter().flatten().filter_map(|it| it.as_str()) {
+        let mut tries = context.timeline.injections.iter().filter(|it| it.kind == kind);
+        if tries.clone().all(|it| it.skipped.is_some()) {
+            let name = crate::escape::printable(kind, NAME_CHARS_MAX);
+            let why = tries.find_map(|it| it.skipped.as_deref()).unwrap_or("the run ended first");
+            let why = crate::escape::printable(why, RESPONSE_CHARS_MAX);
+            let message = format!("the fault {name} was not tested: {why}");
+            evidence.record_missing_minor_evidence(message, UNREACHED_REMEDY);
+        }
+    }
+    let has_none = evidence.leader_faults.as_ref().is_some_and(|it| it.isolations == 0);
+    if opening["isolates_leader"] == true && has_none {
+        let message = "no leader was cut off from all other nodes";
+        evidence.record_missing_minor_evidence(message, UNREACHED_REMEDY);
+    }
+}
+
 /// Notes each role that no fault reached, although faults reached another role.
 pub(super) fn check_faults_reach_roles(
     context: &EvidenceCheckInputs<'_>,

@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::leader_claims::{
     LeaderClaim, group_change_times_ns, leader_change_times_ns, leader_claims, sole_leader_at,
 };
+use super::leader_faults::LeaderFaults;
 use super::{EvidenceCheckInputs, NAME_CHARS_MAX, RunEvidence};
 use crate::check::idle::{NodeFaultEffect, has_connected_majority, parse_fault_effect};
 use crate::check::rare_states::intermittent_fault_on_time_ns;
@@ -41,14 +42,25 @@ pub struct FailoverCount {
 }
 
 /// The claims to one leadership: that of a role, or that of one of its groups.
-struct LeadershipClaims<'a> {
-    role: &'a RecordedRole,
+pub(super) struct LeadershipClaims<'a> {
+    pub(super) role: &'a RecordedRole,
     group: Option<&'a str>,
     claims: Vec<(u64, LeaderClaim<'a>)>,
-    changes_ns: Vec<u64>,
+    pub(super) changes_ns: Vec<u64>,
 }
 
 impl LeadershipClaims<'_> {
+    /// Returns the most recent of the nodes that claim to lead at `time_ns`. A former leader that is
+    /// paused or cut off may not have withdrawn its claim.
+    pub(super) fn latest_leader_at(&self, time_ns: u64) -> Option<&str> {
+        let mut claiming = Vec::new();
+        for (_, claim) in self.claims.iter().take_while(|(claimed_ns, _)| *claimed_ns <= time_ns) {
+            claiming.retain(|node| *node != claim.node);
+            claiming.extend(claim.leads.then_some(claim.node));
+        }
+        claiming.pop()
+    }
+
     fn has_changed_since(&self, time_ns: u64) -> bool {
         self.changes_ns.iter().any(|change_ns| *change_ns >= time_ns)
     }
@@ -58,7 +70,7 @@ impl LeadershipClaims<'_> {
 /// have caused a failover, but no new leader was seen.
 pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
     let Some(watch) = context.history.harness_events(LEADER_WATCH).next() else { return };
-    let mut counts = Vec::new();
+    let (mut counts, mut leader_faults) = (Vec::new(), LeaderFaults::default());
     for mut role in RecordedRole::from_header(context.header).into_iter().filter(|it| it.has_leader)
     {
         if role.name.is_empty() {
@@ -70,6 +82,7 @@ pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut R
             group: leadership.group.map(str::to_owned),
             leader_changes: leadership.changes_ns.len() as u64,
         }));
+        leaderships.iter().for_each(|leadership| leader_faults.add(context, leadership));
         if !report_missed_failover(context, &leaderships, evidence) {
             note_untested_failover(&role, &leaderships, watch.value["described"] == true, evidence);
         }
@@ -77,6 +90,7 @@ pub(super) fn check_failover(context: &EvidenceCheckInputs<'_>, evidence: &mut R
     evidence.leader_changes = Some(counts.iter().map(|count| count.leader_changes).sum());
     counts.retain(|count| count.role.is_some() || count.group.is_some());
     evidence.failovers = counts;
+    evidence.leader_faults = Some(leader_faults.count());
 }
 
 fn leaderships_of_role<'a>(
@@ -200,11 +214,14 @@ fn expected_failover_for_fault(
     if !is_stopped && !is_isolated(context.header, &own, leader, group.is_some()) {
         return None;
     }
-    // A concurrent fault with unknown effects may have prevented the failover.
+    // A concurrent fault with unknown effects may have prevented the failover. Once the store has
+    // shown that it fails over, so may a fault from which its other nodes were still catching up.
+    let has_failed_over = leadership.changes_ns.first().is_some_and(|ns| *ns < began_ns);
+    let calm_ns = began_ns.saturating_sub(if has_failed_over { failover_ns } else { 0 });
     let overlaps = |other: &&InjectionRecord| {
         other.id != injection.id
             && other.began_ns().is_some_and(|other_ns| other_ns < ended_ns)
-            && other.healed_ns.is_none_or(|other_ns| other_ns > began_ns)
+            && other.healed_ns.is_none_or(|other_ns| other_ns > calm_ns)
     };
     let others = context.timeline.injected().filter(overlaps).map(parse_fault_effect);
     let mut effects: Vec<NodeFaultEffect> = others.collect::<Option<_>>()?;
@@ -250,7 +267,7 @@ fn is_isolated(
 
 /// Returns the nodes that a fault stopped or paused, and the links that it cut. Other effects, such
 /// as data lost in a power failure, are ignored.
-fn disabled_nodes_and_links(injection: &InjectionRecord) -> Option<NodeFaultEffect> {
+pub(super) fn disabled_nodes_and_links(injection: &InjectionRecord) -> Option<NodeFaultEffect> {
     let mut state =
         injection.resolved.as_ref()?.get("resolved")?.get("state")?.as_object()?.clone();
     state.retain(|field, _| ["cuts", "down", "paused"].contains(&field.as_str()));

@@ -31,6 +31,12 @@ pub(super) fn check_writes_acknowledged(
     evidence.writes_after_last_heal = healed_ns.map(|healed_ns| {
         acknowledged.clone().filter(|it| it.invoked_ns >= healed_ns).count() as u64
     });
+    evidence.writes_during_faults = first_fault_ns(context.timeline).map(|began_ns| {
+        let heals = context.timeline.injected().map(|it| it.heal_asked_ns.unwrap_or(u64::MAX));
+        let ended_ns = heals.max();
+        let is_during = |it: &&Operation| it.invoked_ns >= began_ns && it.returned_ns() <= ended_ns;
+        acknowledged.clone().filter(is_during).count() as u64
+    });
     let n_attempts = writes.clone().count();
     if n_attempts == 0 {
         return;

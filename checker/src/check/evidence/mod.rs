@@ -11,6 +11,7 @@ mod access;
 mod faults;
 mod final_reads;
 mod leader_claims;
+mod leader_faults;
 mod leaders;
 mod load;
 
@@ -20,12 +21,14 @@ use serde::Serialize;
 pub use self::access::{OBJECTS_FIELD, ObjectKind, ReadWriteSet, WorkloadTable};
 pub(super) use self::faults::failed_fault_command_output;
 #[doc(hidden)]
-pub use self::faults::fault_rejection_message;
+pub use self::faults::{OPENING_FIELD, UNREACHED_REMEDY, fault_rejection_message};
 #[doc(hidden)]
 pub use self::final_reads::{REDIRECTED_READ, WITHOUT_CLIENTS, WorkloadWriteCoverage};
 pub(super) use self::final_reads::{final_reads_start_ns, redirecting_nodes};
 #[doc(hidden)]
 pub use self::leader_claims::{LEADER_CLAIM, LeaderClaim, leader_claims};
+#[doc(hidden)]
+pub use self::leader_faults::LeaderFaultCount;
 #[doc(hidden)]
 pub use self::leaders::{FailoverCount, LEADER_WATCH};
 #[doc(hidden)]
@@ -52,6 +55,10 @@ const NAME_CHARS_MAX: usize = 40;
 pub struct RunEvidence {
     /// Write and final-read counts for each workload.
     pub workloads: Vec<WorkloadWriteCoverage>,
+    /// Number of writes that were invoked and acknowledged between the first fault and the last
+    /// heal; `None` in a run without faults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes_during_faults: Option<u64>,
     /// Number of acknowledged writes invoked after the last heal; `None` in a run without faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_after_last_heal: Option<u64>,
@@ -61,6 +68,9 @@ pub struct RunEvidence {
     /// The leader changes of each role and group; empty if the cluster has neither.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failovers: Vec<FailoverCount>,
+    /// The faults that hit a leader; `None` if leaders were not watched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_faults: Option<LeaderFaultCount>,
     /// Number of conclusive operations invoked before the final reads. An operation is conclusive
     /// if it succeeded, or failed and reported the value that it found.
     pub answered_operations: u64,
@@ -111,6 +121,7 @@ impl RunEvidence {
         final_reads::check_final_reads_cover_nodes(&context, &mut evidence);
         faults::check_fault_effects(&context, &mut evidence);
         leaders::check_failover(&context, &mut evidence);
+        faults::check_opening_was_reached(&context, &mut evidence);
         faults::check_faults_reach_roles(&context, &mut evidence);
         load::check_concurrency(&context, &mut evidence);
         if fault_notes::clock_fault_limitation_note(history).is_some() {

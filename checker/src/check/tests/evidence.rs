@@ -223,3 +223,39 @@ fn a_deadline_that_a_clock_fault_did_not_move_is_not_blamed_on_the_store() {
     assert_eq!(result.verdict, Verdict::Unknown);
     assert!(result.most_severe_finding().unwrap().message.contains("timerfd_settime"));
 }
+
+#[test]
+fn failovers_are_counted_for_the_faults_that_hit_a_leader() {
+    let isolated = json!({"cuts": [["n1", "n2"], ["n2", "n1"], ["n1", "n3"], ["n3", "n1"]]});
+    let count = |state: &Value, claims: &[(u64, &str, bool)]| {
+        let count = run_evidence(&run_with_leader(None, state, claims)).leader_faults.unwrap();
+        (count.faults, count.failovers, count.isolations)
+    };
+    assert_eq!(count(&isolated, &[(1_600, "n2", true)]), (1, 1, 1));
+    assert_eq!(count(&json!({"down": ["n1/agent"]}), &[]), (1, 0, 0));
+    assert_eq!(count(&json!({"down": ["n1"]}), &[(9_000, "n2", true)]), (1, 0, 0));
+    assert_eq!(count(&json!({"down": ["n2"]}), &[(1_600, "n3", true)]), (0, 0, 0));
+    assert_eq!(count(&json!({"cuts": [["n1", "n2"], ["n2", "n1"]]}), &[]), (0, 0, 0));
+}
+
+#[test]
+fn only_writes_within_the_faults_count_as_written_during_them() {
+    let mut run = RunHistoryFixture::valid();
+    for (ms, outcome) in [(900, "ok"), (1_500, "ok"), (1_600, "info"), (2_005, "ok")] {
+        add_operation(&mut run, ms, ("write", "other"), outcome, json!(ms));
+    }
+    assert_eq!(run_evidence(&run).writes_during_faults, Some(1));
+}
+
+#[test]
+fn a_run_names_the_opening_faults_that_it_did_not_reach() {
+    let mut run = run_with_leader(None, &json!({"down": ["n2"]}), &[]);
+    run.header.as_mut().unwrap()["opening"] =
+        json!({"kinds": ["move", "partition"], "isolates_leader": true});
+    let notes = valid_notes(&run);
+    assert!(notes.contains("the fault move was not tested"), "{notes}");
+    assert!(
+        notes.contains("no leader was cut off") && !notes.contains("fault partition"),
+        "{notes}"
+    );
+}

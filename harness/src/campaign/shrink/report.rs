@@ -91,7 +91,8 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
     };
     let when = when.as_ref().map(|when| format!(", after {when}")).unwrap_or_default();
     let seconds = |ms: u64| ms as f64 / 1_000.0;
-    let kind = fault.kind();
+    let repeats = injection.repeat_ms.map(|ms| format!(" every {ms} ms")).unwrap_or_default();
+    let kind = format!("{}{repeats}", fault.kind());
     let start =
         step.after.map_or_else(|| format!("at {:.1} s", seconds(*at_ms)), |it| it.to_string());
     let end = step

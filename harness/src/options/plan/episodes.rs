@@ -1,5 +1,7 @@
 //! Resolves `--faults episodes` and `--overlap` into a generated schedule.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use squall_nemeses::DeploymentFeatures;
 
@@ -11,7 +13,7 @@ use crate::plan::schedule::aim::{FaultAim, split_aim};
 use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::episode::generate::EpisodeRecipe;
 use crate::plan::schedule::episode::mix::survives_concurrent_kills;
-use crate::plan::{RunPlan, RunTiming};
+use crate::plan::{RunPlan, RunTiming, fault_info, is_wipe};
 use crate::systems::SystemPlan;
 
 /// Length of the warm-up, and minimum length of the recovery phase. Both phases grow until the store
@@ -55,16 +57,21 @@ impl Planner {
         let aims = aims.map_err(|why| usage(format!("--faults: {why}"), ""))?;
         let mut kinds: Vec<String> =
             kinds.iter().map(|kind| split_aim(kind).0.to_owned()).collect();
-        for kind in pairs.iter().flatten() {
-            kinds.extend((!kinds.contains(kind)).then(|| kind.clone()));
-        }
+        kinds.extend(pairs.iter().flatten().cloned());
+        let mut seen = BTreeSet::new();
+        kinds.retain(|kind| seen.insert(kind.clone()));
         if kinds.is_empty() {
             return refuse(&format!("{} supports none of these faults", system.name()), "");
         }
         let intensity =
             self.fault_intensity.as_ref().map_or(0..=100, |PercentRange(it)| it.clone());
         let concurrent_kills = survives_concurrent_kills(system);
-        Ok(Some(EpisodeRecipe { kinds, pairs, concurrent_kills, intensity, aims }))
+        let mut repeatable = kinds.clone();
+        repeatable.retain(|kind| {
+            matches!(system, SystemPlan::ClusterFile(it)
+                if it.cluster.fault.get(kind).is_some_and(|fault| fault.end.is_none()))
+        });
+        Ok(Some(EpisodeRecipe { kinds, repeatable, pairs, concurrent_kills, intensity, aims }))
     }
 
     /// Gives `plan` its episodes and, if its workload allows, aimed clients.
@@ -90,6 +97,10 @@ fn parse_pair(
     let kinds =
         pair.split('+').map(|kind| parse_fault_kinds(("--overlap", kind), system, deployment));
     let kinds: Vec<String> = kinds.collect::<Result<Vec<_>>>()?.concat();
+    if kinds.iter().any(|kind| fault_info(kind).is_ok_and(is_wipe)) {
+        let why = format!("--overlap {pair}: no fault may overlap a wipe");
+        return Err(usage(why, "remove this pair; `--faults wipe` runs wipes on their own"));
+    }
     kinds.try_into().map_err(|_| {
         usage(format!("--overlap {pair}: expected two fault kinds"), "write a pair as `kill+clock`")
     })

@@ -9,7 +9,7 @@ use super::TargetPolicy;
 use crate::plan::scope::{
     FaultScope, PROGRAM_SEPARATOR, can_hit_a_program, can_hit_a_role, check_name,
 };
-use crate::plan::{FaultInjection, fault_info};
+use crate::plan::{FaultInjection, fault_info, is_wipe};
 use crate::systems::SystemPlan;
 use crate::systems::roles::NodeRole;
 
@@ -121,6 +121,8 @@ impl FaultAim {
             Err(format!("`{name}` cannot be limited to a role"))
         } else if is_too_small {
             Err(format!("`{name}` needs at least {} nodes in the role `{role}`", kind.nodes_min))
+        } else if is_wipe(kind) && self.role.nodes.len() < 2 {
+            Err(format!("`wipe` would destroy the only copy of the data of the role `{role}`"))
         } else if name == "client-cut" && !self.role.serves_clients {
             Err(format!("the role `{role}` has no clients to cut off"))
         } else {
@@ -156,20 +158,42 @@ impl FaultAim {
         mut injection: FaultInjection,
         rng: &mut ChaCha8Rng,
     ) -> FaultInjection {
-        let role = Some(self.role.name.clone())
-            .filter(|name| !name.is_empty() && can_hit_a_role(injection.fault.info()));
         let cut_from = match &mut injection.fault {
             Fault::Partition(PartitionFault { shape }) if !self.other_roles.is_empty() => {
                 self.extend_partition(shape, rng)
             }
             _ => Vec::new(),
         };
-        injection.with_scope(FaultScope {
-            role,
-            program: self.program.clone(),
-            group: None,
-            cut_from,
-        })
+        self.scope_injection(injection, cut_from)
+    }
+
+    /// Limits `injection` to this aim. A partition cuts its target off from all roles, or from the
+    /// one that the user named.
+    pub(crate) fn apply_as_isolation(&self, injection: FaultInjection) -> FaultInjection {
+        let is_partition = matches!(injection.fault, Fault::Partition(_));
+        let cut_from = if is_partition { self.roles_to_cut() } else { Vec::new() };
+        self.scope_injection(injection, cut_from)
+    }
+
+    /// Returns the roles from which partitions may cut a node; none in a cluster without roles.
+    pub(crate) fn roles_to_cut(&self) -> Vec<String> {
+        match &self.cut_from {
+            Some(named) => vec![named.clone()],
+            None if self.other_roles.is_empty() => Vec::new(),
+            None => self.other_roles.iter().chain([&self.role.name]).cloned().collect(),
+        }
+    }
+
+    /// Returns whether the user named the role from which partitions separate this one.
+    pub(crate) fn is_cut_named(&self) -> bool {
+        self.cut_from.is_some()
+    }
+
+    fn scope_injection(&self, injection: FaultInjection, cut_from: Vec<String>) -> FaultInjection {
+        let info = injection.fault.info();
+        let role = Some(self.role.name.clone()).filter(|it| !it.is_empty() && can_hit_a_role(info));
+        let program = self.program.clone().filter(|_| can_hit_a_program(info));
+        injection.with_scope(FaultScope { role, program, group: None, cut_from })
     }
 
     /// Returns the `cut_from` of a partition, and adapts its shape.

@@ -59,7 +59,7 @@ fn the_default_schedule_begins_with_every_role_and_program() {
         let plan = generate(seed, "episodes").unwrap();
         let first = plan.schedule[..5].iter().map(|it| (it.role.clone().unwrap(), &it.program));
         assert_eq!(BTreeSet::from_iter(first).len(), 5, "seed {seed}");
-        assert_eq!(resolve(&plan, &plan.schedule[0]).unwrap().state.cuts.len(), 4, "the leader");
+        assert_eq!(resolve(&plan, &plan.schedule[0]).unwrap().state.cuts.len(), 16, "the leader");
         assert_eq!(RunPlan::from_toml(&plan.to_toml()).unwrap(), plan);
     }
 }

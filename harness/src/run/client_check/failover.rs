@@ -215,7 +215,7 @@ impl ClientSelfTest<'_> {
     }
 
     /// Restarts the stopped nodes, and waits until all nodes are ready and writes succeed.
-    async fn restore_cluster(&self) -> Result<(), SelfTestOutcome> {
+    pub(super) async fn restore_cluster(&self) -> Result<(), SelfTestOutcome> {
         let untested = |why: String| Err(SelfTestOutcome::NotExamined(why));
         for Member { id: node, .. } in self.cluster.members() {
             if !self.cluster.is_running(node)

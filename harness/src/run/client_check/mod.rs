@@ -6,6 +6,7 @@
 //! correct clients follow redirects and some stores persist nothing.
 
 mod claims;
+mod custom_faults;
 mod failover;
 mod latency;
 mod operations;

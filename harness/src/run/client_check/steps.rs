@@ -16,7 +16,7 @@ use super::routing::RedirectSurvey;
 use super::{SelfTestOutcome, SelfTestStep};
 use crate::plan::RunPlan;
 use crate::run::cluster::NodeCluster;
-use crate::systems::cluster_file::OPERATION_TIMED_OUT;
+use crate::systems::cluster_file::{CustomFaultRunner, OPERATION_TIMED_OUT};
 use crate::systems::{Member, SystemPlan};
 
 /// The operation timeout that is passed to the client.
@@ -32,7 +32,11 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the client self-test against a running cluster. A restart and a failover may each take as
 /// long as the plan's recovery bound.
-pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &RunPlan) -> Vec<SelfTestStep> {
+pub(crate) async fn run_self_test(
+    cluster: &Arc<NodeCluster>,
+    plan: &RunPlan,
+    custom_faults: Option<CustomFaultRunner>,
+) -> Vec<SelfTestStep> {
     let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
     let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
     let mut serving = cluster.members().to_vec();
@@ -126,6 +130,9 @@ pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &RunPlan) ->
     }
     if let SystemPlan::ClusterFile(settings) = &plan.system {
         steps.extend(bench.check_claims(&settings.cluster, &reads).await);
+    }
+    if let Some(runner) = &custom_faults {
+        steps.extend(bench.check_custom_faults(plan, runner).await);
     }
     steps
 }

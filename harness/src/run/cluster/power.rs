@@ -1,13 +1,18 @@
-//! Records the data that nodes lose in power failures, and flushes their disks to limit the loss.
+//! Records the data that nodes lose in power failures, flushes their disks to limit the loss, and
+//! erases disks.
+
+use std::fs;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use squall_nemeses::disk::LostFile;
 use squall_nemeses::disk::probe::DiskProbe;
+use squall_nemeses::{AdminRequestResult, ProbeEvidence};
 
 use super::NodeCluster;
 use crate::codec;
 use crate::report::losses::{FILES_MAX, FileLoss, POWER_LOSS, PowerLoss};
-use crate::sandbox::scratch;
+use crate::sandbox::{scratch, user};
 
 impl NodeCluster {
     /// Completes a node's power failure: empties its `/tmp` and `/dev/shm`, and records the files
@@ -36,6 +41,36 @@ impl NodeCluster {
             self.history.record_info(POWER_LOSS.into(), codec::to_value(&loss));
         }
         Ok(())
+    }
+
+    /// Erases all that a stopped node has stored, so that its next start is like its first. Returns
+    /// whether the data directory is empty. Blocks.
+    ///
+    /// # Errors
+    /// If a file cannot be removed.
+    pub(crate) fn wipe(&self, node: &str) -> Result<ProbeEvidence> {
+        let (began, data) = (Instant::now(), self.target(node).data);
+        let n_entries = fs::read_dir(&data)?.count();
+        match self.disk(node) {
+            Some(disk) => disk.erase()?,
+            None => user::clear_dir(&data)?,
+        }
+        scratch::clear_node_dirs(node)?;
+        // Without these markers, the node runs `init` again, and a container gets a fresh layer.
+        for entry in fs::read_dir(self.node_dir(node))? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|it| it.as_encoded_bytes().starts_with(b"begun")) {
+                fs::remove_file(path)?;
+            }
+        }
+        self.with_state(node, |state| state.incarnation = None);
+        let n_left = fs::read_dir(&data)?.count();
+        let result = AdminRequestResult {
+            ok: n_left == 0,
+            said: format!("entries in the data directory: {n_entries} before, {n_left} after"),
+            duration_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
+        };
+        Ok(ProbeEvidence::from(result).with_node(node))
     }
 
     /// Makes everything durable that the running nodes have written to their disks. Blocks.

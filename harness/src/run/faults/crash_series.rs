@@ -58,17 +58,21 @@ impl FaultEngine {
         recovery: &mut Option<PendingRecovery>,
         end: Instant,
     ) -> Result<()> {
+        // A crash cannot wait at its crash point for a wipe to end.
+        let Ok(_shared) = self.exclusive.try_read() else { return Ok(()) };
         let injected = self.inject(crash, Some(&event), (None, end)).await?;
         drop(event);
         let duration = Duration::from_millis(crash.for_ms);
         let InjectionOutcome::Active(resolved, since, _) = injected else {
+            if let InjectionOutcome::Defeated(resolved, reason) = injected {
+                self.withdraw(crash, &resolved, reason).await?;
+            }
             // Whatever prevented this crash would otherwise use up the whole supply at once.
             sleep_until(end.min(Instant::now() + duration)).await;
             return Ok(());
         };
         sleep_until(since + duration).await;
-        let observations = FaultObservations { pulses: None, packet: None, secession: None };
-        self.heal(crash, &resolved, observations).await?;
+        self.heal(crash, &resolved, FaultObservations::default()).await?;
         let mut victims = recovery.take().map(|earlier| earlier.victims).unwrap_or_default();
         victims.extend(resolved.nodes.iter().cloned());
         *recovery = Some(PendingRecovery { victims, restarted_at: Instant::now() });

@@ -1,14 +1,14 @@
 //! Executes the fault schedule, running each fault from its scheduled time to its heal.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
 use squall_nemeses::{ActiveFaults, Capability, DesiredState, Fault, FaultMechanism};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, RwLock};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{Instrument, info_span};
@@ -19,6 +19,7 @@ use super::episodes::EpisodeRunner;
 use super::episodes::progress::EpisodeProgress;
 use super::heal::FaultObservations;
 use super::inject::InjectionOutcome;
+use super::interference::RecentFaults;
 use super::mechanism::{self, FaultStateUpdate, Injector};
 use super::membership::MembershipInjector;
 use super::network::RunNetwork;
@@ -26,6 +27,7 @@ use super::targets::TargetResolver;
 use super::triggers::gate::TriggerWatcher;
 use super::triggers::{FaultTriggers, FiredTrigger};
 use crate::plan::schedule::crash_points;
+use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
@@ -42,6 +44,11 @@ pub(crate) struct FaultEngine {
     pub(super) cluster: Arc<NodeCluster>,
     pub(super) activity: Arc<ClientActivity>,
     pub(super) progress: EpisodeProgress,
+    pub(super) recent_faults: RecentFaults,
+    /// Every fault holds this lock while it lasts, and a wipe holds it exclusively.
+    pub(super) exclusive: RwLock<()>,
+    pub(super) nodes_that_always_serve: OnceLock<Vec<String>>,
+    pub(super) custom_faults: Option<Arc<CustomFaultRunner>>,
     network: Arc<RunNetwork>,
     pub(super) history: RecorderHandle,
 }
@@ -63,8 +70,19 @@ impl FaultEngine {
         let topology = plan.topology.clone();
         let targets =
             Arc::new(TargetResolver::new(cluster, &membership, activity, topology, &active_faults));
+        let restart_ms = plan.system.settings().recovery_times().map_or(0, |it| it.restart_ms);
+        let recovery = Duration::from_millis(restart_ms + StorePace::from_plan(plan).patience_ms);
         Arc::new(FaultEngine {
-            mechanisms: mechanism::all_injectors(cluster, network, &membership, custom_faults),
+            mechanisms: mechanism::all_injectors(
+                cluster,
+                network,
+                &membership,
+                custom_faults.clone(),
+            ),
+            recent_faults: RecentFaults::new(recovery),
+            exclusive: RwLock::default(),
+            nodes_that_always_serve: OnceLock::new(),
+            custom_faults,
             triggers: FaultTriggers::new(cluster, activity, watch, &targets),
             cluster: Arc::clone(cluster),
             activity: Arc::clone(activity),
@@ -89,6 +107,7 @@ impl FaultEngine {
         began: Instant,
         end: Instant,
     ) -> Result<()> {
+        self.note_nodes_that_always_serve();
         let mut tasks = JoinSet::new();
         let (steps, timed): (Vec<_>, Vec<_>) =
             plan.schedule.iter().cloned().partition(|injection| injection.episode.is_some());
@@ -167,6 +186,28 @@ impl FaultEngine {
         &self,
         injection: &FaultInjection,
         mut event: Option<FiredTrigger>,
+        mut window: FaultWindow,
+    ) -> Result<()> {
+        if matches!(injection.fault, Fault::Wipe(_)) {
+            return self.wipe_alone(injection, event, window).await;
+        }
+        let _shared = match self.exclusive.try_read() {
+            Ok(guard) => guard,
+            Err(_) => {
+                event.iter_mut().for_each(FiredTrigger::unblock_node);
+                let guard = self.exclusive.read().await;
+                // If the wiped node has not caught up by the end, not even a last fault may follow.
+                window.last.take_if(|last| Instant::now() >= last.end);
+                guard
+            }
+        };
+        self.run_injection(injection, event, window).await
+    }
+
+    pub(super) async fn run_injection(
+        &self,
+        injection: &FaultInjection,
+        mut event: Option<FiredTrigger>,
         FaultWindow { end, last, .. }: FaultWindow,
     ) -> Result<()> {
         let duration = Duration::from_millis(injection.for_ms);
@@ -205,7 +246,7 @@ impl FaultEngine {
                     Some(_) if since >= end => since + duration,
                     _ => (since + duration).min(end.max(due + duration)),
                 };
-                let pulses = match injection.fault.duty_cycle() {
+                let mut pulses = match injection.fault.duty_cycle() {
                     Some(pulse) => Some(
                         self.toggle_fault_until(injection.id, &resolved.state, pulse, until)
                             .await?,
@@ -213,18 +254,27 @@ impl FaultEngine {
                     None => None,
                 };
                 let kept = self.injector_for(&injection.fault)?.keep_active_until(&resolved, until);
-                match injection.episode.as_ref().and_then(|step| step.until) {
-                    Some(moment) => tokio::select! {
-                        kept = kept => kept?,
-                        () = self.progress.wait_until(moment) => {}
-                    },
-                    None => kept.await?,
+                let over = async {
+                    match injection.episode.as_ref().and_then(|step| step.until) {
+                        Some(moment) => tokio::select! {
+                            kept = kept => kept,
+                            () = self.progress.wait_until(moment) => Ok(()),
+                        },
+                        None => kept.await,
+                    }
+                };
+                match injection.repeat_ms {
+                    Some(ms) => pulses = Some(self.repeat_until(&resolved.state, ms, over).await?),
+                    None => over.await?,
                 }
                 let stranded =
                     stranded_nodes(&resolved, &injection.nodes_in_scope(self.cluster.roles()));
                 self.activity.cues.announce_return(stranded).await;
-                self.heal(injection, &resolved, FaultObservations { pulses, packet, secession })
-                    .await
+                let observations = FaultObservations { pulses, packet, secession };
+                self.heal(injection, &resolved, observations).await.map(drop)
+            }
+            InjectionOutcome::Defeated(resolved, reason) => {
+                self.withdraw(injection, &resolved, reason).await
             }
             InjectionOutcome::Unconfirmed => {
                 tokio::time::sleep_until(due + duration).await;

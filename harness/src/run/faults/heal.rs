@@ -1,21 +1,28 @@
 //! Heals faults: removes the state that a fault requested, keeps that of other active faults, and
 //! verifies both.
 
+use std::time::Duration;
+
 use anyhow::Result;
-use squall_nemeses::ResolvedFault;
 use squall_nemeses::switch::ReleaseReport;
+use squall_nemeses::{FaultMechanism, ResolvedFault};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::engine::FaultEngine;
+use super::inject::InjectionOutcome;
 use super::mechanism::FaultToVerify;
 use super::membership::secession::SecessionRequest;
 use super::probe::{FaultHealReport, FaultVerification};
 use super::pulse::PulseCounts;
 use super::stages::{StageEvent, record_stage, to_json};
 use crate::plan::FaultInjection;
-use crate::plan::schedule::episode::FaultMilestone;
+use crate::plan::schedule::episode::FaultMilestone::Healed;
+
+const END_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Observations made while a fault was active, which are recorded with its heal.
+#[derive(Default)]
 pub(super) struct FaultObservations {
     /// For an intermittent fault, how many times it was switched on and how many of those took
     /// effect.
@@ -30,7 +37,7 @@ pub(super) struct FaultObservations {
 
 impl FaultEngine {
     /// Heals one fault and verifies that it is gone. Records the evidence in the history, together
-    /// with the `observations` made while the fault was active.
+    /// with the `observations` made while the fault was active. Returns whether the heal was verified.
     ///
     /// # Errors
     /// If the fault cannot be removed or checked.
@@ -39,7 +46,7 @@ impl FaultEngine {
         injection: &FaultInjection,
         resolved: &ResolvedFault,
         observations: FaultObservations,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let (id, kind, mechanism_kind) =
             (injection.id, injection.fault.kind(), injection.fault.mechanism());
         let mechanism = self.injector_for(&injection.fault)?;
@@ -56,7 +63,7 @@ impl FaultEngine {
         }
         record_stage(&self.history, id, kind, StageEvent::HealAsked);
         if active_faults.heal(id).is_none() {
-            return Ok(()); // `heal_all` has already healed the fault.
+            return Ok(false); // `heal_all` has already healed the fault.
         }
         let mut fault = FaultToVerify {
             id,
@@ -66,11 +73,25 @@ impl FaultEngine {
             guard: Some(active_faults),
         };
         self.activity.cues.announce_heal(injection.quiet);
-        if injection.episode.is_some() {
-            self.progress.reach(id, FaultMilestone::Healed);
+        self.recent_faults.record_heal(id);
+        let is_command = mechanism_kind == FaultMechanism::Commands;
+        let announce = || injection.episode.iter().for_each(|_| self.progress.reach(id, Healed));
+        if !is_command {
+            announce();
         }
-        let Some(probe) = mechanism.verify_healed(&mut fault).await? else { return Ok(()) };
+        let probe = loop {
+            let began = Instant::now();
+            let Some(probe) = mechanism.verify_healed(&mut fault).await? else { return Ok(false) };
+            announce();
+            // The `end` command may need a node that another fault has stopped.
+            let is_defeated = is_command && !probe.is_ok();
+            if !is_defeated || self.recent_faults.describe_disturbance(id, began).is_none() {
+                break probe;
+            }
+            tokio::time::sleep(END_RETRY_INTERVAL).await;
+        };
         drop(fault);
+        let is_ok = probe.is_ok();
         let FaultObservations { pulses, packet, secession } = observations;
         let request = match secession {
             Some(secession) => Some(self.membership.undo_secession(secession).await?),
@@ -79,6 +100,23 @@ impl FaultEngine {
         let probe = to_json(FaultHealReport { probe, beats: pulses, packet, request });
         info!(%probe, "healed");
         record_stage(&self.history, id, kind, StageEvent::Healed(probe));
+        Ok(is_ok)
+    }
+
+    /// Heals a fault that another has defeated, and records it as skipped. If the heal fails, the
+    /// fault still counts, because it may have left something behind.
+    ///
+    /// # Errors
+    /// If the fault cannot be removed or checked.
+    pub(super) async fn withdraw(
+        &self,
+        injection: &FaultInjection,
+        resolved: &ResolvedFault,
+        reason: String,
+    ) -> Result<()> {
+        if self.heal(injection, resolved, FaultObservations::default()).await? {
+            self.record_skipped_fault(injection, reason, InjectionOutcome::Skipped);
+        }
         Ok(())
     }
 
@@ -93,6 +131,7 @@ impl FaultEngine {
         if active_faults.heal(fault_id).is_none() {
             return Ok(());
         }
+        self.recent_faults.record_heal(fault_id);
         let change = self.apply_desired_state(before, &active_faults).await?.change;
         drop(active_faults);
         self.membership.restore_membership(&change).await

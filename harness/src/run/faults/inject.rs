@@ -1,8 +1,10 @@
 //! Injects a fault: resolves its targets, applies it, and verifies that it took effect.
 
-use anyhow::Result;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
 use squall_checker::check::roles::FAULT_SCOPE;
-use squall_nemeses::{Fault, FaultReceipt, ResolvedFault, StateTransition};
+use squall_nemeses::{Fault, FaultMechanism, FaultReceipt, ResolvedFault, StateTransition};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -10,6 +12,7 @@ use super::cues::stranded_nodes;
 use super::engine::{FaultEngine, InjectionRetryDeadline};
 use super::mechanism::FaultToVerify;
 use super::membership::secession::SecessionRequest;
+use super::run_blocking;
 use super::stages::{StageEvent, record_stage, to_json};
 use super::triggers::FiredTrigger;
 use crate::plan::FaultInjection;
@@ -29,6 +32,8 @@ pub(super) enum InjectionOutcome {
     /// The system under test did not confirm a change that the fault asked for, such as adding a
     /// member. The change may still happen.
     Unconfirmed,
+    /// The fault was applied, but another fault defeated its command or its probe, for this reason.
+    Defeated(Box<ResolvedFault>, String),
 }
 
 impl FaultEngine {
@@ -70,6 +75,7 @@ impl FaultEngine {
         }
         let before = active_faults.desired();
         active_faults.inject(id, resolved.state.clone());
+        self.recent_faults.record_injection(injection);
         let mut fault = FaultToVerify {
             id,
             mechanism: injection.fault.mechanism(),
@@ -87,6 +93,16 @@ impl FaultEngine {
         if let Some(reason) = refused {
             return self.handle_unconfirmed_fault(injection, &fault.update.change, reason).await;
         }
+        if matches!(injection.fault, Fault::Wipe(_)) {
+            let (cluster, node) = (Arc::clone(&self.cluster), resolved.nodes[0].clone());
+            let wiped = run_blocking(move || cluster.wipe(&node)).await;
+            fault.update.evidence.push(wiped.context("cannot erase the node's disk")?);
+        }
+        // A custom fault takes effect only when its command has returned.
+        let command_probe = match fault.mechanism {
+            FaultMechanism::Commands => Some(mechanism.verify_injected(&mut fault).await?),
+            _ => None,
+        };
         let since = Instant::now();
         // Send the request before probing, because a partitioned leader soon notices and steps
         // down.
@@ -104,13 +120,27 @@ impl FaultEngine {
         };
         record_stage(&self.history, id, kind, StageEvent::Applied(&receipt));
         self.announce_injection(injection, &resolved);
-        let probe = to_json(mechanism.verify_injected(&mut fault).await?);
+        let verification = match command_probe {
+            Some(verification) => verification,
+            None => mechanism.verify_injected(&mut fault).await?,
+        };
+        let probe = to_json(&verification);
         info!(%probe, "probed");
         if let Some(event) = event {
             self.triggers.record_crash(event, &resolved, probe["ok"] == true);
         }
         record_stage(&self.history, id, kind, StageEvent::Probed(probe));
+        let failure = match fault.mechanism {
+            FaultMechanism::Commands => verification.failed_command_output(),
+            _ => verification.saw_nothing().then_some("the probe had nothing to measure"),
+        };
         drop(fault);
+        if let Some(failure) = failure
+            && let Some(when) = self.recent_faults.describe_disturbance(id, requested_at)
+        {
+            let reason = format!("it failed {when}, which may be the cause: {failure}");
+            return Ok(InjectionOutcome::Defeated(Box::new(resolved), reason));
+        }
         Ok(InjectionOutcome::Active(Box::new(resolved), since, secession))
     }
 

@@ -13,6 +13,7 @@
 //! - [`targets`]: selects the target nodes when a fault is due
 //! - [`inject`], [`heal`]: start and end a fault; [`pulse`]: toggles an intermittent fault in
 //!   between
+//! - [`interference`]: finds the fault that defeated another; [`wipe`]: runs a wipe alone
 //! - [`mechanism`]: applies and verifies each part of the desired state, one file each
 //! - [`membership`]: the mechanism for changes that only the system itself can make
 //! - [`network`]: the links and probes that the network mechanisms share
@@ -31,6 +32,7 @@ mod episodes;
 mod groups;
 mod heal;
 mod inject;
+mod interference;
 pub(crate) mod mechanism;
 pub(crate) mod membership;
 pub(crate) mod network;
@@ -40,6 +42,7 @@ pub(crate) mod recent_writes;
 pub(super) mod stages;
 mod targets;
 pub(crate) mod triggers;
+mod wipe;
 
 use anyhow::{Result, anyhow, bail};
 

@@ -4,6 +4,7 @@
 //! for each node, and succeeds only if all nodes do.
 
 use serde::Serialize;
+use squall_nemeses::effect::LinkEffectReport;
 use squall_nemeses::switch::ReleaseReport;
 use squall_nemeses::{FaultMechanism, ProbeEvidence, ResolvedFault};
 
@@ -96,6 +97,44 @@ impl From<ProbeEvidence> for FaultObservation {
 }
 
 impl FaultVerification {
+    pub(super) fn is_ok(&self) -> bool {
+        match self {
+            FaultVerification::One(observation) => observation.is_ok(),
+            FaultVerification::Several { ok, .. } | FaultVerification::Request { ok, .. } => *ok,
+        }
+    }
+
+    fn failed_observations(&self) -> impl Iterator<Item = &FaultObservation> {
+        let observations = match self {
+            FaultVerification::One(observation) => std::slice::from_ref(observation),
+            FaultVerification::Several { proofs, .. } => proofs,
+            FaultVerification::Request { .. } => &[],
+        };
+        observations.iter().filter(|observation| !observation.is_ok())
+    }
+
+    /// Returns what a custom fault's command said when it failed.
+    pub(super) fn failed_command_output(&self) -> Option<&str> {
+        self.failed_observations().find_map(|observation| match observation {
+            FaultObservation::Proof(proof) => Some(proof.answered.as_ref()?.said.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Returns whether the fault is unverified only because there was nothing to act on or to
+    /// measure, as opposed to a measurement that refutes it. A fault that hit some nodes has had an
+    /// effect.
+    pub(super) fn saw_nothing(&self) -> bool {
+        let is_empty = |observation: &FaultObservation| match observation {
+            FaultObservation::Proof(proof) => {
+                proof.effect.as_ref().is_some_and(LinkEffectReport::has_no_measurements)
+            }
+            FaultObservation::Nothing { .. } => true,
+            FaultObservation::Returned { .. } => false,
+        };
+        matches!(self, FaultVerification::One(it) if !it.is_ok() && is_empty(it))
+    }
+
     /// Builds the result of verifying that a fault was injected. It is `ok` only if the fault was
     /// observed on every target node. For example, it is not `ok` if a target was already down, so
     /// that nothing changed.

@@ -1,16 +1,22 @@
-//! Intermittent faults, such as repeated restarts and stuttering pauses.
+//! Intermittent faults, such as repeated restarts, stuttering pauses and repeated custom faults.
 //!
 //! A pulsing fault alternates between its desired state and the empty state under one fault ID. It
 //! therefore composes with all other faults and is healed by its ordinary mechanism.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Result;
 use serde::Serialize;
+use serde_json::json;
 use squall_nemeses::{DesiredState, DutyCycle};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::FaultEngine;
+use crate::systems::cluster_file::CustomFaultStep;
+
+/// Function name (`f`) of the history event that records a repetition of a custom fault.
+const FAULT_REPEAT_EVENT: &str = "fault-repeat";
 
 /// Statistics of an intermittent fault. `came` is the number of times it was switched on, and `bit`
 /// is the number of times a probe confirmed its effect.
@@ -45,6 +51,33 @@ impl FaultEngine {
             };
             pulses.came += 1;
             pulses.bit += u64::from(took_effect);
+        }
+    }
+
+    /// Ends and starts the custom fault in `state` again after each pause, until `over` completes. A
+    /// command that is running then is not interrupted.
+    pub(super) async fn repeat_until(
+        &self,
+        state: &DesiredState,
+        pause_ms: u64,
+        over: impl Future<Output = Result<()>>,
+    ) -> Result<PulseCounts> {
+        let (mut pulses, mut over) = (PulseCounts { came: 1, bit: 1 }, pin!(over));
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut over => return result.map(|()| pulses),
+                () = sleep(Duration::from_millis(pause_ms)) => {}
+            }
+            let Some(runner) = &self.custom_faults else { continue };
+            for (name, node) in &state.commands {
+                if runner.apply((name, node), CustomFaultStep::End).await.ok {
+                    let probe = runner.apply((name, node), CustomFaultStep::Start).await;
+                    (pulses.came, pulses.bit) = (pulses.came + 1, pulses.bit + u64::from(probe.ok));
+                    let repeat = json!({"fault": name, "probe": probe});
+                    self.history.record_info(FAULT_REPEAT_EVENT.into(), repeat);
+                }
+            }
         }
     }
 

@@ -36,6 +36,11 @@ impl NodeReplyLog {
         }
     }
 
+    /// Returns when `node` last served a request.
+    pub(crate) fn served_at(&self, node: &str) -> Option<Instant> {
+        self.latest(node).served
+    }
+
     pub(super) fn latest(&self, node: &str) -> LatestReplies {
         self.lock().get(node).copied().unwrap_or_default()
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::fault::command;
-use squall_nemeses::{AdminRequestResult, FaultInfo, ProbeEvidence};
+use squall_nemeses::{AdminRequestResult, FAULTS, FaultInfo, ProbeEvidence};
 
 use super::format::{ClusterFile, CommandVariables};
 use super::probe;
@@ -53,7 +53,7 @@ impl CustomFault {
     }
 
     /// Returns whether the fault targets single nodes, i.e. a command uses a per-node variable.
-    fn targets_nodes(&self) -> bool {
+    pub(crate) fn targets_nodes(&self) -> bool {
         let names_node = |line: &String| {
             NODE_VARIABLES.iter().any(|name| {
                 let filled = CommandVariables::with_one_empty_variable(name).expand(line);
@@ -74,7 +74,8 @@ impl ClusterFile {
                     "`fault.{name}`: a fault name may contain only letters, digits and `-`"
                 ));
             }
-            let is_taken = squall_nemeses::FAULTS.iter().any(|info| info.name == name)
+            // Cluster files could use the name `wipe` before it was that of a built-in fault.
+            let is_taken = (name != "wipe" && FAULTS.iter().any(|info| info.name == name))
                 || ["all", "none", "swarm", "command"].contains(&name.as_str());
             if is_taken {
                 return Err(format!(

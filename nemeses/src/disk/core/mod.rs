@@ -101,6 +101,13 @@ impl CrashSimulatingFs {
         Ok(core)
     }
 
+    /// Removes all files. Inode numbers are not reused, as the kernel may still release old ones.
+    pub(in crate::disk) fn erase(&mut self) -> io::Result<()> {
+        let empty = CrashSimulatingFs::open(self.store.emptied()?, self.rules)?;
+        *self = CrashSimulatingFs { next_ino: self.next_ino, ..empty };
+        Ok(())
+    }
+
     fn import_host_directory(
         &mut self,
         dir: Ino,

@@ -7,7 +7,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use squall_nemeses::{FAULTS, FaultInfo, FaultMechanism};
 
-use crate::plan::fault_info;
+use crate::plan::{fault_info, is_wipe};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::CONCURRENT_KILLS;
 
@@ -17,28 +17,6 @@ pub(crate) const COMMON_KINDS: [&str; 7] =
 
 /// The further kinds that episodes use with the built-in systems, and that campaigns pair up.
 const DURABILITY_AND_CLOCK_KINDS: [&str; 5] = ["power", "torn", "fsync", "slow-disk", "clock"];
-
-/// The part that a kind of fault can play in an episode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FaultPart {
-    /// Stops a node or cuts it off.
-    Outage,
-    /// Leaves a node running under bad conditions.
-    Degradation,
-    /// Gets an episode of its own, because it needs a healthy cluster or has unknown effects.
-    Solo,
-}
-
-impl FaultPart {
-    pub(super) fn from_kind(kind: &str) -> FaultPart {
-        match (kind, fault_info(kind).map(|info| info.mechanism)) {
-            ("partition" | "kill" | "pause" | "power" | "torn", _) => FaultPart::Outage,
-            ("transfer", _) => FaultPart::Degradation,
-            (_, Ok(FaultMechanism::System | FaultMechanism::Commands)) => FaultPart::Solo,
-            _ => FaultPart::Degradation,
-        }
-    }
-}
 
 /// Returns the kinds that the `episodes` profile selects for `system`, before those that the system
 /// does not support or disclaims are removed.
@@ -59,7 +37,9 @@ pub(crate) fn pairable_kinds(system: &SystemPlan) -> Vec<&'static FaultInfo> {
         DURABILITY_AND_CLOCK_KINDS.contains(&info.name)
             || claimed.iter().any(|it| it.name == info.name)
     };
-    FAULTS.iter().filter(is_pairable).collect()
+    // No other fault may overlap a wipe.
+    let built_in = FAULTS.iter().filter(is_pairable).filter(|info| !is_wipe(info));
+    built_in.chain(system.settings().user_defined_fault_kinds()).collect()
 }
 
 fn is_common(system: &SystemPlan, info: &FaultInfo) -> bool {
@@ -89,10 +69,9 @@ struct WeightedKind {
     n_drawn: u32,
 }
 
-/// Partitions come in the most shapes. Torn writes and resets are variants of other kinds.
+/// Torn writes and resets are variants of other kinds.
 fn base_weight(kind: &str) -> u32 {
     match kind {
-        "partition" => 5,
         "torn" | "reset" => 1,
         _ => 2,
     }
@@ -107,7 +86,7 @@ impl FaultMix {
             let weight = [0, 1, 2, 2, 3][rng.random_range(0..5)] * base_weight(name);
             mix.0.push(WeightedKind { name: name.clone(), weight, n_drawn: 0 });
         }
-        for group in [&["partition"][..], &["kill"], &["power", "torn"]] {
+        for group in [&["partition"][..], &["kill"], &["pause"], &["power", "torn"]] {
             if !mix.has(|kind| group.contains(&kind)) {
                 let members = mix.0.iter_mut().filter(|kind| group.contains(&kind.name.as_str()));
                 members.for_each(|kind| kind.weight = base_weight(&kind.name));
@@ -119,9 +98,14 @@ impl FaultMix {
         mix
     }
 
+    /// Returns the kinds that the run has not left out.
+    pub(super) fn drawable_kinds(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|kind| kind.weight > 0).map(|kind| kind.name.as_str())
+    }
+
     /// Returns whether the run uses a kind that `accepts` accepts.
     pub(super) fn has(&self, accepts: impl Fn(&str) -> bool) -> bool {
-        self.0.iter().any(|kind| kind.weight > 0 && accepts(&kind.name))
+        self.drawable_kinds().any(accepts)
     }
 
     /// Returns whether `kind` may support other faults, even if the run does not draw it.

@@ -4,22 +4,28 @@
 //! the one before. Within an episode, a fault starts and ends at a [`FaultMoment`] of another
 //! fault, such as the first write that the store acknowledges without its old leader.
 //!
-//! - [`generate`] composes the episodes of the `episodes` profile
+//! - [`generate`] draws the steps of the `episodes` profile, from the [`classes`]
 //! - [`builder`] turns each step into injections
 //! - [`mix`] chooses the fault kinds of a run
+//! - [`pace`] derives the times of a store
 
 mod builder;
+mod classes;
 pub(crate) mod generate;
 pub(crate) mod mix;
+pub(crate) mod pace;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_nemeses::FaultMechanism;
+use serde_json::{Value, json};
+use squall_checker::check::evidence::OPENING_FIELD;
+use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
+use squall_nemeses::{Fault, FaultMechanism, TargetChoice};
 
 use crate::plan::{FaultInjection, RunPlan};
 
@@ -79,6 +85,13 @@ pub enum FaultMilestone {
     Healed,
     /// After the heal, the restarted nodes are ready and the store has acknowledged a new write.
     Recovered,
+    /// Another node has taken over from the fault's target, or the fault has `settled`.
+    Elected,
+    /// The store has `served` after the failover that the fault causes, or Squall no longer expects
+    /// a failover.
+    Settled,
+    /// After the heal, the restarted nodes are ready.
+    Ready,
 }
 
 /// The node that a step of an episode targets.
@@ -94,13 +107,19 @@ pub enum StepTarget {
     Follower,
     /// The node that the fault with this `id` targeted, such as a former leader.
     SameAs(u64),
+    /// The node that now leads what the target of the fault with this `id` led; otherwise a leader.
+    SuccessorOf(u64),
+    /// Like a follower, but never the node that the fault with this `id` targeted.
+    OtherThan(u64),
 }
 
 impl StepTarget {
-    /// Returns the id of the fault whose target is reused, if any.
+    /// Returns the id of the fault to whose target this one refers, if any.
     pub(crate) fn other_fault(self) -> Option<u64> {
         match self {
-            StepTarget::SameAs(id) => Some(id),
+            StepTarget::SameAs(id) | StepTarget::SuccessorOf(id) | StepTarget::OtherThan(id) => {
+                Some(id)
+            }
             StepTarget::Leader | StepTarget::Follower => None,
         }
     }
@@ -112,6 +131,10 @@ impl fmt::Display for StepTarget {
             StepTarget::Leader => formatter.write_str("the leader"),
             StepTarget::Follower => formatter.write_str("a follower"),
             StepTarget::SameAs(id) => write!(formatter, "the node of fault {id}"),
+            StepTarget::SuccessorOf(id) => {
+                write!(formatter, "the successor of the node of fault {id}")
+            }
+            StepTarget::OtherThan(id) => write!(formatter, "a peer of the node of fault {id}"),
         }
     }
 }
@@ -126,6 +149,9 @@ impl fmt::Display for FaultMoment {
             FaultMilestone::Served => write!(formatter, "the store serves despite fault {fault}"),
             FaultMilestone::Healed => write!(formatter, "fault {fault} is healed"),
             FaultMilestone::Recovered => write!(formatter, "the store recovers from fault {fault}"),
+            FaultMilestone::Elected => write!(formatter, "the election after fault {fault}"),
+            FaultMilestone::Settled => write!(formatter, "the store settles under fault {fault}"),
+            FaultMilestone::Ready => write!(formatter, "the nodes of fault {fault} are ready"),
         }
     }
 }
@@ -136,23 +162,44 @@ impl RunPlan {
         self.schedule.iter().any(|injection| injection.episode.is_some())
     }
 
+    /// Returns the history header field with the steps that a run must not miss without a word.
+    pub(in crate::plan) fn opening_header_field(&self) -> Option<(String, Value)> {
+        let mut steps = self.schedule.iter().filter(|it| it.episode.is_some());
+        let own = steps.clone().filter(|it| matches!(it.fault, Fault::Command(_) | Fault::Wipe(_)));
+        let kinds: BTreeSet<&str> = own.map(|it| it.fault.kind()).collect();
+        let n_roles = self.system.roles().len();
+        let shape = PartitionShape::IsolateOne { target: TargetChoice::Leader };
+        let isolation = Fault::Partition(PartitionFault { shape });
+        let isolates_leader =
+            steps.any(|it| it.fault == isolation && (n_roles == 1 || it.cut_from.len() == n_roles));
+        let opening = json!({ "kinds": kinds, "isolates_leader": isolates_leader });
+        self.has_episodes().then(|| (OPENING_FIELD.into(), opening))
+    }
+
     /// Removes the injections that `keep` rejects. A step that referred to a removed one takes over
-    /// its start and its target.
+    /// its start or its end, and its target.
     pub(crate) fn retain_injections(&mut self, keep: impl Fn(&FaultInjection) -> bool) {
         let (kept, removed): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.schedule).into_iter().partition(keep);
         self.schedule = kept;
         let removed: BTreeMap<u64, EpisodeStep> =
             removed.into_iter().filter_map(|it| Some((it.id, it.episode?))).collect();
-        // `after` and `on` refer to lower ids, so every chain ends.
-        for step in self.schedule.iter_mut().filter_map(|injection| injection.episode.as_mut()) {
-            while let Some(gone) = step.after.and_then(|moment| removed.get(&moment.fault)) {
-                step.after = gone.after;
-            }
+        let steps =
+            self.schedule.iter().filter_map(|it| Some((it.id, it.episode.as_ref()?.number)));
+        let numbers: BTreeMap<u64, u32> = steps.collect();
+        for injection in &mut self.schedule {
+            let Some(step) = &mut injection.episode else { continue };
+            step.after = inherit_moment(step.after, &removed, injection.id);
+            step.until = inherit_moment(step.until, &removed, u64::MAX)
+                .filter(|moment| numbers.get(&moment.fault) == Some(&step.number));
+            // `on` refers to lower ids, so the chain ends.
             while let Some(gone) = step.on.and_then(|on| removed.get(&on.other_fault()?)) {
-                step.on = gone.on;
+                step.on = match step.on {
+                    Some(StepTarget::SuccessorOf(_)) => Some(StepTarget::Leader),
+                    Some(StepTarget::OtherThan(_)) => Some(StepTarget::Follower),
+                    _ => gone.on,
+                };
             }
-            step.until.take_if(|moment| removed.contains_key(&moment.fault));
         }
     }
 
@@ -165,6 +212,28 @@ impl RunPlan {
                 .map_err(|error| format!("injection {}: `episode`: {error}", injection.id))
         })
     }
+}
+
+/// Replaces a moment of a `removed` step by the moment at which that step started or ended. The
+/// result refers to a fault below `id_limit`.
+fn inherit_moment(
+    mut moment: Option<FaultMoment>,
+    removed: &BTreeMap<u64, EpisodeStep>,
+    id_limit: u64,
+) -> Option<FaultMoment> {
+    use FaultMilestone::{Healed, Ready, Recovered};
+    // Hand-written ends may form a cycle, whereas `after` always refers to a lower id.
+    let mut n_ends_left = removed.len();
+    while let Some((old, gone)) = moment.and_then(|it| Some((it, removed.get(&it.fault)?))) {
+        let is_end = matches!(old.event, Healed | Ready | Recovered) && n_ends_left > 0;
+        n_ends_left -= usize::from(is_end);
+        let end = gone.until.filter(|until| is_end && until.fault < id_limit);
+        moment = end.or(gone.after).map(|new| FaultMoment {
+            delay_ms: (new.delay_ms + old.delay_ms).min(DELAY_MS_MAX),
+            ..new
+        });
+    }
+    moment
 }
 
 impl EpisodeStep {

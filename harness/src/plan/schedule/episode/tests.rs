@@ -1,14 +1,21 @@
 //! Tests generated episodes: they are valid plans, stay within what a store claims, and vary.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::*;
 use crate::options::plan::plan_from_args;
+
+mod whole_cluster;
 
 const CLAIMS: &str = "survives = [\"power\", \"fsync\", \"clock\"]";
 
 /// Returns the plans of the first seeds for a cluster file with the extra lines `fields`.
 fn plans(fields: &str, options: &str) -> Vec<RunPlan> {
+    plans_of_seeds(0..12, fields, options)
+}
+
+fn plans_of_seeds(seeds: Range<u64>, fields: &str, options: &str) -> Vec<RunPlan> {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("store.toml");
     let text = format!("port = 1\nrun = \"sleep 1\"\nclient = \"cat\"\n{fields}");
@@ -20,7 +27,7 @@ fn plans(fields: &str, options: &str) -> Vec<RunPlan> {
         plan.validate().unwrap_or_else(|error| panic!("{args:?}: {error}"));
         plan
     };
-    (0..12).map(plan).collect()
+    seeds.map(plan).collect()
 }
 
 fn kinds(plans: &[RunPlan]) -> BTreeSet<&str> {
@@ -55,11 +62,16 @@ fn without_a_claim_a_kill_waits_until_the_last_victim_has_recovered() {
     for plan in plans("leader = \"true\"", "") {
         let kills: Vec<_> = plan.schedule.iter().filter(|it| it.fault.kind() == "kill").collect();
         for pair in kills.windows(2) {
-            let (earlier, later) = (step(pair[0]), step(pair[1]));
-            let waits = later.after.is_some_and(|moment| {
-                (moment.fault, moment.event) == (pair[0].id, FaultMilestone::Recovered)
-            });
-            assert!(waits || later.number > earlier.number + 1, "seed {}: {pair:?}", plan.seed);
+            let waits = |it: &FaultInjection| {
+                step(it).after.is_some_and(|moment| {
+                    (moment.fault, moment.event) == (pair[0].id, FaultMilestone::Recovered)
+                        && moment.delay_ms >= 500
+                })
+            };
+            // Either the kill waits itself, or the first step of a later episode does.
+            let next = plan.schedule.iter().find(|it| step(it).number > step(pair[0]).number);
+            let is_safe = waits(pair[1]) || next.is_some_and(|it| waits(it) && it.id < pair[1].id);
+            assert!(is_safe, "seed {}: {pair:?}", plan.seed);
         }
     }
 }
@@ -69,19 +81,6 @@ fn the_mix_of_faults_varies_between_seeds() {
     let plans = plans(CLAIMS, "");
     let mixes: BTreeSet<_> = plans.chunks(1).map(kinds).collect();
     assert!(mixes.len() >= 4, "{mixes:?}");
-}
-
-#[test]
-fn a_paused_leader_sometimes_resumes_while_it_is_cut_off() {
-    let resumes_in_isolation = |plan: &RunPlan| {
-        plan.schedule.iter().zip(&plan.schedule[1..]).any(|(pause, cut)| {
-            let resumed = step(cut).until.map(|it| (it.fault, it.event));
-            (pause.fault.kind(), cut.fault.kind()) == ("pause", "partition")
-                && step(cut).on == Some(StepTarget::SameAs(pause.id))
-                && resumed == Some((pause.id, FaultMilestone::Healed))
-        })
-    };
-    assert!(plans("leader = \"true\"", "").iter().any(resumes_in_isolation));
 }
 
 #[test]
@@ -107,6 +106,40 @@ fn removing_steps_leaves_a_valid_plan() {
     for (mut plan, modulus) in plans(CLAIMS, "").into_iter().zip([2, 3, 5].into_iter().cycle()) {
         plan.retain_injections(|injection| injection.id % modulus != 0);
         assert_eq!(plan.validate_episodes(), Ok(()));
+    }
+}
+
+#[test]
+fn a_step_inherits_the_end_of_a_removed_step() {
+    let mut plan = plans("leader = \"true\"", "").remove(0);
+    let moment = |fault, event, delay_ms| Some(FaultMoment { fault, event, delay_ms });
+    plan.schedule.truncate(3);
+    let steps = [
+        (None, moment(1, FaultMilestone::Healed, 7)),
+        (moment(0, FaultMilestone::Injected, 1), moment(0, FaultMilestone::Settled, 30)),
+        (moment(1, FaultMilestone::Recovered, 5), None),
+    ];
+    for (injection, (after, until)) in plan.schedule.iter_mut().zip(steps) {
+        injection.episode = Some(EpisodeStep { after, until, ..EpisodeStep::default() });
+    }
+    plan.retain_injections(|injection| injection.id != 1);
+    assert_eq!(step(&plan.schedule[0]).until, moment(0, FaultMilestone::Settled, 37));
+    assert_eq!(step(&plan.schedule[1]).after, moment(0, FaultMilestone::Settled, 35));
+}
+
+#[test]
+fn a_wipe_needs_its_own_claim_and_gets_an_episode_to_itself() {
+    for options in ["", "--faults all --time 5m", "--faults swarm --time 5m"] {
+        assert!(!kinds(&plans("survives = [\"disk\"]", options)).contains("wipe"), "{options}");
+    }
+    assert!(!kinds(&plans("survives = [\"wipe\"]", "--nodes 1")).contains("wipe"));
+    for plan in plans("survives = [\"wipe\"]", "") {
+        let mut wipes = plan.schedule.iter().filter(|it| it.fault.kind() == "wipe").peekable();
+        assert!(wipes.peek().is_some() && plan.faults_outside_fault_model().is_empty());
+        for wipe in wipes {
+            let beside = plan.schedule.iter().filter(|it| step(it).number == step(wipe).number);
+            assert_eq!(beside.count(), 1, "seed {}", plan.seed);
+        }
     }
 }
 

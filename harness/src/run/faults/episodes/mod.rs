@@ -6,11 +6,12 @@
 //! gets fewer faults. Only the wait for a restarted node to become ready lasts as long as it takes,
 //! because killing another node before that could exceed what the store claims to survive.
 
+mod failover;
 pub(super) mod progress;
 mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -19,13 +20,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{Instrument, info_span};
 
+use self::failover::FailoverLessons;
 use self::targets::{StepVictim, point_at};
 use super::engine::{FaultEngine, FaultWindow};
 use super::groups::leaders_by_group;
 use super::inject::InjectionOutcome;
 use super::stages::to_json;
-use crate::plan::schedule::episode::FaultMilestone::{Healed, Injected, Recovered, Served};
-use crate::plan::schedule::episode::generate::StorePace;
+use crate::plan::schedule::episode::FaultMilestone::{
+    Elected, Healed, Injected, Ready, Recovered, Served, Settled,
+};
+use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::schedule::episode::{EPISODE_STEP_EVENT, EpisodeStep, StepTarget};
 use crate::plan::{FaultInjection, RunPlan};
 
@@ -47,6 +51,9 @@ pub(super) struct EpisodeRunner {
     /// The pace of each role. `None` stands for the whole cluster.
     paces: BTreeMap<Option<String>, StorePace>,
     window: FaultWindow,
+    lessons: Mutex<FailoverLessons>,
+    /// The steps for whose election another step waits.
+    awaited_elections: BTreeSet<u64>,
 }
 
 impl EpisodeRunner {
@@ -54,7 +61,12 @@ impl EpisodeRunner {
         let roles = engine.cluster.roles().iter();
         let paces = roles.map(|role| (Some(role.name.clone()), StorePace::for_role(plan, role)));
         let paces = paces.chain([(None, StorePace::from_plan(plan))]).collect();
-        Arc::new(EpisodeRunner { engine: Arc::clone(engine), paces, window })
+        let steps = plan.schedule.iter().filter_map(|injection| injection.episode.as_ref());
+        let moments = steps.flat_map(|step| step.after.into_iter().chain(step.until));
+        let awaited_elections =
+            moments.filter(|it| it.event == Elected).map(|it| it.fault).collect();
+        let (engine, lessons) = (Arc::clone(engine), Mutex::default());
+        Arc::new(EpisodeRunner { engine, paces, window, lessons, awaited_elections })
     }
 
     /// Returns the time after which the failover that `step` causes is no longer awaited.
@@ -120,15 +132,23 @@ impl EpisodeRunner {
                         progress.reach(id, Served);
                         std::future::pending().await
                     };
+                    let settling = async {
+                        self.wait_until_settled(&planned, victim.as_ref()).await;
+                        [Elected, Settled].into_iter().for_each(|it| progress.reach(id, it));
+                        std::future::pending().await
+                    };
                     tokio::select! {
                         result = fault => result?,
                         () = failover => {}
+                        () = settling => {}
                     }
                 }
             }
         }
         // Steps that wait for this one go ahead even if it was skipped.
-        [Injected, Served, Healed, Recovered].into_iter().for_each(|it| progress.reach(id, it));
+        for milestone in [Injected, Elected, Served, Settled, Healed, Ready, Recovered] {
+            progress.reach(id, milestone);
+        }
         Ok(())
     }
 
@@ -143,7 +163,11 @@ impl EpisodeRunner {
             self.engine.progress.wait_until(moment).await;
         }
         if let Some(other) = step.on.and_then(StepTarget::other_fault) {
-            self.engine.progress.wait_for(other, Injected).await;
+            let is_successor = matches!(step.on, Some(StepTarget::SuccessorOf(_)));
+            self.engine
+                .progress
+                .wait_for(other, if is_successor { Elected } else { Injected })
+                .await;
         }
         match step.on {
             Some(target) => self.find_victim(target, planned).await.map(Some),
@@ -156,10 +180,10 @@ impl EpisodeRunner {
         mut injection: FaultInjection,
         victim: Option<&StepVictim>,
     ) -> Result<()> {
-        if let Some(StepVictim { node, .. }) = victim {
+        if let Some(StepVictim { node, led, .. }) = victim {
             let nodes = injection.nodes_in_scope(self.engine.cluster.roles());
             point_at(&mut injection, node, &nodes);
-            self.engine.progress.record_target(injection.id, Some(node.clone()));
+            self.engine.progress.record_target(injection.id, node, led.clone());
         }
         let event = match &injection.when {
             Some(when) => {
@@ -225,6 +249,7 @@ impl EpisodeRunner {
                 sleep(RESTART_POLL_INTERVAL).await;
             }
         }
+        self.engine.progress.reach(id, Ready);
         let healed_at = step.reached_at(Healed).unwrap_or_else(Instant::now);
         let deadline = Instant::now() + patience;
         while self.engine.activity.has_no_successful_write_since(healed_at)

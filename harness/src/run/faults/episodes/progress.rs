@@ -14,11 +14,13 @@ use crate::plan::schedule::episode::{FaultMilestone, FaultMoment};
 pub(in crate::run::faults) struct StepProgress {
     /// The node that the step chose as its target.
     pub(super) target: Option<String>,
+    /// The groups that only the target led, if that is known.
+    pub(super) led: Option<Vec<String>>,
     /// The nodes that the fault stopped, paused or cut off.
     pub(super) disabled: Vec<String>,
     /// Whether healing the fault may restart nodes.
     pub(super) restarts_nodes: bool,
-    reached: [Option<Instant>; 4],
+    reached: [Option<Instant>; 7],
 }
 
 impl StepProgress {
@@ -47,8 +49,8 @@ impl EpisodeProgress {
         });
     }
 
-    pub(super) fn record_target(&self, id: u64, node: Option<String>) {
-        self.update(id, |step| step.target = node);
+    pub(super) fn record_target(&self, id: u64, node: &str, led: Option<Vec<String>>) {
+        self.update(id, |step| (step.target, step.led) = (Some(node.to_owned()), led));
     }
 
     /// Records that a step's fault has taken effect.
@@ -72,6 +74,22 @@ impl EpisodeProgress {
                 && step.reached_at(FaultMilestone::Healed).is_none()
         };
         self.0.borrow().values().filter(is_active).cloned().collect()
+    }
+
+    /// Returns whether a step other than `id` has kept a node out at some time since `since`.
+    pub(super) fn has_other_outage_since(&self, id: u64, since: Instant) -> bool {
+        self.0.borrow().iter().any(|(other, step)| {
+            let is_over = step.reached_at(FaultMilestone::Ready).is_some_and(|at| at < since);
+            *other != id && !step.disabled.is_empty() && !is_over
+        })
+    }
+
+    /// Returns when a step last took a node out, or brought one back.
+    pub(super) fn latest_outage_change(&self) -> Option<Instant> {
+        use FaultMilestone::{Healed, Injected, Ready};
+        let steps = self.0.borrow();
+        let outages = steps.values().filter(|step| !step.disabled.is_empty());
+        outages.flat_map(|step| [Injected, Healed, Ready].map(|it| step.reached_at(it))).max()?
     }
 
     /// Forgets the steps with ids that `is_needed` rejects, so that a long run stays fast.

@@ -9,9 +9,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::EpisodeRunner;
+use super::progress::StepProgress;
 use crate::plan::FaultInjection;
 use crate::plan::schedule::episode::{FaultMilestone, StepTarget};
-use crate::run::faults::groups::leaders_of_targeted_group;
+use crate::run::faults::groups::{leaders_by_group, leaders_of_targeted_group};
 
 /// Minimum pause between two rounds of leader probes. A slow probe gets a pause of its own length.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -32,6 +33,9 @@ pub(super) struct StepVictim {
     /// The groups that the node leads, in a store with groups or roles. Such a store may acknowledge
     /// writes throughout a failover, which is over only when these groups have new leaders.
     pub(super) groups: Vec<String>,
+    /// The groups that only this node leads, with an empty name if its role has one leader. `None` if
+    /// that is unknown, as when several nodes claim the same leadership.
+    pub(super) led: Option<Vec<String>>,
 }
 
 impl EpisodeRunner {
@@ -47,22 +51,37 @@ impl EpisodeRunner {
         let cluster = &self.engine.cluster;
         let roles = step.roles_in_scope(cluster.roles());
         let can_lead = roles.iter().any(|role| role.has_leader || role.serves_clients);
+        let earlier =
+            target.other_fault().map(|id| self.engine.progress.step(id)).unwrap_or_default();
         let leaders = match target {
             StepTarget::SameAs(other) => {
-                let node = self.engine.progress.step(other).target;
-                let node = node.ok_or_else(|| format!("fault {other} had no target"))?;
-                return Ok(StepVictim { node, is_leader_known: false, groups: Vec::new() });
+                let node = earlier.target.ok_or_else(|| format!("fault {other} had no target"))?;
+                // A node that is out cannot say what it led.
+                let led = match self.unaffected_nodes(step).contains(&node) {
+                    true => self.sole_leaderships(step, &node).await,
+                    false => earlier.led,
+                };
+                return Ok(StepVictim { node, is_leader_known: false, groups: Vec::new(), led });
             }
             _ if !can_lead => Vec::new(),
             StepTarget::Leader => self.wait_for_leaders(step).await,
+            StepTarget::SuccessorOf(_) => self.find_successors(step, &earlier).await,
             StepTarget::Follower => {
                 self.find_leaders(step, Instant::now() + self.patience(step)).await
             }
+            // Nodes that stop together must not wait for each other's probes.
+            StepTarget::OtherThan(_) => {
+                let leaders = leaders_by_group(cluster, &self.unaffected_nodes(step)).await;
+                leaders.into_values().flatten().collect()
+            }
         };
         let mut nodes = self.unaffected_nodes(step);
-        if target == StepTarget::Leader && can_lead {
+        if matches!(target, StepTarget::Leader | StepTarget::SuccessorOf(_)) && can_lead {
             nodes.splice(..0, leaders.iter().cloned());
         } else {
+            if let StepTarget::OtherThan(_) = target {
+                nodes.retain(|node| earlier.target.as_ref() != Some(node));
+            }
             let turn = usize::try_from(step.id).unwrap_or(0).checked_rem(nodes.len());
             nodes.rotate_left(turn.unwrap_or(0));
             nodes.sort_by_key(|node| leaders.contains(node));
@@ -72,7 +91,32 @@ impl EpisodeRunner {
             true => cluster.system().led_groups(cluster.member(&node)).await,
             false => Vec::new(),
         };
-        Ok(StepVictim { node, is_leader_known: leaders.len() == 1, groups })
+        let led = self.sole_leaderships(step, &node).await;
+        Ok(StepVictim { node, is_leader_known: leaders.len() == 1, groups, led })
+    }
+
+    /// Returns what [`StepVictim::led`] holds for `node`.
+    async fn sole_leaderships(&self, step: &FaultInjection, node: &String) -> Option<Vec<String>> {
+        let cluster = &self.engine.cluster;
+        cluster.role_of(node).filter(|role| role.has_leader)?;
+        let leaders = leaders_by_group(cluster, &self.unaffected_nodes(step)).await;
+        let own = leaders.into_iter().filter(|(_, nodes)| nodes.contains(node));
+        own.map(|(group, nodes)| (nodes.len() == 1).then_some(group)).collect()
+    }
+
+    /// Returns the nodes that lead what the target of the step `earlier` led, or else any leaders.
+    async fn find_successors(&self, step: &FaultInjection, earlier: &StepProgress) -> Vec<String> {
+        let mut leaders =
+            leaders_by_group(&self.engine.cluster, &self.unaffected_nodes(step)).await;
+        let mut named = earlier.led.iter().flatten().filter(|group| !group.is_empty());
+        match named.find_map(|group| leaders.remove(group)) {
+            Some(successors) => successors,
+            // Its failover has had all the time that it gets.
+            None if earlier.reached_at(FaultMilestone::Healed).is_none() => {
+                self.find_leaders(step, Instant::now() + self.patience(step)).await
+            }
+            None => self.wait_for_leaders(step).await,
+        }
     }
 
     /// Returns the running members in the scope of `step` that no step has stopped or cut off.
@@ -121,7 +165,11 @@ impl EpisodeRunner {
         leaders
     }
 
-    async fn probe_leaders(&self, nodes: Vec<String>, mut deadline: Instant) -> Vec<String> {
+    pub(super) async fn probe_leaders(
+        &self,
+        nodes: Vec<String>,
+        mut deadline: Instant,
+    ) -> Vec<String> {
         let (began, mut probes) = (Instant::now(), JoinSet::new());
         for node in nodes {
             let cluster = Arc::clone(&self.engine.cluster);

@@ -1,0 +1,138 @@
+//! The first episodes of a run, which hold the steps that it must not miss.
+//!
+//! The number of episodes that fit into a run is not known in advance. A run therefore begins with
+//! the pairs that the user asked for, each custom fault, and one outage for each role and program.
+
+use rand::RngExt;
+use squall_nemeses::FaultMechanism;
+
+use super::super::FaultMilestone::{Healed, Injected, Settled};
+use super::super::StepTarget;
+use super::super::builder::StepScope;
+use super::super::classes::StepAction::{Crash, Isolate, Pause, Solo, StopProgram};
+use super::{EpisodeWalk, SymbolicNode};
+use crate::plan::fault_info;
+use crate::plan::schedule::aim::FaultAim;
+
+impl EpisodeWalk<'_> {
+    pub(super) fn open_run(&mut self) {
+        let recipe = self.recipe;
+        for pair in &recipe.pairs {
+            if self.has_room() {
+                self.add_overlap(pair);
+            }
+        }
+        // A command that fails on a healthy cluster is the user's to fix, so these come first.
+        let is_custom = |kind: &&String| {
+            fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Commands)
+        };
+        let custom: Vec<&String> = recipe.kinds.iter().filter(is_custom).collect();
+        let share_ms = self.steps.fault_phase_ms() / 3 / custom.len().max(1) as u64;
+        for kind in &custom {
+            let for_ms = if self.action_of(kind) == Solo { share_ms } else { 1 };
+            self.add_solo_episode(kind, Some(0), for_ms);
+        }
+        (0..self.aims.len()).for_each(|aim| self.add_first_outage(aim));
+        if self.mix.allows("wipe") && custom.iter().all(|kind| *kind != "wipe") {
+            self.add_solo_episode("wipe", None, 200);
+        }
+    }
+
+    /// Adds an episode with one fault, which lasts as long as a slow failover or `for_ms_max`. Without
+    /// an `aim`, it draws a role.
+    pub(super) fn add_solo_episode(&mut self, kind: &str, aim: Option<usize>, for_ms_max: u64) {
+        let can_hit = |aim: &FaultAim| fault_info(kind).is_ok_and(|it| aim.check_kind(it).is_ok());
+        let aim = aim.or_else(|| self.draw_aim(|aim| aim.program.is_none() && can_hit(aim)));
+        let Some(aim) = aim.filter(|_| self.has_room()) else { return };
+        let (after, scope) = (self.next_moment(false), self.leader_or_follower(aim, 50));
+        self.steps.aim_at(&self.aims[aim]);
+        let step = self.steps.add(kind, scope, after);
+        let for_ms = self.steps.pace.patience_ms.min(for_ms_max);
+        self.steps.end_after(&step, for_ms..=for_ms);
+        self.cursor = Some((step, Healed));
+        self.finish_episode();
+    }
+
+    /// Takes out one node of a role, or one program. A leader is cut off from all roles, because it
+    /// can then still acknowledge writes that its successor lacks, and needs no time to restart.
+    fn add_first_outage(&mut self, aim: usize) {
+        let target = &self.aims[aim];
+        let (is_program, role) = (target.program.is_some(), &target.role);
+        let can_fail_over = role.nodes.len() > 1 && (role.has_leader || role.serves_clients);
+        let isolates = !is_program && (can_fail_over || role.has_leader);
+        let is_brief = !can_fail_over && !role.has_leader;
+        let mut kinds = vec!["kill", "pause", "partition"];
+        kinds.retain(|kind| self.mix.allows(kind) && !(is_program && *kind == "partition"));
+        let kind = match kinds.last() {
+            _ if !self.has_room() => return,
+            Some(&"partition") if isolates => "partition",
+            Some(_) => kinds[self.steps.rng.random_range(0..kinds.len())],
+            None => return,
+        };
+        let action = if is_program { StopProgram } else { self.action_of(kind) };
+        let scope = StepScope::One(StepTarget::Leader);
+        self.add_outage((kind, action), (aim, scope), is_brief);
+        // This failover is never cut short, so that even a run of a slow store has one.
+        if let Some(fault) = self.outages.first_mut().filter(|_| can_fail_over) {
+            (fault.is_awaited, self.cursor) = (true, Some((fault.step.clone(), Settled)));
+        }
+        self.walk(0);
+    }
+
+    /// Adds an episode in which the two kinds overlap.
+    fn add_overlap(&mut self, pair: &[String; 2]) {
+        // An outage would hide a later degradation, and a membership change needs a quorum.
+        let mut pair = pair.each_ref().map(|kind| (kind.as_str(), self.action_of(kind)));
+        pair.rotate_left(usize::from(self.chance(50)));
+        pair.sort_by_key(|(kind, action)| {
+            (*kind == "transfer", *action != Solo, action.is_outage())
+        });
+        let [(first_kind, first_action), (kind, action)] = pair;
+        let aim = self.draw_role();
+        let needs_leader = kind == "transfer" || first_action == Solo;
+        let first_scope = self.leader_or_follower(aim, if needs_leader { 0 } else { 60 });
+        let after = self.next_moment(false);
+        self.steps.aim_at(&self.aims[aim]);
+        let first = self.steps.add(first_kind, first_scope, after);
+        if self.recipe.repeatable.iter().any(|it| it == first_kind) {
+            self.steps.make_repeating(&first);
+        }
+        let is_alone = self.aims[aim].role.nodes.len() == 1;
+        let can_share = match first_action {
+            Solo | Crash => false,
+            Pause | Isolate => action == Crash,
+            _ => first_action != action,
+        };
+        let target = match first_scope {
+            _ if kind == "transfer" => StepTarget::Follower,
+            _ if first.has_target && (is_alone || (can_share && self.chance(60))) => {
+                StepTarget::SameAs(first.first_id())
+            }
+            StepScope::One(StepTarget::Leader) if first.has_target => StepTarget::Follower,
+            _ => StepTarget::Leader,
+        };
+        let after = self.steps.moment(&first, Injected, 30..=200);
+        let second = self.steps.add(kind, StepScope::One(target), Some(after));
+        let until = self.steps.moment(&second, Injected, 100..=350);
+        self.steps.end_at(&first, until);
+        // Naming two crashes asks for concurrent kills, but later ones wait for both.
+        let crash =
+            [(&second, action), (&first, first_action)].into_iter().find(|it| it.1 == Crash);
+        if let Some((step, _)) = crash.filter(|_| !self.recipe.concurrent_kills) {
+            self.last_crash = Some(step.clone());
+        }
+        let was_leader = match target {
+            StepTarget::SameAs(_) => first_scope == StepScope::One(StepTarget::Leader),
+            _ => target == StepTarget::Leader,
+        };
+        let node = SymbolicNode { aim, fault: second.first_id(), was_leader };
+        if action.is_outage() {
+            self.keep_active(second, action, node);
+            return self.walk(0);
+        }
+        // Neither fault is an outage, so one usually follows.
+        self.steps.end_after(&second, 400..=700);
+        self.cursor = Some((second, Injected));
+        self.walk(1);
+    }
+}

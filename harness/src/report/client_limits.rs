@@ -1,0 +1,46 @@
+//! Finds signs that the clients, and not the store, limited what a run tested.
+
+use squall_checker::check::timeline::{InjectionRecord, Timeline};
+use squall_checker::history::History;
+
+use super::formatting::{format_count, plural};
+use crate::parse::duration::format_time_ms;
+use crate::plan::PLAN_FIELD;
+use crate::systems::cluster_file::CLIENT_SHORTAGE_EVENT;
+
+/// Timeouts without a fault get a hint from this number, if they are also one operation in 100.
+const TIMEOUTS_MIN: u64 = 5;
+
+/// Returns hints on operations that timed out without a fault, and on clients without a process.
+pub(super) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<String> {
+    let n_waits = history.harness_events(CLIENT_SHORTAGE_EVENT).count() as u64;
+    let shortage = (n_waits > 0).then(|| {
+        format!(
+            "clients waited {} for a new process of the client program, and sent nothing \
+             meanwhile; make the program start faster, and respond with `\"keep\": true` so that \
+             it is not replaced after an unknown outcome",
+            plural(n_waits, "time")
+        )
+    });
+    timeout_hint(history, timeline).into_iter().chain(shortage).collect()
+}
+
+fn timeout_hint(history: &History, timeline: &Timeline) -> Option<String> {
+    let plan = history.header.as_ref()?.extra.get(PLAN_FIELD)?;
+    let timeout_ms = plan["timing"]["operation_timeout_ms"].as_u64()?;
+    let first_fault_ns = timeline.injected().filter_map(InjectionRecord::began_ns).min();
+    // An operation that had used up half of its time before the first fault was slow without it.
+    let until_ns =
+        first_fault_ns.map_or(u64::MAX, |ns| ns.saturating_sub(timeout_ms.saturating_mul(500_000)));
+    let calm = history.operations.iter().filter(|operation| operation.invoked_ns < until_ns);
+    let n_calm = calm.clone().count() as u64;
+    let n_timeouts = calm.filter(|it| history.error_kind(it) == Some("timeout")).count() as u64;
+    (n_timeouts >= TIMEOUTS_MIN && n_timeouts * 100 >= n_calm).then(|| {
+        format!(
+            "{} of {} timed out without a fault; if the store is slow, use `--operation-timeout {}`",
+            format_count(n_timeouts),
+            plural(n_calm, "operation"),
+            format_time_ms(timeout_ms.saturating_mul(5))
+        )
+    })
+}
