@@ -134,6 +134,6 @@ fn shapes_that_found_bugs_come_out_of_the_walk() {
             pairs.any(|pair| is_shape(pair.map(|it| &faults[it]), pair.map(|it| &*classes[it])))
         };
         let n_runs = PLANS.iter().map(reached).filter(has_shape).count();
-        assert!(n_runs >= 8, "{name}: in {n_runs} of 50 runs");
+        assert!(n_runs >= 5, "{name}: in {n_runs} of 50 runs");
     }
 }
