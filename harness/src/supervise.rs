@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
@@ -106,17 +107,15 @@ impl SignalReceiver {
 /// Spawns a child with an empty signal mask. The mask is inherited, and a program with SIGTERM
 /// blocked could not shut down cleanly.
 ///
-/// The caller's own mask is empty during the spawn, so a signal at that moment has its default
-/// action.
+/// Only the child's mask changes, so a signal that the caller has not read yet stays pending.
 ///
 /// # Errors
 /// The same as for [`Command::spawn`].
+#[allow(unsafe_code, reason = "the standard library has no other way to set a child's signal mask")]
 pub fn spawn_unblocked(command: &mut Command) -> io::Result<Child> {
-    let mask = SigSet::thread_get_mask()?;
-    SigSet::empty().thread_set_mask()?;
-    let child = command.spawn();
-    mask.thread_set_mask()?;
-    child
+    // SAFETY: `sigemptyset` and `pthread_sigmask` are async-signal-safe, and nothing is allocated.
+    unsafe { command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?)) };
+    command.spawn()
 }
 
 /// Returns whether this process ignores `signal` (`SigIgn` in proc(5)).
@@ -132,3 +131,18 @@ fn is_ignored(signal: Signal) -> bool {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{ChildExit as Ended, SignalReceiver as Signals};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pending_signal_survives_the_start_of_a_child() {
+        let signals = SignalReceiver::install().unwrap();
+        nix::sys::signal::raise(Signal::SIGTERM).unwrap();
+        let mut command = Command::new("grep");
+        command.args(["-q", "^SigBlk:.0*$", "/proc/self/status"]);
+        assert!(spawn_unblocked(&mut command).unwrap().wait().unwrap().success());
+        assert_eq!(signals.drain_termination_signals().unwrap(), 1);
+    }
+}
