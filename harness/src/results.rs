@@ -43,6 +43,7 @@ mod arguments;
 pub(crate) mod coverage;
 mod error;
 mod external;
+pub(crate) mod fault_family;
 pub(crate) mod group;
 pub(crate) mod identity;
 mod input;

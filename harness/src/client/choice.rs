@@ -13,6 +13,12 @@ const CLIENTS_PER_PINNED: u32 = 5;
 /// Error kinds that are normal responses from a healthy store.
 pub(crate) const EXPECTED_ERRORS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
 
+/// Returns whether the client with this index keeps its node even after an error.
+pub(crate) fn stays_on_its_node(bind: NodeBinding, client_index: u32) -> bool {
+    bind == NodeBinding::Node
+        || (bind == NodeBinding::Follow && client_index % CLIENTS_PER_PINNED == 2)
+}
+
 /// Tracks a client's current node, and whether its last attempt calls for switching to another.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeSelector {
@@ -43,9 +49,8 @@ pub(crate) enum NextNode {
 impl NodeSelector {
     /// Creates the selector of a client, which starts on node `client_index % n_members`.
     pub(crate) fn new(bind: NodeBinding, client_index: u32, n_members: usize) -> NodeSelector {
-        let stays = bind == NodeBinding::Follow && client_index % CLIENTS_PER_PINNED == 2;
         NodeSelector {
-            bind: if stays { NodeBinding::Node } else { bind },
+            bind: if stays_on_its_node(bind, client_index) { NodeBinding::Node } else { bind },
             stays_on_timeout: bind == NodeBinding::Follow && client_index % 2 == 1,
             n_members,
             current: client_index as usize % n_members,

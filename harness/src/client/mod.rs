@@ -13,7 +13,7 @@ mod session;
 
 pub use self::back_off::BackOff;
 pub use self::bind::NodeBinding;
-pub(crate) use self::choice::{EXPECTED_ERRORS, NextNode, NodeSelector};
+pub(crate) use self::choice::{EXPECTED_ERRORS, NextNode, NodeSelector, stays_on_its_node};
 pub(crate) use self::lifecycle::{AttemptDecision, ClientOperationTracker};
 pub use self::lifecycle::{ClientIndex, ClientStats, fail_indeterminate_read};
 pub(crate) use self::session::StoreSession;

@@ -17,6 +17,14 @@ pub fn format_count(number: u64) -> String {
     text
 }
 
+/// Returns whether the space at byte `at` of `text` separates thousands, as in [`format_count`].
+pub(super) fn is_inside_number(text: &str, at: usize) -> bool {
+    let n_before = text[..at].bytes().rev().take_while(u8::is_ascii_digit).count();
+    let n_after = text[at + 1..].bytes().take_while(u8::is_ascii_digit).count();
+    let is_word = text[..at - n_before].ends_with(|it: char| it.is_alphabetic() || it == '.');
+    (1..=3).contains(&n_before) && n_after == 3 && !is_word
+}
+
 /// Final words of fault kind names that take no plural: two read-only disks are `2 read-only`.
 const NO_PLURAL: &[&str] = &[
     "checksum",
@@ -156,7 +164,8 @@ pub(crate) fn wrap_line(line: &str) -> String {
 }
 
 /// Wraps `text` to the line width ([`COLUMNS`] by default). The first line starts with `prefix` and
-/// the others with `indent`. Text in backticks is never split, so that it can be pasted.
+/// the others with `indent`. Numbers are never split, nor is text in backticks, so that it can be
+/// pasted.
 pub(crate) fn wrap_text(text: &str, prefix: &str, indent: &str) -> String {
     let mut lines = vec![prefix.to_owned()];
     let mut line_width = visible_width(prefix);
@@ -164,9 +173,9 @@ pub(crate) fn wrap_text(text: &str, prefix: &str, indent: &str) -> String {
     let mut rest = text;
     while !rest.is_empty() {
         let mut is_quoted = false;
-        let end = rest.find(|c: char| {
+        let end = rest.char_indices().find_map(|(at, c)| {
             is_quoted ^= c == '`';
-            c == ' ' && !is_quoted
+            (c == ' ' && !is_quoted && !is_inside_number(rest, at)).then_some(at)
         });
         // An unmatched backtick does not start a quotation.
         let end = end.or_else(|| if is_quoted { rest.find(' ') } else { None });
@@ -329,6 +338,7 @@ mod tests {
         assert!(lines.iter().any(|line| line.contains(&command)), "{text}");
         assert_eq!(visible_width("\u{1b}[1mbold\u{1b}[0m text"), 9);
         assert_eq!(wrap_text("", "  ", ""), "  \n");
+        assert!(wrap_text(&format!("{} 8 271", "x".repeat(77)), "", "").ends_with("\n8 271\n"));
         assert_eq!(wrap_text("it`s a word", "", ""), "it`s a word\n");
     }
 

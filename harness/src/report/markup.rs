@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use maud::{Markup, PreEscaped, html};
 use squall_checker::escape::printable;
 
+use super::formatting::is_inside_number;
+
 /// Returns a `<style>` element. `css` is not escaped and must be trusted.
 pub(super) fn style_element(css: &str) -> Markup {
     debug_assert!(!css.contains('<'), "a style sheet of ours holds no markup");
@@ -51,8 +53,8 @@ pub(super) fn backticks_to_code(markup: &Markup) -> Markup {
     for piece in markup.0.split_inclusive('>') {
         let (text, tag) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
         match (verbatim_depth, text_only_depth) {
-            (0, 0) => push_with_quotations(&mut out, text, ("<code>", "</code>")),
-            (0, _) => push_with_quotations(&mut out, text, ("", "")),
+            (0, 0) => push_with_quotations(&mut out, text, ("<code>", "</code>"), join_numbers),
+            (0, _) => push_with_quotations(&mut out, text, ("", ""), str::to_owned),
             _ => out.push_str(text),
         }
         out.push_str(tag);
@@ -70,21 +72,26 @@ pub(super) fn backticks_to_code(markup: &Markup) -> Markup {
 /// Returns `text` without the backticks around its quotations, for attributes and for scripts.
 pub(super) fn strip_backticks(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    push_with_quotations(&mut out, text, ("", ""));
+    push_with_quotations(&mut out, text, ("", ""), str::to_owned);
     out
 }
 
 /// Appends `text`, with `open` and `close` in place of the backticks around each quotation. A
-/// backtick inside a word or a JSON string is data, and stays.
-fn push_with_quotations(out: &mut String, text: &str, (open, close): (&str, &str)) {
+/// backtick inside a word or a JSON string is data, and stays. `prose` converts the other text.
+fn push_with_quotations(
+    out: &mut String,
+    text: &str,
+    (open, close): (&str, &str),
+    prose: fn(&str) -> String,
+) {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('`') {
         let previous = text[..text.len() - after.len() - 1].chars().next_back();
         let begins_word = previous.is_none_or(|it| it.is_whitespace() || "([/=".contains(it));
         // Truncation may have cut off the closing backtick.
         let truncated = || after.find('…').map(|at| after.split_at(at + '…'.len_utf8()));
-        out.push_str(before);
-        rest = match after.split_once('`').or_else(truncated).filter(|_| begins_word) {
+        out.push_str(&prose(before));
+        rest = match split_quotation(after).or_else(truncated).filter(|_| begins_word) {
             Some((quotation, after)) => {
                 out.extend([open, quotation, close]);
                 after
@@ -95,7 +102,41 @@ fn push_with_quotations(out: &mut String, text: &str, (open, close): (&str, &str
             }
         };
     }
-    out.push_str(rest);
+    out.push_str(&prose(rest));
+}
+
+/// Splits the text after an opening backtick at the closing one. In a command, the backticks inside
+/// single quotes are data.
+pub(super) fn split_quotation(text: &str) -> Option<(&str, &str)> {
+    let is_outside_quotes =
+        |at: &usize| text[..*at].replace("\\'", "").matches('\'').count().is_multiple_of(2);
+    let mut ends = text.match_indices('`').map(|(at, _)| at);
+    let end = text.starts_with("squall ").then(|| ends.find(is_outside_quotes)).flatten();
+    end.map(|at| (&text[..at], &text[at + 1..])).or_else(|| text.split_once('`'))
+}
+
+/// Keeps the backticks of `values`, which are a user's text, wherever they appear in `markup`.
+pub(crate) fn keep_backticks<'a>(
+    mut markup: Markup,
+    values: impl IntoIterator<Item = &'a String>,
+) -> Markup {
+    for value in values.into_iter().filter(|value| value.contains('`')) {
+        let shown = html! { (printable(value, usize::MAX)) }.0;
+        markup.0 = markup.0.replace(&shown, &shown.replace('`', "&#96;"));
+    }
+    markup
+}
+
+/// Replaces the spaces inside numbers such as `8 271` with non-breaking ones.
+fn join_numbers(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        match character == ' ' && is_inside_number(text, at) {
+            true => out.push_str("&nbsp;"),
+            false => out.push(character),
+        }
+    }
+    out
 }
 
 /// SVG elements that are written self-closing when they are empty.
@@ -166,6 +207,16 @@ mod tests {
             "<title>use a</title><p>add <code>--runs &lt;5&gt;</code> (<code>x</code>), not it`s \
              &quot;`v`&quot;; see <code>squall repl…</code></p><pre>echo `date`</pre>\
              <svg><text>no fsync</text></svg><p><code>last</code></p>"
+        );
+    }
+
+    #[test]
+    fn a_value_keeps_its_backticks_and_a_number_its_digits() {
+        let page = html! { p { "mode=`a` had 8 271 of 1 000 000 in 3 runs; use `--seed 1 200`" } };
+        assert_eq!(
+            backticks_to_code(&keep_backticks(page, [&"`a`".to_owned()])).0,
+            "<p>mode=&#96;a&#96; had 8&nbsp;271 of 1&nbsp;000&nbsp;000 in 3 runs; use \
+             <code>--seed 1 200</code></p>"
         );
     }
 

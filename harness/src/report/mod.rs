@@ -25,13 +25,15 @@ mod known_bugs;
 pub(crate) mod links;
 mod live_run;
 pub(crate) mod losses;
-mod markup;
+pub(crate) mod markdown;
+pub(crate) mod markup;
 mod objects;
 pub(crate) mod outages;
 pub(crate) mod page;
 mod palette;
 #[doc(hidden)]
 pub mod progress;
+pub(crate) mod refusals;
 pub(crate) mod rerun;
 pub(crate) mod roles;
 pub(crate) mod run_page;

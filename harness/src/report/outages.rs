@@ -17,6 +17,7 @@ use squall_checker::history::parts::SEATS;
 use squall_checker::sorting::LightSort as _;
 
 use super::formatting::{format_count, format_ms_as_seconds, percent};
+use super::refusals::ExpectedRefusals;
 use crate::client::EXPECTED_ERRORS;
 use crate::plan::{FINAL_PHASE, PINNED_CLIENTS_FIELD};
 
@@ -62,6 +63,26 @@ struct OperationTiming {
     can_begin_outage: bool,
 }
 
+/// Decides whether the store answered an operation. A conflict is an answer, but a refusal is not.
+pub(crate) struct AnswerRule<'a> {
+    history: &'a History,
+    locks: HeldLocks,
+}
+
+impl AnswerRule<'_> {
+    pub(crate) fn new(history: &History) -> AnswerRule<'_> {
+        AnswerRule { history, locks: HeldLocks::from_history(history) }
+    }
+
+    pub(crate) fn is_answered(&self, operation: &Operation) -> bool {
+        let is_expected = |kind| EXPECTED_ERRORS.contains(&kind);
+        is_conclusive(operation)
+            || operation.outcome == Outcome::Fail
+                && (self.history.error_kind(operation).is_some_and(is_expected)
+                    || self.locks.is_contended_acquire(self.history, operation))
+    }
+}
+
 impl Outages {
     pub(crate) fn from_history(history: &History, timeline: &Timeline) -> Outages {
         let final_ns = timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX);
@@ -70,16 +91,10 @@ impl Outages {
         // A writer pinned to a follower is always refused, which is not an outage.
         let pinned =
             field(PINNED_CLIENTS_FIELD).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        let (workloads, locks) =
-            (WorkloadTable::from_history(history), HeldLocks::from_history(history));
+        let (workloads, answers) = (WorkloadTable::from_history(history), AnswerRule::new(history));
+        let refusals = ExpectedRefusals::new(history, timeline);
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for operation in history.operations.iter().filter(|it| it.invoked_ns < final_ns) {
-            let is_answered = is_conclusive(operation)
-                || operation.outcome == Outcome::Fail
-                    && (history
-                        .error_kind(operation)
-                        .is_some_and(|kind| EXPECTED_ERRORS.contains(&kind))
-                        || locks.is_contended_acquire(history, operation));
             let kind = if workloads.object_access(operation).is_write() {
                 &mut writes
             } else {
@@ -88,8 +103,9 @@ impl Outages {
             kind.push(OperationTiming {
                 invoked_ns: operation.invoked_ns,
                 ended_ns: operation.returned_ns().unwrap_or(operation.invoked_ns),
-                is_answered,
-                can_begin_outage: !pinned.contains(&(operation.process % n_slots).into()),
+                is_answered: answers.is_answered(operation),
+                can_begin_outage: !pinned.contains(&(operation.process % n_slots).into())
+                    && !refusals.contains(operation),
             });
         }
         Outages {

@@ -20,6 +20,10 @@ const HINT: Style = AnsiColor::Cyan.on_default();
 
 /// Writes `text` to stdout, dropping ANSI styles for `NO_COLOR`, a pipe or a dumb terminal.
 pub fn print(text: &str) {
+    // The test harness captures only the macro.
+    if cfg!(test) {
+        return print!("{text}");
+    }
     let mut out = anstream::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

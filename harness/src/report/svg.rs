@@ -40,6 +40,12 @@ pub(crate) fn text(x: f64, y: f64, anchor: &str, class: &str, text: &str) -> Mar
     html! { text x=(coord(x)) y=(coord(y)) text-anchor=(anchor) class=(class) { (text) } }
 }
 
+/// Draws the title of a vertical axis, centered on `(x, y)`.
+pub(crate) fn vertical_title(x: f64, y: f64, title: &str) -> Markup {
+    let turn = format!("rotate(-90 {} {})", coord(x), coord(y));
+    html! { g transform=(turn) { (text(x, y, "middle", "small", title)) } }
+}
+
 pub(crate) fn path(d: &str, class: &str) -> Markup {
     html! { path d=(d) class=(class) {} }
 }

@@ -14,6 +14,9 @@ use crate::plan::schedule::episode::EPISODES;
 use crate::plan::schedule::{self, ScheduleRecipe};
 use crate::plan::{RunTiming, RunWorkload};
 use crate::results::RunDirectory;
+use crate::results::fault_family::{
+    CLOCK_FAULTS, NODE_CRASHES, PARTITIONS, POWER_FAILURES, families_of,
+};
 use crate::systems::cluster_file::{
     CONCURRENT_KILLS, ClusterFile, ClusterFileDuration, ClusterFileSettings, OptionalOperation,
 };
@@ -172,9 +175,9 @@ fn untested_faults(
         return Vec::new();
     }
     let effective = || faults.iter().filter(|fault| fault.bit);
-    let is_untested = |kinds: &[&str]| {
-        !effective().any(|fault| kinds.contains(&&*fault.kind))
-            && !file.disclaims.iter().any(|kind| kind == kinds[0])
+    let is_untested = |family: &str, kind: &str| {
+        !effective().any(|fault| families_of(&fault.kind).contains(&family))
+            && !file.disclaims.iter().any(|disclaimed| disclaimed == kind)
     };
     let stops_majority = |fault: &FaultStats| {
         let down = fault.resolved.as_ref().and_then(|it| it.pointer("/resolved/state/down"));
@@ -185,13 +188,14 @@ fn untested_faults(
         && !file.claims_to_survive(CONCURRENT_KILLS)
         && !file.disclaims.iter().any(|kind| kind == "kill");
     // Clock faults are implemented for x86-64 only.
-    let lacks_clock_faults =
-        cfg!(target_arch = "x86_64") && is_untested(&["clock"]) && !file.claims_to_survive("clock");
+    let lacks_clock_faults = cfg!(target_arch = "x86_64")
+        && is_untested(CLOCK_FAULTS, "clock")
+        && !file.claims_to_survive("clock");
     let all = [
-        ("partitions", "partition", settings.nodes > 1 && is_untested(&["partition"])),
-        ("node crashes", "kill", is_untested(&["kill", "restart-storm", "power", "torn"])),
-        ("power failures", "power", is_untested(&["power", "torn"])),
-        ("clock faults", "clock", lacks_clock_faults),
+        (PARTITIONS, "partition", settings.nodes > 1 && is_untested(PARTITIONS, "partition")),
+        (NODE_CRASHES, "kill", is_untested(NODE_CRASHES, "kill")),
+        (POWER_FAILURES, "power", is_untested(POWER_FAILURES, "power")),
+        (CLOCK_FAULTS, "clock", lacks_clock_faults),
         ("concurrent kills", CONCURRENT_KILLS, lacks_concurrent_kills),
     ];
     all.into_iter().filter(|(.., is_missing)| *is_missing).map(|it| (it.0, it.1)).collect()

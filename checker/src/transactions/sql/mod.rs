@@ -70,7 +70,7 @@ pub(crate) struct SqlCheckOptions<'a> {
 }
 
 /// How many groups of an SQL history satisfy one isolation level.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct SqlLevelTally {
     /// The short name of the level.

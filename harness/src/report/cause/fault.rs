@@ -50,7 +50,9 @@ impl ViolationSite<'_> {
         let Some((chosen, others)) = begun.split_first() else {
             return Some("no fault had been injected yet".into());
         };
-        let when = match chosen.healed_ns.filter(|healed_ns| *healed_ns <= to_ns) {
+        // As everywhere in a report, a fault is active until its heal is requested.
+        let when = match chosen.heal_asked_ns.or(chosen.healed_ns).filter(|end_ns| *end_ns < to_ns)
+        {
             _ if start_ns(chosen) > to_ns => "which was being injected".to_owned(),
             Some(end_ns) => format!("from {} to {}", seconds(start_ns(chosen)), seconds(end_ns)),
             None => format!("active since {}", seconds(start_ns(chosen))),

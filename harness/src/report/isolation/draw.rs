@@ -5,9 +5,9 @@ use maud::html;
 use squall_checker::history::operation::Outcome;
 use squall_checker::transactions::{IsolationViolation, WitnessTransaction};
 
-use crate::report::formatting::escape_text;
+use crate::report::formatting::{escape_text, plural, truncate_chars};
 use crate::report::svg::{CHAR_PX, SMALL_CHAR_PX, SvgDrawing, coord, path, rounded_rect, text};
-use crate::report::witness::short_text::{truncate_long, width_in_columns};
+use crate::report::witness::short_text::width_in_columns;
 
 /// Height of a transaction's box; `ROW_PX` is the distance between rows.
 const BOX_PX: f64 = 26.0;
@@ -22,15 +22,34 @@ const MARGIN_PX: f64 = 12.0;
 /// Horizontal bulge of an arrow per row that it spans.
 const BULGE_PX: f64 = 26.0;
 
-/// Returns the lines of a transaction: one for each SQL statement, or else a single short one.
+/// Width at which the operations of a transaction wrap, and the most lines that they get.
+const LINE_CHARS: usize = 100;
+const LINES_MAX: usize = 40;
+
+/// Returns the lines of a transaction: one for each SQL statement, or else its wrapped operations.
 pub(super) fn text_lines(
     violation: &IsolationViolation,
     shown: &WitnessTransaction,
 ) -> Vec<String> {
-    match violation.is_sql() {
-        true => shown.text.lines().map(escape_text).collect(),
-        false => vec![truncate_long(&shown.text)],
+    if violation.is_sql() {
+        return shown.text.lines().map(escape_text).collect();
     }
+    let mut lines = vec![String::new()];
+    for part in escape_text(&shown.text).split_inclusive(", ") {
+        let part = truncate_chars(part, LINE_CHARS);
+        match lines.last_mut() {
+            Some(last) if last.chars().count() + part.chars().count() <= LINE_CHARS => {
+                *last += &part
+            }
+            _ => lines.push(part),
+        }
+    }
+    if lines.len() > LINES_MAX {
+        let n_omitted = lines.len() - LINES_MAX;
+        let note = format!("… {} …", plural(n_omitted as u64, "line"));
+        lines.splice(LINES_MAX / 2..LINES_MAX / 2 + n_omitted, [note]);
+    }
+    lines
 }
 
 /// Draws the dependency diagram. `name` is its accessible name, for screen readers.
@@ -80,13 +99,9 @@ pub(super) fn draw_violation(violation: &IsolationViolation, name: String) -> Sv
             };
             (rounded_rect([left, top(row), width, BOX_PX + extra(row)], 4.0, class))
             @let baseline = |line: usize| top(row) + BOX_PX / 2.0 + 4.0 + LINE_PX * line as f64;
-            @if violation.is_sql() {
-                (text(left + 10.0, baseline(0), "start", "label", &format!("T{}", row + 1)))
-                @for (index, line) in lines.iter().enumerate() {
-                    (text(left + 10.0 + name_columns * CHAR_PX, baseline(index), "start", "label", line))
-                }
-            } @else {
-                (text(left + 10.0, baseline(0), "start", "label", &format!("T{}  {}", row + 1, lines.concat())))
+            (text(left + 10.0, baseline(0), "start", "label", &format!("T{}", row + 1)))
+            @for (index, line) in lines.iter().enumerate() {
+                (text(left + 10.0 + name_columns * CHAR_PX, baseline(index), "start", "label", line))
             }
         }
         @for numbered in (1..).zip(&violation.arrows) { (arrow(numbered)) }

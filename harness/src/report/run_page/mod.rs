@@ -85,6 +85,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
             (script_element(SCRIPT))
         }
     };
+    let body = super::markup::keep_backticks(body, report.header.iter().map(|it| &it.system));
     let kind = if packed.is_some() { PageKind::Scripted(SCRIPT_HASH) } else { PageKind::Static };
     RenderedReport { html: render_document(&title, kind, &body), json: summary.to_json() }
 }

@@ -7,8 +7,6 @@ use serde_json::Value;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
-use crate::results::unverified::is_unverified;
-
 /// The faults that were injected during a run, whether or not they had an effect.
 pub(super) struct RunFaultLog<'a> {
     all: Vec<&'a InjectionRecord>,
@@ -36,16 +34,6 @@ impl<'a> RunFaultLog<'a> {
         let during_violation = violation_ns
             .map_or_else(Vec::new, |violation_ns| fault_ids_during_or_before(&all, violation_ns));
         RunFaultLog { all, during_violation }
-    }
-
-    /// Counts the faults that took effect, by kind. A custom fault without `check` is marked.
-    pub(super) fn count_confirmed_by_kind(&self) -> BTreeMap<String, u32> {
-        let mut counts = BTreeMap::new();
-        for fault in self.all.iter().filter(|fault| fault.bit == Some(true)) {
-            let caveat = if is_unverified(fault) { " (not verified)" } else { "" };
-            *counts.entry(format!("{}{caveat}", fault.kind)).or_default() += 1;
-        }
-        counts
     }
 
     /// Returns the pairs of different fault kinds that took effect and were active at the same time.

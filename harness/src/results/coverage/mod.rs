@@ -27,6 +27,7 @@ use squall_node::sim::SimTraceLog;
 use self::events::{CoverageEvent, TimedCoverageEvent};
 use self::faults::RunFaultLog;
 use crate::results::RunDirectory;
+use crate::results::unverified::count_effective_faults;
 
 /// What one or more runs exercised: the faults that took effect, and the cluster states that were
 /// reached.
@@ -113,7 +114,7 @@ fn compute_coverage(
     // The sort is stable, so events with equal times stay in node order.
     events.sort_by_key(|timed| timed.at_ns);
     let mut coverage =
-        RunCoverage { faults: faults.count_confirmed_by_kind(), ..RunCoverage::default() };
+        RunCoverage { faults: count_effective_faults(&timeline), ..RunCoverage::default() };
     if events.iter().any(|timed| matches!(timed.event, CoverageEvent::Role { .. })) {
         raft::record_state_coverage(&events, nodes, &faults, &mut coverage);
     } else {

@@ -119,7 +119,16 @@ impl ClusterFileSettings {
 impl ClusterFile {
     /// Returns the files that any command names, for a cluster file in `dir`.
     pub(crate) fn command_files(&self, dir: &Path) -> Vec<PathBuf> {
-        let files = |(_, line): (String, &mut String)| referenced_files(line, dir, |_| None);
+        self.command_files_and_programs(dir, |_| None)
+    }
+
+    /// Like [`ClusterFile::command_files`], with each command's program if `find` locates it.
+    pub(crate) fn command_files_and_programs(
+        &self,
+        dir: &Path,
+        find: fn(&str) -> Option<PathBuf>,
+    ) -> Vec<PathBuf> {
+        let files = |(_, line): (String, &mut String)| referenced_files(line, dir, find);
         self.clone().templates_mut().into_iter().flat_map(files).collect()
     }
 }

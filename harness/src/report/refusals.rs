@@ -1,0 +1,68 @@
+//! Recognizes the requests that a replica refuses by design. Squall keeps some clients on one node,
+//! so that both sides of a partition get requests. That says nothing about availability.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+use squall_checker::check::evidence::WorkloadTable;
+use squall_checker::check::serving::EVERY_NODE_SERVES;
+use squall_checker::check::timeline::Timeline;
+use squall_checker::history::History;
+use squall_checker::history::mark::REPLICAS_REFUSE;
+use squall_checker::history::operation::{Operation, Outcome};
+use squall_checker::history::parts::SEATS;
+
+use crate::client::stays_on_its_node;
+use crate::codec;
+use crate::plan::{NodeBinding, PINNED_CLIENTS_FIELD, PLAN_FIELD};
+
+/// The refusals that a healthy cluster would have given in one run.
+pub(crate) struct ExpectedRefusals<'a> {
+    history: &'a History,
+    workloads: WorkloadTable<'a>,
+    /// The binding of the clients, or `None` if every node of this store must serve them.
+    bind: Option<NodeBinding>,
+    /// Each node with whether it served a write or a read.
+    served: HashSet<(&'a str, bool)>,
+    has_faults: bool,
+}
+
+impl<'a> ExpectedRefusals<'a> {
+    pub(crate) fn new(history: &'a History, timeline: &Timeline) -> ExpectedRefusals<'a> {
+        let field = |name: &str| history.header.as_ref()?.extra.get(name);
+        let may_refuse = field(REPLICAS_REFUSE).is_some() && field(EVERY_NODE_SERVES).is_none();
+        let bind = field(PLAN_FIELD).filter(|_| may_refuse).and_then(|plan| plan.get("bind"));
+        let workloads = WorkloadTable::from_history(history);
+        let served = history.operations.iter().filter(|it| it.outcome == Outcome::Ok);
+        let served = served
+            .filter_map(|it| Some((history.node(it)?, workloads.object_access(it).is_write())));
+        let (served, has_faults) = (served.collect(), timeline.injected().next().is_some());
+        ExpectedRefusals {
+            history,
+            workloads,
+            bind: bind.and_then(|bind| codec::from_value(bind).ok()),
+            served,
+            has_faults,
+        }
+    }
+
+    /// Returns whether `operation` is such a refusal. Its client must be one that cannot leave its
+    /// node, and only other nodes may have served such requests. If faults move the leader, it is
+    /// enough that the other clients follow the leader. A timeout is never a refusal.
+    pub(crate) fn contains(&self, operation: &Operation) -> bool {
+        let (Some(bind), Some(header)) = (self.bind, &self.history.header) else { return false };
+        let n_slots = header.extra.get(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
+        let client = (operation.process % n_slots) as u32;
+        let pinned = header.extra.get(PINNED_CLIENTS_FIELD).and_then(Value::as_array);
+        let is_write = self.workloads.object_access(operation).is_write();
+        let is_replica = self.history.node(operation).is_some_and(|node| {
+            !self.served.contains(&(node, is_write))
+                && self.served.iter().any(|it| it.1 == is_write)
+        });
+        operation.outcome == Outcome::Fail
+            && self.history.error_kind(operation) != Some("timeout")
+            && (stays_on_its_node(bind, client)
+                || pinned.is_some_and(|it| it.contains(&client.into())))
+            && (is_replica || (self.has_faults && bind == NodeBinding::Follow))
+    }
+}
