@@ -2,15 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::ValueEnum;
+use squall_checker::verdict::Verdict;
 
-use crate::campaign::compare::report;
+use super::job;
+use crate::campaign::compare::report::{self, ComparisonReport};
 use crate::campaign::compare::{
-    self, CompareOptions, ComparedConfiguration, ComparisonResults, Recommendation,
-    RequiredGuarantee, WantedGuarantees,
+    self, CompareOptions, ComparedConfiguration, ComparisonGoal, ComparisonResults, JobJournal,
+    MeasuringRunner, RequiredGuarantee, WantedGuarantees,
 };
-use crate::campaign::expected_duration;
+use crate::campaign::write_reports;
 use crate::exit::{self, usage};
 use crate::options::plan::parse_setting;
 use crate::options::program::ProgramArgs;
@@ -19,7 +21,7 @@ use crate::parse::duration::parse_time_ms;
 use crate::plan::schedule::profiles;
 use crate::report::formatting::plural;
 use crate::report::stdout;
-use crate::seed::random_seed;
+use crate::sandbox::disks;
 use crate::systems::quorum::VersionSchemeOption;
 use crate::systems::{BUILT_IN_HEADING, SystemPlan};
 
@@ -92,7 +94,7 @@ pub(super) struct CompareArgs {
     /// Faults to test each configuration under, as a comma-separated list. Each item is a fault
     /// profile, or fault kinds joined by `+`, and gets its own table row [default: `none,storm`;
     /// for a cluster file with `[settings]`, `survives` or default faults, `none` and the faults of
-    /// `squall run`]
+    /// `squall run`; in both cases also a row with power failures]
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     profiles: Vec<String>,
 
@@ -122,14 +124,15 @@ pub(super) struct CompareArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     time: Option<u64>,
 
-    /// Number of runs of each configuration under each set of faults
-    #[
-        arg(
-            long, visible_alias = "runs", value_name = "NUM", default_value_t = 3,
-            value_parser = clap::value_parser!(u32).range(1..=1_000)
-        )
-    ]
-    repetitions: u32,
+    /// Number of runs of each configuration under each set of faults [default: 3, but for a cluster
+    /// file only 1 once it has lost writes; 1 with power failures]
+    #[arg(long, visible_alias = "runs", value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    repetitions: Option<u32>,
+
+    /// Number of runs to execute in parallel, of those that measure neither latency nor outages
+    /// [default: 2 for each CPU]
+    #[arg(long, value_name = "NUM", conflicts_with = "live", value_parser = clap::value_parser!(u8).range(1..=64))]
+    jobs: Option<u8>,
 
     /// Program under test, as for `squall run`. Repeat the option to run each configuration with
     /// each program: `--program old=PATH --program new=PATH`
@@ -152,7 +155,8 @@ pub(super) struct CompareArgs {
     #[arg(long)]
     keep_runs: bool,
 
-    /// Directory for the HTML report and the tables [default: results/compare-SEED]
+    /// Directory for the HTML report and the tables; an unfinished comparison in this directory is
+    /// resumed if nothing has changed [default: results/compare-SEED]
     #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -177,48 +181,38 @@ fn parse_range(text: &str) -> Result<QuorumSizeRange, String> {
         .ok_or_else(|| "expected a number, or a range such as 1..3".to_owned())
 }
 
-/// Runs the comparison and prints its table. Violations are measurements here and do not affect the
-/// exit code.
+/// Runs or resumes the comparison and prints its tables. Violations are measurements here and do not
+/// affect the exit code.
 pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
-    let seed = args.seed.map_or_else(random_seed, Ok)?;
+    let seed = job::choose_seed(args.seed, args.out.as_deref().filter(|_| !args.live))?;
     stdout::print_note(&format!("seed {seed}"));
     let options = options_from_args(args, seed)?;
-    let (results, choice) = run_and_recommend(&options, args.guarantee.as_deref())?;
-    let predictions: Vec<_> = results.cells.iter().map(compare::compare_with_theory).collect();
-    let calm = match options.calm_time_ms {
-        time_ms if time_ms == options.time_ms => String::new(),
-        time_ms => format!(" ({} s without faults)", time_ms as f64 / 1e3),
+    let mut results = ComparisonResults::new(&options)?;
+    let goal = choose_goal(&options, &results, args.guarantee.as_deref())?;
+    let open = || JobJournal::open(&options.out, seed, options.identity(args.guarantee.as_deref()));
+    let mut runner = MeasuringRunner::new(&options.out, (!args.live).then(open).transpose()?)?;
+    let key_movement = measure_quorum_key_movement(&options.variants);
+    let write = |results: &ComparisonResults, with_theory: bool| {
+        let report = ComparisonReport::new(results, &goal, &options, with_theory, key_movement);
+        (report::render_text(&report), write_reports(&options.out, &report::render_files(&report)))
     };
-    let how = format!(
-        "seed {seed}; each combination of configuration and faults had {} of {} s{calm}, and all \
-         runs were made in random order",
-        plural(args.repetitions.into(), "run"),
-        options.time_ms as f64 / 1e3,
-    );
-    let report = report::ComparisonReport {
-        results: &results,
-        recommendation: &choice,
-        comparisons: &predictions,
-        key_movement: measure_quorum_key_movement(&options.variants),
-        method: &how,
-        out: &options.out,
-    };
-    let text = report::render_text(&report);
-    std::fs::create_dir_all(&options.out)
-        .with_context(|| format!("cannot create {}", options.out.display()))?;
-    for (name, text) in [
-        ("compare.txt", text.clone()),
-        ("compare.csv", report::render_csv(&report)),
-        ("compare.json", report::render_json(&report)),
-        ("compare.html", report::render_html(&report)),
-    ] {
-        let path = options.out.join(name);
-        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-    }
+    let queue = compare::schedule_runs(&options, &results, &goal);
+    let ended = compare::run_comparison(&options, queue, &mut runner, &mut results, |it| {
+        write(it, false).1
+    });
+    let (text, written) = write(&results, true);
     stdout::print(&text);
     super::clean::mention_kept_data(&options.out);
-    stdout::print_note(&format!("report: {}", options.out.join("compare.html").display()));
-    Ok(if results.interrupted { exit::INTERRUPTED } else { exit::VALID })
+    let account = results.account();
+    job::finish(
+        runner,
+        &account,
+        written,
+        (!args.live).then_some(seed),
+        &options.out.join("compare.html"),
+    )?;
+    ended?;
+    Ok(exit::code_for_verdict(account.limit_verdict(Verdict::Valid), account.interrupted))
 }
 
 /// Decides the configurations, the faults and the length of the runs.
@@ -266,6 +260,7 @@ pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<Compare
     let usual_ms = files.iter().filter_map(|file| Some(file.usual.time?.as_ms())).max();
     let time_ms = args.time.or(usual_ms).unwrap_or(DEFAULT_TIME_MS);
     let variants = compare::cross_settings(&configurations, &args.set)?;
+    let n_cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let mut options = CompareOptions {
         variants: combine_variants_with_programs(variants, &args.program)?,
         faults,
@@ -273,8 +268,12 @@ pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<Compare
         client_counts: args.concurrency.clone(),
         time_ms,
         calm_time_ms: time_ms,
+        power_time_ms: Ok(time_ms),
         compares_settings,
-        repetitions: args.repetitions,
+        repetitions: args.repetitions.unwrap_or(DEFAULT_REPETITIONS),
+        has_default_repetitions: args.repetitions.is_none(),
+        // Runs mostly wait, for a fault to end or a node to start.
+        jobs: if args.live { 1 } else { args.jobs.map_or(n_cpus * 2, usize::from) },
         seed,
         out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
         keep_runs: args.keep_runs,
@@ -293,6 +292,15 @@ pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<Compare
     if !compares_settings {
         options.calm_time_ms = options.time_ms;
     }
+    options.power_time_ms = match disks::unavailable_reason() {
+        _ if args.live => Err("Squall cannot cut the power of a running cluster".into()),
+        _ if !has_default_faults => Err("`--faults` or `--profiles` chose other faults".into()),
+        Some(why) => Err(format!("this machine {why}")),
+        // One failure of all nodes shows what is lost, and a default run has time for three faults.
+        None => Ok(args
+            .time
+            .unwrap_or((options.time_ms / 2).max(options.time_ms.min(POWER_TIME_MS_MIN)))),
+    };
     if let Some(faults) = options.faults.last().filter(|_| has_default_faults) {
         for variant in &options.variants {
             let planner = options.run_options(variant, faults, 0).planner()?;
@@ -303,33 +311,24 @@ pub(super) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<Compare
                 .as_ref()
                 .map(|_| "all configurations get the same faults; `--faults` chooses them");
             let why = why.filter(|_| planner.usual.test.named_faults().is_none());
-            let plans = planner.first_plans(seed, args.repetitions);
+            let plans = planner.first_plans(seed, options.repetitions);
             planner.describe_untested_claims(&plans, why).inspect(|it| stdout::print_note_once(it));
         }
     }
     Ok(options)
 }
 
-/// Executes the runs, once `guarantee` is known to apply to them, and picks a configuration.
-fn run_and_recommend(
+/// Returns what a recommended configuration must provide, given the value of `--guarantee`.
+fn choose_goal(
     options: &CompareOptions,
+    empty: &ComparisonResults,
     guarantee: Option<&str>,
-) -> Result<(ComparisonResults, Recommendation)> {
-    let empty = ComparisonResults::new(options)?;
-    let survey = compare::isolation_survey(options)?;
-    let run = |empty| -> Result<ComparisonResults> {
-        stdout::print_note(&describe_expected_duration([options].into_iter().chain(&survey)));
-        let mut results = compare::run_comparison(options, empty)?;
-        results.add_isolation(survey.as_ref())?;
-        Ok(results)
-    };
+) -> Result<ComparisonGoal> {
     if options.compares_settings {
         // No weaker value of `promises` rules out stale reads.
         let word = guarantee.map(|word| if word == "fresh-reads" { "linearizable" } else { word });
         let wanted = WantedGuarantees::new(&empty.cells, word).map_err(|why| usage(why, ""))?;
-        let results = run(empty)?;
-        let choice = wanted.recommend(&results.cells);
-        return Ok((results, choice));
+        return Ok(ComparisonGoal::Declared(wanted));
     }
     let parse = |word| {
         RequiredGuarantee::from_str(word, false).map_err(|_| {
@@ -339,29 +338,16 @@ fn run_and_recommend(
             )
         })
     };
-    let required = guarantee.map(parse).transpose()?.unwrap_or_default();
-    let results = run(empty)?;
-    let choice = Recommendation::from_cells(&results.cells, required);
-    Ok((results, choice))
+    Ok(ComparisonGoal::Predicted(guarantee.map(parse).transpose()?.unwrap_or_default()))
 }
 
 /// Default duration of a run.
 const DEFAULT_TIME_MS: u64 = 5_000;
 
-/// Describes the number of runs and their expected total duration.
-fn describe_expected_duration<'a>(parts: impl Iterator<Item = &'a CompareOptions>) -> String {
-    let (mut runs, mut total_ms) = (0, 0);
-    for options in parts {
-        let n_rounds = options.variants.len() as u64 * u64::from(options.repetitions);
-        let round_ms = options.faults.iter().map(|faults| options.run_time_ms(faults)).sum::<u64>()
-            + options.client_counts.len() as u64 * options.calm_time_ms;
-        runs += n_rounds * (options.faults.len() + options.client_counts.len()) as u64;
-        total_ms += n_rounds * round_ms;
-    }
-    let time = expected_duration(runs, total_ms);
-    let runs = plural(runs, "run");
-    format!("{runs}, which will take about {time}; adjust with `--time` and `--repetitions`")
-}
+const DEFAULT_REPETITIONS: u32 = 3;
+
+/// Runs with power failures are shorter than the others only as long as they keep this duration.
+const POWER_TIME_MS_MIN: u64 = 15_000;
 
 /// Returns one configuration for each pair of variant and program under test. The program's name is
 /// added to the label if there are several programs, or if the user gave it as `NAME=PATH`.

@@ -6,6 +6,7 @@ use super::combinations::SettingCombination;
 use super::load::RequestRate;
 use super::measurements::{RunMeasurements, SavedWitnessSummary};
 use super::theory::PredictedGuarantees;
+use crate::options::run_options::RunOptions;
 use crate::plan::schedule::episode::EPISODES;
 use crate::statistics::wilson_interval;
 
@@ -44,6 +45,12 @@ impl MetricRange {
 pub(crate) struct ComparisonCell {
     pub(crate) setting: String,
     pub(crate) faults: String,
+    /// Set in the row of power failures that a comparison adds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) power: Option<PowerClaim>,
+    /// The options of the first run.
+    #[serde(skip)]
+    pub(super) options: RunOptions,
     pub(crate) theory: PredictedGuarantees,
     /// Set in a comparison of the `[settings]` of cluster files.
     #[serde(flatten)]
@@ -57,7 +64,46 @@ pub(crate) struct ComparisonCell {
     pub(crate) trouble: Option<String>,
 }
 
+/// Whether a store claims to survive power failures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum PowerClaim {
+    Claimed,
+    /// What happens in the row is shown, but is no violation.
+    Unclaimed,
+}
+
+/// Splits the table into the rows of each configuration.
+pub(super) fn by_configuration(
+    cells: &[ComparisonCell],
+) -> impl Iterator<Item = &[ComparisonCell]> + Clone {
+    cells.chunk_by(|one, other| one.setting == other.setting)
+}
+
 impl ComparisonCell {
+    /// Returns the name of the row's faults in reports.
+    pub(super) fn faults_label(&self) -> &str {
+        if self.power.is_some() { "power" } else { &self.faults }
+    }
+
+    /// Returns whether the store must keep its guarantee under the faults of this row.
+    pub(super) fn is_claimed(&self) -> bool {
+        self.power != Some(PowerClaim::Unclaimed)
+    }
+
+    pub(super) fn lost_writes(&self) -> u64 {
+        self.sum_over_runs(|run| run.staleness.lost_writes)
+    }
+
+    pub(super) fn n_conclusive_runs(&self) -> u32 {
+        self.count_violating_and_conclusive_runs().1
+    }
+
+    /// Returns the runs whose latencies and outages count.
+    pub(super) fn timed_runs(&self) -> impl Iterator<Item = &RunMeasurements> {
+        self.runs.iter().filter(|run| !run.untimed)
+    }
+
     /// Returns the name for charts. If it is long, it has only the values of the settings.
     pub(super) fn short_name(&self) -> String {
         const CHARS_MAX: usize = 28;
@@ -124,11 +170,12 @@ impl ComparisonCell {
         ORDER.into_iter().find(|k| self.runs.iter().any(|run| run.staleness.k == *k))
     }
 
+    /// Returns the range of a metric over the runs that had the machine to themselves.
     pub(crate) fn metric_range(
         &self,
         metric: impl Fn(&RunMeasurements) -> Option<f64>,
     ) -> Option<MetricRange> {
-        MetricRange::from_values(self.runs.iter().filter_map(metric).collect())
+        MetricRange::from_values(self.timed_runs().filter_map(metric).collect())
     }
 
     /// Returns the requested and the median actual rate, if the clients fell well short of the
@@ -172,12 +219,14 @@ pub(crate) mod tests {
                 reads: 1_000,
                 stale_reads: if is_broken { 25 } else { 0 },
                 violations: if is_broken { 26 } else { 0 },
-                k: if is_broken { "2" } else { "1" },
+                k: if is_broken { "2" } else { "1" }.into(),
                 ..StalenessMetrics::default()
             },
             read: tail(p50_ms),
             write: tail(p50_ms * 2.0),
             served: Some(0.97),
+            answered: Some(0.97),
+            effective_faults: [("kill".into(), 1)].into(),
             outage_ms: Some(300.0),
             ..RunMeasurements::default()
         }
@@ -193,6 +242,8 @@ pub(crate) mod tests {
         ComparisonCell {
             setting: setting.into(),
             faults: "storm".into(),
+            power: None,
+            options: RunOptions::default(),
             theory: quorum_prediction(3, quorums, quorums, true),
             runs,
             combination: None,

@@ -1,8 +1,9 @@
 //! Recommends a combination of a cluster file's settings. It must declare the wanted guarantee,
 //! never violate its own, and be valid in a run with a failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::cell::by_configuration;
 use super::combinations::format_guarantees;
 use super::recommendation::read_plus_write_latency;
 use super::{ComparisonCell, MetricRange, Recommendation, RunMeasurements};
@@ -12,6 +13,9 @@ use crate::systems::cluster_file::{NO_GUARANTEE, is_valid_guarantee};
 
 /// The guarantee that a recommended combination must declare, by workload.
 pub(crate) struct WantedGuarantees(BTreeMap<String, String>);
+
+/// The cells of each of several combinations.
+type Combinations<'a> = Vec<&'a [ComparisonCell]>;
 
 impl WantedGuarantees {
     /// Wants `word` for each workload of `cells` to which it applies. The default is the strongest
@@ -42,7 +46,13 @@ impl WantedGuarantees {
         }
     }
 
-    fn are_declared_by(&self, cell: &ComparisonCell) -> bool {
+    /// Lists the distinct guarantees, each in backticks.
+    fn describe(&self) -> String {
+        let words: BTreeSet<String> = self.0.values().map(|word| format!("`{word}`")).collect();
+        Vec::from_iter(words).join(" and ")
+    }
+
+    pub(super) fn are_declared_by(&self, cell: &ComparisonCell) -> bool {
         self.0.iter().all(|(workload, wanted)| {
             let declared = cell.combination.as_ref().and_then(|it| it.promises.get(workload));
             declared.is_some_and(|declared| guarantee_implies(declared, wanted))
@@ -52,11 +62,10 @@ impl WantedGuarantees {
     /// Picks the fastest combination that qualifies. Among equally fast ones, the first wins, as a
     /// file lists its preferred values first.
     pub(crate) fn recommend(&self, cells: &[ComparisonCell]) -> Recommendation {
-        let candidates = match self.qualifying(cells) {
-            Ok(candidates) => candidates,
+        let (candidates, untested) = match self.qualifying(cells) {
+            Ok(split) => split,
             Err(why) => {
-                let reason = format!("no combination can be recommended: {why}");
-                return Recommendation { setting: None, reason, runs: 0 };
+                return Recommendation::none(format!("no combination can be recommended: {why}"));
             }
         };
         let latencies: Vec<MetricRange> = candidates.iter().filter_map(|it| latency(it)).collect();
@@ -68,8 +77,8 @@ impl WantedGuarantees {
         let (best, others) = tied.split_first().expect("nothing is faster than the fastest");
         let runs = count_runs(best, |_, run| run.violated == Some(false));
         let mut reason = format!(
-            "it declares `{}` and was valid in {}, {} of them with {}",
-            format_guarantees(&self.0),
+            "it declares {} and was valid in {}, {} of them with {}",
+            self.describe(),
             plural(runs.into(), "run"),
             count_runs(best, survived_failover),
             match fails_over(&best[0]) {
@@ -78,7 +87,9 @@ impl WantedGuarantees {
             },
         );
         let others: Vec<&str> = others.iter().map(|cells| cells[0].setting.as_str()).collect();
+        let untested: Vec<&str> = untested.iter().map(|cells| cells[0].setting.as_str()).collect();
         reason += &match (candidates.len(), others.join("; ")) {
+            (1, _) if !untested.is_empty() => String::new(),
             (1, _) => ". No other combination qualifies".to_owned(),
             (_, others) if others.is_empty() => ". It is the fastest that qualifies".to_owned(),
             (_, others) => {
@@ -90,41 +101,62 @@ impl WantedGuarantees {
             reason +=
                 &format!(". It also had {}", plural(n_inconclusive.into(), "inconclusive run"));
         }
-        Recommendation { setting: Some(best[0].setting.clone()), reason, runs }
+        let note = format!(
+            "these may also qualify, but had no valid run with a failover: {}",
+            untested.join("; ")
+        );
+        let notes = (!untested.is_empty()).then_some(note).into_iter().collect();
+        Recommendation { setting: Some(best[0].setting.clone()), reason, runs, notes }
     }
 
-    /// Returns the cells of each combination that may be recommended, or why there is none.
+    /// Returns the combinations that may be recommended and those that lack only a failover, or why
+    /// none may be recommended.
     fn qualifying<'a>(
         &self,
         cells: &'a [ComparisonCell],
-    ) -> Result<Vec<&'a [ComparisonCell]>, String> {
+    ) -> Result<(Combinations<'a>, Combinations<'a>), String> {
         if self.0.is_empty() {
             return Err("none declares a guarantee (`promises`)".into());
         }
-        let wanted = format_guarantees(&self.0);
-        let mut left: Vec<_> = cells.chunk_by(|one, other| one.setting == other.setting).collect();
+        let wanted = self.describe();
+        let mut left: Vec<_> = by_configuration(cells).collect();
         left.retain(|cells| cells.iter().all(|cell| self.are_declared_by(cell)));
         if left.is_empty() {
-            return Err(format!("none declares `{wanted}`; choose another `--guarantee`"));
+            return Err(format!("none declares {wanted}; choose another `--guarantee`"));
         }
         left.retain(|cells| count_runs(cells, |_, run| run.violated == Some(true)) == 0);
         if left.is_empty() {
-            return Err(format!("each one that declares `{wanted}` had a violation"));
+            return Err(format!("each one that declares {wanted} had a violation"));
         }
         if cells.iter().flat_map(|cell| &cell.combination).all(|it| it.has_no_faults) {
             return Err("without faults, the runs tested concurrency alone; the table shows what \
                  each combination allows"
                 .into());
         }
-        left.retain(|cells| count_runs(cells, survived_failover) > 0);
+        let (left, untested): (Vec<_>, Vec<_>) =
+            left.into_iter().partition(|cells| count_runs(cells, survived_failover) > 0);
         if left.is_empty() {
+            let mut rows = untested
+                .iter()
+                .copied()
+                .flatten()
+                .filter(|it| it.power.is_none() && it.faults != "none");
+            let advice = match rows.clone().next() {
+                None => "Add faults with `--faults`",
+                Some(_) if rows.clone().all(|it| it.n_conclusive_runs() == 0) => {
+                    "Their runs with faults were inconclusive"
+                }
+                Some(_) if rows.any(fails_over) => {
+                    "Check `leader` and `takes_over` in the cluster file, and use the default `--time` and `--profiles`"
+                }
+                Some(_) => "Use faults that kill, pause or cut off a node",
+            };
             return Err(format!(
-                "those that declare `{wanted}` and had no violation had no valid run with a \
-                 failover. Check `leader` and `takes_over` in the cluster file, and use the \
-                 default `--time` and `--profiles`"
+                "those that declare {wanted} and had no violation had no valid run with a \
+                 failover. {advice}"
             ));
         }
-        Ok(left)
+        Ok((left, untested))
     }
 }
 
@@ -135,11 +167,12 @@ fn fails_over(cell: &ComparisonCell) -> bool {
 /// Returns whether the leader changed in `run`, or else, in a store without leaders, whether a
 /// fault took a node away.
 pub(super) fn had_failover(cell: &ComparisonCell, run: &RunMeasurements) -> bool {
-    if fails_over(cell) { run.leader_changes > Some(0) } else { run.lost_a_node }
+    if fails_over(cell) { run.leader_changes > Some(0) } else { run.details.lost_a_node }
 }
 
 fn survived_failover(cell: &ComparisonCell, run: &RunMeasurements) -> bool {
-    run.violated == Some(false) && had_failover(cell, run)
+    // If all nodes lose power, none takes over from another.
+    run.violated == Some(false) && cell.power.is_none() && had_failover(cell, run)
 }
 
 fn count_runs(
@@ -160,11 +193,7 @@ mod tests {
     use super::*;
 
     fn cell(promises: &str, violated: Option<bool>, changes: u64, p50_ms: f64) -> ComparisonCell {
-        let run = RunMeasurements {
-            leader_changes: Some(changes),
-            lost_a_node: true,
-            ..sample_run(violated, p50_ms)
-        };
+        let run = RunMeasurements { leader_changes: Some(changes), ..sample_run(violated, p50_ms) };
         let combination = Some(SettingCombination {
             settings: BTreeMap::new(),
             promises: [("set".into(), promises.into())].into(),

@@ -6,10 +6,7 @@ use anyhow::Result;
 use serde::Serialize;
 use squall_checker::transactions::{IsolationLevel, OrderConstraint, SqlLevelTally};
 
-use super::{
-    CompareOptions, ComparedConfiguration, ComparisonCell, ComparisonResults, run_comparison,
-};
-use crate::report::stdout;
+use super::{CompareOptions, ComparedConfiguration, ComparisonCell, ComparisonResults};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::SQL_ISOLATION_VALUES;
 
@@ -29,7 +26,7 @@ pub(crate) struct MeasuredIsolation {
     /// The groups of all runs together, for each level.
     pub(crate) levels: Vec<SqlLevelTally>,
     /// How often each anomaly occurred in a sample of the groups.
-    pub(crate) anomalies: BTreeMap<&'static str, usize>,
+    pub(crate) anomalies: BTreeMap<String, usize>,
     /// A run that violated the promise, or else one with an anomaly.
     pub(crate) example: Option<String>,
 }
@@ -48,7 +45,7 @@ impl MeasuredIsolation {
             survey
                 .anomalies
                 .iter()
-                .for_each(|(name, n)| *sum.anomalies.entry(name).or_default() += n);
+                .for_each(|(name, n)| *sum.anomalies.entry(name.clone()).or_default() += n);
         }
         let held = sum.levels.iter().filter(|it| it.violated + it.undecided == 0);
         let held: Vec<IsolationLevel> = held.filter_map(|it| it.level.parse().ok()).collect();
@@ -73,10 +70,9 @@ impl MeasuredIsolation {
     }
 }
 
-/// Returns the runs of the `sql` workload that a comparison needs besides its own: one configuration
-/// for each isolation level of each configuration with a built-in SQL client and its default
-/// workload. Returns `None` if there are none.
-pub(crate) fn isolation_survey(options: &CompareOptions) -> Result<Option<CompareOptions>> {
+/// Returns the configurations of the `sql` workload that a comparison needs besides its own: one for
+/// each isolation level of each configuration with a built-in SQL client and its default workload.
+pub(super) fn isolation_survey(options: &CompareOptions) -> Result<Vec<ComparedConfiguration>> {
     let mut variants = Vec::new();
     for variant in &options.variants {
         let (args, plan) = (&variant.run.test, variant.run.to_plan()?);
@@ -103,42 +99,31 @@ pub(crate) fn isolation_survey(options: &CompareOptions) -> Result<Option<Compar
             false => variants.extend(SQL_ISOLATION_VALUES.map(with_level)),
         }
     }
-    Ok((!variants.is_empty()).then(|| CompareOptions {
-        variants,
-        faults: vec!["none".into()],
-        client_counts: Vec::new(),
-        compares_settings: true,
-        out: options.out.join("isolation"),
-        ..options.clone()
-    }))
+    Ok(variants)
 }
 
 impl ComparisonResults {
-    /// Executes the runs of `survey`, and fills in the isolation table.
-    pub(crate) fn add_isolation(&mut self, survey: Option<&CompareOptions>) -> Result<()> {
-        self.isolation.extend(self.cells.iter().filter_map(MeasuredIsolation::from_cell));
-        if let Some(survey) = survey.filter(|_| !self.interrupted) {
-            stdout::print_note("measuring the isolation levels with the workload sql");
-            let results = run_comparison(survey, ComparisonResults::new(survey)?)?;
-            self.isolation.extend(results.cells.iter().filter_map(MeasuredIsolation::from_cell));
-            self.interrupted = results.interrupted;
-            let failed =
-                results.cells.iter().filter(|it| MeasuredIsolation::from_cell(it).is_none());
-            let why = |it: &ComparisonCell| {
-                format!("{}: {}", it.setting, it.trouble.as_deref().unwrap_or("no run"))
-            };
-            self.unmeasured_isolation.extend(failed.map(why));
-        }
-        Ok(())
+    /// Returns the isolation that each configuration gave in runs of the `sql` workload.
+    pub(super) fn isolation(&self) -> Vec<MeasuredIsolation> {
+        let cells = self.cells.iter().filter(|cell| cell.is_claimed()).chain(&self.survey);
+        cells.filter_map(MeasuredIsolation::from_cell).collect()
+    }
+
+    /// Says why the isolation of the other surveyed configurations was not measured.
+    pub(super) fn unmeasured_isolation(&self) -> Vec<String> {
+        let failed = self.survey.iter().filter(|it| MeasuredIsolation::from_cell(it).is_none());
+        failed
+            .map(|it| format!("{}: {}", it.setting, it.trouble.as_deref().unwrap_or("no run")))
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use squall_checker::history::History;
-    use squall_checker::transactions::SqlIsolationSurvey;
 
     use super::super::RunMeasurements;
+    use super::super::measurements::IsolationTallies;
     use super::super::samples::{sample_cell, sample_run};
     use super::*;
 
@@ -154,7 +139,7 @@ mod tests {
             [line(0, "invoke", 0), line(1, "invoke", 1), line(2, "ok", 0), line(3, "ok", 1)];
         let history = History::read(lines.join("\n").as_bytes()).unwrap();
         RunMeasurements {
-            sql: Some(SqlIsolationSurvey::from_history(&history)),
+            sql: Some(IsolationTallies::from_history(&history)),
             ..sample_run(Some(false), 1.0)
         }
     }
@@ -165,7 +150,7 @@ mod tests {
         assert_eq!(measure(vec![run([5, 5])]).unwrap().strongest, ["strong-ser"]);
         let both = measure(vec![run([5, 5]), run([1, 0])]).unwrap();
         assert_eq!(both.strongest, ["strong-si", "strong-rr"]);
-        assert_eq!(both.anomalies, [("predicate write skew (G2)", 1)].into());
+        assert_eq!(both.anomalies, [("predicate write skew (G2)".into(), 1)].into());
         assert_eq!(measure(vec![sample_run(Some(false), 1.0)]), None);
     }
 }

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_checker::check::evidence::WorkloadTable;
 use squall_checker::check::timeline::Timeline;
@@ -21,12 +21,14 @@ use squall_checker::history::operation::{Operation, Outcome};
 use squall_checker::sorting::LightSort as _;
 
 use super::measurements::ns_to_ms;
+use crate::report::outages::AnswerRule;
+use crate::report::refusals::ExpectedRefusals;
 
 /// Number of windows into which the fault phase is split for the availability chart.
 const WINDOWS: u64 = 60;
 
 /// Latency quantiles and mean of successful operations, corrected for coordinated omission.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct LatencySummary {
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
@@ -36,7 +38,7 @@ pub(crate) struct LatencySummary {
 
 /// How many operations succeeded (`ok`) out of those that the request rate called for (`due`), in
 /// one part of a run.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct OpSuccessCounts {
     /// Label of the operations counted: the name of a run phase, or the situation of the node that
     /// they went to, such as `on the side of a minority`.
@@ -46,14 +48,14 @@ pub(crate) struct OpSuccessCounts {
 }
 
 /// The operations per second that a run asked for, and that its clients were able to send.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RequestRate {
     pub(crate) requested: u64,
     pub(crate) sent: f64,
 }
 
 /// The success rates of reads and writes during one time slice of the fault phase.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct AvailabilityWindow {
     /// Share of the scheduled reads that succeeded; `None` if none were scheduled.
     pub(crate) reads: Option<f64>,
@@ -63,7 +65,7 @@ pub(crate) struct AvailabilityWindow {
 }
 
 /// Availability statistics of the nodes while faults were being injected.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeUptime {
     /// Fraction of the time for which a node was running and so could coordinate client requests,
     /// averaged over all nodes.
@@ -84,7 +86,7 @@ pub(crate) struct NodeUptime {
 /// For example, an operation that blocks a client for 1 s at 10 requests per second has weight 10.
 pub(super) struct WeightedOperations<'a> {
     history: &'a History,
-    /// Tells reads from writes if the history has no operation named `write`, as with sets.
+    /// Tells reads from writes if no operation named `write` succeeded, as with sets.
     other_workloads: Option<WorkloadTable<'a>>,
     timeline: Timeline,
     nodes: Vec<String>,
@@ -145,7 +147,11 @@ impl<'a> WeightedOperations<'a> {
                 operations.push((*operation, due));
             }
         }
-        let has_writes = history.operations.iter().any(|it| history.function(it) == "write");
+        let has_writes = history.operations.iter().any(|it| {
+            history.function(it) == "write"
+                && it.outcome == Outcome::Ok
+                && (fault_phase_ns.0..fault_phase_ns.1).contains(&it.invoked_ns)
+        });
         WeightedOperations {
             history,
             other_workloads: (!has_writes).then(|| WorkloadTable::from_history(history)),
@@ -223,6 +229,20 @@ impl<'a> WeightedOperations<'a> {
         )
     }
 
+    /// Returns the fraction of requests in the fault phase that got a proper answer, which a failed
+    /// compare-and-set is too. Requests that a replica refused by design are left out.
+    pub(super) fn answered_ratio(&self) -> Option<f64> {
+        let (answers, refusals) =
+            (AnswerRule::new(self.history), ExpectedRefusals::new(self.history, &self.timeline));
+        let counted = self
+            .fault_phase_operations()
+            .filter(|(it, _)| answers.is_answered(it) || !refusals.contains(it));
+        let (answered, all) = counted.fold((0.0, 0.0), |(answered, all), (operation, due)| {
+            (answered + f64::from(u8::from(answers.is_answered(operation))), all + due)
+        });
+        (all > 0.0).then(|| f64::min(answered / all, 1.0))
+    }
+
     /// Counts the successful operations in two ways: by phase of the run, and by the situation of
     /// the node that received them. That node may be down or paused, or on the majority or minority
     /// side of a partition.
@@ -268,6 +288,14 @@ impl<'a> WeightedOperations<'a> {
             AvailabilityWindow { reads: share_for("read"), writes: share_for("write"), is_faulty }
         };
         (0..WINDOWS).map(window).collect()
+    }
+
+    /// Returns whether a fault killed, paused or cut off a node.
+    pub(super) fn lost_a_node(&self) -> bool {
+        let began = self.timeline.injections.iter().filter_map(|it| it.applied_ns);
+        began.map(|at_ns| self.fault_timeline().faults_at(at_ns)).any(|faults| {
+            !(faults.killed.is_empty() && faults.paused.is_empty() && faults.cuts.is_empty())
+        })
     }
 
     pub(super) fn max_simultaneously_killed_nodes(&self) -> u64 {
@@ -444,5 +472,34 @@ mod tests {
         };
         assert_eq!(state.describe_node_situation("n1", &names), Some("on the side of a minority"));
         assert_eq!(state.describe_node_situation("n2", &names), Some("on the side of a majority"));
+    }
+
+    /// Returns the shares served and answered if the clients 0 and 1 write to n1, and client 2, which
+    /// stays on its node, gets `error` from `node`.
+    fn shares(field: &str, node: &str, error: &str) -> [Option<f64>; 2] {
+        let mut lines = vec![serde_json::json!({"squall_history": 1, "clients": 3, "seats": 3,
+            "plan": {"bind": "follow"}, field: true})];
+        for (process, kind, node) in [(0, "ok", "n1"), (1, "ok", "n1"), (2, "fail", node)] {
+            let event = |time: u64, kind: &str| {
+                serde_json::json!({"time": time, "type": kind, "process": process, "f": "write", "key": "x",
+                    "value": process, "node": node})
+            };
+            lines.extend([event(2 * process, "invoke"), event(2 * process + 1, kind)]);
+        }
+        lines[6]["error"] = serde_json::json!({"kind": error});
+        let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+        let history = History::read(text.as_bytes()).unwrap();
+        let load = WeightedOperations::from_history(&history);
+        [load.success_ratio(None), load.answered_ratio()]
+    }
+
+    #[test]
+    fn only_a_replica_may_refuse_and_never_by_a_timeout() {
+        let (most, leader) = (Some(2.0 / 3.0), "replicas_refuse");
+        assert_eq!(shares(leader, "n2", "refused"), [most, Some(1.0)]);
+        assert_eq!(shares(leader, "n2", "timeout"), [most, most]);
+        assert_eq!(shares(leader, "n1", "refused"), [most, most], "n1 serves writes");
+        assert_eq!(shares("", "n2", "refused"), [most, most], "this store has no replicas");
+        assert_eq!(shares("", "n1", "mismatch"), [most, Some(1.0)]);
     }
 }

@@ -1,7 +1,6 @@
 //! Computes the metrics of one run from its verdict, history and node traces.
 
-use std::collections::BTreeSet;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -13,7 +12,7 @@ use squall_checker::history::operation::OpFunction;
 use squall_checker::staleness::{
     KAtomicity, RegistersByKey, atomicity, client_of, delta_gamma, session_violations, stale_reads,
 };
-use squall_checker::transactions::SqlIsolationSurvey;
+use squall_checker::transactions::{SqlIsolationSurvey, SqlLevelTally};
 use squall_checker::verdict::Verdict;
 
 use super::anomalies::{SetAnomalies, find_allowed_anomaly};
@@ -22,20 +21,30 @@ use super::load::{
 };
 use super::lost_writes::count_lost_writes;
 use super::trace_metrics::TraceMetrics;
+use crate::campaign::JobAccount;
 use crate::campaign::compare::load::LatencySummary;
 use crate::codec;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
 use crate::results::saved_verdict::{SavedFinding, read_last_error_line};
-use crate::results::unverified::is_unverified;
+use crate::results::unverified::{count_effective_faults, is_unverified};
 use crate::results::{self, LATEST, RunDirectory};
+use crate::systems::program::TestedProgram;
 
 /// The metrics of one run. Times are in milliseconds, and infinite if the event never happened.
-#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct RunMeasurements {
     /// Whether the run had a violation; `None` if it was inconclusive.
     pub(crate) violated: Option<bool>,
+    /// Whether the checker rejected the run, but under power failures that the store does not claim
+    /// to survive. `violated` is then false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) unclaimed_violation: bool,
+    /// Whether the run shared the machine or was cut short, so that reports leave out its times.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) untimed: bool,
     /// Path of the run's directory. It is set only if the user asked to keep all run directories.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
@@ -50,18 +59,20 @@ pub(crate) struct RunMeasurements {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) witness: Option<SavedWitnessSummary>,
     /// The violation, or an anomaly that the guarantee allows. Only comparisons of a cluster
-    /// file's settings look for it.
+    /// file's settings and rows with power failures look for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) anomaly: Option<String>,
     /// The levels and anomalies of a conclusive run of the `sql` workload.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sql: Option<SqlIsolationSurvey>,
+    pub(crate) sql: Option<IsolationTallies>,
     /// Number of failovers; `None` if leaders were not watched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) leader_changes: Option<u64>,
-    /// Whether a fault killed, paused or cut off a node.
-    #[serde(skip)]
-    pub(crate) lost_a_node: bool,
+    /// Number of writes that were acknowledged between the first fault and the last heal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) writes_during_faults: Option<u64>,
+    /// Number of faults that took effect, by kind.
+    pub(crate) effective_faults: BTreeMap<String, u32>,
     pub(crate) operations: u64,
     /// Whether the run used an unoptimised build.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -81,6 +92,8 @@ pub(crate) struct RunMeasurements {
     pub(crate) served: Option<f64>,
     pub(crate) served_reads: Option<f64>,
     pub(crate) served_writes: Option<f64>,
+    /// Like `served`, but a conflict counts as an answer, and refusals by design do not count.
+    pub(crate) answered: Option<f64>,
     /// The requested and the actual rate of operations while no fault had been injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rate_without_faults: Option<RequestRate>,
@@ -106,14 +119,45 @@ pub(crate) struct RunMeasurements {
     pub(crate) messages_per_operation: Option<f64>,
     pub(crate) fsyncs_per_operation: Option<f64>,
     pub(crate) uptime: Option<NodeUptime>,
+    #[serde(skip)]
+    pub(crate) details: RunDetails,
+}
+
+/// What a job needs to know about a run, but leaves out of its JSON report.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(crate) struct RunDetails {
+    /// Whether a fault killed, paused or cut off a node.
+    pub(crate) lost_a_node: bool,
     /// Availability in equal windows of the fault phase, for the HTML report.
-    #[serde(skip)]
     pub(crate) over_time: Vec<AvailabilityWindow>,
-    #[serde(skip)]
-    pub(crate) inside: TraceMetrics,
+    pub(crate) traces: TraceMetrics,
+    /// The system under test with its settings, such as `etcd 3.5.1, linearizable reads, 3 nodes`.
+    pub(crate) system: Option<String>,
+    pub(crate) program: Option<TestedProgram>,
+}
+
+/// The isolation levels and anomalies of a run of the `sql` workload.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct IsolationTallies {
+    pub(super) levels: Vec<SqlLevelTally>,
+    pub(super) anomalies: BTreeMap<String, usize>,
+}
+
+impl IsolationTallies {
+    pub(super) fn from_history(history: &History) -> IsolationTallies {
+        let SqlIsolationSurvey { levels, anomalies, .. } =
+            SqlIsolationSurvey::from_history(history);
+        let anomalies = anomalies.into_iter().map(|(name, count)| (name.to_owned(), count));
+        IsolationTallies { levels, anomalies: anomalies.collect() }
+    }
 }
 
 impl RunMeasurements {
+    /// Adds this run and its faults to `account`.
+    pub(crate) fn add_to(&self, account: &mut JobAccount) {
+        account.add_runs(1, self.violated.is_some().into(), self.effective_faults.keys());
+    }
+
     /// Returns the longer of the read outage and the write outage.
     pub(crate) fn worst_outage_ms(&self) -> Option<f64> {
         self.read_outage_ms.into_iter().chain(self.write_outage_ms).reduce(f64::max)
@@ -130,7 +174,7 @@ pub(crate) struct SavedWitnessSummary {
 }
 
 /// Metrics of how far a run's registers were from linearizable.
-#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct StalenessMetrics {
     /// Number of linearizability anomalies: ordering conflicts between values, unseen writes, and
     /// reads of values that had not been written yet.
@@ -151,7 +195,7 @@ pub(crate) struct StalenessMetrics {
     pub(crate) impossible_reads: u64,
     /// The smallest k for which every read returned one of the k latest writes (k-atomicity). One
     /// of `1` (linearizable), `2`, `at least 3` or `none`.
-    pub(crate) k: &'static str,
+    pub(crate) k: String,
     /// Δ-atomicity: how much earlier all reads would have to start for the history to be
     /// linearizable.
     pub(crate) delta_ms: f64,
@@ -168,7 +212,7 @@ pub(crate) struct StalenessMetrics {
 /// One bucket of a staleness histogram: how many reads it has, and how many were stale. Reads are
 /// bucketed by their delay after the latest acknowledged write; `from_ms` is the bucket's lower
 /// bound.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StaleReadBucket {
     pub(crate) from_ms: f64,
     pub(crate) reads: u64,
@@ -203,7 +247,8 @@ impl StalenessMetrics {
                 KAtomicity::Two => "2",
                 KAtomicity::AtLeastThree(_) => "at least 3",
                 _ => "none",
-            },
+            }
+            .into(),
             delta_ms: largest(&gaps.delta_ns),
             gamma_ms: largest(&gaps.gamma_ns),
             read_your_writes: sessions.read_your_writes,
@@ -237,7 +282,7 @@ struct VerdictFileFields {
 
 /// Computes the metrics of the latest run in the output directory `out`. A run without readable
 /// results counts as inconclusive.
-pub(crate) fn measure_latest_run(out: &Path) -> RunMeasurements {
+pub(super) fn measure_latest_run(out: &Path) -> RunMeasurements {
     let run = results::open(Path::new(LATEST), out).ok();
     let measured = run.as_ref().and_then(|run| run.run_dir()).and_then(measure_run_dir);
     measured.unwrap_or_else(|| {
@@ -293,13 +338,15 @@ fn measure_run_dir(dir: &RunDirectory) -> Option<RunMeasurements> {
         }
     });
     let witness = file.witness;
+    let mut measured = measure_history(&history, trace_metrics);
+    measured.details.program = TestedProgram::from_run_directory(dir);
     Some(RunMeasurements {
-        sql: (is_sql && violated.is_some()).then(|| SqlIsolationSurvey::from_history(&history)),
+        sql: (is_sql && violated.is_some()).then(|| IsolationTallies::from_history(&history)),
         violated,
         reason,
         unstarted,
         witness,
-        ..measure_history(&history, trace_metrics)
+        ..measured
     })
 }
 
@@ -311,18 +358,11 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
     let operations = numbers.outcomes.total();
     let impacts = || numbers.faults.iter().filter_map(|fault| fault.felt.as_ref());
     let per_operation = |count: Option<f64>| count.map(|count| count / operations.max(1) as f64);
+    let evidence = RunEvidence::from_history(history, &timeline).unwrap_or_default();
     RunMeasurements {
-        violated: None,
-        sql: None,
-        folder: None,
-        reason: None,
-        unstarted: None,
-        witness: None,
-        anomaly: None,
-        leader_changes: RunEvidence::from_history(history, &timeline)
-            .and_then(|it| it.leader_changes),
-        lost_a_node: load.uptime().is_some_and(|uptime| uptime.replica < 1.0)
-            && numbers.faults.iter().any(|fault| fault.bit),
+        leader_changes: evidence.leader_changes,
+        writes_during_faults: evidence.writes_during_faults,
+        effective_faults: count_effective_faults(&timeline),
         operations,
         debug_build: debug_build::is_from_debug_build(history.header.as_ref()),
         faults_not_verified: timeline
@@ -337,6 +377,7 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         served: load.success_ratio(None),
         served_reads: load.success_ratio(Some("read")),
         served_writes: load.success_ratio(Some("write")),
+        answered: load.answered_ratio(),
         rate_without_faults: load.rate_without_faults(),
         shares: load.success_counts_by_category(),
         outage_ms: max_time_to_success_ms(impacts().map(|impacts| impacts.first_success)),
@@ -355,8 +396,14 @@ fn measure_history(history: &History, trace_metrics: TraceMetrics) -> RunMeasure
         ),
         fsyncs_per_operation: per_operation(estimate_fsyncs(&numbers)),
         uptime: load.uptime(),
-        over_time: load.availability_over_time(),
-        inside: trace_metrics,
+        details: RunDetails {
+            lost_a_node: load.lost_a_node() && numbers.faults.iter().any(|fault| fault.bit),
+            over_time: load.availability_over_time(),
+            traces: trace_metrics,
+            system: history.header.as_ref().map(|header| header.system.clone()),
+            program: None,
+        },
+        ..RunMeasurements::default()
     }
 }
 
@@ -413,7 +460,7 @@ mod tests {
         let measured = measure_history(&history, TraceMetrics::default());
         let staleness = &measured.staleness;
         assert_eq!((measured.operations, staleness.reads, staleness.stale_reads), (3, 2, 1));
-        assert_eq!((staleness.k, staleness.delta_ms, staleness.violations), ("2", 3.0, 1));
+        assert_eq!((&*staleness.k, staleness.delta_ms, staleness.violations), ("2", 3.0, 1));
         assert_eq!(staleness.missed, [1]);
         assert_eq!(
             max_time_to_success_ms(

@@ -2,25 +2,31 @@
 //! results with theory.
 //!
 //! Each repetition uses one seed for all settings, so they get the same operations and faults. The
-//! order is shuffled each time to cancel out machine drift. Runs are sequential, because concurrent
-//! runs would disturb each other's latencies.
+//! order is shuffled each time to cancel out machine drift. [`schedule`] gives the machine to one run
+//! at a time wherever latency or outages are measured, and [`journal`] lets a job resume.
 //!
 //! [`measurements`] extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
-//! compares the two, and [`recommendation`] picks a setting. For the `[settings]` of a cluster
-//! file, [`combinations`] crosses the values and [`declared`] picks a combination.
+//! compares the two, and [`conclusion`] picks a setting with the help of [`recommendation`]. For the
+//! `[settings]` of a cluster file, [`combinations`] crosses the values and [`declared`] picks one.
 
 mod anomalies;
 mod cell;
 mod combinations;
+mod conclusion;
 mod declared;
 mod driver;
 mod isolation;
+mod journal;
 mod load;
 mod lost_writes;
 mod measurements;
+mod options;
 mod predictions;
 mod recommendation;
 pub(crate) mod report;
+mod results;
+mod runner;
+mod schedule;
 mod theory;
 mod trace_metrics;
 
@@ -28,16 +34,21 @@ mod trace_metrics;
 pub(crate) use self::cell::tests as samples;
 pub(crate) use self::cell::{ComparisonCell, MetricRange};
 pub(crate) use self::combinations::cross_settings;
+pub(crate) use self::conclusion::ComparisonGoal;
 pub(crate) use self::declared::WantedGuarantees;
-pub(crate) use self::driver::{
-    ClientScalingSeries, CompareOptions, ComparedConfiguration, ComparisonResults, run_comparison,
-};
-pub(crate) use self::isolation::isolation_survey;
-pub(crate) use self::measurements::{RunMeasurements, measure_latest_run};
+pub(crate) use self::driver::run_comparison;
+pub(crate) use self::journal::JobJournal;
+#[cfg(test)]
+pub(crate) use self::journal::{JOURNAL_FILE, format_run};
+pub(crate) use self::measurements::RunMeasurements;
+pub(crate) use self::options::{CompareOptions, ComparedConfiguration};
 pub(crate) use self::predictions::{
     MetricComparison, PredictionKind, VisibilityPoint, compare_with_theory, stale_read_curve,
 };
 pub(crate) use self::recommendation::{Recommendation, RequiredGuarantee};
+pub(crate) use self::results::{ClientScalingSeries, ComparisonResults};
+pub(crate) use self::runner::MeasuringRunner;
+pub(crate) use self::schedule::schedule_runs;
 pub(crate) use self::theory::{
     KeyMovement, POINTS_MIN, measure_key_movement, predict, quorum_availability,
 };

@@ -58,7 +58,7 @@ pub(crate) struct VisibilityPoint {
 /// Collects two kinds of samples from all runs in `cell`: the timing of each write, and the delay
 /// of each message in milliseconds.
 fn write_timings_and_message_delays(cell: &ComparisonCell) -> (Vec<ReplicationDelays>, Vec<f64>) {
-    let all_metrics = || cell.runs.iter().map(|run| &run.inside);
+    let all_metrics = || cell.timed_runs().map(|run| &run.details.traces);
     let writes = all_metrics().flat_map(|metrics| metrics.writes.iter().cloned()).collect();
     (writes, all_metrics().flat_map(|metrics| &metrics.messages_ms).copied().collect())
 }
@@ -181,7 +181,7 @@ fn compare_latency(cell: &ComparisonCell) -> Vec<MetricComparison> {
     let (writes, messages_ms) = write_timings_and_message_delays(cell);
     let writes_ms: Vec<f64> = writes.into_iter().flat_map(|write| write.durable_ms).collect();
     let write_backs =
-        cell.metric_range(|run| Some(run.inside.write_backs)).map_or(0.0, |it| it.median);
+        cell.metric_range(|run| Some(run.details.traces.write_backs)).map_or(0.0, |it| it.median);
     let delays = (&writes_ms[..], &messages_ms[..]);
     let mut rng = generator(1, "latency");
     let (read, write) = predict_median_latency_ms(cell.theory.waits, delays, write_backs, &mut rng);
@@ -202,7 +202,7 @@ fn compare_latency(cell: &ComparisonCell) -> Vec<MetricComparison> {
 
 fn compare_availability(cell: &ComparisonCell) -> Vec<MetricComparison> {
     let mean = |figure: fn(&super::RunMeasurements) -> Option<f64>| {
-        let all: Vec<f64> = cell.runs.iter().filter_map(figure).collect();
+        let all: Vec<f64> = cell.timed_runs().filter_map(figure).collect();
         (!all.is_empty()).then(|| all.iter().sum::<f64>() / all.len() as f64)
     };
     let coordinator = mean(|run| run.uptime.map(|uptime| uptime.coordinator));
@@ -251,11 +251,11 @@ mod tests {
         let mut weak = sample_cell("R=1 W=1", false, vec![sample_run(Some(true), 4.0)]);
         let run = &mut weak.runs[0];
         let write = ReplicationDelays { durable_ms: vec![1.0, 9.0, 9.0], acknowledged_ms: 2.0 };
-        (run.inside.writes, run.inside.messages_ms) = (vec![write], vec![1.0, 1.1]);
+        (run.details.traces.writes, run.details.traces.messages_ms) = (vec![write], vec![1.0, 1.1]);
         run.staleness.visibility = vec![StaleReadBucket { from_ms: 0.0, reads: 1_000, stale: 400 }];
         run.staleness.missed = vec![400];
         assert_eq!(deviating_metrics(&weak), [""; 0], "{:?}", compare_with_theory(&weak));
-        first_run(&mut weak).inside.messages_ms = vec![100.0];
+        first_run(&mut weak).details.traces.messages_ms = vec![100.0];
         // With such slow messages, every replica has the write before a read arrives.
         assert_eq!(
             deviating_metrics(&weak),

@@ -28,6 +28,8 @@ pub(crate) struct Recommendation {
     pub(crate) reason: String,
     /// Number of violation-free runs that support the recommendation.
     pub(crate) runs: u32,
+    /// What limits the recommendation, as sentences without a full stop.
+    pub(crate) notes: Vec<String>,
 }
 
 impl RequiredGuarantee {
@@ -59,6 +61,10 @@ impl RequiredGuarantee {
 }
 
 impl Recommendation {
+    pub(super) fn none(reason: String) -> Recommendation {
+        Recommendation { setting: None, reason, runs: 0, notes: Vec::new() }
+    }
+
     /// Picks the best setting among `cells` that meets `guarantee`.
     pub(crate) fn from_cells(
         cells: &[ComparisonCell],
@@ -74,7 +80,7 @@ impl Recommendation {
                  violation, or had only inconclusive runs"
                     )
                 });
-            return Recommendation { setting: None, reason: why, runs: 0 };
+            return Recommendation::none(why);
         };
         // Among settings of similar speed, prefer the most fault-tolerant, then the fastest.
         let tied = candidates
@@ -85,11 +91,11 @@ impl Recommendation {
             tied.clone().rev().max_by_key(|setting| min_and_max_tolerated_failures(cells, setting));
         let best = best.unwrap_or_default();
         let others: Vec<&str> = tied.filter(|setting| *setting != best).collect();
-        let mut why = if candidates.len() == 1 {
-            format!("it is the only setting that is {name} in theory and had no violation")
+        let why = if candidates.len() == 1 {
+            format!("it is the only setting that is {name} in theory and passed its runs")
         } else if others.is_empty() {
             format!(
-                "it is the fastest of the settings that are {name} in theory and had no violation"
+                "it is the fastest of the settings that are {name} in theory and passed their runs"
             )
         } else {
             let tolerated = plural(min_and_max_tolerated_failures(cells, best).0.into(), "node");
@@ -99,19 +105,10 @@ impl Recommendation {
                 others.join("; ")
             )
         };
-        let inconclusive = cells_for_setting(cells, best)
-            .filter(|cell| cell.count_violating_and_conclusive_runs().1 == 0);
-        let inconclusive: Vec<&str> = inconclusive.map(|cell| cell.faults.as_str()).collect();
-        if !inconclusive.is_empty() {
-            why.push_str(&format!(
-                ". All runs of this setting were inconclusive under these faults: {}",
-                inconclusive.join("; ")
-            ));
-        }
         let runs = cells_for_setting(cells, best)
             .map(|cell| cell.count_violating_and_conclusive_runs().1)
             .sum();
-        Recommendation { setting: Some(best.to_owned()), reason: why, runs }
+        Recommendation { setting: Some(best.to_owned()), reason: why, runs, notes: Vec::new() }
     }
 }
 
@@ -199,12 +196,12 @@ fn cells_for_setting<'a>(
     cells.iter().filter(move |cell| cell.setting == setting)
 }
 
-/// Adds the median read latency and the median write latency of each run, and returns the range of
-/// these sums.
+/// Adds the median read latency and the median write latency of each timed, conclusive run, and
+/// returns the range of these sums.
 pub(super) fn read_plus_write_latency<'a>(
     cells: impl Iterator<Item = &'a ComparisonCell>,
 ) -> Option<MetricRange> {
-    let runs = cells.flat_map(|cell| &cell.runs);
+    let runs = cells.flat_map(ComparisonCell::timed_runs).filter(|run| run.violated.is_some());
     MetricRange::from_values(
         runs.filter_map(|run| Some(run.read?.p50_ms + run.write?.p50_ms)).collect(),
     )

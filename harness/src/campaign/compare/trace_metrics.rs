@@ -6,20 +6,21 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 
 use super::measurements::ns_to_ms;
+use crate::codec;
 use crate::results::RunDirectory;
 
 /// Maximum number of write timings, and of message delays, kept per run.
 const SAMPLES_MAX: usize = 2_000;
 
 /// The metrics of a run that come from the nodes' traces.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct TraceMetrics {
     /// Time from the last heal until all replicas held every earlier write; infinite if they never
     /// did.
@@ -34,7 +35,7 @@ pub(crate) struct TraceMetrics {
 }
 
 /// The timings of one write, in milliseconds since its coordinator sent it.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ReplicationDelays {
     /// For each replica, how long the write took to become durable there, shortest first.
     pub(crate) durable_ms: Vec<f64>,
@@ -63,8 +64,6 @@ struct RawTraceEventFields<'a> {
     n: Option<u64>,
     #[serde(default)]
     w: Option<usize>,
-    #[serde(default)]
-    versions: Option<Cow<'a, str>>,
     #[serde(default)]
     needed: bool,
     #[serde(default)]
@@ -95,7 +94,11 @@ impl TraceMetrics {
         let healed =
             Timeline::from_history(history).injections.iter().filter_map(|it| it.healed_ns).max();
         let is_quorum = events.iter().any(|event| event.line.kind == "start");
-        let metrics = if is_quorum { quorum_metrics(&events) } else { raft_metrics(&events) };
+        let system =
+            header.extra.get("plan").and_then(|plan| codec::from_value(&plan["system"]).ok());
+        let reads_versions = system.is_none_or(|system| super::predict(&system).waits.versions > 0);
+        let metrics =
+            if is_quorum { quorum_metrics(&events, reads_versions) } else { raft_metrics(&events) };
         let converged_ms = healed.and_then(|healed_ns| match is_quorum {
             true => convergence_time_ms(&events, healed_ns, "put", &|line| {
                 Some((line.key.clone()?, line.version.clone()?))
@@ -160,11 +163,11 @@ fn convergence_time_ms(
     caught_up.values().map(waited).reduce(f64::max)
 }
 
-fn quorum_metrics(events: &[TimedTraceLine<'_>]) -> TraceMetrics {
+/// `reads_versions_first` says whether a write first asks the replicas for their versions.
+fn quorum_metrics(events: &[TimedTraceLine<'_>], reads_versions_first: bool) -> TraceMetrics {
     let start = events.iter().find(|event| event.line.kind == "start").map(|event| &event.line);
     let n = start.and_then(|line| line.n).unwrap_or(0);
     let w = start.and_then(|line| line.w).unwrap_or(1);
-    let reads_versions_first = start.is_none_or(|line| line.versions.as_deref() == Some("quorum"));
     let (mut calls, mut reads, mut write_backs) = (0, 0_u64, 0_u64);
     let mut sent: BTreeMap<&VersionTuple, ReplicatedWriteTimes> = BTreeMap::new();
     let mut version_by_op: HashMap<&str, &VersionTuple> = HashMap::new();
@@ -268,7 +271,7 @@ mod tests {
         let converged_ms = convergence_time_ms(&events, 10_000_000, "put", &|line| {
             Some((line.key.clone()?, line.version.clone()?))
         });
-        TraceMetrics { converged_ms, ..quorum_metrics(&events) }
+        TraceMetrics { converged_ms, ..quorum_metrics(&events, true) }
     }
 
     #[test]

@@ -4,12 +4,14 @@
 use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
-use super::{format_number, format_percent};
+use super::format_percent;
 use crate::campaign::compare::{ComparisonCell, VisibilityPoint};
 use crate::report::formatting::{escape_text, truncate_chars};
-use crate::report::svg::{SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, text};
+use crate::report::svg::{
+    SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, text, vertical_title,
+};
 
-const LEFT: f64 = 70.0;
+const LEFT: f64 = 84.0;
 const TOP: f64 = 20.0;
 
 /// Maps `value` to a pixel offset on a logarithmic axis that is `length` pixels long.
@@ -31,8 +33,11 @@ pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing>
     const STALE: (f64, f64) = (1e-4, 1.0);
     let mut points: Vec<_> = cells.iter().filter_map(|cell| pareto_point(cell)).collect();
     points.light_sort_by(|one, other| one.1.total_cmp(&other.1));
+    // Without stale reads there is no trade-off to show.
+    points.iter().find(|(.., stale)| *stale > 0.0)?;
     let (fastest, slowest) = (points.first()?.1, points.last()?.1);
-    let times = (fastest * 0.7, slowest * 1.5);
+    let ticks = round_ticks_around(fastest * 0.9, slowest * 1.1);
+    let times = (*ticks.first()?, *ticks.last()?);
     // Zero is not on a log scale, so settings without stale reads go in a row below the axis.
     let y = |stale: f64| match stale > 0.0 {
         true => TOP + SIZE.1 - log_scale(stale, STALE, SIZE.1),
@@ -65,15 +70,14 @@ pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing>
         }
         (text(LEFT - 8.0, y(0.0) + 4.0, "end", "small", "none"))
         (line(LEFT, TOP + SIZE.1 + 13.0, LEFT + SIZE.0, TOP + SIZE.1 + 13.0, "axis"))
-        @for ms in log_ticks(times) {
-            (
-                text(
-                    x(ms), TOP + SIZE.1 + BOTTOM_LABELS_HEIGHT_PX, "middle", "small",
-                    &format!("{} ms", format_number(Some(ms)))
-                )
-            )
+        (vertical_title(14.0, TOP + SIZE.1 / 2.0, "stale reads"))
+        @let bottom = TOP + SIZE.1 + BOTTOM_LABELS_HEIGHT_PX;
+        @for ms in &ticks {
+            (line(x(*ms), TOP, x(*ms), bottom - 14.0, "row"))
+            (text(x(*ms), bottom, "middle", "small", &ms.to_string()))
         }
-        (path(&format!("M{}", front.join("L")), "predicted"))
+        (text(LEFT + SIZE.0 / 2.0, bottom + 18.0, "middle", "small", "p99 read latency (ms)"))
+        @if front.len() > 1 { (path(&format!("M{}", front.join("L")), "predicted")) }
         @for ((cell, ..), at) in points.iter().zip(&positions) {
             (
                 circle(
@@ -89,7 +93,7 @@ pub(super) fn draw_pareto_chart(cells: &[&ComparisonCell]) -> Option<SvgDrawing>
         }
     };
     let name = "p99 read latency versus the share of stale reads".into();
-    let height = TOP + SIZE.1 + BOTTOM_LABELS_HEIGHT_PX + 12.0;
+    let height = TOP + SIZE.1 + BOTTOM_LABELS_HEIGHT_PX + 28.0;
     Some(SvgDrawing { width: LEFT + SIZE.0 + 100.0, height, name, elements: marks })
 }
 
@@ -156,13 +160,20 @@ fn pareto_point(cell: &ComparisonCell) -> Option<(&ComparisonCell, f64, f64)> {
     Some((cell, read.max(1e-3), cell.stale_read_share()?))
 }
 
-/// Returns four tick values between `min` and `max`, evenly spaced on a logarithmic axis.
-fn log_ticks((min, max): (f64, f64)) -> [f64; 4] {
-    [0.05, 0.35, 0.65, 0.95].map(|share| min * (max / min).powf(share))
+/// Returns the numbers 1, 2 and 5 times a power of ten, ascending.
+fn round_numbers() -> impl DoubleEndedIterator<Item = f64> {
+    (0..12).flat_map(|power| [1.0, 2.0, 5.0].map(|factor| factor * 10_f64.powi(power) / 1e4))
+}
+
+/// Returns the ticks of a logarithmic axis that covers `min` to `max`.
+fn round_ticks_around(min: f64, max: f64) -> Vec<f64> {
+    let first = round_numbers().rfind(|it| *it <= min).unwrap_or(min);
+    let last = round_numbers().find(|it| *it >= max).unwrap_or(max);
+    round_numbers().filter(|it| (first..=last).contains(it)).collect()
 }
 
 fn cell_label(cell: &ComparisonCell) -> String {
-    truncate_chars(&escape_text(&format!("{}, {}", cell.short_name(), cell.faults)), 44)
+    truncate_chars(&escape_text(&format!("{}, {}", cell.short_name(), cell.faults_label())), 44)
 }
 
 /// Plots the share of stale reads against the time since the last write: the measurement, its
@@ -174,7 +185,8 @@ pub(super) fn draw_visibility_chart(
     const SIZE: (f64, f64) = (330.0, 150.0);
     const TIMES: (f64, f64) = (0.05, 2_000.0);
     let tops = points.iter().map(|point| point.measured.max(point.predicted.unwrap_or(0.0)));
-    let most = tops.fold(0.01, f64::max) * 1.3;
+    let top = tops.fold(0.02, f64::max);
+    let most = round_numbers().find(|it| *it >= top).unwrap_or(1.0).min(1.0);
     let x =
         |point: &VisibilityPoint| LEFT + log_scale(point.from_ms.max(TIMES.0) * 1.5, TIMES, SIZE.0);
     let y = |share: f64| TOP + SIZE.1 * (1.0 - share / most);
@@ -190,19 +202,23 @@ pub(super) fn draw_visibility_chart(
     band.extend(curve(&|point| Some(point.interval.0)).into_iter().rev());
     let marks = html! {
         (line(LEFT, y(0.0), LEFT + SIZE.0, y(0.0), "axis"))
-        @for share in [0.0, most / 2.0, most] {
-            (text(LEFT - 8.0, y(share) + 4.0, "end", "small", &format_percent(Some(share), 1)))
+        @let n_steps = if (most * 100.0).round() as u32 % 4 == 0 || most < 0.03 { 2 } else { 5 };
+        @for share in (0..=n_steps).map(|step| most * f64::from(step) / f64::from(n_steps)) {
+            (line(LEFT, y(share), LEFT + SIZE.0, y(share), "row"))
+            (text(LEFT - 8.0, y(share) + 4.0, "end", "small", &format_percent(Some(share), 0)))
         }
+        (vertical_title(24.0, TOP + SIZE.1 / 2.0, "stale reads"))
+        (text(LEFT + SIZE.0 / 2.0, y(0.0) + 36.0, "middle", "small", "time since the write (ms)"))
         @for ms in powers_of_ten_in(TIMES) {
             @let at = LEFT + log_scale(ms, TIMES, SIZE.0);
-            (text(at, y(0.0) + 18.0, "middle", "small", &format!("{ms} ms")))
+            (text(at, y(0.0) + 18.0, "middle", "small", &ms.to_string()))
         }
         @if !band.is_empty() { (path(&format!("M{}Z", band.join("L")), "band")) }
-        @if !predicted.is_empty() { (path(&format!("M{}", predicted.join("L")), "predicted")) }
+        @if predicted.len() > 1 { (path(&format!("M{}", predicted.join("L")), "predicted")) }
         @if !measured.is_empty() { (path(&format!("M{}", measured.join("L")), "measured")) }
     };
     let name = format!("Stale reads by the time since the last write: {}", cell_label(cell));
-    SvgDrawing { width: LEFT + SIZE.0 + 30.0, height: TOP + SIZE.1 + 30.0, name, elements: marks }
+    SvgDrawing { width: LEFT + SIZE.0 + 30.0, height: TOP + SIZE.1 + 46.0, name, elements: marks }
 }
 
 /// Draws a bar chart of the success rates of reads and writes over time, while faults were being
@@ -213,9 +229,8 @@ pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDra
     const NAMES: f64 = 360.0;
     let rows: Vec<_> = cells
         .iter()
-        .filter(|cell| cell.runs.iter().any(|run| run.over_time.iter().any(|it| it.is_faulty)))
-        .filter_map(|cell| Some((cell, &cell.runs.first()?.over_time)))
-        .filter(|(_, windows)| !windows.is_empty())
+        .filter_map(|cell| Some((cell, &cell.timed_runs().next()?.details.over_time)))
+        .filter(|(_, windows)| windows.iter().any(|it| it.is_faulty))
         .collect();
     let bar = |share: Option<f64>, x: f64, width: f64, middle: f64, up: bool| -> Markup {
         let height = share.unwrap_or(0.0) * (ROW / 2.0 - 5.0);
@@ -227,6 +242,8 @@ pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDra
             @let middle = TOP + (index as f64 + 0.5) * ROW;
             @let width = WIDTH / windows.len() as f64;
             (text(NAMES - 10.0, middle + 4.0, "end", "label", &cell_label(cell)))
+            (text(NAMES + WIDTH + 6.0, middle - 6.0, "start", "small", "reads"))
+            (text(NAMES + WIDTH + 6.0, middle + 14.0, "start", "small", "writes"))
             @for (index, window) in windows.iter().enumerate() {
                 @let x = NAMES + index as f64 * width;
                 @if window.is_faulty {
@@ -236,11 +253,18 @@ pub(super) fn draw_availability_chart(cells: &[ComparisonCell]) -> Option<SvgDra
                 (bar(window.writes, x, width - 1.0, middle, false))
             }
         }
+        @let bottom = TOP + rows.len() as f64 * ROW;
+        (line(NAMES, bottom, NAMES + WIDTH, bottom, "axis"))
+        @for share in [0.0, 0.25, 0.5, 0.75, 1.0] {
+            (text(NAMES + share * WIDTH, bottom + 16.0, "middle", "small", &format_percent(Some(share), 0)))
+        }
+        (text(NAMES + WIDTH / 2.0, bottom + 34.0, "middle", "small", "time, as a share of the fault phase"))
+        (text(NAMES, TOP - 6.0, "start", "small", "successful operations, from 0 to 100 %"))
     };
-    let height = TOP + rows.len() as f64 * ROW + 10.0;
+    let height = TOP + rows.len() as f64 * ROW + 44.0;
     let name = "Share of operations that succeeded during the fault phase".into();
     (!rows.is_empty()).then_some(SvgDrawing {
-        width: NAMES + WIDTH + 10.0,
+        width: NAMES + WIDTH + 60.0,
         height,
         name,
         elements: marks,

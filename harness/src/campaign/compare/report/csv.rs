@@ -2,7 +2,10 @@
 
 use std::fmt::Write;
 
-use super::{ComparisonReport, combinations};
+use super::ComparisonReport;
+use super::columns::{n_anomalous_runs, n_failover_runs};
+use crate::campaign::compare::combinations::format_guarantees;
+use crate::campaign::compare::results::account_of;
 use crate::campaign::compare::{ComparisonCell, RunMeasurements};
 
 /// A CSV column: its name and the function that formats a cell's value.
@@ -82,8 +85,17 @@ const COLUMNS: [CsvColumn; 48] = [
     ("write_availability", |cell| format_median(cell, |run| run.write_availability)),
 ];
 
+/// The columns that the file has only for settings.
+const SETTINGS_COLUMNS: [CsvColumn; 3] = [
+    ("promises", |cell| {
+        cell.combination.iter().map(|it| format_guarantees(&it.promises)).collect()
+    }),
+    ("anomaly_runs", |cell| n_anomalous_runs(cell).to_string()),
+    ("failover_runs", |cell| n_failover_runs(cell).to_string()),
+];
+
 fn format_max(cell: &ComparisonCell, metric: fn(&RunMeasurements) -> f64) -> String {
-    format_float(cell.metric_range(|run| Some(metric(run))).map(|span| span.most))
+    format_float(cell.runs.iter().map(metric).reduce(f64::max))
 }
 
 fn format_bool(value: Option<bool>) -> String {
@@ -102,16 +114,17 @@ fn parse_n_r_or_w(cell: &ComparisonCell, letter: char) -> String {
 
 /// Renders the comparison as CSV. Each row has all metrics, the names of the metrics that deviate
 /// from their prediction, and the quorum parameters N, R and W.
-pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
-    let more = if report.compares_settings() { &combinations::CSV_COLUMNS[..] } else { &[] };
+pub(super) fn render_csv(report: &ComparisonReport<'_>) -> String {
+    let more = if report.compares_settings() { &SETTINGS_COLUMNS[..] } else { &[] };
     let names: Vec<&str> = COLUMNS
         .iter()
         .map(|(name, _)| *name)
         .chain(["parts", "n", "r", "w", "unseen_writes"])
         .chain(more.iter().map(|(name, _)| *name))
+        .chain(["answered", "faults_tested", "job"])
         .collect();
     let mut text = names.join(",") + "\n";
-    for (cell, comparisons) in report.results.cells.iter().zip(report.comparisons) {
+    for (cell, comparisons) in report.results.cells.iter().zip(&report.comparisons) {
         let deviating: Vec<&str> =
             comparisons.iter().filter(|it| it.parts).map(|it| it.what).collect();
         let fields = COLUMNS.iter().map(|(_, value)| value(cell));
@@ -119,6 +132,11 @@ pub(crate) fn render_csv(report: &ComparisonReport<'_>) -> String {
         let unseen = cell.sum_over_runs(|run| run.staleness.unseen_writes).to_string();
         let fields = fields.chain([deviating.join("; ")]).chain(numbers).chain([unseen]);
         let fields = fields.chain(more.iter().map(|(_, value)| value(cell)));
+        let fields = fields.chain([
+            format_median(cell, |run| run.answered),
+            account_of([cell]).list_tested().unwrap_or_default(),
+            report.account.describe_interruption().unwrap_or_else(|| "finished".into()),
+        ]);
         let fields: Vec<String> = fields.map(|field| encode_field(&field)).collect();
         let _ = writeln!(text, "{}", fields.join(","));
     }

@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 
-use super::{format_median_ms, format_number, format_percent};
+use super::{format_number, format_percent};
 use crate::campaign::compare::{ComparisonCell, MetricRange};
 use crate::report::formatting::plural;
 use crate::report::svg::{SvgDrawing, coord, line, text};
@@ -19,8 +19,11 @@ const OPACITY_MAX: f64 = 0.45;
 /// title. There is one map per replica count, separately for stores whose reads do and do not write
 /// their result back.
 pub(super) fn draw_heat_maps(cells: &[ComparisonCell]) -> Vec<(String, SvgDrawing)> {
-    let mut keys: Vec<(u32, bool)> =
-        cells.iter().filter_map(replica_count_and_write_back).collect();
+    let mut keys: Vec<(u32, bool)> = cells
+        .iter()
+        .filter(|cell| cell.n_conclusive_runs() > 0)
+        .filter_map(replica_count_and_write_back)
+        .collect();
     keys.sort_unstable();
     keys.dedup();
     let draw = |key: &(u32, bool)| {
@@ -99,8 +102,10 @@ fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Markup {
     }
     let share = f64::from(n_violations) / f64::from(n_runs);
     let p99 = |metric: fn(&crate::campaign::compare::RunMeasurements) -> Option<f64>| {
-        let runs = cells.iter().flat_map(|cell| &cell.runs);
-        format_median_ms(MetricRange::from_values(runs.filter_map(metric).collect()))
+        let runs = cells.iter().flat_map(|cell| cell.timed_runs());
+        format_number(
+            MetricRange::from_values(runs.filter_map(metric).collect()).map(|it| it.median),
+        )
     };
     let latency = format!(
         "p99 {} / {} ms",

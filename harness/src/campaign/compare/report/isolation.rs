@@ -57,7 +57,8 @@ fn rows(all: &[MeasuredIsolation]) -> Vec<(String, Vec<String>)> {
             texts.collect()
         })
     }));
-    let names: BTreeSet<&str> = all.iter().flat_map(|it| it.anomalies.keys().copied()).collect();
+    let names: BTreeSet<&str> =
+        all.iter().flat_map(|it| it.anomalies.keys().map(String::as_str)).collect();
     let count =
         |it: &MeasuredIsolation, name| it.anomalies.get(name).map_or("-".into(), usize::to_string);
     rows.extend(names.into_iter().map(|name| row(name, &|it| count(it, name))));
@@ -66,7 +67,7 @@ fn rows(all: &[MeasuredIsolation]) -> Vec<(String, Vec<String>)> {
 
 /// Appends the table, with one numbered column for each configuration.
 pub(super) fn append_text(text: &mut String, report: &ComparisonReport<'_>) {
-    let (all, unmeasured) = (&report.results.isolation, &report.results.unmeasured_isolation);
+    let (all, unmeasured) = (&report.results.isolation(), &report.results.unmeasured_isolation());
     if all.is_empty() && unmeasured.is_empty() {
         return;
     }
@@ -97,7 +98,7 @@ pub(super) fn append_text(text: &mut String, report: &ComparisonReport<'_>) {
 }
 
 pub(super) fn section(report: &ComparisonReport<'_>) -> Markup {
-    let all = &report.results.isolation;
+    let all = &report.results.isolation();
     html! {
         @if !all.is_empty() {
             div.panel { table {
@@ -111,7 +112,7 @@ pub(super) fn section(report: &ComparisonReport<'_>) -> Markup {
         @for (measured, run) in all.iter().filter_map(|it| Some((it, it.example.as_ref()?))) {
             p.links { span { (describe_example(measured)) "." } (run_links(report.out, Path::new(run))) }
         }
-        @for why in &report.results.unmeasured_isolation {
+        @for why in &report.results.unmeasured_isolation() {
             p.note { "Not measured: " (escape_text(why)) "." }
         }
     }

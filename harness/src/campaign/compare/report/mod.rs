@@ -3,11 +3,13 @@
 //! [`csv`](mod@csv) and [`page`](mod@page) render the same data as CSV and HTML.
 
 mod charts;
-mod combinations;
+mod columns;
 mod csv;
 mod heat_map;
 mod isolation;
+mod overview;
 mod page;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -16,34 +18,61 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-pub(crate) use self::csv::render_csv;
-pub(crate) use self::page::render_html;
+use self::columns::{
+    LATENCY_COLUMNS, OUTAGE_COLUMNS, OVERHEAD_COLUMNS, SAFETY_COLUMNS, THEORY_COLUMNS,
+    VIOLATION_COLUMNS, format_number, format_percent, n_anomalous_runs,
+};
+use self::table::{CellColumn, ComparisonTable};
+use super::cell::by_configuration;
+use crate::campaign::JobAccount;
 use crate::campaign::compare::{
-    ClientScalingSeries, ComparisonCell, ComparisonResults, KeyMovement, MetricComparison,
-    MetricRange, POINTS_MIN, PredictionKind, Recommendation, RunMeasurements, stale_read_curve,
+    ClientScalingSeries, CompareOptions, ComparisonCell, ComparisonGoal, ComparisonResults,
+    KeyMovement, MetricComparison, POINTS_MIN, PredictionKind, Recommendation, RunMeasurements,
+    compare_with_theory, stale_read_curve,
 };
 use crate::codec;
 use crate::report::debug_build;
-use crate::report::formatting::{
-    COLUMNS, escape_text, format_percent_with_decimals, plural, wrap_text,
-};
+use crate::report::formatting::{escape_text, plural, wrap_text};
+use crate::report::page::to_sentence;
 use crate::report::table::TextTable;
 
 /// The input for all output formats of a comparison.
 pub(crate) struct ComparisonReport<'a> {
-    pub(crate) results: &'a ComparisonResults,
-    pub(crate) recommendation: &'a Recommendation,
+    results: &'a ComparisonResults,
+    account: JobAccount,
+    recommendation: Recommendation,
     /// The measured and predicted metrics for each pair of store setting and fault profile, in the
     /// order of `results.cells`.
-    pub(crate) comparisons: &'a [Vec<MetricComparison>],
-    pub(crate) key_movement: Option<KeyMovement>,
+    comparisons: Vec<Vec<MetricComparison>>,
+    key_movement: Option<KeyMovement>,
     /// Summary of the method, such as `seed 7, 5 runs of 5 s each`.
-    pub(crate) method: &'a str,
+    method: String,
     /// The directory that the HTML report is written to.
-    pub(crate) out: &'a Path,
+    out: &'a Path,
 }
 
-impl ComparisonReport<'_> {
+impl<'a> ComparisonReport<'a> {
+    /// Draws the conclusion from `results`. The predictions take a while, and are made only
+    /// `with_theory`.
+    pub(crate) fn new(
+        results: &'a ComparisonResults,
+        goal: &ComparisonGoal,
+        options: &'a CompareOptions,
+        with_theory: bool,
+        key_movement: Option<KeyMovement>,
+    ) -> ComparisonReport<'a> {
+        let compare = |cell| if with_theory { compare_with_theory(cell) } else { Vec::new() };
+        ComparisonReport {
+            results,
+            account: results.account(),
+            recommendation: goal.conclude(results),
+            comparisons: results.cells.iter().map(compare).collect(),
+            key_movement,
+            method: format!("seed {}; {}", options.seed, describe_runs(&results.cells)),
+            out: &options.out,
+        }
+    }
+
     /// Returns whether the rows are combinations of a cluster file's settings.
     fn compares_settings(&self) -> bool {
         self.results.cells.iter().any(|cell| cell.combination.is_some())
@@ -53,20 +82,77 @@ impl ComparisonReport<'_> {
     fn warnings(&self) -> Vec<String> {
         let runs = || self.results.cells.iter().flat_map(|cell| &cell.runs);
         let debug = runs().any(|run| run.debug_build).then(|| debug_build::WARNING.into());
-        debug
-            .into_iter()
-            .chain(super::RunMeasurements::describe_unverified_faults(runs()))
-            .collect()
+        debug.into_iter().chain(RunMeasurements::describe_unverified_faults(runs())).collect()
+    }
+
+    /// Returns the tables that have a row for each fault profile, with their titles.
+    fn detail_tables(&self) -> Vec<(&'static str, ComparisonTable)> {
+        let table = |columns: &[CellColumn],
+                     is_shown: fn(&ComparisonCell) -> bool,
+                     is_marked: bool| {
+            let cells =
+                self.results.cells.iter().zip(&self.comparisons).filter(|it| is_shown(it.0));
+            let cells = cells.map(|(cell, comparisons)| {
+                let is_wrong =
+                    cell.violates_predicted_linearizability() || n_anomalous_runs(cell) > 0;
+                (cell, is_marked && is_wrong, is_marked && comparisons.iter().any(|it| it.parts))
+            });
+            ComparisonTable::from_cells(cells, columns)
+        };
+        let has_run = |cell: &ComparisonCell| !cell.runs.is_empty();
+        let has_violations =
+            |cell: &ComparisonCell| cell.sum_over_runs(|run| run.staleness.violations) > 0;
+        let main = match self.compares_settings() {
+            true => [
+                ("Guarantees and anomalies", table(&SAFETY_COLUMNS, has_run, true)),
+                ("Latency", table(&LATENCY_COLUMNS, has_run, false)),
+            ],
+            false => {
+                let columns = [&THEORY_COLUMNS[..], &LATENCY_COLUMNS].concat();
+                [("Violations and latency", table(&columns, has_run, true)), ("", None)]
+            }
+        };
+        let others = [
+            ("Severity of the anomalies", table(&VIOLATION_COLUMNS, has_violations, false)),
+            ("Outages", table(&OUTAGE_COLUMNS, has_run, false)),
+            ("Recovery and overhead", table(&OVERHEAD_COLUMNS, has_run, false)),
+        ];
+        main.into_iter().chain(others).filter_map(|(title, table)| Some((title, table?))).collect()
     }
 }
 
+/// Says how many runs of which length the rows have had.
+fn describe_runs(cells: &[ComparisonCell]) -> String {
+    let describe = |first: &ComparisonCell| {
+        let rows = cells.iter().filter(|cell| cell.faults_label() == first.faults_label());
+        let counts = rows.map(|cell| cell.runs.len() as u64);
+        let (least, most) = (counts.clone().min().unwrap_or(0), counts.max().unwrap_or(0));
+        let from = if least < most { format!("{least} to ") } else { String::new() };
+        let seconds = first.options.test.time.unwrap_or(0) as f64 / 1e3;
+        format!("{from}{} of {seconds} s with faults {}", plural(most, "run"), first.faults_label())
+    };
+    let widest = by_configuration(cells).max_by_key(|rows| rows.len()).unwrap_or_default();
+    let parts: Vec<String> = widest.iter().map(describe).collect();
+    format!("each configuration had {}, in random order", parts.join(", "))
+}
+
+/// Renders the report in every format, with the name of each file.
+pub(crate) fn render_files(report: &ComparisonReport<'_>) -> [(&'static str, String); 4] {
+    [
+        ("compare.txt", render_text(report)),
+        ("compare.csv", csv::render_csv(report)),
+        ("compare.json", render_json(report)),
+        ("compare.html", page::render_html(report)),
+    ]
+}
+
 /// Renders all measurements as the contents of `compare.json`.
-pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
+fn render_json(report: &ComparisonReport<'_>) -> String {
     let cells: Vec<Value> = report
         .results
         .cells
         .iter()
-        .zip(report.comparisons)
+        .zip(&report.comparisons)
         .map(|(cell, comparisons)| {
             let mut value = codec::to_value(cell);
             value["beside"] = codec::to_value(&comparisons);
@@ -74,17 +160,22 @@ pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
             value
         })
         .collect();
+    let Recommendation { setting, reason, notes, .. } = &report.recommendation;
+    let limits = notes.iter().cloned().chain([report.account.describe_faults()]);
+    let limits: String = limits.map(|note| format!(" {}", to_sentence(&note))).collect();
     let mut value = json!({
+        "account": codec::to_value(&report.account),
         "squall_compare": 1,
         "how": report.method,
-        "use": codec::to_value(&report.recommendation.setting),
-        "why": report.recommendation.reason,
+        "use": codec::to_value(setting),
+        "why": format!("{reason}.{}", limits.trim_end_matches('.')),
         "cells": cells,
         "scaling": codec::to_value(&report.results.scaling),
         "moved": codec::to_value(&report.key_movement),
     });
-    if !report.results.isolation.is_empty() {
-        value["isolation"] = codec::to_value(&report.results.isolation);
+    let isolation = report.results.isolation();
+    if !isolation.is_empty() {
+        value["isolation"] = codec::to_value(&isolation);
     }
     format!("{value:#}\n")
 }
@@ -92,63 +183,39 @@ pub(crate) fn render_json(report: &ComparisonReport<'_>) -> String {
 /// Renders the recommendation, the tables and the deviations from theory for a terminal.
 pub(crate) fn render_text(report: &ComparisonReport<'_>) -> String {
     let cells = &report.results.cells;
-    let mut text = wrap_text(&recommendation_sentence(report.recommendation), "", "") + "\n";
+    let mut text = wrap_text(&recommendation_sentence(&report.recommendation), "", "");
+    let notes = report.recommendation.notes.iter().map(|note| escape_text(note));
+    text.extend(
+        notes.chain([report.account.describe_faults()]).map(|it| wrap_text(&it, "  ", "    ")),
+    );
+    text.push('\n');
     isolation::append_text(&mut text, report);
-    let is_marked = |index: usize| report.comparisons[index].iter().any(|it| it.parts);
-    if report.compares_settings() {
-        combinations::append_text(&mut text, cells);
-    } else {
-        append_table(&mut text, cells, &MAIN_COLUMNS, &|index, _| is_marked(index));
-        text.push_str(
-            "  failed: runs that were not linearizable; theory: is linearizability expected?\n  \
-         stale: share of reads that definitely missed a newer write\n  read, write, p99: p50 and \
-         p99 latency in ms (median over all runs)\n  served: share of the operations that \
-         succeeded; under faults, those that\n    blocked clients could not send count as not \
-         served\n",
-        );
+    text += &overview::overview_table(cells).to_text();
+    for (title, table) in report.detail_tables() {
+        let _ = write!(text, "\n{title}\n{}", table.to_text());
     }
-    text.extend(unreached_rate_notes(cells).iter().map(|note| wrap_text(note, "  ", "    ")));
-    if cells.iter().any(|cell| cell.sum_over_runs(|run| run.staleness.violations) > 0) {
-        let has_violations =
-            |_, cell: &ComparisonCell| cell.sum_over_runs(|run| run.staleness.violations) > 0;
-        text.push_str("\nSeverity of the violations\n");
-        let violating: Vec<ComparisonCell> =
-            cells.iter().filter(|cell| has_violations(0, cell)).cloned().collect();
-        append_table(&mut text, &violating, &VIOLATION_COLUMNS, &|_, _| false);
-        text.push_str(
-            "  per 10k: values whose reads fit no order of the writes, per 10 000 operations\n",
-        );
-        text.push_str(
-            "  k: reads return one of the last k values; Δ: staleness in ms\n  lost: acknowledged \
-             writes that the final reads still missed\n  example: size of the smallest \
-             counterexample\n",
-        );
-        text.push_str("  own: read-your-writes violations; back: monotonic-reads violations\n");
+    let examples = cells.iter().filter_map(describe_example).map(|it| wrap_text(&it, "", "  "));
+    let examples: String = examples.collect();
+    if !examples.is_empty() {
+        let _ = write!(text, "\nExamples of the anomalies\n{examples}");
     }
-    text.push_str("\nOutages\n");
-    append_table(&mut text, cells, &OUTAGE_COLUMNS, &|_, _| false);
-    text.push_str(
-        "  outage: longest time without a response, in ms\n  available: share of the time without \
-         an outage\n",
-    );
-    text.push_str("\nRecovery and overhead\n");
-    append_table(&mut text, cells, &OVERHEAD_COLUMNS, &|_, _| false);
-    text.push_str(
-        "  first ok: ms from the start of a fault to the next successful operation\n  healed: ms \
-         from the end of a fault to the next successful operation\n",
-    );
-    text.push_str("  in sync: ms from the end of the last fault until all replicas converged\n");
-    text.push_str("  killed: most nodes that the injected faults held down at the same time\n");
     report.results.scaling.iter().for_each(|scaling| append_scalability_table(&mut text, scaling));
     append_notes(&mut text, report);
-    text.extend(Some(
-        report
-            .warnings()
-            .iter()
-            .map(|it| format!("\n{}", wrap_text(it, "", "")))
-            .collect::<String>(),
-    ));
+    text.extend(report.warnings().iter().map(|it| format!("\n{}", wrap_text(it, "", ""))));
     text
+}
+
+/// Describes the anomaly in the run that was kept as the cell's example.
+fn describe_example(cell: &ComparisonCell) -> Option<String> {
+    let invalid = cell.runs.iter().filter(|run| run.violated == Some(true));
+    let anomaly = invalid.chain(&cell.runs).find_map(|run| run.anomaly.as_ref())?;
+    Some(escape_text(&format!("{}, {}: {anomaly}", cell.setting, cell.faults_label())))
+}
+
+/// Says why a run of `cell` was inconclusive, if one was.
+fn describe_trouble(cell: &ComparisonCell) -> Option<String> {
+    let (setting, faults, why) = (&cell.setting, cell.faults_label(), cell.trouble.as_ref()?);
+    Some(escape_text(&format!("{setting} with faults {faults}: a run was inconclusive: {why}")))
 }
 
 /// Explains the `*` in the column `served`, once for each setting that has it.
@@ -165,11 +232,11 @@ fn unreached_rate_notes(cells: &[ComparisonCell]) -> Vec<String> {
             (rate.sent / 2.0).max(1.0)
         ))
     };
-    cells.chunk_by(|one, other| one.setting == other.setting).filter_map(note).collect()
+    by_configuration(cells).filter_map(note).collect()
 }
 
 /// Returns the recommendation as a sentence without a full stop.
-pub(crate) fn recommendation_sentence(recommendation: &Recommendation) -> String {
+fn recommendation_sentence(recommendation: &Recommendation) -> String {
     match &recommendation.setting {
         Some(setting) => {
             format!("Use {}: {}", escape_text(setting), escape_text(&recommendation.reason))
@@ -179,128 +246,6 @@ pub(crate) fn recommendation_sentence(recommendation: &Recommendation) -> String
             reason.replace_range(..1, &reason[..1].to_uppercase());
             reason
         }
-    }
-}
-
-/// A table column: its heading and the function that formats a cell's value.
-type TextColumn = (&'static str, fn(&ComparisonCell) -> String);
-
-const MAIN_COLUMNS: [TextColumn; 8] = [
-    ("failed", |cell| {
-        let (broken, all) = cell.count_violating_and_conclusive_runs();
-        format!("{broken} of {all}")
-    }),
-    ("theory", |cell| format_linearizability_prediction(cell).into()),
-    ("stale", |cell| format_percent(cell.stale_read_share(), 2)),
-    ("read", |cell| format_median_ms(cell.metric_range(|run| run.read.map(|it| it.p50_ms)))),
-    ("p99", |cell| format_median_ms(cell.metric_range(|run| run.read.map(|it| it.p99_ms)))),
-    ("write", |cell| format_median_ms(cell.metric_range(|run| run.write.map(|it| it.p50_ms)))),
-    ("p99", |cell| format_median_ms(cell.metric_range(|run| run.write.map(|it| it.p99_ms)))),
-    ("served", |cell| {
-        let mark = if cell.unreached_rate().is_some() { "*" } else { "" };
-        mark.to_owned() + &format_percent(median_metric(cell, |run| run.served), 0)
-    }),
-];
-
-const VIOLATION_COLUMNS: [TextColumn; 7] = [
-    ("per 10k", |cell| format_number(cell.violations_per_10k_ops())),
-    ("k", |cell| match cell.worst_k_atomicity() {
-        Some("at least 3") => "3+".into(),
-        k => k.unwrap_or("-").into(),
-    }),
-    ("Δ", |cell| format_median_ms(cell.metric_range(|run| Some(run.staleness.delta_ms)))),
-    ("lost", |cell| cell.sum_over_runs(|run| run.staleness.lost_writes).to_string()),
-    ("own", |cell| cell.sum_over_runs(|run| run.staleness.read_your_writes).to_string()),
-    ("back", |cell| cell.sum_over_runs(|run| run.staleness.monotonic_reads).to_string()),
-    ("example", |cell| {
-        cell.smallest_witness().map_or_else(|| "-".into(), |it| plural(it.operations, "op"))
-    }),
-];
-
-const OUTAGE_COLUMNS: [TextColumn; 4] = [
-    ("read outage", |cell| format_median_ms(cell.metric_range(|run| run.read_outage_ms))),
-    ("available", |cell| format_percent(median_metric(cell, |run| run.read_availability), 1)),
-    ("write outage", |cell| format_median_ms(cell.metric_range(|run| run.write_outage_ms))),
-    ("available", |cell| format_percent(median_metric(cell, |run| run.write_availability), 1)),
-];
-
-const OVERHEAD_COLUMNS: [TextColumn; 6] = [
-    ("first ok", |cell| format_median_ms(cell.metric_range(|run| run.outage_ms))),
-    ("healed", |cell| format_median_ms(cell.metric_range(|run| run.after_heal_ms))),
-    ("in sync", |cell| format_median_ms(cell.metric_range(|run| run.converged_ms))),
-    ("killed", |cell| cell.runs.iter().map(|run| run.crashed).max().unwrap_or(0).to_string()),
-    ("messages/op", |cell| format_number(median_metric(cell, |run| run.messages_per_operation))),
-    ("fsyncs/op", |cell| format_number(median_metric(cell, |run| run.fsyncs_per_operation))),
-];
-
-fn median_metric(
-    cell: &ComparisonCell,
-    metric: fn(&RunMeasurements) -> Option<f64>,
-) -> Option<f64> {
-    cell.metric_range(metric).map(|span| span.median)
-}
-
-fn format_linearizability_prediction(cell: &ComparisonCell) -> &'static str {
-    match cell.theory.linearizable {
-        Some(true) => "holds",
-        Some(false) => "may fail",
-        None => "-",
-    }
-}
-
-fn format_percent(share: Option<f64>, digits: usize) -> String {
-    share.map_or_else(|| "-".into(), |share| format_percent_with_decimals(share, digits))
-}
-
-fn format_number(value: Option<f64>) -> String {
-    match value {
-        Some(value) if value.is_infinite() => "never".into(),
-        Some(value) if value >= 1_000.0 => format!("{value:.0}"),
-        Some(value) => format!("{value:.1}"),
-        None => "-".into(),
-    }
-}
-
-fn format_median_ms(span: Option<MetricRange>) -> String {
-    format_number(span.map(|span| span.median))
-}
-
-/// Appends a table to `text`, with one row per store setting and fault profile. Rows for which
-/// `deviates_from_theory` is true end in `≠`. If the table would be too wide, the settings become
-/// subheadings instead of a column.
-fn append_table(
-    text: &mut String,
-    cells: &[ComparisonCell],
-    columns: &[TextColumn],
-    deviates_from_theory: &dyn Fn(usize, &ComparisonCell) -> bool,
-) {
-    let titles = || columns.iter().map(|(title, _)| *title);
-    let mut wide = TextTable::new(2, ["setting", "faults"].into_iter().chain(titles()));
-    let mut narrow = TextTable::new(1, ["faults"].into_iter().chain(titles()));
-    for (index, cell) in cells.iter().enumerate() {
-        let mark = if deviates_from_theory(index, cell) { " ≠" } else { "" };
-        let mut values: Vec<String> = columns.iter().map(|(_, value)| value(cell)).collect();
-        if let Some(last) = values.last_mut() {
-            last.push_str(mark);
-        }
-        let names = [escape_text(&cell.setting), escape_text(&cell.faults)];
-        narrow.add_row([names[1].clone()].into_iter().chain(values.clone()));
-        wide.add_row(names.into_iter().chain(values));
-    }
-    let lines = wide.to_lines();
-    if lines.iter().all(|line| line.chars().count() <= COLUMNS) {
-        lines.iter().for_each(|line| {
-            let _ = writeln!(text, "{line}");
-        });
-        return;
-    }
-    let lines = narrow.to_lines();
-    let _ = writeln!(text, "  {}", lines[0]);
-    for (index, line) in lines[1..].iter().enumerate() {
-        if index == 0 || cells[index - 1].setting != cells[index].setting {
-            let _ = writeln!(text, "{}", escape_text(&cells[index].setting));
-        }
-        let _ = writeln!(text, "  {line}");
     }
 }
 
@@ -325,7 +270,7 @@ fn append_scalability_table(text: &mut String, scaling: &ClientScalingSeries) {
             law(0),
             law(1),
             law(2),
-            format_median_ms(Some(mean_ms)),
+            format_number(Some(mean_ms.median)),
             format_number(fits.map(|fits| fits.predict_latency_ms(per_second.median))),
         ]);
     }
@@ -362,10 +307,13 @@ fn format_integer(value: Option<f64>) -> String {
 /// Appends the report's footnotes to `text`. They list measurements that contradict theory,
 /// inconclusive runs, and how many keys move in a consistent-hashing ring.
 fn append_notes(text: &mut String, report: &ComparisonReport<'_>) {
-    let mut notes = Vec::new();
-    for (cell, comparisons) in report.results.cells.iter().zip(report.comparisons) {
-        let name =
-            format!("{} with faults {}", escape_text(&cell.setting), escape_text(&cell.faults));
+    let mut notes = unreached_rate_notes(&report.results.cells);
+    for (cell, comparisons) in report.results.cells.iter().zip(&report.comparisons) {
+        let name = format!(
+            "{} with faults {}",
+            escape_text(&cell.setting),
+            escape_text(cell.faults_label())
+        );
         if cell.violates_predicted_linearizability() {
             let example =
                 escape_text(cell.example.as_deref().unwrap_or("no run directory was kept"));
@@ -378,10 +326,7 @@ fn append_notes(text: &mut String, report: &ComparisonReport<'_>) {
         for comparison in comparisons.iter().filter(|it| it.parts && it.predicted != 0.0) {
             notes.push(format!("≠ {name}: {}", describe_deviation_from_theory(comparison)));
         }
-        if let Some(reason) = &cell.trouble {
-            let message = format!("{name}: a run was inconclusive: {}", escape_text(reason));
-            notes.push(message);
-        }
+        notes.extend(describe_trouble(cell));
     }
     notes.extend(report.key_movement.map(describe_key_movement));
     if !notes.is_empty() {

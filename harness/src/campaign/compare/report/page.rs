@@ -6,18 +6,21 @@ use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
 use super::{
-    ComparisonReport, MAIN_COLUMNS, OUTAGE_COLUMNS, describe_key_movement, describe_scaling_fit,
-    display_name, format_measured_and_predicted, format_percent, recommendation_sentence,
-    unreached_rate_notes,
+    ComparisonReport, charts, describe_example, describe_key_movement, describe_scaling_fit,
+    describe_trouble, display_name, format_measured_and_predicted, format_percent, heat_map,
+    overview, recommendation_sentence, unreached_rate_notes,
 };
-use super::{charts, combinations, heat_map};
 use crate::campaign::compare::{
     ComparisonCell, MetricComparison, PredictionKind, quorum_availability, stale_read_curve,
 };
 use crate::report::RunListEntry;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::links::run_links;
-use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
+use crate::report::markup::keep_backticks;
+use crate::report::page::{
+    PageKind, html_table, render_document, render_legend, text_cells, to_sentence,
+};
+use crate::report::svg::SvgDrawing;
 use crate::results::RunDirectory;
 use crate::statistics::rate_upper_bound;
 
@@ -48,11 +51,17 @@ const OTHER_STORES: [[&str; 4]; 3] = [
 const CURVES_MAX: usize = 6;
 
 /// Renders the complete HTML page.
-pub(crate) fn render_html(report: &ComparisonReport<'_>) -> String {
+pub(super) fn render_html(report: &ComparisonReport<'_>) -> String {
     let all_cells = &report.results.cells;
-    let sections = [
-        ("Quorum sizes R and W", "quorums", quorums_section(all_cells)),
+    let chosen = report.recommendation.setting.as_deref();
+    let mut sections = [
+        (
+            "What each configuration can lose",
+            "overview",
+            overview::overview_table(all_cells).to_html(chosen),
+        ),
         ("Isolation under load", "isolation", super::isolation::section(report)),
+        ("Quorum sizes R and W", "quorums", quorums_section(all_cells)),
         ("Measurements", "measured", measurements_section(report)),
         ("Latency versus staleness", "staleness", staleness_section(all_cells)),
         ("Stale reads over time", "visibility", visibility_section(all_cells)),
@@ -69,6 +78,9 @@ pub(crate) fn render_html(report: &ComparisonReport<'_>) -> String {
                 .unwrap_or_default(),
         ),
     ];
+    if report.results.is_live {
+        sections.swap(0, 1);
+    }
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let body = html! {
         main {
@@ -82,15 +94,19 @@ pub(crate) fn render_html(report: &ComparisonReport<'_>) -> String {
             }
         }
     };
+    let values =
+        all_cells.iter().flat_map(|cell| &cell.combination).flat_map(|it| it.settings.values());
+    let body = keep_backticks(body, all_cells.iter().map(|cell| &cell.setting).chain(values));
     render_document("squall compare", PageKind::Static, &body)
 }
 
 fn headline(report: &ComparisonReport<'_>) -> Markup {
-    let recommendation = report.recommendation;
-    let title = recommendation
-        .setting
-        .as_deref()
-        .map_or("No setting can be recommended".into(), escape_text);
+    let recommendation = &report.recommendation;
+    let title = match &recommendation.setting {
+        Some(setting) => escape_text(setting),
+        None if report.account.interrupted => "Interrupted".into(),
+        None => "No setting can be recommended".into(),
+    };
     let css_class = if recommendation.setting.is_some() { "good" } else { "unknown" };
     html! {
         h1 {
@@ -108,68 +124,47 @@ fn headline(report: &ComparisonReport<'_>) -> Markup {
                 }
             }
         }
+        @if !recommendation.notes.is_empty() {
+            ul.lead { @for note in &recommendation.notes { li { (to_sentence(&escape_text(note))) } } }
+        }
+        (report.account.render_html())
     }
 }
 
 fn setting_and_faults_columns(cell: &ComparisonCell) -> [Markup; 2] {
-    text_cells([escape_text(&cell.setting), escape_text(&cell.faults)])
-}
-
-fn outage_table(report: &ComparisonReport<'_>) -> Markup {
-    let [a, b, c, d] = OUTAGE_COLUMNS.map(|(title, _)| title);
-    let row = |cell: &ComparisonCell| {
-        let [setting, faults] = setting_and_faults_columns(cell);
-        let [a, b, c, d] = OUTAGE_COLUMNS.map(|(_, value)| html! { (value(cell)) });
-        ([setting, faults, a, b, c, d], false)
-    };
-    html! {
-        (html_table(["setting", "faults", a, b, c, d], report.results.cells.iter().map(row)))
-        p.note { "outage: the longest time without a response, in ms. available: the share of the time \
-             without an outage." }
-    }
+    text_cells([escape_text(&cell.setting), escape_text(cell.faults_label())])
 }
 
 fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
-    if report.compares_settings() {
-        return combinations::measurements_section(report);
-    }
-    let titles =
-        ["setting", "faults"].into_iter().chain(MAIN_COLUMNS.iter().map(|(title, _)| *title));
-    let titles: [&str; 10] = std::array::from_fn(|index| titles.clone().nth(index).unwrap_or(""));
-    let row = |cell: &ComparisonCell| {
-        let [setting, faults] = setting_and_faults_columns(cell);
-        let is_chosen = report.recommendation.setting.as_deref() == Some(cell.setting.as_str());
-        let setting = html! { @if is_chosen { b { "✓ " (setting) } } @else { (setting) } };
-        let values = MAIN_COLUMNS.map(|(_, value)| html! { (value(cell)) });
-        let mut row = [setting, faults].into_iter().chain(values);
-        let row = std::array::from_fn(|_| row.next().unwrap_or_default());
-        (row, cell.violates_predicted_linearizability())
+    let cells = &report.results.cells;
+    let example = |cell: &ComparisonCell| {
+        describe_example(cell).map(|text| text + ".").or_else(|| {
+            let summary = violation_summary(cell, &cell.smallest_witness()?.sentence);
+            Some(format!(
+                "{}, {}: {summary}",
+                escape_text(&cell.setting),
+                escape_text(cell.faults_label())
+            ))
+        })
     };
     html! {
-        (html_table(titles, report.results.cells.iter().map(row)))
-        p.note {
-            "✓ marks the recommended setting. failed: runs that were not linearizable. theory: \
-             whether linearizability is expected to hold. stale: the share of reads that \
-             definitely missed a newer write. "
-            "read, write: p50 latency in ms. p99: p99 latency in ms of the reads or writes in the \
-             column to its left. Each latency is the median over all runs. served: the share of \
-             operations that succeeded; under faults, those that blocked clients could not send \
-             count as not served."
-        }
-        @for note in unreached_rate_notes(&report.results.cells) { p.note { (note) } }
-        (outage_table(report))
-        @for cell in &report.results.cells {
-            @if let Some(witness) = cell.smallest_witness() {
+        @for (title, table) in report.detail_tables() { h3 { (title) } (table.to_html(None)) }
+        @for note in unreached_rate_notes(cells) { p.note { (note) } }
+        @for cell in cells {
+            @if let Some(text) = example(cell) {
                 p.links {
-                    span {
-                        (escape_text(&cell.setting)) ", " (escape_text(&cell.faults)) ": "
-                        (violation_summary(cell, &witness.sentence))
-                    }
+                    span { (text) }
                     @if let Some(run) = &cell.example { (run_links(report.out, Path::new(run))) }
                 }
             }
         }
+        @for why in cells.iter().filter_map(describe_trouble) { p.note { (why) "." } }
     }
+}
+
+/// Returns whether any of `drawings` has an element of this CSS class.
+fn has_class<'a>(mut drawings: impl Iterator<Item = &'a SvgDrawing>, class: &str) -> bool {
+    drawings.any(|drawing| drawing.elements.0.contains(&format!("class=\"{class}\"")))
 }
 
 /// Returns a one-sentence description of the violation found in `cell`. It is taken from the report
@@ -185,8 +180,12 @@ fn quorums_section(all_cells: &[ComparisonCell]) -> Markup {
     html! {
         @for (name, map) in &maps { h3 { (name) } div.panel { (map.to_inline_svg()) } }
         @if !maps.is_empty() {
-            p.note { "The thick line separates the settings that are linearizable in theory from the \
-                 others. Each cell shows the p99 latency of reads / writes." }
+            p.note {
+                @if has_class(maps.iter().map(|it| &it.1), "border") {
+                    "The thick line separates the settings that are linearizable in theory from the others. "
+                }
+                "Each cell shows the p99 latency of reads / writes."
+            }
             (equivalent_settings_table())
         }
     }
@@ -233,13 +232,12 @@ fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
                     }
                 }
             }
-            ul.legend {
-                li { "● no run had an anomaly" }
-                li { "○ at least one run had an anomaly, which is possible even without stale \
-                     reads" }
-                li { "dashed line: the Pareto front (no other setting is both faster and less \
-                     stale)" }
-            }
+            @let entry = |class, text| (has_class(charts.iter().map(|it| &it.1), class), text);
+            (render_legend(&[
+                entry("full", "● no run had an anomaly"),
+                entry("hollow", "○ at least one run had an anomaly, which is possible even without stale reads"),
+                entry("predicted", "dashed line: the Pareto front (no other setting is both faster and less stale)"),
+            ]))
         }
     }
 }
@@ -248,7 +246,9 @@ fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
     let mut stale: Vec<&ComparisonCell> =
         all_cells.iter().filter(|cell| cell.stale_read_share() > Some(0.0)).collect();
     // Only registers have these curves.
-    stale.retain(|cell| cell.sum_over_runs(|run| run.staleness.violations) > 0);
+    stale.retain(|cell| {
+        cell.power.is_none() && cell.sum_over_runs(|run| run.staleness.violations) > 0
+    });
     stale.light_sort_by(|one, other| {
         other
             .stale_read_share()
@@ -256,26 +256,27 @@ fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
             .unwrap_or(std::cmp::Ordering::Equal)
     });
     let rest = stale.len().saturating_sub(CURVES_MAX);
+    let draw =
+        |cell: &&ComparisonCell| charts::draw_visibility_chart(cell, &stale_read_curve(cell));
+    let drawings: Vec<SvgDrawing> = stale.iter().take(CURVES_MAX).map(draw).collect();
     html! {
         @if !stale.is_empty() {
             div.curves {
-                @for cell in stale.iter().take(CURVES_MAX) {
+                @for (cell, drawing) in stale.iter().zip(&drawings) {
                     figure.panel {
-                        figcaption { (escape_text(&cell.setting)) ", " (escape_text(&cell.faults)) }
-                        (
-                            charts::draw_visibility_chart(
-                                cell, &stale_read_curve(cell)
-                            ).to_inline_svg()
-                        )
+                        figcaption { (escape_text(&cell.setting)) ", " (escape_text(cell.faults_label())) }
+                        (drawing.to_inline_svg())
                     }
                 }
             }
             p.note {
                 "Share of reads that missed the latest write, by the time since that write was \
                  acknowledged. The solid line is the measurement, and the band is its 95 % \
-                 confidence interval. The dashed line is the upper bound predicted from the \
-                 measured delays."
-                @if rest > 0 { " " (plural(rest as u64, "more setting")) " had stale reads." }
+                 confidence interval."
+                @if has_class(drawings.iter(), "predicted") {
+                    " The dashed line is the upper bound predicted from the measured delays."
+                }
+                @if rest > 0 { " " (plural(rest as u64, "more row")) " had stale reads." }
             }
         }
     }
@@ -287,7 +288,7 @@ fn availability_section(all_cells: &[ComparisonCell]) -> Markup {
             div.panel { (drawing.to_inline_svg()) }
             p.note { "Successful operations in the first run of each setting, with reads above the \
                  line and writes below it. A full bar means that all scheduled operations \
-                 succeeded. Shading marks the times when a fault was active." }
+                 succeeded, even those that Squall sent to a replica on purpose. Shading marks the times when a fault was active." }
             (availability_table(all_cells))
         }
     }
@@ -297,13 +298,13 @@ fn availability_section(all_cells: &[ComparisonCell]) -> Markup {
 /// the request was sent.
 fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
     let mut kinds: Vec<&str> = Vec::new();
-    for share in all_cells.iter().flat_map(|cell| &cell.runs).flat_map(|run| &run.shares) {
+    for share in all_cells.iter().flat_map(ComparisonCell::timed_runs).flat_map(|run| &run.shares) {
         if !kinds.contains(&share.of.as_str()) {
             kinds.push(&share.of);
         }
     }
     let success_share = |cell: &ComparisonCell, kind: &str| {
-        let shares = cell.runs.iter().flat_map(|run| &run.shares).filter(|it| it.of == kind);
+        let shares = cell.timed_runs().flat_map(|run| &run.shares).filter(|it| it.of == kind);
         let (ok, due) = shares.fold((0.0, 0.0), |(ok, due), it| (ok + it.ok as f64, due + it.due));
         (due > 0.0).then(|| f64::min(ok / due, 1.0))
     };
@@ -317,7 +318,7 @@ fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
                     }
                 }
                 tbody {
-                    @for cell in all_cells {
+                    @for cell in all_cells.iter().filter(|cell| cell.faults != "none" && cell.timed_runs().next().is_some()) {
                         tr {
                             @for text in setting_and_faults_columns(cell) { td { (text) } }
                             @for kind in &kinds {
@@ -332,7 +333,7 @@ fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
 }
 
 fn theory_section(report: &ComparisonReport<'_>) -> Markup {
-    let all_cells = report.results.cells.iter().zip(report.comparisons);
+    let all_cells = report.results.cells.iter().zip(&report.comparisons);
     let rows: Vec<_> = all_cells
         .flat_map(|(cell, comparisons)| comparisons.iter().map(move |it| (cell, it)))
         .collect();

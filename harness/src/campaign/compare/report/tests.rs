@@ -1,28 +1,29 @@
 //! Tests of the comparison report's text, CSV and HTML output, using hand-built cells.
 
+use super::csv::render_csv;
+use super::page::render_html;
 use super::*;
 use crate::campaign::compare::load::RequestRate;
 use crate::campaign::compare::samples::{sample_cell, sample_run};
-use crate::campaign::compare::{RequiredGuarantee, compare_with_theory, measure_key_movement};
+use crate::campaign::compare::{RequiredGuarantee, measure_key_movement};
+use crate::report::formatting::COLUMNS;
 
 /// Builds a report from `cells` and renders it with `format`.
 fn render_report(
     cells: Vec<ComparisonCell>,
     format: impl Fn(&ComparisonReport<'_>) -> String,
 ) -> String {
-    let played = ComparisonResults { cells, ..ComparisonResults::default() };
-    let choice = Recommendation::from_cells(&played.cells, RequiredGuarantee::Linearizable);
-    let predictions: Vec<Vec<MetricComparison>> =
-        played.cells.iter().map(compare_with_theory).collect();
-    let moved = measure_key_movement(5, 3);
-    let (how, out) = ("seed 7", Path::new("."));
+    let why_no_power = Some("`--faults` or `--profiles` chose other faults".into());
+    let results = ComparisonResults { cells, why_no_power, ..ComparisonResults::default() };
     format(&ComparisonReport {
-        results: &played,
-        recommendation: &choice,
-        comparisons: &predictions,
-        key_movement: moved,
-        method: how,
-        out,
+        results: &results,
+        account: results.account(),
+        recommendation: ComparisonGoal::Predicted(RequiredGuarantee::Linearizable)
+            .conclude(&results),
+        comparisons: results.cells.iter().map(compare_with_theory).collect(),
+        key_movement: measure_key_movement(5, 3),
+        method: "seed 7".into(),
+        out: Path::new("."),
     })
 }
 
@@ -82,4 +83,22 @@ fn the_page_marks_disagreements_and_escapes_names() {
     let page = render_report(cells, render_html);
     assert!(page.contains("≠") && page.contains("N=3 R=2 W=2"), "{page}");
     assert!(!page.contains("<img") && !page.contains(" style="));
+}
+
+#[test]
+fn a_chart_has_titles_round_ticks_and_a_legend_only_for_what_it_draws() {
+    let mut cells = sample_cells();
+    let bucket =
+        |from_ms| super::super::measurements::StaleReadBucket { from_ms, reads: 9, stale: 9 };
+    cells[0].runs[0].staleness.visibility = vec![bucket(1.0), bucket(2.0)];
+    let page = render_report(cells[..1].to_vec(), render_html);
+    for part in ["p99 read latency (ms)", "time since the write (ms)", ">100 %<", ">2<", ">5<"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+    assert!(
+        !page.contains("130.0 %") && !page.contains("dashed line") && !page.contains('●'),
+        "{page}"
+    );
+    assert!(!page.contains("Outages"), "an empty table is left out");
+    assert!(render_report(cells, render_html).contains("dashed line: the Pareto front"));
 }

@@ -113,7 +113,14 @@ fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> Predict
         | quorum::VersionSchemeOption::Hlc
         | quorum::VersionSchemeOption::Vector => (None, None),
     };
-    let version_quorum = if versions == quorum::VersionSchemeOption::Quorum { majority } else { 0 };
+    let reads_versions = match versions {
+        quorum::VersionSchemeOption::Quorum | quorum::VersionSchemeOption::Vector => true,
+        quorum::VersionSchemeOption::Hlc => settings.extras.version_read,
+        quorum::VersionSchemeOption::WallClock | quorum::VersionSchemeOption::CoordinatorLocal => {
+            false
+        }
+    };
+    let version_quorum = if reads_versions { majority } else { 0 };
     PredictedGuarantees {
         linearizable,
         fresh,
@@ -172,6 +179,21 @@ pub(crate) mod tests {
         );
         args.extend((!write_back).then(|| "--no-write-back".into()));
         predict(&crate::options::plan::plan_from_args(&args).expect("a plan").system)
+    }
+
+    #[test]
+    fn a_write_needs_a_majority_whenever_it_reads_versions_first() {
+        for (options, versions) in
+            [("vector", 2), ("hlc", 0), ("hlc --version-read", 2), ("wall-clock", 0)]
+        {
+            let args = format!("quorum --w 1 --versions {options}");
+            let args: Vec<String> = args.split(' ').map(String::from).collect();
+            let theory = predict(&crate::options::plan::plan_from_args(&args).unwrap().system);
+            assert_eq!(
+                (theory.waits.versions, theory.writes_survive),
+                (versions, 3 - versions.max(1))
+            );
+        }
     }
 
     #[test]

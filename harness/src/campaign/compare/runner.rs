@@ -1,0 +1,88 @@
+//! Executes and measures the runs of a comparison or a gate, and records them in its journal.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+
+use super::journal::JobJournal;
+use super::measurements::{RunMeasurements, measure_latest_run};
+use crate::campaign::{ChildRunSpec, RunPool, ensure_disk_had_room};
+use crate::results::{LATEST, RunDirectory};
+
+/// The runs of one job. Each is identified by the name of its directory in `out`.
+pub(crate) struct MeasuringRunner {
+    pool: RunPool<String>,
+    out: PathBuf,
+    /// `None` if the job cannot resume.
+    journal: Option<JobJournal>,
+}
+
+impl MeasuringRunner {
+    /// # Errors
+    /// If signal handling cannot be set up.
+    pub(crate) fn new(out: &Path, journal: Option<JobJournal>) -> Result<MeasuringRunner> {
+        Ok(MeasuringRunner { pool: RunPool::new()?, out: out.to_owned(), journal })
+    }
+
+    /// Returns the runs that finished before this job resumed, oldest first.
+    pub(crate) fn recorded(&self) -> &[(String, RunMeasurements)] {
+        self.journal.as_ref().map_or(&[], |journal| &journal.recorded)
+    }
+
+    pub(crate) fn dir(&self, name: &str) -> PathBuf {
+        self.out.join(name)
+    }
+
+    /// Starts a run and returns `true`, unless the user has interrupted the job.
+    ///
+    /// # Errors
+    /// If the run cannot be started.
+    pub(crate) fn start(&mut self, name: &str, spec: ChildRunSpec) -> Result<bool> {
+        if self.pool.is_interrupted()? {
+            return Ok(false);
+        }
+        let dir = self.dir(name);
+        if !self.recorded().is_empty() {
+            RunDirectory::remove_all_unless_needed(&dir);
+        }
+        // A run that fails early must not be mistaken for one of an earlier job.
+        let _ = fs::remove_file(dir.join(LATEST));
+        self.pool.spawn(name.to_owned(), dir, spec).map(|()| true)
+    }
+
+    /// Waits for the next run that counts, lets `complete` add to its measurements, and records it.
+    /// An interrupted run counts only if it has a violation. Returns `None` once no run is left.
+    ///
+    /// # Errors
+    /// If the disk is full.
+    pub(crate) fn wait(
+        &mut self,
+        complete: impl Fn(&str, &mut RunMeasurements),
+    ) -> Result<Option<(String, RunMeasurements)>> {
+        while let Some(exited) = self.pool.wait_next()? {
+            let mut run = measure_latest_run(&exited.out);
+            let room = run.violated.map_or_else(|| ensure_disk_had_room(&exited.out), |_| Ok(()));
+            if room.is_err() || (exited.interrupted && run.violated != Some(true)) {
+                RunDirectory::remove_all_unless_needed(&exited.out);
+                room?;
+                continue;
+            }
+            run.untimed = exited.interrupted;
+            complete(&exited.tag, &mut run);
+            if let Some(journal) = &mut self.journal {
+                journal.record(&exited.tag, &run)?;
+            }
+            return Ok(Some((exited.tag, run)));
+        }
+        Ok(None)
+    }
+
+    /// Marks the job as finished. Call this once its reports are written.
+    ///
+    /// # Errors
+    /// If the journal cannot be removed.
+    pub(crate) fn finish(self) -> Result<()> {
+        self.journal.map_or(Ok(()), JobJournal::remove)
+    }
+}
