@@ -2,21 +2,23 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use squall_checker::verdict::Verdict;
 
-use crate::campaign::expected_duration;
+use super::job;
+use crate::campaign::compare::{JobJournal, MeasuringRunner};
 use crate::campaign::gate::report;
 use crate::campaign::gate::{
-    GateCheck, GateCheckResult, GateFile, GateOutcome, GatePurpose, TestedVersion, needs_download,
-    run_checks,
+    GateCheck, GateCheckResult, GateFile, GateOutcome, GatePurpose, TestedVersion, gate_account,
+    needs_download, run_checks,
 };
+use crate::campaign::{expected_duration, write_reports};
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::program::ProgramArgs;
 use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
 use crate::results::versioned_json;
-use crate::seed::random_seed;
 
 /// Arguments of `squall gate`.
 #[derive(Debug, clap::Args)]
@@ -36,8 +38,8 @@ pub(super) struct GateArgs {
     #[arg(long)]
     dry_run: bool,
 
-    /// Directory for the summary and for the runs that violated a guarantee [default:
-    /// results/gate-SEED]
+    /// Directory for the summary and for the runs that violated a guarantee; an unfinished gate in
+    /// this directory is resumed if nothing has changed [default: results/gate-SEED]
     #[arg(long, visible_alias = "to", value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -50,7 +52,7 @@ pub(super) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     let mut gate = GateFile::from_toml(&text)
         .map_err(|error| usage(format!("{named}: {error}"), "see docs/release.md"))?;
     assign_programs(&mut gate, args)?;
-    let seed = args.seed.map_or_else(random_seed, Ok)?;
+    let seed = job::choose_seed(args.seed, args.out.as_deref())?;
     if args.dry_run {
         gate.checks.iter().for_each(|check| print_runs(check, seed));
         return Ok(exit::VALID);
@@ -62,17 +64,29 @@ pub(super) fn run_release_gate(args: &GateArgs) -> Result<u8> {
     }
     stdout::print_note(&describe_expected_duration(&gate, seed));
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
-    let (checks, interrupted) = run_checks(&gate, seed, &out, GatePurpose::Release)?;
-    let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
-    write_gate_reports(&checks, &out, &format!("{named}, seed {seed}, {today} UTC"))?;
+    let journal = JobJournal::open(&out, seed, gate.identity())?;
+    let mut runner = MeasuringRunner::new(&out, Some(journal))?;
+    let write = |checks: &[GateCheckResult]| {
+        let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
+        write_gate_reports(checks, &out, &format!("{named}, seed {seed}, {today} UTC"))
+    };
+    let (checks, ended) = run_checks(&gate, seed, GatePurpose::Release, &mut runner, &write);
+    let (written, account) = (write(&checks), gate_account(&checks));
     stdout::print(&report::render_text(&checks));
-    stdout::print_note(&format!("report: {}", out.join("gate.html").display()));
-    Ok(match checks.iter().map(|check| check.outcome).max() {
-        Some(GateOutcome::Failed) => exit::INVALID,
-        _ if interrupted => exit::INTERRUPTED,
-        Some(GateOutcome::Passed) => exit::VALID,
-        Some(GateOutcome::Unknown) | None => exit::UNKNOWN,
-    })
+    let ended =
+        ended.and(job::finish(runner, &account, written, Some(seed), &out.join("gate.html")));
+    let verdict = match checks.iter().map(|check| check.outcome).max() {
+        Some(GateOutcome::Failed) => Verdict::Invalid,
+        Some(GateOutcome::Passed) => Verdict::Valid,
+        Some(GateOutcome::Unknown) | None => Verdict::Unknown,
+    };
+    match ended {
+        Err(error) if verdict == Verdict::Invalid => {
+            stdout::print_note(&format!("error: {error:#}"))
+        }
+        ended => ended?,
+    }
+    Ok(exit::code_for_verdict(account.limit_verdict(verdict), account.interrupted))
 }
 
 /// Validates the programs of the checks, and gives `--program` to the checks that can test it. A
@@ -136,23 +150,21 @@ const CHECK_FORMAT_FIELD: &str = "squall_check";
 /// Writes the results to `out_dir` in every output format. `description` identifies this gate run
 /// in the HTML report, including its seed and date.
 fn write_gate_reports(checks: &[GateCheckResult], out_dir: &Path, description: &str) -> Result<()> {
-    // The top level stays a list for compatibility, so each check carries its own format version.
-    let versioned_checks: Vec<_> = checks
-        .iter()
-        .map(|check| versioned_json::versioned_fields(CHECK_FORMAT_FIELD, check))
-        .collect();
-    let json = codec::to_pretty_json(&versioned_checks) + "\n";
-    std::fs::create_dir_all(out_dir)
-        .with_context(|| format!("cannot create {}", out_dir.display()))?;
-    for (name, text) in [
+    // The top level stays a list for compatibility, so each check carries its own format version, and
+    // the account of the whole gate.
+    let account = codec::to_value(&gate_account(checks));
+    let entry = |check| {
+        let mut fields = versioned_json::versioned_fields(CHECK_FORMAT_FIELD, check);
+        fields.insert("gate".into(), account.clone());
+        fields
+    };
+    let entries: Vec<_> = checks.iter().map(entry).collect();
+    let files = [
         ("gate.txt", report::render_text(checks)),
         ("gate.md", report::render_markdown(checks)),
         ("gate.html", report::render_html(checks, description, out_dir)),
-        ("gate.json", json),
+        ("gate.json", codec::to_pretty_json(&entries) + "\n"),
         ("junit.xml", report::render_junit(checks)?),
-    ] {
-        let path = out_dir.join(name);
-        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-    }
-    Ok(())
+    ];
+    write_reports(out_dir, &files)
 }

@@ -111,14 +111,20 @@ fn the_examples_of_the_documents_are_accepted() {
     let mut n_topologies = 0;
     let (gates, plans): (Vec<&String>, Vec<&String>) =
         examples.iter().partition(|example| example.contains("squall_gate"));
-    assert_eq!(gates.len(), 1);
-    std::fs::write(squall.dir().join("gate.toml"), gates[0]).expect("a file");
-    // The example gate compares against an older binary, which must exist.
+    assert_eq!(gates.len(), 2);
+    // The files and programs that the examples name must exist.
+    let file = "port = 1\nrun = 'store $PEERS'\nclient = 'true'\nleader = 'true'";
+    std::fs::write(squall.dir().join("squall.toml"), file).expect("a file");
     std::fs::create_dir(squall.dir().join("old")).expect("a folder");
-    let old = squall.dir().join("old/squall");
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), old).expect("a link");
-    let gate = squall.run(&["gate", "gate.toml", "--dry-run"]);
-    assert_eq!(exit_code(&gate), 0, "{}", gate.text());
+    for old in ["old/squall", "old/store"] {
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), squall.dir().join(old))
+            .expect("a link");
+    }
+    for example in gates {
+        std::fs::write(squall.dir().join("gate.toml"), example).expect("a file");
+        let gate = squall.run(&["gate", "gate.toml", "--dry-run"]);
+        assert_eq!(exit_code(&gate), 0, "{}", gate.text());
+    }
     for (number, example) in plans.into_iter().enumerate() {
         // Wrap a plan fragment in a complete plan.
         let is_whole = example.contains("squall_plan");

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
 use crate::campaign::compare::{MetricRange, RunMeasurements};
-use crate::report::formatting::plural;
+use crate::report::formatting::{format_count, plural};
 use crate::report::outages::SLOW_ANSWER_MS;
 use crate::statistics::{median_interval, rate_upper_bound};
 use crate::systems::program::TestedProgram;
@@ -58,11 +58,8 @@ pub(super) struct GateCheckMeasurements {
     /// Directories of the runs that are kept: for each version, the first run with a violation and
     /// the first that did not start.
     pub(super) examples: Vec<PathBuf>,
-    /// The executables tested as the new version. There is more than one only if the file was
-    /// replaced between runs.
-    pub(super) programs: BTreeSet<TestedProgram>,
-    /// The system under test, as the first run of the new version describes it.
-    pub(super) system: Option<String>,
+    /// Whether the check still needs runs.
+    pub(super) is_interrupted: bool,
     /// Number of runs completed when the time budget ran out, if it did.
     pub(super) timed_out_after: Option<u32>,
 }
@@ -146,13 +143,16 @@ pub(super) fn evaluate_check(
     let mut results = vec![check_safety(check, runs)];
     if check.upgrade_from_program().is_some() {
         let control = check_upgrade_control_runs(runs);
+        let is_pending =
+            runs.is_interrupted && runs.old.iter().all(|run| run.violated != Some(true));
         // A violation that also occurs with the old version alone is not blamed on the upgrade.
-        if control.outcome == GateOutcome::Unknown {
+        if control.outcome == GateOutcome::Unknown && !is_pending {
             results[0].outcome = results[0].outcome.min(GateOutcome::Unknown);
         }
         results.push(control);
         results.extend(check_upgrade_completed(runs));
     }
+    results.extend(check_minimums(check, runs));
     let limits = [check.max_outage_ms, check.max_read_p99_ms, check.max_write_p99_ms];
     for ((name, metric), limit) in METRICS.into_iter().zip(limits) {
         let values: Vec<f64> = runs.new.iter().filter_map(metric).collect();
@@ -174,8 +174,14 @@ pub(super) fn evaluate_check(
             limit.map(|limit| check_ratio_limit(name, limit, metric, runs, check.n_runs())),
         );
     }
-    if runs.programs.len() > 1 {
-        let names: Vec<String> = runs.programs.iter().map(TestedProgram::describe).collect();
+    // There is more than one program if its file was replaced between runs.
+    let programs: BTreeSet<&TestedProgram> =
+        runs.new.iter().flat_map(|run| &run.details.program).collect();
+    // A run that does not start cannot tell which server a wrapper script launches.
+    let hashes: BTreeSet<&String> = programs.iter().map(|program| &program.sha256).collect();
+    let served_by: BTreeSet<_> = programs.iter().flat_map(|program| &program.starts).collect();
+    if hashes.len() > 1 || served_by.len() > 1 {
+        let names: Vec<String> = programs.iter().map(|program| program.describe()).collect();
         let found = format!("{}: {}", plural(names.len() as u64, "program"), names.join("; "));
         let expected = "the same program in all runs";
         results.push(RequirementResult::new(GateOutcome::Unknown, expected, found));
@@ -185,8 +191,54 @@ pub(super) fn evaluate_check(
         let why = format!("that the time budget ran out after {done}");
         results.push(RequirementResult::new(GateOutcome::Unknown, requirement, why));
     }
+    // Without all runs, only a violation is certain. Without a conclusive one, nothing has passed.
+    let is_violated = check.expect == ExpectedVerdict::Valid && runs.has_violation();
+    let is_conclusive = runs.new.iter().any(|run| run.violated.is_some());
+    for (index, result) in results.iter_mut().enumerate() {
+        let is_open = runs.is_interrupted && !(index == 0 && is_violated);
+        if is_open || (!is_conclusive && result.outcome == GateOutcome::Passed) {
+            result.outcome = GateOutcome::Unknown;
+        }
+    }
     let worst = results.iter().map(|result| result.outcome).max().unwrap_or(GateOutcome::Unknown);
     (worst, results)
+}
+
+/// Checks that the conclusive runs tested as much as the check requires. A violation is evidence
+/// enough.
+fn check_minimums(check: &GateCheck, runs: &GateCheckMeasurements) -> Vec<RequirementResult> {
+    let minimums: [(_, _, fn(&RunMeasurements) -> Option<u64>, _); 2] = [
+        (
+            check.min_failovers,
+            ("failover", ""),
+            |run| run.leader_changes,
+            "the store's leader is not watched",
+        ),
+        (
+            check.min_writes_during_faults,
+            ("write", " acknowledged during the faults"),
+            |run| run.writes_during_faults,
+            "no fault was injected",
+        ),
+    ];
+    let conclusive = || runs.new.iter().filter(|run| run.violated.is_some());
+    let n_runs = plural(conclusive().count() as u64, "conclusive run");
+    let results = minimums.into_iter().filter_map(|(minimum, (noun, when), count, why_none)| {
+        let minimum = minimum.filter(|_| !runs.has_violation())?;
+        let sum = conclusive().filter_map(count).reduce(|one, other| one + other);
+        let measured = match sum {
+            None if conclusive().next().is_some() => format!("that {why_none}"),
+            sum => format!("{} in {n_runs}", format_count(sum.unwrap_or(0))),
+        };
+        let outcome =
+            if sum.unwrap_or(0) >= minimum { GateOutcome::Passed } else { GateOutcome::Unknown };
+        Some(RequirementResult::new(
+            outcome,
+            format!("at least {}{when}", plural(minimum, noun)),
+            measured,
+        ))
+    });
+    results.collect()
 }
 
 fn check_safety(check: &GateCheck, runs: &GateCheckMeasurements) -> RequirementResult {
@@ -217,7 +269,7 @@ fn safety_outcome(check: &GateCheck, runs: &GateCheckMeasurements) -> (GateOutco
         format!("none in {}{}", plural(valid as u64, "run"), others.unwrap_or_default())
     };
     match (check.expect, broken, valid) {
-        _ if n_runs == 0 => (GateOutcome::Unknown, "that no run was made".to_owned()),
+        _ if n_runs == 0 => (GateOutcome::Unknown, "that no run has finished".to_owned()),
         (_, 0, 0) => inconclusive(),
         (ExpectedVerdict::Invalid, 0, _) => (GateOutcome::Failed, none()),
         (ExpectedVerdict::Invalid, ..) => (GateOutcome::Passed, format!("one in run {n_runs}")),
@@ -240,6 +292,7 @@ fn check_upgrade_control_runs(runs: &GateCheckMeasurements) -> RequirementResult
     let count = |wanted| runs.old.iter().filter(|run| run.violated == Some(wanted)).count();
     let share = |part| share_of_runs(part, runs.old.len());
     let (outcome, measured) = match (count(true), count(false)) {
+        _ if runs.old.is_empty() => (GateOutcome::Unknown, "that no run has finished".to_owned()),
         (0, 0) => (GateOutcome::Unknown, format!("no verdict in {}", share(runs.old.len()))),
         (0, valid) => (GateOutcome::Passed, format!("none in {}", plural(valid as u64, "run"))),
         (broken, _) => (GateOutcome::Unknown, format!("one in {}", share(broken))),
@@ -251,7 +304,8 @@ fn check_upgrade_control_runs(runs: &GateCheckMeasurements) -> RequirementResult
 /// Returns `None` if some run completed the upgrade or found a violation.
 fn check_upgrade_completed(runs: &GateCheckMeasurements) -> Option<RequirementResult> {
     let is_partial = |run: &RunMeasurements| run.skipped > 0 && run.violated != Some(true);
-    let is_conclusive = |run: &RunMeasurements| run.skipped == 0 || run.violated == Some(true);
+    let is_conclusive =
+        |run: &RunMeasurements| run.violated.is_some_and(|violated| violated || run.skipped == 0);
     let why = "restarts scheduled after the end of the fault phase; use a longer `--time`";
     let all = &runs.new;
     (all.iter().any(is_partial) && !all.iter().any(is_conclusive))
@@ -388,6 +442,29 @@ mod tests {
             "expected no violation, found none in 1 run\n\
              expected an outage of at most 500 ms, found 501 ms in 1 run"
         );
+    }
+
+    #[test]
+    fn a_check_below_its_minimums_is_inconclusive() {
+        let check = parse_check("min_failovers = 4\nmin_writes_during_faults = 100");
+        let evaluate = |runs: &[(Option<bool>, Option<u64>, u64)]| {
+            let new = runs.iter().map(|&(violated, leader_changes, writes)| RunMeasurements {
+                leader_changes,
+                writes_during_faults: Some(writes),
+                ..measured_run(violated, 1.0)
+            });
+            let runs = GateCheckMeasurements { new: new.collect(), ..Default::default() };
+            let (outcome, results) = evaluate_check(&check, &runs);
+            (outcome, results.iter().map(RequirementResult::reason).collect::<Vec<_>>().join("\n"))
+        };
+        let half = (Some(false), Some(2), 50);
+        assert_eq!(evaluate(&[half, half]).0, GateOutcome::Passed);
+        assert_eq!(evaluate(&[half, (Some(false), Some(2), 49)]).0, GateOutcome::Unknown);
+        assert_eq!(evaluate(&[(Some(true), Some(0), 0)]).0, GateOutcome::Failed);
+        let (outcome, reasons) = evaluate(&[half, (None, Some(9), 900)]);
+        assert_eq!(outcome, GateOutcome::Unknown);
+        assert!(reasons.contains("at least 4 failovers, found 2 in 1 conclusive run"), "{reasons}");
+        assert!(evaluate(&[(Some(false), None, 900)]).1.contains("leader is not watched"));
     }
 
     #[test]

@@ -103,6 +103,12 @@ pub(crate) struct GateCheck {
     pub(crate) max_read_p99_ratio: Option<f64>,
     #[serde(default)]
     pub(crate) max_write_p99_ratio: Option<f64>,
+    /// Fewest leader changes, in all conclusive runs together, with which the check is conclusive.
+    #[serde(default)]
+    pub(crate) min_failovers: Option<u64>,
+    /// The same for the writes that were acknowledged during the faults.
+    #[serde(default)]
+    pub(crate) min_writes_during_faults: Option<u64>,
 }
 
 fn deserialize_settings<'de, D: Deserializer<'de>>(input: D) -> Result<ChosenSettings, D::Error> {

@@ -10,9 +10,11 @@ mod execute;
 mod file;
 mod progress;
 pub(crate) mod report;
+mod result;
 mod run_args;
 
 pub(crate) use self::evaluate::{GateOutcome, RequirementResult};
-pub(crate) use self::execute::{GateCheckResult, GatePurpose, run_checks};
+pub(crate) use self::execute::{GatePurpose, run_checks};
 pub(crate) use self::file::{BugDemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};
+pub(crate) use self::result::{GateCheckResult, gate_account};
 pub(crate) use self::run_args::needs_download;

@@ -1,22 +1,22 @@
 //! Renders the results of a release gate as terminal text, Markdown, HTML and JUnit XML.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use chrono::{DateTime, Utc};
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus};
 
 use maud::{Markup, html};
-use squall_checker::sorting;
 
 use crate::build;
 use crate::campaign::compare::RunMeasurements;
-use crate::campaign::gate::{GateCheckResult, GateOutcome, RequirementResult};
+use crate::campaign::gate::{GateCheckResult, GateOutcome, RequirementResult, gate_account};
 use crate::report::debug_build;
 use crate::report::formatting::{escape_text, plural, wrap_text};
 use crate::report::links::run_links;
+use crate::report::markdown::{markdown_code, markdown_text};
+use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
 use crate::systems::program::TestedProgram;
 
@@ -28,10 +28,24 @@ fn outcome_label(outcome: GateOutcome) -> &'static str {
     }
 }
 
+fn capitalize(text: &str) -> String {
+    to_sentence(text).trim_end_matches('.').to_owned()
+}
+
 /// Returns the gate's verdict as one sentence.
 fn headline(checks: &[GateCheckResult]) -> String {
     let count = |wanted| checks.iter().filter(|check| check.outcome == wanted).count();
     let (failed, unknown) = (count(GateOutcome::Failed), count(GateOutcome::Unknown));
+    if let Some(interruption) = gate_account(checks).describe_interruption() {
+        let verdict = match failed {
+            0 => "the release gate is inconclusive".to_owned(),
+            _ => format!(
+                "the release must not ship: {failed} of {} failed",
+                plural(checks.len() as u64, "check")
+            ),
+        };
+        return format!("{}; {verdict}", capitalize(&interruption));
+    }
     match (failed, unknown) {
         (0, 0) if checks.len() == 1 => "The release may ship: the check passed".into(),
         (0, 0) => format!("The release may ship: all {} checks passed", checks.len()),
@@ -48,33 +62,45 @@ fn headline(checks: &[GateCheckResult]) -> String {
     }
 }
 
-/// Returns one line for each program under test.
-fn describe_programs(checks: &[GateCheckResult]) -> Vec<String> {
-    let all: BTreeSet<&TestedProgram> =
-        sorting::collect_set(checks.iter().filter_map(|it| it.program.as_ref()));
+/// Returns each program under test and each old version, with what to call it.
+fn describe_programs(checks: &[GateCheckResult]) -> Vec<(&'static str, String)> {
+    let new = checks.iter().flat_map(|it| &it.program).map(|it| ("program under test", it));
+    let old = checks.iter().flat_map(|it| &it.old_program).map(|it| ("old version", it));
+    let mut all: Vec<(&str, &TestedProgram)> = Vec::new();
+    for (role, program) in new.chain(old) {
+        let is_same = |it: &(&str, &TestedProgram)| {
+            (it.0, &it.1.path, &it.1.sha256) == (role, &program.path, &program.sha256)
+        };
+        all.extend((!all.iter().any(is_same)).then_some((role, program)));
+    }
     let describe = |program: &TestedProgram| {
         let changed = std::fs::metadata(&program.path).and_then(|found| found.modified()).ok();
         let modified = changed
             .map(|at| DateTime::<Utc>::from(at).format(", modified %Y-%m-%d %H:%M").to_string());
         escape_text(&program.describe()) + &modified.unwrap_or_default()
     };
-    all.into_iter().map(describe).collect()
+    all.into_iter().map(|(role, program)| (role, describe(program))).collect()
 }
 
-/// Describes the system that a check tested, with the version of its program.
+/// Describes the system that a check tested, with the versions of its programs.
 fn describe_system(check: &GateCheckResult) -> Option<String> {
     let system = check.system.as_deref()?;
     let version = match check.program.as_ref().map(|program| program.version.as_str()) {
         Some("") => "; version unknown (set `version` in the cluster file)".to_owned(),
-        Some(version) if !system.contains(version) => format!("; version {version}"),
+        Some(version) if !system.contains(version) || check.old_program.is_some() => {
+            format!("; version {version}")
+        }
         _ => String::new(),
     };
-    Some(format!("tested {system}{version}"))
+    let old = check.old_program.iter().filter(|program| !program.version.is_empty());
+    let old: String = old.map(|program| format!("; old version {}", program.version)).collect();
+    Some(format!("tested {system}{version}{old}"))
 }
 
 /// Returns the lines that explain a check's outcome: its reasons, then what it tested.
 fn detail_lines(check: &GateCheckResult) -> impl Iterator<Item = String> {
-    check.reasons.iter().chain(&check.caveats).cloned().chain(describe_system(check))
+    let faults = (check.account.ran > 0).then(|| check.account.describe_faults());
+    check.reasons.iter().chain(&check.caveats).cloned().chain(faults).chain(describe_system(check))
 }
 
 /// Returns the warning to show if a debug build executed any of the runs.
@@ -86,8 +112,9 @@ fn debug_build_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
 /// Renders the verdict, and each check with its reasons, as terminal text.
 pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
     let mut text = format!("{}\n", headline(checks));
-    for program in describe_programs(checks) {
-        let _ = writeln!(text, "program under test: {program}");
+    text.push_str(&wrap_text(&gate_account(checks).describe_faults(), "", "  "));
+    for (role, program) in describe_programs(checks) {
+        let _ = writeln!(text, "{role}: {program}");
     }
     text.extend(debug_build_warning(checks).map(|warning| wrap_text(warning, "", "")));
     text.push('\n');
@@ -108,20 +135,18 @@ pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
 pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
     let programs: String = describe_programs(checks)
         .iter()
-        .map(|it| format!("Program under test: `{it}`\n\n"))
+        .map(|(role, it)| format!("{}: {}\n\n", capitalize(role), markdown_code(it, false)))
         .collect();
+    let faults = markdown_text(&to_sentence(&gate_account(checks).describe_faults()), false);
     let mut text = format!(
-        "## {}\n\n{programs}| check | result | details |\n|---|---|---|\n",
+        "## {}\n\n{faults}\n\n{programs}| check | result | details |\n|---|---|---|\n",
         headline(checks)
     );
-    // Escape `|`, which would end the table cell, and `<`, which would start an HTML tag.
-    let code = |text: &str| escape_text(text).replace('|', "\\|");
-    let cell = |text: &str| code(text).replace('<', "&lt;");
+    let cell = |text: &str| markdown_text(text, true);
     for check in checks {
-        let examples = check
-            .examples
-            .iter()
-            .map(|it| format!("{} `{}`", cell(&it.sentence), code(&it.run.to_string_lossy())));
+        let examples = check.examples.iter().map(|it| {
+            format!("{} {}", cell(&it.sentence), markdown_code(&it.run.to_string_lossy(), true))
+        });
         let reasons = detail_lines(check).map(|line| cell(&line));
         let reasons: Vec<String> = reasons.chain(examples).collect();
         let (name, word) = (cell(&check.name), outcome_label(check.outcome));
@@ -145,8 +170,9 @@ pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &
         main {
             p.crumb { b { "squall" } span { "gate" } span { (title) } span { "Squall " (build::ID) } }
             h1 { span class=(token) { (sign) " " (verdict) } b { (headline(checks)) "." } }
-            @for program in describe_programs(checks) {
-                p { "Program under test: " code { (program) } }
+            (gate_account(checks).render_html())
+            @for (role, program) in describe_programs(checks) {
+                p { (capitalize(role)) ": " code { (program) } }
             }
             section.checks {
                 h2 { "Checks" }
@@ -154,7 +180,7 @@ pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &
             }
             section.aligned {
                 h2 { "Runs" }
-                @for check in checks {
+                @for check in checks.iter().filter(|check| check.account.ran > 0) {
                     h3 { (escape_text(&check.name)) } (render_runs_table(check))
                 }
                 p.note { "Times are in ms. Latencies are measured during the fault phase." }
@@ -162,6 +188,8 @@ pub(crate) fn render_html(checks: &[GateCheckResult], title: &str, report_dir: &
             }
         }
     };
+    let main =
+        keep_backticks(main, checks.iter().flat_map(|it| it.system.iter().chain([&it.name])));
     render_document("squall gate", PageKind::Static, &main)
 }
 
@@ -183,15 +211,15 @@ fn render_requirements(check: &GateCheckResult, out: &Path) -> Markup {
     };
     html! {
         h3 { (escape_text(&check.name)) " " (pill(check.outcome)) }
-        @if check.answers.is_empty() {
-            @for reason in &check.reasons { p { (to_sentence(&escape_text(reason))) } }
-        } @else {
+        @if let Some(interruption) = check.account.describe_interruption() { p { (to_sentence(&interruption)) } }
+        @if !check.answers.is_empty() {
             (html_table(["expected", "found", "result"], check.answers.iter().map(row)))
         }
         @for note in &check.caveats { p { (to_sentence(&escape_text(note))) } }
         @for example in &check.examples {
             p.links { (escape_text(&example.sentence)) (run_links(out, &example.run)) }
         }
+        @if check.account.ran > 0 { p.note { (to_sentence(&check.account.describe_faults())) } }
         @if let Some(system) = describe_system(check) { p.note { (to_sentence(&escape_text(&system))) } }
         p.note { "First run: " code { (escape_text(&check.command)) } }
     }
@@ -236,7 +264,7 @@ fn render_runs_table(check: &GateCheckResult) -> Markup {
 /// # Errors
 /// Fails if XML serialisation fails.
 pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
-    let mut suite = TestSuite::new("squall gate");
+    let mut suite = gate_account(checks).start_junit_suite("squall gate");
     for check in checks {
         let mut status = match check.outcome {
             GateOutcome::Passed => TestCaseStatus::success(),
@@ -251,7 +279,7 @@ pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
             // CI shows only the start of a message, so requirements that were met are left out.
             let unmet = check.answers.iter().filter(|it| it.outcome != GateOutcome::Passed);
             let mut messages: Vec<String> = unmet.map(RequirementResult::reason).collect();
-            if messages.is_empty() {
+            if messages.is_empty() || check.account.interrupted {
                 messages.clone_from(&check.reasons);
             }
             status.set_message(escape_text(&messages.join("; ")));
@@ -262,8 +290,11 @@ pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
         suite.add_test_case(case);
     }
     suite.add_property(("squall", build::ID));
-    for program in describe_programs(checks) {
-        suite.add_property(("program", program.as_str()));
+    for (role, program) in describe_programs(checks) {
+        suite.add_property((
+            if role == "old version" { "old_program" } else { "program" },
+            program.as_str(),
+        ));
     }
     let mut report = Report::new("squall");
     report.add_test_suite(suite);
@@ -282,6 +313,9 @@ mod tests {
             command: "squall run raft".into(),
             system: None,
             program: None,
+            old_program: None,
+            account: crate::campaign::JobAccount::default(),
+            expect: Default::default(),
             outcome,
             reasons: vec!["the reason".into()],
             answers: Vec::new(),
@@ -300,6 +334,8 @@ mod tests {
         );
         insta::assert_snapshot!(render_text(&[passed.clone(), unknown.clone(), failed.clone()]), @r"
         The release must not ship: 1 of 3 checks failed
+        faults tested: none; not tested: partitions, node crashes, power failures,
+          pauses, clock faults, link faults, other disk faults
 
         passed   raft survives
                  the reason

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::file::{GateCheck, TestedVersion};
+use super::file::{GateCheck, GateFile, TestedVersion};
+use crate::campaign::JobIdentity;
 use crate::command_line::{SquallCommand, shell_quote_path};
 use crate::download::is_release_spec;
 use crate::image::is_image_reference;
@@ -12,6 +13,21 @@ use crate::options::plan::{cluster_file_path, read_plan};
 use crate::options::run_options::RunOptions;
 use crate::plan::schedule::profiles::DEFAULT;
 use crate::seed::seed_for_run;
+
+impl GateFile {
+    /// Identifies this gate for its journal.
+    pub(crate) fn identity(&self) -> JobIdentity {
+        let versions = [TestedVersion::New, TestedVersion::Old];
+        let runs = self.checks.iter().flat_map(|check| versions.map(|it| check.run_options(1, it)));
+        let dirs =
+            self.checks.iter().filter_map(|check| std::fs::read_dir(check.programs.as_ref()?).ok());
+        let programs = dirs.flatten().flatten().map(|entry| entry.path());
+        let files = programs.chain(self.checks.iter().filter_map(|check| check.squall.clone()));
+        let mut runs: Vec<RunOptions> = runs.collect();
+        runs.dedup();
+        JobIdentity::new(&format!("{self:?}"), &runs, files.collect())
+    }
+}
 
 impl GateCheck {
     /// Returns the options in `run`, or those that repeat `plan`, with the check's settings.

@@ -1,0 +1,185 @@
+//! Turns the runs of a gate's checks into their results, and into the account of the whole gate.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+
+use super::evaluate::{GateCheckMeasurements, GateOutcome, RequirementResult, evaluate_check};
+use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
+use crate::campaign::JobAccount;
+use crate::campaign::compare::RunMeasurements;
+use crate::report::RunListEntry;
+use crate::results::RunDirectory;
+use crate::systems::program::TestedProgram;
+
+/// The result of one gate check, with the measurements of its runs.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct GateCheckResult {
+    pub(crate) name: String,
+    pub(crate) run: String,
+    /// The shell command that repeats the check's first run.
+    pub(crate) command: String,
+    /// The system under test with its settings, such as `etcd 3.5.1, linearizable reads, 3 nodes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) system: Option<String>,
+    /// The program under test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) program: Option<TestedProgram>,
+    /// The old version, if the check runs one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) old_program: Option<TestedProgram>,
+    /// The runs of both versions, and the faults of the new one.
+    pub(crate) account: JobAccount,
+    #[serde(skip)]
+    pub(super) expect: ExpectedVerdict,
+    pub(crate) outcome: GateOutcome,
+    /// Explanation of the outcome, one sentence per requirement.
+    pub(crate) reasons: Vec<String>,
+    /// The outcome and measurement of each of the check's requirements.
+    pub(crate) answers: Vec<RequirementResult>,
+    /// Sentences that name the faults that were left out or not verified.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) caveats: Vec<String>,
+    /// The runs whose directories were kept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) examples: Vec<GateExampleRun>,
+    pub(crate) runs: Vec<RunMeasurements>,
+    /// The corresponding runs of the old version, if the check uses one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) old: Vec<RunMeasurements>,
+}
+
+/// A run whose directory was kept: it had a violation, did not start, or is a demo's control.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct GateExampleRun {
+    /// Path of the run directory.
+    pub(crate) run: PathBuf,
+    /// The run's result, in one sentence.
+    pub(crate) sentence: String,
+}
+
+impl GateExampleRun {
+    fn from_dir(run: &Path) -> GateExampleRun {
+        let dir = RunDirectory::from_path(run);
+        // Use the real path, since `latest` changes when the run is repeated.
+        let run = dir.display_path();
+        let sentence =
+            RunListEntry::from_run_dir(&dir).map(|card| card.sentence).unwrap_or_default();
+        GateExampleRun { run, sentence }
+    }
+}
+
+impl GateCheckResult {
+    /// Creates the result of a check that has not had a run yet.
+    pub(super) fn pending(check: &GateCheck, seed: u64) -> GateCheckResult {
+        let mut account = JobAccount::default();
+        account.interrupted = true;
+        account.planned = Some(
+            u64::from(check.n_runs()) * (1 + u64::from(check.old_version_program().is_some())),
+        );
+        GateCheckResult {
+            name: check.name.clone(),
+            run: match &check.plan {
+                Some(plan) => format!("--plan {}", plan.display()),
+                None => check.run.clone(),
+            },
+            command: check.command_line(seed, TestedVersion::New),
+            system: None,
+            program: None,
+            old_program: None,
+            account,
+            expect: check.expect,
+            outcome: GateOutcome::Unknown,
+            reasons: vec![INTERRUPTED.into()],
+            answers: Vec::new(),
+            caveats: Vec::new(),
+            examples: Vec::new(),
+            runs: Vec::new(),
+            old: Vec::new(),
+        }
+    }
+
+    /// Replaces the result with that of `runs`.
+    pub(super) fn update(&mut self, check: &GateCheck, runs: &GateCheckMeasurements) {
+        (self.outcome, self.answers) = evaluate_check(check, runs);
+        let reasons = self.answers.iter().map(RequirementResult::reason);
+        self.reasons =
+            runs.is_interrupted.then(|| INTERRUPTED.into()).into_iter().chain(reasons).collect();
+        self.caveats =
+            RunMeasurements::describe_unverified_faults(runs.new.iter()).into_iter().collect();
+        self.examples = runs.examples.iter().map(|run| GateExampleRun::from_dir(run)).collect();
+        self.system = runs.new.iter().find_map(|run| run.details.system.clone());
+        (self.program, self.old_program) = (tested_program(&runs.new), tested_program(&runs.old));
+        (self.runs, self.old) = (runs.new.clone(), runs.old.clone());
+        let mut account = JobAccount::default();
+        self.add_runs_to(&mut account, true);
+        let is_cut = runs.is_interrupted || runs.timed_out_after.is_some();
+        account.planned = if is_cut { self.account.planned } else { Some(account.ran) };
+        account.interrupted = runs.is_interrupted;
+        self.account = account;
+    }
+
+    fn add_runs_to(&self, account: &mut JobAccount, with_faults: bool) {
+        for (index, run) in self.runs.iter().chain(&self.old).enumerate() {
+            let faults =
+                run.effective_faults.keys().filter(|_| with_faults && index < self.runs.len());
+            account.add_runs(1, run.violated.is_some().into(), faults);
+        }
+    }
+}
+
+const INTERRUPTED: &str = "interrupted before this check finished";
+
+/// Returns the account of a whole gate. The faults of a check that expects a violation say nothing
+/// about the release.
+pub(crate) fn gate_account(checks: &[GateCheckResult]) -> JobAccount {
+    let mut by_store: BTreeMap<Option<&str>, JobAccount> = BTreeMap::new();
+    let (expect_valid, others): (Vec<_>, Vec<_>) =
+        checks.iter().partition(|check| check.expect == ExpectedVerdict::Valid);
+    for check in expect_valid.into_iter().filter(|check| check.account.ran > 0) {
+        let store = check.system.as_deref().and_then(|it| it.split([' ', ',']).next());
+        check.add_runs_to(by_store.entry(store).or_default(), true);
+    }
+    let mut account = JobAccount::combine(&by_store.into_values().collect::<Vec<_>>());
+    others.iter().for_each(|check| check.add_runs_to(&mut account, false));
+    account.planned = checks.iter().map(|check| check.account.planned).sum();
+    account.interrupted = checks.iter().any(|check| check.account.interrupted);
+    account
+}
+
+/// Returns the program of `runs`. Without a version, it gets the one in the description of its system.
+fn tested_program(runs: &[RunMeasurements]) -> Option<TestedProgram> {
+    let details = || runs.iter().map(|run| &run.details);
+    let program =
+        details().filter_map(|it| it.program.clone()).max_by_key(|it| it.starts.is_some())?;
+    let version = details().find_map(|it| version_in_description(it.system.as_deref()?));
+    Some(match version.filter(|_| program.version.is_empty()) {
+        Some(version) => TestedProgram { version: version.to_owned(), ..program },
+        None => program,
+    })
+}
+
+/// Returns the output of a cluster file's `version` command, from a description such as
+/// `store (Store 1.2) with sync=on, 3 nodes`.
+fn version_in_description(system: &str) -> Option<&str> {
+    let (name, rest) = system.split_once(" (")?;
+    let (version, _) = rest.split_once(") with ").or_else(|| rest.rsplit_once("), "))?;
+    (!name.contains(", ") && !name.contains(" with ")).then_some(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_found_with_and_without_settings() {
+        for (system, version) in [
+            ("kv (kv 2.0 (beta)), 3 nodes", Some("kv 2.0 (beta)")),
+            ("kv (kv 2.0) with mode=a, 3 nodes (data: 1, front: 2), switch", Some("kv 2.0")),
+            ("kv with mode=\"a (b)\", 3 nodes (data: 1, front: 2), switch", None),
+        ] {
+            assert_eq!(version_in_description(system), version);
+        }
+    }
+}
