@@ -6,6 +6,7 @@
 //! `run --runs`, `replay`, `compare`, `gate`, `shrink`, `fuzz` and `zoo` all use a [`RunPool`],
 //! which kills runs that hang.
 
+mod account;
 mod batch;
 pub(crate) mod bisect;
 mod child;
@@ -14,17 +15,22 @@ mod deadline;
 mod duration;
 pub mod fuzz;
 pub(crate) mod gate;
+mod job_identity;
 mod pool;
 pub(crate) mod replay;
+mod report_files;
 mod reproduce;
 pub(crate) mod shrink;
 mod target_symptom;
 pub(crate) mod trends;
 pub mod zoo;
 
+pub(crate) use self::account::JobAccount;
 pub(crate) use self::batch::read_batch_outcomes;
 pub(crate) use self::child::{ChildRun, ChildRunSpec};
 pub(crate) use self::duration::expected_duration;
+pub(crate) use self::job_identity::JobIdentity;
 pub(crate) use self::pool::{ExitedRun, RunPool};
+pub(crate) use self::report_files::{ensure_disk_had_room, write_reports};
 pub(crate) use self::reproduce::{AttemptOutcome, FinishedAttempt, Reproducer};
 pub(crate) use self::target_symptom::{SymptomArgs, TargetSymptom};

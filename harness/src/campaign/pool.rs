@@ -29,6 +29,10 @@ pub(crate) struct RunPool<T> {
     longest_limit: Duration,
     /// Time at which the pool gives up checking the histories of killed runs.
     check_until: Option<Instant>,
+    /// Time at which [`RunPool::wait_next`] asks the runs to stop, and how long they then have.
+    cut_off: Option<(Instant, Duration)>,
+    /// Whether runs were asked to stop at that time.
+    is_cut_off: bool,
 }
 
 struct ActiveRun<T> {
@@ -70,6 +74,8 @@ impl<T> RunPool<T> {
             stop_requested_at: None,
             longest_limit: PLANNING_TIMEOUT,
             check_until: None,
+            cut_off: None,
+            is_cut_off: false,
         })
     }
 
@@ -153,8 +159,24 @@ impl<T> RunPool<T> {
             }
             self.handle_signals()?;
             self.kill_hung_runs()?;
+            if let Some((at, grace)) = self.cut_off.filter(|(at, _)| Instant::now() >= *at) {
+                if !std::mem::replace(&mut self.is_cut_off, true) {
+                    self.request_stop();
+                }
+                self.kill_if(|_, _| at.elapsed() >= grace);
+            }
         }
         Ok(None)
+    }
+
+    /// Makes [`RunPool::wait_next`] stop all runs at the time `at`, and kill them after `grace`.
+    pub(crate) fn cut_off_at(&mut self, at: Instant, grace: Duration) {
+        (self.cut_off, self.check_until) = (Some((at, grace)), Some(at));
+    }
+
+    /// Returns whether the time of [`RunPool::cut_off_at`] has come.
+    pub(crate) fn is_past_cut_off(&self) -> bool {
+        self.cut_off.is_some_and(|(at, _)| Instant::now() >= at)
     }
 
     /// Removes and returns a child that has exited, if there is one. Fails if `waitpid` fails.
@@ -181,6 +203,15 @@ impl<T> RunPool<T> {
             self.interrupt();
         }
         Ok(())
+    }
+
+    /// Returns whether the user has interrupted the runs, now or earlier. Fails if signals cannot be
+    /// read.
+    pub(crate) fn is_interrupted(&mut self) -> Result<bool> {
+        if self.stop_requested_at.is_none() && self.signals.drain_termination_signals()? > 0 {
+            self.interrupt();
+        }
+        Ok(self.stop_requested_at.is_some())
     }
 
     /// Sends SIGTERM to all children and starts the grace period.

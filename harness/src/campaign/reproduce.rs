@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
@@ -123,6 +124,15 @@ impl Reproducer {
     /// Switches to the simulator, where each attempt gets its own seed.
     pub(crate) fn with_simulator(self) -> Reproducer {
         Reproducer { simulated: true, ..self }
+    }
+
+    /// Stops the runs that are in progress at the time `at`, and kills them after `grace`.
+    pub(crate) fn cut_off_at(&mut self, at: Instant, grace: Duration) {
+        self.pool.cut_off_at(at, grace);
+    }
+
+    pub(crate) fn is_past_cut_off(&self) -> bool {
+        self.pool.is_past_cut_off()
     }
 
     /// Returns the signal listener, so that work between runs can react to Ctrl-C.

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use self::built_in::DEMOS;
+use crate::campaign::compare::MeasuringRunner;
 use crate::campaign::gate::{
-    BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, run_checks,
+    BugDemoInfo, ExpectedVerdict, GateFile, GateOutcome, GatePurpose, gate_account, run_checks,
 };
 use crate::codec;
 use crate::command_line::{SquallCommand, shell_quote_path};
@@ -250,7 +251,9 @@ fn run_demo_checks(
     let seed = seed.map_or_else(random_seed, Ok)?;
     let first_seed = check_list.checks.first().map_or(seed, |check| check.seed_of_run(seed, 0));
     stdout::print_note(&format!("seed {first_seed}; this demo takes about {}", demo.takes));
-    let (checks, interrupted) = run_checks(check_list, seed, out, GatePurpose::Demo)?;
+    let mut runner = MeasuringRunner::new(out, None)?;
+    let (checks, ended) = run_checks(check_list, seed, GatePurpose::Demo, &mut runner, &|_| Ok(()));
+    ended?;
     for (check, result) in check_list.checks.iter().zip(&checks) {
         output::print_check_result(check, result, location)?;
     }
@@ -260,7 +263,7 @@ fn run_demo_checks(
     stdout::print(&format!("\n{}", explain_bug(demo)));
     let worst = checks.iter().map(|check| check.outcome).max();
     Ok(match worst {
-        _ if interrupted => exit::INTERRUPTED,
+        _ if gate_account(&checks).interrupted => exit::INTERRUPTED,
         Some(GateOutcome::Failed) => exit::INVALID,
         Some(GateOutcome::Passed) => exit::VALID,
         Some(GateOutcome::Unknown) | None => exit::UNKNOWN,

@@ -5,13 +5,15 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use squall_checker::verdict::Verdict;
 
 use crate::campaign::fuzz::{
     self, AdvancedFuzzOptions, CampaignResult, CampaignShard, FuzzOptions,
 };
 use crate::campaign::fuzz::{page as fuzz_page, report};
 use crate::campaign::trends::PriorFailures;
+use crate::campaign::write_reports;
 use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::download::limit_downloads_to;
@@ -122,7 +124,7 @@ pub(super) struct MergeArgs {
 }
 
 /// Runs a fuzzing campaign and returns the exit code for its verdict. With `--shard`, returns 0
-/// once this machine has finished its share, even if it found violations.
+/// once this machine has finished its share and had a conclusive run, even if it found violations.
 pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     if args.systems.iter().any(|system| crate::server_url::is_url(system)) {
         return Err(usage(
@@ -160,10 +162,22 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     let mut tuning = AdvancedFuzzOptions::default();
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
-    let mut campaign = fuzz::run_campaign_since(began, &options, &tuning)?;
-    if shard.is_some() {
+    let publish = |result: &CampaignResult| match shard {
+        Some(_) => Ok(()),
+        None => write_summaries(result, &options.out),
+    };
+    let mut campaign = fuzz::run_campaign_since(began, &options, &tuning, &publish)?;
+    if let Some(shard) = shard {
         stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
-        return Ok(if campaign.interrupted { exit::INTERRUPTED } else { exit::VALID });
+        let has_no_share = args.runs.is_some_and(|runs| runs <= shard.index.into());
+        let verdict = campaign.result.account.limit_verdict(Verdict::Valid);
+        return Ok(exit::code_for_verdict(
+            if has_no_share { Verdict::Valid } else { verdict },
+            campaign.interrupted,
+        ));
+    }
+    if campaign.interrupted {
+        stdout::print_note(&format!("to resume, repeat the command with `--seed {seed}`"));
     }
     let mut has_earlier_campaigns = false;
     if let Some(prior) = PriorFailures::load(std::slice::from_ref(&options.out), None) {
@@ -198,23 +212,7 @@ pub(super) fn run_merge(args: &MergeArgs) -> Result<u8> {
 /// if running there.
 fn report_campaign_result(result: &CampaignResult, out_dir: Option<&Path>) -> Result<()> {
     let markdown = report::render_markdown(result);
-    if let Some(out_dir) = out_dir {
-        std::fs::create_dir_all(out_dir)
-            .with_context(|| format!("cannot create {}", out_dir.display()))?;
-        let json = codec::to_pretty_json(result);
-        let files = [
-            ("summary.txt", anstream::adapter::strip_str(&report::render_text(result)).to_string()),
-            ("summary.md", markdown.clone()),
-            ("summary.json", json + "\n"),
-            ("junit.xml", report::render_junit(result)?),
-            ("fuzz.html", fuzz_page::render_html(result, out_dir)),
-        ];
-        for (name, text) in files {
-            let path = out_dir.join(name);
-            std::fs::write(&path, text)
-                .with_context(|| format!("cannot write {}", path.display()))?;
-        }
-    }
+    out_dir.map(|out_dir| write_summaries(result, out_dir)).transpose()?;
     if let Some(summary) = std::env::var_os("GITHUB_STEP_SUMMARY") {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&summary);
         let written = file.and_then(|mut file| file.write_all(markdown.as_bytes()));
@@ -233,6 +231,17 @@ fn report_campaign_result(result: &CampaignResult, out_dir: Option<&Path>) -> Re
         ));
     }
     Ok(())
+}
+
+fn write_summaries(result: &CampaignResult, out_dir: &Path) -> Result<()> {
+    let files = [
+        ("summary.txt", anstream::adapter::strip_str(&report::render_text(result)).to_string()),
+        ("summary.md", report::render_markdown(result)),
+        ("summary.json", codec::to_pretty_json(result) + "\n"),
+        ("junit.xml", report::render_junit(result)?),
+        ("fuzz.html", fuzz_page::render_html(result, out_dir)),
+    ];
+    write_reports(out_dir, &files)
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {

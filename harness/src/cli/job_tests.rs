@@ -69,12 +69,12 @@ const JOBS: [Job; 8] = [
     ("pack", pack),
 ];
 
-fn parse<A: Args + FromArgMatches>(words: &[&str]) -> A {
+pub(super) fn parse<A: Args + FromArgMatches>(words: &[&str]) -> A {
     let command = A::augment_args(clap::Command::new("job").no_binary_name(true));
     A::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
 }
 
-fn text(path: &Path) -> &str {
+pub(super) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 

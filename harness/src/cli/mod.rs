@@ -16,6 +16,9 @@ mod gate;
 mod hold;
 mod init;
 mod interrupt;
+mod job;
+#[cfg(test)]
+mod job_account_tests;
 #[cfg(test)]
 mod job_tests;
 mod kv;

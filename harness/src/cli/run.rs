@@ -27,6 +27,7 @@ use crate::options::history_file::HistoryArgs;
 use crate::options::plan::{PlanArgs, Planner, UsualScope, print_plan_warnings};
 use crate::options::run_options::RunOptions;
 use crate::pack::{HostMachineInfo, MACHINE_FORMAT_FIELD};
+use crate::plan::upgrade::RollingUpgrade;
 use crate::plan::upgrade::UPGRADE_FORMAT;
 use crate::plan::{RunPlan, fault_info};
 use crate::report::formatting::inflect;
@@ -401,7 +402,8 @@ fn with_listening_process(
     let files = plan.node_names().into_iter().map(|node| dir.node(&node).server_process_file());
     let mut found = files
         .filter_map(|file| versioned_json::read::<ListeningProcess>(&file, SERVING_FORMAT).ok()?);
-    match found.next() {
+    // In an upgrade, that process may be the old version.
+    match found.next().filter(|_| matches!(RollingUpgrade::from_run_dir(dir), Ok(None))) {
         Some(serving) => program.with_listening_process(serving),
         None => program,
     }

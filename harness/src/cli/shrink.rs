@@ -1,7 +1,7 @@
 //! Implements `squall shrink`, which finds the smallest plan that still reproduces a violation.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
@@ -30,7 +30,8 @@ pub(super) struct ShrinkArgs {
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// Total time limit, including the runs that measure how often the minimized plan fails
+    /// Deadline for shrinking, including the runs that measure how often the minimized plan fails.
+    /// Runs that are still in progress are stopped, and do not count
     #[arg(long, value_name = "TIME", default_value = "30m", value_parser = parse_time_ms)]
     budget: u64,
 
@@ -92,6 +93,7 @@ pub(super) struct ShrinkArgs {
 
 /// Shrinks a failed run. Returns 1 if any violation reproduced, or 2 if none did.
 pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
+    let began = Instant::now();
     if args.supervised {
         die_with_parent()?;
         if args.simulator {
@@ -180,6 +182,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         out_dir: to,
         run,
         budget: Duration::from_millis(args.budget),
+        began,
         runs: args.runs,
         jobs: if args.live { 1 } else { args.jobs.map_or(n_cpus, u32::from) },
     };

@@ -40,12 +40,16 @@ impl FaultRequestSource<'_> {
             FaultRequestSource::Plan(path) if *path == Path::new("-") => "the plan".into(),
             FaultRequestSource::Plan(path) => format!("the plan `{}`", path.display()),
         };
+        let hint = match self {
+            FaultRequestSource::Flag(_) => "use `--faults none` to run without faults",
+            FaultRequestSource::Plan(_) => "run `squall doctor` to see how to enable these faults",
+        };
         Some(usage(
             format!(
                 "{source}: this machine supports none of these faults: {}",
                 format_reasons(kinds, unsupported)
             ),
-            "use `--faults none` to run without faults",
+            hint,
         ))
     }
 }

@@ -38,7 +38,7 @@ fn a_packed_run_is_replayed_in_another_directory() {
 fn a_violation_is_shrunk_and_its_plan_can_be_run() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = record_invalid_run(&squall, &UNSOUND_ARGS);
-    let shrunk = squall.run(&["shrink", &run, "--budget", "8s", "--to", "small"]);
+    let shrunk = squall.run(&["shrink", &run, "--runs", "4", "--to", "small"]);
     assert_eq!(exit_code(&shrunk), 1, "{}", shrunk.text());
     assert!(shrunk.stdout.contains("squall run --plan small/plan.toml"), "{}", shrunk.text());
     let text = fs::read_to_string(squall.dir().join("small/plan.toml")).expect("a plan");

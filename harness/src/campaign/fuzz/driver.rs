@@ -14,7 +14,10 @@ use super::manifest::{CampaignManifest, CampaignStartInfo};
 use super::read::read_shards;
 use super::scheduler::JobScheduler;
 use super::store::CampaignStore;
+use crate::campaign::JobIdentity;
 use crate::exit::usage;
+use crate::options::run_options::RunOptions;
+use crate::report::formatting::plural;
 use crate::report::stdout;
 
 /// Default limit on the size of a campaign's directory.
@@ -111,14 +114,16 @@ pub fn run_campaign_tuned(
     options: &FuzzOptions,
     tuning: &AdvancedFuzzOptions,
 ) -> Result<CampaignOutcome> {
-    run_campaign_since(Instant::now(), options, tuning)
+    run_campaign_since(Instant::now(), options, tuning, &|_| Ok(()))
 }
 
-/// Runs or resumes a fuzzing campaign whose budget counts from `began`.
+/// Runs or resumes a fuzzing campaign whose budget counts from `began`. `publish` gets the result so
+/// far at the start, after each failure and once a minute, and when an error ends the campaign.
 pub(crate) fn run_campaign_since(
     began: Instant,
     options: &FuzzOptions,
     tuning: &AdvancedFuzzOptions,
+    publish: &dyn Fn(&CampaignResult) -> Result<()>,
 ) -> Result<CampaignOutcome> {
     let budget = CampaignBudget::new(began, options.budget);
     let corpus = tuning.corpus.as_deref();
@@ -149,15 +154,21 @@ pub(crate) fn run_campaign_since(
         simulated: tuning.simulated,
         shard: options.share.index,
         of: options.share.of,
-        began: CampaignStartInfo::capture(),
+        began: CampaignStartInfo { inputs: hash_inputs(options), ..CampaignStartInfo::capture() },
         complete: false,
         written: None,
         merged: None,
     };
     let mut store = CampaignStore::open(&options.out, manifest, tuning.keep_bytes)?;
+    if !store.records.is_empty() {
+        let runs = plural(store.records.len() as u64, "run");
+        stdout::print_note(&format!("resuming after {runs} in {}", options.out.display()));
+    }
     store.compress_until = budget.compress_until();
     store.manifest.began.budget_ms =
         options.budget.and_then(|budget| budget.as_millis().try_into().ok());
+    store.manifest.began.runs = options.runs;
+    store.manifest.write(&options.out)?;
     if let Some(corpus) = &corpus {
         let known = corpus.known.read()?;
         for lost in corpus.unreplayable_failures(&known) {
@@ -171,15 +182,30 @@ pub(crate) fn run_campaign_since(
         }
         store.save_known_failures(known)?;
     }
-    let mut executor = CampaignExecutor::new(scheduler, store, budget);
-    let interrupted = executor.run()?;
+    let evaluate = |interrupted: bool| -> Result<CampaignResult> {
+        let mut campaign = read_shards(std::slice::from_ref(&options.out))?;
+        campaign.expected_shards = interrupted.then_some(0);
+        Ok(CampaignResult::from_campaign(&campaign))
+    };
+    let publish = || publish(&evaluate(true)?);
+    let mut executor = CampaignExecutor::new(scheduler, store, budget, &publish);
+    let ended = publish().and_then(|()| executor.run());
     let mut store = executor.into_store();
     store.remove_scratch_dirs();
+    let interrupted = ended.inspect_err(|_| drop(publish()))?;
     if !interrupted {
         store.mark_complete()?;
     }
-    let mut campaign = read_shards(std::slice::from_ref(&options.out))?;
-    campaign.expected_shards = interrupted.then_some(0);
-    let result = CampaignResult::from_campaign(&campaign);
-    Ok(CampaignOutcome { result, interrupted })
+    Ok(CampaignOutcome { result: evaluate(interrupted)?, interrupted })
+}
+
+/// Hashes the programs and files that a campaign tests, with the default of each setting.
+fn hash_inputs(options: &FuzzOptions) -> Option<JobIdentity> {
+    let mut run = RunOptions::parse_for_job(&options.with).ok()?;
+    run.test.set.clear();
+    let runs = options.systems.iter().map(|system| {
+        run.test.system = Some(system.clone());
+        run.clone()
+    });
+    Some(JobIdentity::from_inputs(&runs.collect::<Vec<_>>(), Vec::new()))
 }

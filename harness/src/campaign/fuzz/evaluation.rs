@@ -11,12 +11,13 @@ use super::budget::explain_short_budget;
 use super::canary::attempts_until_canary_caught;
 use super::groups::{FailureGroup, group_failures};
 use super::known::KnownFailure;
-use super::manifest::{CampaignManifest, missing_shards};
+use super::manifest::{CampaignManifest, is_interrupted, missing_shards};
 use super::read::CampaignRecords;
 use super::regroup::apply_shrink_results;
 use super::repeats::{RepeatedRuns, StoppedServingRuns, group_repeated_runs};
 use super::systems::{SystemRunStats, system_name, tally_by_release};
 use super::{RunPurpose, RunRecord};
+use crate::campaign::JobAccount;
 use crate::report::RunListEntry;
 use crate::report::formatting::plural;
 use crate::results::RunDirectory;
@@ -29,6 +30,8 @@ const INCONCLUSIVE_PERCENT_MAX: usize = 1;
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct CampaignResult {
     pub(crate) squall_fuzz: u32,
+    /// The runs with a new plan: those on real processes, or with `--sim` the simulated ones.
+    pub(crate) account: JobAccount,
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
@@ -87,6 +90,16 @@ impl CampaignResult {
             .with_unresolved_failures(campaign.known.clone().unwrap_or_default(), records.values())
             .with_damage(&campaign.damage)
             .fill_missing_failure_summaries()
+            .limited_by_account()
+    }
+
+    /// Withholds a valid verdict from a campaign that was interrupted or has tested nothing.
+    fn limited_by_account(mut self) -> CampaignResult {
+        self.verdict = self.account.limit_verdict(self.verdict);
+        let nothing =
+            (self.account.conclusive == 0).then(|| "no run with a new plan was conclusive".into());
+        self.reason = self.account.describe_interruption().or(self.reason).or(nothing);
+        self
     }
 
     /// Computes a campaign's result from its shards' records of real runs and simulated batches. If
@@ -124,8 +137,15 @@ impl CampaignResult {
             (Some(_), true) => Verdict::Unknown,
             (None, true) => Verdict::Valid,
         };
+        let tier =
+            systems.iter().filter(|it| it.simulated == first.is_some_and(|first| first.simulated));
+        let mut account =
+            JobAccount::combine(&tier.map(|it| it.account.clone()).collect::<Vec<_>>());
+        account.planned = first.and_then(|manifest| manifest.began.runs);
+        account.interrupted = is_interrupted(manifests);
         CampaignResult {
             squall_fuzz: 1,
+            account,
             version,
             seed: first.map_or(0, |manifest| manifest.seed),
             verdict,
@@ -160,7 +180,10 @@ impl CampaignResult {
         self.not_seen = unresolved.collect();
         let to_go: u32 = self.not_seen.iter().map(|it| it.to_go).sum();
         // Missing shards explain more, because they hold some of the clean runs.
-        if to_go > 0 && self.missing_shards.is_empty() {
+        if to_go > 0
+            && self.missing_shards.is_empty()
+            && (self.account.conclusive > 0 || self.reason.is_none())
+        {
             let failures = plural(self.not_seen.len() as u64, "known failure");
             let runs = plural(to_go.into(), "clean run");
             self.reason = Some(format!(

@@ -17,7 +17,9 @@ use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
 use super::settings::{settings_of_run, with_settings};
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
-use crate::campaign::{ChildRun, ChildRunSpec, ExitedRun, RunPool, read_batch_outcomes};
+use crate::campaign::{
+    ChildRun, ChildRunSpec, ExitedRun, RunPool, ensure_disk_had_room, read_batch_outcomes,
+};
 use crate::exit;
 use crate::options::plan::is_cluster_file;
 use crate::options::run_options::RunOptions;
@@ -63,6 +65,8 @@ pub(super) struct CampaignExecutor<'a> {
     scheduler: JobScheduler<'a>,
     store: CampaignStore,
     budget: CampaignBudget,
+    /// Writes the summary of the campaign so far.
+    publish: &'a dyn Fn() -> Result<()>,
     next_progress_at: Duration,
     /// Whether all runs on real processes have finished. The campaign then ends, because it would
     /// otherwise keep starting simulated runs for ever.
@@ -76,11 +80,13 @@ impl<'a> CampaignExecutor<'a> {
         scheduler: JobScheduler<'a>,
         store: CampaignStore,
         budget: CampaignBudget,
+        publish: &'a dyn Fn() -> Result<()>,
     ) -> CampaignExecutor<'a> {
         CampaignExecutor {
             scheduler,
             store,
             budget,
+            publish,
             next_progress_at: PROGRESS_INTERVAL,
             only_simulations_remain: false,
             is_search_over: false,
@@ -121,7 +127,7 @@ impl<'a> CampaignExecutor<'a> {
                 ));
                 return self.cut_off_jobs(&mut pool);
             }
-            self.report_progress();
+            self.report_progress()?;
         }
     }
 
@@ -226,10 +232,12 @@ impl<'a> CampaignExecutor<'a> {
         Ok(())
     }
 
-    /// Saves the progress of an interrupted shrink job. Other interrupted jobs are discarded.
+    /// Saves the progress of an interrupted shrink job, and the violation of an interrupted run. Other
+    /// interrupted jobs are discarded.
     fn save_interrupted_job(&mut self, run: ExitedRun<FuzzJob>) -> Result<()> {
         match run.tag {
             FuzzJob::Shrink { shrink, .. } => self.record_shrink(*shrink, run.elapsed, true),
+            FuzzJob::Run { .. } if has_violation(&run.out) => self.record_job(run, true),
             _ => Ok(()),
         }
     }
@@ -279,6 +287,9 @@ impl<'a> CampaignExecutor<'a> {
                 let missed_limit = run.missed_limit.filter(|_| !has_violation(&run.out));
                 let mut record = self.build_run_record(id, args, system, missed_limit);
                 record.took_ms = took_ms;
+                if record.is_inconclusive() {
+                    ensure_disk_had_room(&run.out)?;
+                }
                 self.record_run(record)
             }
             FuzzJob::Batch { id, run_args: args } => {
@@ -291,7 +302,10 @@ impl<'a> CampaignExecutor<'a> {
                 batch.took_ms = took_ms;
                 batch.died_in = batch.died_in.filter(|_| !is_expired);
                 self.report_batch(&batch);
-                self.store.record_batch(batch)
+                let is_new =
+                    batch.hits.iter().any(|hit| !self.store.has_similar_failure(&hit.group));
+                self.store.record_batch(batch)?;
+                if is_new { (self.publish)() } else { Ok(()) }
             }
         }
     }
@@ -325,7 +339,9 @@ impl<'a> CampaignExecutor<'a> {
                 self.update_corpus(corpus, failure);
             }
         }
-        self.store.record_run(record)
+        let has_failed = record.group.is_some();
+        self.store.record_run(record)?;
+        if has_failed { (self.publish)() } else { Ok(()) }
     }
 
     /// Saves a run's plan in the corpus if it is of interest, and updates the known failures.
@@ -445,6 +461,7 @@ impl<'a> CampaignExecutor<'a> {
             coverage,
             n_sights: 0,
             folder: None,
+            plan_copy: None,
         }
     }
 
@@ -481,10 +498,10 @@ impl<'a> CampaignExecutor<'a> {
         }
     }
 
-    fn report_progress(&mut self) {
+    fn report_progress(&mut self) -> Result<()> {
         let elapsed = self.budget.elapsed();
         if elapsed < self.next_progress_at {
-            return;
+            return Ok(());
         }
         self.next_progress_at = elapsed + PROGRESS_INTERVAL;
         let (mut all, mut failed, mut repeated) = (0, 0, 0);
@@ -507,6 +524,7 @@ impl<'a> CampaignExecutor<'a> {
             plural(repeated, "rerun"),
             plural(simulated.into(), "simulated run")
         ));
+        (self.publish)()
     }
 }
 

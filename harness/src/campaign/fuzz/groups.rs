@@ -29,6 +29,9 @@ pub(crate) struct FailureGroup {
     pub(crate) is_new: Option<bool>,
     /// Number of real runs that had this failure.
     pub(crate) hits: u32,
+    /// How many of `hits` were reruns or replays, which the campaign's number of runs leaves out.
+    #[serde(skip)]
+    pub(crate) repeat_hits: u32,
     /// Number of simulator runs that were recorded with this failure.
     pub(crate) simulated_hits: u32,
     /// Maps each fault to the number of failing runs in which it was active at the time of the
@@ -184,6 +187,9 @@ fn build_group(
         is_new: None,
         symptom: distinguishing_symptom(name, records.iter().filter_map(|it| it.group.as_deref())),
         hits: saturating_u32(occurrences.real.len()),
+        repeat_hits: saturating_u32(
+            occurrences.real.iter().filter(|it| !it.counts_towards_rates()).count(),
+        ),
         simulated_hits: saturating_u32(occurrences.simulated.len()),
         scenes: active_faults,
         again: (n_hits, n_reruns),

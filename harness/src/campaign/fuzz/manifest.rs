@@ -7,6 +7,7 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use super::store::{MANIFEST, write_atomically};
+use crate::campaign::JobIdentity;
 use crate::codec;
 
 /// Format version of a campaign directory.
@@ -74,6 +75,9 @@ pub(crate) struct RecordCounts {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MergedShards {
     pub(super) complete_shards: BTreeSet<u32>,
+    /// Whether a shard had begun, but not finished.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) interrupted: bool,
     /// The value of `--expect`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) expected_shards: Option<u32>,
@@ -91,6 +95,15 @@ pub(super) fn complete_shards(manifests: &[CampaignManifest]) -> BTreeSet<u32> {
         None => manifest.complete.then_some(manifest.shard).into_iter().collect(),
     });
     shards.collect()
+}
+
+/// Returns whether a shard has begun, but has not finished.
+pub(super) fn is_interrupted(manifests: &[CampaignManifest]) -> bool {
+    let complete = complete_shards(manifests);
+    manifests.iter().any(|manifest| match &manifest.merged {
+        Some(merged) => merged.interrupted,
+        None => !complete.contains(&manifest.shard),
+    })
 }
 
 /// Returns the shards that are absent or did not finish. `expected` overrides their number.
@@ -114,6 +127,12 @@ pub(crate) struct CampaignStartInfo {
     /// The shard's `--budget`, if it had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) budget_ms: Option<u64>,
+    /// The campaign's `--runs`, if it had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) runs: Option<u64>,
+    /// The hashes of the programs and files under test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inputs: Option<JobIdentity>,
 }
 
 /// Treats any two values as equal, so that the manifests of a campaign's shards match although the
@@ -134,7 +153,7 @@ impl CampaignStartInfo {
         CampaignStartInfo {
             began_s: u64::try_from(chrono::Utc::now().timestamp()).ok(),
             commit: commits.into_iter().flatten().find(|commit| !commit.is_empty()),
-            budget_ms: None,
+            ..CampaignStartInfo::default()
         }
     }
 }

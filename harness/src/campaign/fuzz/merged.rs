@@ -9,16 +9,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::manifest::{CampaignManifest, MergedShards, complete_shards, missing_shards};
+use super::manifest::{
+    CampaignManifest, MergedShards, complete_shards, is_interrupted, missing_shards,
+};
 use super::read::{CampaignRecords, read_manifest, read_shards};
 use super::store::{
-    BATCHES, EXAMPLES_MAX, KNOWN, MANIFEST, RECORDS, SHRINKS, json_line, write_atomically,
+    BATCHES, EXAMPLES_MAX, KNOWN, MANIFEST, PLANS, RECORDS, SHRINKS, json_line, write_atomically,
 };
 use crate::exit::usage;
 use crate::results::{self, LATEST, RunDirectory};
 
-/// The subdirectories that hold copies of the shards' failed runs and shrunk plans.
-const COPIES: [&str; 2] = ["failures", "smaller"];
+/// The subdirectories that hold copies of the shards' failed runs, shrunk plans and corpus plans.
+const COPIES: [&str; 3] = ["failures", "smaller", PLANS];
 
 /// Merges the shards in `dirs`, and stores the campaign in `out` if it is given. `expected_shards`
 /// overrides the shard count that the shards recorded.
@@ -52,7 +54,7 @@ fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
     fs::create_dir_all(out)?;
     let Some(mut manifest) = merged_manifest(&campaign) else { return Ok(()) };
     // Until the manifest is replaced at the end, the directory reads as an incomplete campaign.
-    let unfinished = Some(MergedShards::default());
+    let unfinished = Some(MergedShards { interrupted: true, ..MergedShards::default() });
     CampaignManifest { complete: false, merged: unfinished, ..manifest.clone() }.write(out)?;
     for name in COPIES.iter().filter(|_| was_merged_before) {
         let _ = fs::remove_dir_all(out.join(name));
@@ -65,6 +67,7 @@ fn write_campaign(mut campaign: CampaignRecords, out: &Path) -> Result<()> {
     }
     let mut n_examples = BTreeMap::new();
     for record in campaign.records.values_mut() {
+        record.save_plan_in(out);
         let Some(dir) = record.folder.take() else { continue };
         let n_kept: &mut usize = n_examples.entry(record.example_kind()).or_default();
         if *n_kept < EXAMPLES_MAX || !record.further_groups.is_empty() || copier.has_copied(&dir) {
@@ -94,6 +97,7 @@ fn merged_manifest(campaign: &CampaignRecords) -> Option<CampaignManifest> {
     let first = manifests.iter().min_by_key(|it| (it.began.began_s, it.shard))?;
     let merged = MergedShards {
         complete_shards: complete_shards(manifests),
+        interrupted: is_interrupted(manifests),
         expected_shards: campaign.expected_shards,
         shards_began_s: manifests.iter().filter_map(|it| it.began.began_s).collect(),
         damage: campaign.damage.clone(),

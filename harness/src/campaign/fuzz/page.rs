@@ -12,6 +12,7 @@ use crate::campaign::fuzz::report::{
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
 use crate::report::links::{relative_url, run_links};
+use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
 use crate::report::run_page::{verdict_badge, verdict_style};
 use crate::results::coverage::{fault_pair_name, rare_state_display_name, rare_state_names};
@@ -44,6 +45,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
                 span class=(css_class) { (mark) " " (campaign.verdict.label().to_uppercase()) }
                 b { (to_sentence(&headline(campaign))) }
             }
+            (campaign.account.render_html())
             dl.facts {
                 @for (name, value, detail) in headline_stats(campaign) {
                     div { dt { (name) } dd { b { (value) } " " (detail) } }
@@ -56,8 +58,11 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
         }
     };
+    let main =
+        keep_backticks(main, campaign.systems.iter().flat_map(|it| [&it.settings, &it.release]));
+    let interrupted = if campaign.account.interrupted { "interrupted, " } else { "" };
     render_document(
-        &format!("{}: fuzz, seed {}", campaign.verdict, campaign.seed),
+        &format!("{interrupted}{}: fuzz, seed {}", campaign.verdict, campaign.seed),
         PageKind::Static,
         &main,
     )
@@ -194,7 +199,7 @@ fn violation_rates_section(campaign: &CampaignResult) -> Markup {
             format_count(runs.undecided.into()),
             bound(runs, runs.rate_at_most),
             bound(runs, runs.rate_at_most_with_undecided),
-            runs.unseen.map_or_else(
+            runs.unseen.filter(|_| runs.valid + runs.invalid > 0).map_or_else(
                 || "unknown".into(),
                 |unseen| format!("about {}", format_percent_two_digits(unseen)),
             ),

@@ -86,6 +86,7 @@ impl CampaignRecords {
         for mut record in shard.records.into_values() {
             record.number = renumber(record.number);
             record.folder = record.folder.map(|name| saved_run_path(&dir.join(name)));
+            record.plan_copy = record.plan_copy.map(|name| dir.join(name));
             // If a shard was run twice, neither attempt may hide the other's violation.
             let is_failed = record.group.is_some();
             if self.records.get(&record.id()).is_none_or(|it| is_failed && it.group.is_none()) {
@@ -99,6 +100,10 @@ impl CampaignRecords {
         }
         for mut shrink in shard.shrinks.into_values() {
             shrink.number = renumber(shrink.number);
+            let run = self.records.get(&(shrink.why, shrink.number, 0));
+            if let Some(run) = run.filter(|run| run.plan_copy.is_some()) {
+                shrink.command = run.rerun_command();
+            }
             self.shrinks.entry(shrink.id()).or_insert_with(|| shrink.with_paths_under(dir));
         }
         self.manifests

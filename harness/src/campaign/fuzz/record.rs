@@ -1,11 +1,13 @@
 //! The record stored for each real run of a campaign, with enough detail to repeat and evaluate it.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
+use super::store::PLANS;
 use crate::command_line::SquallCommand;
 use crate::report::page::to_sentence;
 use crate::results::coverage::RunCoverage;
@@ -101,6 +103,10 @@ pub(crate) struct RunRecord {
     /// Path of the run directory relative to the campaign directory; `None` if it was not kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
+    /// The campaign's own copy of the corpus plan that the run replayed, relative to the campaign
+    /// directory. Valid runs have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) plan_copy: Option<PathBuf>,
 }
 
 /// Identifies a run within a campaign by purpose, number and attempt.
@@ -121,7 +127,26 @@ impl RunRecord {
 
     /// Returns the command that repeats this run.
     pub(crate) fn rerun_command(&self) -> String {
-        SquallCommand::new("run").args(&self.words).to_string()
+        let word = |word: &String| match &self.plan_copy {
+            Some(copy) if word.starts_with("--plan=") => format!("--plan={}", copy.display()),
+            _ => word.clone(),
+        };
+        SquallCommand::new("run").args(self.words.iter().map(word)).to_string()
+    }
+
+    /// Copies the plan that the run replayed into the campaign directory `root`, because the corpus
+    /// may be on another machine, and evicts plans.
+    pub(super) fn save_plan_in(&mut self, root: &Path) {
+        let Some(original) = self.plan_file().filter(|_| self.verdict != Some(Verdict::Valid))
+        else {
+            return;
+        };
+        let kept = self.folder.as_ref().map(|dir| Path::new(dir).join("plan.json"));
+        let mut sources = [self.plan_copy.take(), kept, Some(original)].into_iter().flatten();
+        let name = Path::new(PLANS).join(format!("{}.json", self.number));
+        let _ = fs::create_dir_all(root.join(PLANS));
+        self.plan_copy =
+            sources.any(|from| fs::copy(from, root.join(&name)).is_ok()).then_some(name);
     }
 
     /// Returns the names of all failures of this run.

@@ -72,6 +72,7 @@ pub(super) fn apply_shrink_results(
                 name: other.group.clone(),
                 message: "this violation appeared while another failure was being shrunk".into(),
                 hits: other.seen,
+                repeat_hits: other.seen,
                 command: command.unwrap_or_default(),
                 folder: other.folder.clone(),
                 ..FailureGroup::default()

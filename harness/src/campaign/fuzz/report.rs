@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus};
 use squall_checker::sorting::LightSort as _;
 
 use super::read::find_all_shards;
@@ -18,6 +18,7 @@ use crate::report::formatting::{
     confidence_interval, escape_text, format_count, format_percent_two_digits, plural, wrap_line,
     wrap_text,
 };
+use crate::report::markdown::{markdown_code, markdown_text};
 use crate::sim::report::format_coverage;
 
 /// Maximum number of active faults listed for a failure.
@@ -96,12 +97,21 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
         None => "pass the directories of all finished shards to the `merge` command".to_owned(),
     };
     let (runs, groups) = (plural(runs, "run"), plural(groups, "group"));
-    format!("{runs}, {groups} of similar failures; to get a verdict, {next}\n")
+    let faults = wrap_line(&campaign.account.describe_faults());
+    match (campaign.account.interrupted, campaign.account.conclusive) {
+        (true, _) => format!(
+            "interrupted after {runs}, with {groups} of similar failures; to resume, repeat the command\n{faults}"
+        ),
+        (false, 0) => format!("{runs}, of which none was conclusive; to see why, {next}\n"),
+        _ => format!("{runs}, {groups} of similar failures; to get a verdict, {next}\n{faults}"),
+    }
 }
 
 /// Renders the campaign's summary as Markdown, for a CI step summary or a pull request comment.
 pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
-    let mut text = format!("## Squall: {}\n\n{}.\n\n", campaign.verdict, headline(campaign));
+    let interrupted = if campaign.account.interrupted { "interrupted, " } else { "" };
+    let headline = markdown_text(&headline(campaign), false);
+    let mut text = format!("## Squall: {interrupted}{}\n\n{headline}.\n\n", campaign.verdict);
     if !campaign.groups.is_empty() {
         text.push_str("| failure | runs | reproduced | command |\n|---|---|---|---|\n");
         for group in &campaign.groups {
@@ -121,9 +131,9 @@ pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
         text.push('\n');
     }
     for (fact, more) in summary_items(campaign) {
-        let _ = writeln!(text, "- {fact}");
+        let _ = writeln!(text, "- {}", markdown_text(&fact, false));
         for line in more {
-            let _ = writeln!(text, "  - {line}");
+            let _ = writeln!(text, "  - {}", markdown_text(&line, false));
         }
     }
     text
@@ -132,10 +142,16 @@ pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
 /// Formats the commands that reproduce the original failure and run its minimised plan.
 fn markdown_commands(group: &FailureGroup) -> String {
     let minimised = group.small.as_ref();
-    let minimised =
-        minimised.map(|it| format!("<br>{}: `{}`", escape_table_cell(&it.size), it.command));
+    let minimised = minimised.map(|it| {
+        format!("<br>{}: {}", escape_table_cell(&it.size), markdown_code(&it.command, true))
+    });
     let (command, effort) = group.reproduce_command();
-    format!("`{command}`{}{}", parenthesise(effort), minimised.unwrap_or_default())
+    format!(
+        "{}{}{}",
+        markdown_code(&command, true),
+        parenthesise(effort),
+        minimised.unwrap_or_default()
+    )
 }
 
 fn parenthesise(text: Option<String>) -> String {
@@ -176,7 +192,7 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
 /// # Errors
 /// If the XML cannot be serialised.
 pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
-    let mut suite = TestSuite::new("squall fuzz");
+    let mut suite = campaign.account.start_junit_suite("squall fuzz");
     let mut add = |name: &str, failure: Option<(&str, String)>| {
         let mut status = match &failure {
             Some(_) => TestCaseStatus::non_success(NonSuccessKind::Failure),
@@ -201,7 +217,7 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
     let is_clean = |runs: &&SystemRunStats| {
         runs.invalid == 0 && runs.valid > 0 && !campaign.has_failure_of(runs)
     };
-    for runs in campaign.systems.iter().filter(is_clean) {
+    for runs in campaign.systems.iter().filter(is_clean).filter(|_| !campaign.account.interrupted) {
         let tier = if runs.simulated { " in the simulator" } else { "" };
         add(
             &format!("{}{tier}: no violation", super::with_settings(&runs.system, &runs.settings)),
@@ -228,7 +244,14 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
             format!("{} and {}", plural(real, "run"), plural(simulated, "simulated run"))
         }
     };
+    let interruption = campaign.account.describe_interruption();
     match (campaign.groups.len() as u64, &campaign.reason) {
+        (0, _) if campaign.account.interrupted => {
+            format!(
+                "{}, so the campaign has no verdict; no violation so far",
+                interruption.unwrap_or_default()
+            )
+        }
         (0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
         (0, None) => format!("no violation in {runs}{}", too_few_runs_warning(campaign)),
         (groups, _) => {
@@ -238,7 +261,8 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
             };
             // Replays from the corpus find failures too, but are not counted as runs.
             let runs = if total_runs(campaign) > 0 { format!(" in {runs}") } else { String::new() };
-            format!("{}{runs}{damage}", format_failure_count(campaign, groups))
+            let interruption = interruption.map(|it| it + "; ").unwrap_or_default();
+            format!("{interruption}{}{runs}{damage}", format_failure_count(campaign, groups))
         }
     }
 }
@@ -302,7 +326,15 @@ fn total_runs(campaign: &CampaignResult) -> u64 {
 pub(crate) fn describe_reproduction_rate(group: &FailureGroup) -> String {
     let (hits, runs) = group.again;
     let interval = confidence_interval(group.again_rate);
-    let seen = plural(group.hits.into(), "run");
+    let repeats = match group.repeat_hits {
+        1 => "1 rerun or replay".to_owned(),
+        count => format!("{} or replays", plural(count.into(), "rerun")),
+    };
+    let seen = match (group.hits - group.repeat_hits, group.repeat_hits) {
+        (fresh, 0) => plural(fresh.into(), "run"),
+        (0, _) => repeats,
+        (fresh, _) => format!("{} and {repeats}", plural(fresh.into(), "run")),
+    };
     match (group.hits, runs) {
         (0, 0) => "seen in the simulator; not yet tried on real processes".to_owned(),
         (0, _) => {
@@ -404,11 +436,14 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
         }));
         (describe_rate_bound(campaign, runs), details)
     };
-    let mut facts: Vec<_> = campaign.systems.iter().map(system_item).collect();
+    let mut facts = vec![(campaign.account.describe_faults(), Vec::new())];
+    facts.extend(campaign.systems.iter().map(system_item));
     facts.extend(campaign.not_seen.iter().map(describe_unresolved_failure));
     let damage = campaign.damage.iter().map(|it| format!("warning: {}", escape_text(it)));
     facts.extend(damage.map(|line| (line, Vec::new())));
-    if !campaign.groups.is_empty() && !campaign.missing_shards.is_empty() {
+    if (!campaign.groups.is_empty() || campaign.account.interrupted)
+        && !campaign.missing_shards.is_empty()
+    {
         let shards: Vec<String> = campaign.missing_shards.iter().map(u32::to_string).collect();
         let line =
             format!("warning: these shards are missing or incomplete: {}", shards.join(", "));
@@ -430,7 +465,7 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
 
 /// Escapes text for a Markdown table cell.
 fn escape_table_cell(text: &str) -> String {
-    escape_text(text).replace('|', "\\|").replace('<', "&lt;")
+    markdown_text(text, true)
 }
 
 #[cfg(test)]
@@ -452,8 +487,11 @@ pub(crate) mod tests {
             (true, None) => Verdict::Valid,
         };
         let invalid = groups.iter().map(|group| group.hits).sum();
+        let mut account = crate::campaign::JobAccount::default();
+        account.add_runs(300, 298, &["kill".into(), "partition".into()]);
         CampaignResult {
             squall_fuzz: 1,
+            account: account.clone(),
             version: "0.1.0".into(),
             seed: 7,
             verdict,
@@ -464,6 +502,7 @@ pub(crate) mod tests {
                 release: "raft 0.1.0".into(),
                 settings: String::new(),
                 simulated: false,
+                account,
                 faults: [("kill".to_owned(), 611), ("partition".to_owned(), 1_204)].into(),
                 rare: [("two leaders at once".to_owned(), 31)].into(),
                 pairs: FaultPairCoverage {
@@ -495,6 +534,7 @@ pub(crate) mod tests {
             is_new: None,
             symptom: None,
             hits: 3,
+            repeat_hits: 1,
             simulated_hits: 2,
             scenes: [
                 ("kill of a follower".to_owned(), 1),

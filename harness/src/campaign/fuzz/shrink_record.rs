@@ -114,7 +114,7 @@ impl ShrinkRecord {
             number: failing_run.number,
             group: failing_run.group.clone().unwrap_or_default(),
             simulated: false,
-            command: failing_run.rerun_command(),
+            command: SquallCommand::new("run").args(&failing_run.words).to_string(),
             run: failing_run.folder.clone(),
             folder: dir,
             goes: 0,
@@ -247,7 +247,7 @@ impl ShrinkRecord {
         self.end = match (state.finished, interrupted, state.before.hits) {
             (true, ..) => ShrinkStopReason::Finished,
             (_, true, _) => ShrinkStopReason::Interrupted,
-            (.., 0) => ShrinkStopReason::Gone,
+            (.., 0) if state.runs > 0 => ShrinkStopReason::Gone,
             _ => ShrinkStopReason::Spent,
         };
         let subpath = |name: &str| format!("{}/{name}", self.folder);

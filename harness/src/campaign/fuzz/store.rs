@@ -33,6 +33,8 @@ pub(super) const SHRINKS: &str = "shrunk.jsonl";
 pub(super) const BATCHES: &str = "simulated.jsonl";
 /// File of the failures known from earlier campaigns.
 pub(super) const KNOWN: &str = "known.jsonl";
+/// Subdirectory for the copies of corpus plans.
+pub(super) const PLANS: &str = "plans";
 /// Subdirectory for runs in progress.
 const RUNNING: &str = "running";
 /// File with the campaign's parameters.
@@ -74,6 +76,15 @@ impl CampaignStore {
         let mut written = None;
         if let Some(existing) = read_manifest(root)? {
             written = existing.written;
+            let inputs = manifest.began.inputs.as_ref().zip(existing.began.inputs.as_ref());
+            let modified = inputs.map(|(now, then)| now.modified_since(then)).unwrap_or_default();
+            if !modified.is_empty() {
+                let (root, modified) = (root.display(), modified.join(", "));
+                return Err(usage(
+                    format!("{root} contains a campaign that tested another version of {modified}"),
+                    "choose another directory with `--out DIR`, or another `--seed`",
+                ));
+            }
             manifest.began.clone_from(&existing.began);
             let other = CampaignManifest { complete: false, written: None, ..existing };
             if other != manifest {
@@ -213,6 +224,7 @@ impl CampaignStore {
     /// Fails if the record cannot be written.
     pub(crate) fn record_run(&mut self, mut record: RunRecord) -> Result<()> {
         self.rarity.record_run(&mut record);
+        record.save_plan_in(&self.root);
         let scratch = self.run_scratch_dir(record.id());
         let same =
             |it: &&RunRecord| it.example_kind() == record.example_kind() && it.folder.is_some();
@@ -445,6 +457,7 @@ pub(super) mod tests {
             paired_kinds: Default::default(),
             n_sights: 0,
             folder: None,
+            plan_copy: None,
         }
     }
 

@@ -10,6 +10,7 @@ use super::RunRecord;
 use super::batch::{BatchCounts, BatchRecord};
 use super::pairs::FaultPairCoverage;
 use super::state_counts::unseen_state_probability;
+use crate::campaign::JobAccount;
 use crate::options::plan::is_cluster_file;
 use crate::statistics::rate_upper_bound;
 use crate::systems::cluster_file::ClusterFileSettings;
@@ -34,6 +35,9 @@ pub(crate) struct SystemRunStats {
     pub(crate) rate_at_most_with_undecided: f64,
     /// Faults that took effect, by kind.
     pub(crate) faults: BTreeMap<String, u64>,
+    /// What the runs tested, for the account of the campaign.
+    #[serde(skip)]
+    pub(crate) account: JobAccount,
     /// The pairs of fault kinds that overlapped. Only real runs record them.
     pub(crate) pairs: FaultPairCoverage,
     /// For each rare situation, such as `two leaders at once`, the number of runs in which it
@@ -130,6 +134,11 @@ impl<'a> RunStatsBuilder<'a> {
             _ => self.runs.undecided += 1,
         }
         self.runs.pairs.add_run(record);
+        self.runs.account.add_runs(
+            1,
+            (!record.is_inconclusive()).into(),
+            record.coverage.faults.keys(),
+        );
         let coverage = &record.coverage;
         coverage.sights.iter().for_each(|state| *self.state_counts.entry(state).or_default() += 1);
         self.n_state_visits += u64::from(record.n_sights);
@@ -144,6 +153,11 @@ impl<'a> RunStatsBuilder<'a> {
         self.runs.valid += counts.valid;
         self.runs.invalid += counts.invalid;
         self.runs.undecided += counts.n_inconclusive();
+        self.runs.account.add_runs(
+            counts.n_runs().into(),
+            (counts.valid + counts.invalid).into(),
+            counts.faults.keys(),
+        );
         counts
             .sights
             .iter()

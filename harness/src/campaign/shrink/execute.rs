@@ -40,6 +40,12 @@ const FINAL_RUNS: u32 = 20;
 /// set aside if they fit in a third of the budget.
 const FINAL_RUNS_MIN: u32 = 2;
 
+/// Most time that is reserved at the end of the budget, to kill the last runs and save the result.
+const WRAP_UP_MAX: Duration = Duration::from_secs(2);
+
+/// Time that a run against a running cluster gets to stop at the end of the budget.
+const LIVE_STOP_GRACE: Duration = Duration::from_secs(15);
+
 /// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -62,7 +68,9 @@ pub(crate) struct Options {
     /// Whether all runs are simulated.
     pub(crate) simulated: bool,
     pub(crate) out_dir: PathBuf,
+    /// The time within which shrinking ends, counted from `began`.
     pub(crate) budget: Duration,
+    pub(crate) began: Instant,
     /// Optional limit on the number of runs, in addition to the time budget.
     pub(crate) runs: Option<u32>,
     /// Number of concurrent runs.
@@ -100,13 +108,19 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         options.target_group.clone(),
         options.symptom.clone(),
     )?;
-    let reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
-    let began = Instant::now();
+    let mut reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
+    let (began, wrap_up) = (options.began, (options.budget / 4).min(WRAP_UP_MAX));
+    let budget = options.budget - wrap_up;
+    // A run against a running cluster must heal its faults, even if that takes longer.
+    let is_live = options.plan.system.settings().is_existing_cluster();
+    if let Some(at) = began.checked_add(budget) {
+        reproducer.cut_off_at(at, if is_live { LIVE_STOP_GRACE } else { Duration::ZERO });
+    }
     let mut session = ShrinkSession {
         reproducer,
         symptom: options.symptom.clone(),
         store,
-        budget: options.budget,
+        budget,
         runs: 0,
         runs_max: options.runs.unwrap_or(u32::MAX),
         jobs: options.jobs,
@@ -177,7 +191,10 @@ impl ShrinkSession {
         let mut best =
             (options.plan.clone(), self.measure_rate(&options.plan, INITIAL_REPRODUCTIONS, few)?);
         for triggered in &options.triggered_variants {
-            if best.1.hits >= INITIAL_REPRODUCTIONS || self.interrupted {
+            if best.1.hits >= INITIAL_REPRODUCTIONS
+                || self.interrupted
+                || self.reproducer.is_past_cut_off()
+            {
                 break;
             }
             let seen = best.1.describe();
@@ -244,8 +261,8 @@ impl ShrinkSession {
     fn measure_rate(&mut self, plan: &RunPlan, hits: u32, runs: u32) -> Result<ReproductionRate> {
         let mut rate = ReproductionRate::default();
         // Inconclusive runs do not count towards the rate, so bound the attempts separately.
-        for tries in 0..2 * runs {
-            let is_late = tries > 0 && self.started.elapsed() >= self.budget;
+        for _ in 0..2 * runs {
+            let is_late = self.reproducer.is_past_cut_off();
             let left = self.runs_max.saturating_sub(self.runs);
             if rate.hits >= hits || rate.runs >= runs || is_late || left == 0 {
                 break;
@@ -261,7 +278,7 @@ impl ShrinkSession {
     }
 
     /// Runs `plan` `jobs` times concurrently. Returns each run's outcome and its hint on what to
-    /// remove next, or `None` if the user interrupted.
+    /// remove next, or `None` if the user interrupted or the budget ended.
     fn run_batch(
         &mut self,
         plan: &RunPlan,
@@ -272,6 +289,10 @@ impl ShrinkSession {
             self.interrupted = true;
             return Ok(None);
         };
+        // Only the runs that fail early would count, which would overestimate the rate.
+        if self.reproducer.is_past_cut_off() {
+            return Ok(None);
+        }
         // If the first runs refuse to start, so will all others.
         if self.runs == 0
             && attempts.iter().all(|attempt| attempt.dir.is_none())

@@ -13,7 +13,10 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
     let ShrinkResult { plan, state, .. } = outcome;
     let mut text = String::new();
     let mut lines = Vec::new();
-    if state.before.hits == 0 {
+    if state.before.runs == 0 {
+        text.push_str("UNKNOWN  no run was conclusive, so the violation was not reproduced\n");
+        lines.push("if no run had time to finish, use a longer `--budget`".into());
+    } else if state.before.hits == 0 {
         text.push_str("UNKNOWN  the violation did not reproduce\n");
         lines.push(format!("reproduced in {}", state.before.describe()));
     } else {
@@ -28,8 +31,11 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
             at.unwrap_or_default()
         ));
     }
-    let minutes = outcome.elapsed.as_secs().div_ceil(60);
-    lines.push(format!("{} in {minutes} min", plural(state.runs.into(), "run")));
+    let runs = plural(state.runs.into(), "run");
+    lines.push(match outcome.elapsed.as_secs() {
+        seconds @ ..120 => format!("{runs} in {seconds} s"),
+        seconds => format!("{runs} in {} min", (seconds + 30) / 60),
+    });
     for line in lines {
         let _ = writeln!(text, "  {}", escape_text(&line));
     }
@@ -52,7 +58,7 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     let mut lines = vec![name.unwrap_or_else(|| state.wanted.clone())];
     lines.extend(plan.schedule.iter().map(describe_fault));
     lines.push(match state.after.runs {
-        0 => "the reproduction rate was not measured".into(),
+        0 => "the reproduction rate of this plan was not measured".into(),
         _ => format!("reproduced in {}", state.after.describe()),
     });
     if !state.finished {

@@ -13,6 +13,7 @@ use super::FailureTrends;
 use super::digest::CampaignDigest;
 use super::location::{FileSizeAndMtime, campaign_timestamps_s, file_stamps, find_campaigns};
 use super::summary::CampaignSummaryFile;
+use crate::campaign::JobAccount;
 use crate::campaign::fuzz::read_shards;
 use crate::exit::usage;
 use crate::report::formatting::plural;
@@ -42,6 +43,8 @@ pub(crate) struct CampaignArchive {
 /// The contents of `nights.json` as written, including the trends for use by other tools.
 #[derive(Serialize)]
 struct TrendCacheOutput<'a> {
+    /// The account of the latest campaign.
+    account: Option<&'a JobAccount>,
     root: &'a Path,
     history: &'a FailureTrends,
     nights: Vec<CachedDigest<&'a CampaignDigest>>,
@@ -150,7 +153,12 @@ impl CampaignArchive {
         let written = versioned_json::write_compact(
             &temp_path,
             FORMAT_FIELD,
-            &TrendCacheOutput { root: &self.root, history: trends, nights },
+            &TrendCacheOutput {
+                account: self.campaigns.last().map(|it| &it.account),
+                root: &self.root,
+                history: trends,
+                nights,
+            },
         );
         written
             .and_then(|()| fs::rename(&temp_path, &path))

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
+use crate::campaign::JobAccount;
 use crate::campaign::fuzz::{
     BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
     RunPurpose, RunRecord, report, system_name, with_settings,
@@ -27,6 +28,10 @@ pub(crate) struct CampaignDigest {
     /// Campaign seed, which also identifies directories that hold the same campaign.
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
+    pub(crate) account: JobAccount,
+    /// Why the campaign would not be valid even without failures, old or new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) doubt: Option<String>,
     /// Short description of the result.
     pub(crate) headline: String,
     /// The extra `squall run` options that the campaign used, apart from `--program`. They are
@@ -160,6 +165,8 @@ impl CampaignDigest {
             at_s: 0,
             seed: manifest.seed,
             verdict: result.verdict,
+            account: result.account.clone(),
+            doubt: result.reason.clone().filter(|_| !is_about_replays(&result)),
             headline: headline_without_run_count(&result),
             with: options_without_program(&manifest.with),
             tested: BTreeMap::new(),
@@ -314,13 +321,19 @@ impl<'a> SystemNames<'a> {
 /// confirm a fix, because the trend report answers that from all campaigns.
 fn headline_without_run_count(result: &CampaignResult) -> String {
     let n_missed = result.not_seen.len() as u64;
-    let is_about_replays =
-        n_missed > 0 && result.missing_shards.is_empty() && result.damage.is_empty();
-    let reason = match is_about_replays {
+    let reason = match is_about_replays(result) {
         true => Some(format!("{} did not recur", plural(n_missed, "known failure"))),
         false => result.reason.clone(),
     };
     report::headline(&CampaignResult { reason, ..result.clone() })
+}
+
+/// Returns whether a campaign lacks only the replays that would confirm a fix.
+fn is_about_replays(result: &CampaignResult) -> bool {
+    !result.not_seen.is_empty()
+        && result.missing_shards.is_empty()
+        && result.damage.is_empty()
+        && result.account.supports_success()
 }
 
 /// Describes the release that a run tested, if it is known.

@@ -237,3 +237,23 @@ fn damage_is_named_beside_a_violation_and_survives_the_merge() {
     assert_eq!(campaigns.len(), 1, "the shards and their merged copy are one campaign");
     assert!(campaigns[0].headline.contains("damaged"));
 }
+
+#[test]
+fn a_merged_campaign_holds_the_corpus_plan_that_its_command_names() {
+    use crate::campaign::fuzz::{CampaignResult, CampaignShard, RunPurpose, merge_shards, sample};
+    let home = tempfile::tempdir().unwrap();
+    let [corpus, shard, merged] =
+        ["failed-1-0.json", "shard", "merged"].map(|it| home.path().join(it));
+    std::fs::write(&corpus, "the plan").unwrap();
+    let mut replay = sample::sample_run(1 << 40, "store (1)", &["lost write; needs a crash"]);
+    (replay.why, replay.words[1]) = (RunPurpose::Corpus, format!("--plan={}", corpus.display()));
+    sample::write_sample_shard(&shard, 1, CampaignShard::ALL, &[replay], None);
+    std::fs::remove_file(corpus).unwrap();
+    let campaign = merge_shards(std::slice::from_ref(&shard), None, Some(&merged)).unwrap();
+    std::fs::remove_dir_all(shard).unwrap();
+    let failure = &CampaignResult::from_campaign(&campaign).groups[0];
+    let plan = failure.command.split_once("--plan=").unwrap().1;
+    assert_eq!(std::fs::read_to_string(plan).unwrap(), "the plan");
+    let seen = crate::campaign::fuzz::report::describe_reproduction_rate(failure);
+    assert!(seen.starts_with("seen in 1 rerun or replay"), "{seen}");
+}

@@ -8,12 +8,13 @@ use squall_checker::verdict::Verdict;
 
 use super::digest::CampaignDigest;
 use super::history::{CampaignHitRate, FailureStatus, FailureTrend, FailureTrends};
-use super::text::{describe_trend, format_date, headline};
+use super::text::{describe_doubt, describe_trend, format_date, headline};
 use crate::report::formatting::{escape_text, format_count, plural, truncate_chars};
 use crate::report::links::{relative_url, run_links};
+use crate::report::markup::keep_backticks;
 use crate::report::page::{PageKind, html_table, render_document, to_sentence};
 use crate::report::run_page::verdict_badge;
-use crate::report::svg::{SvgDrawing, circle, coord, line, path, text};
+use crate::report::svg::{SvgDrawing, circle, coord, line, path, text, vertical_title};
 use crate::statistics::wilson_interval;
 
 /// Maximum number of failures shown in detail, which keeps the page small.
@@ -64,6 +65,11 @@ pub(crate) fn render_html(
             section id="nights" { h2 { "Campaigns" } (campaign_table(root, campaigns, history)) }
         }
     };
+    let names = campaigns
+        .iter()
+        .flat_map(|it| &it.tested)
+        .flat_map(|(name, it)| it.releases.iter().chain([name]));
+    let main = keep_backticks(main, names.collect::<std::collections::BTreeSet<_>>());
     render_document("squall: fuzzing campaigns", PageKind::Static, &main)
 }
 
@@ -71,11 +77,17 @@ fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Mark
     let n_new = history.count(FailureStatus::New) + history.count(FailureStatus::BackAgain);
     let open = history.count(FailureStatus::Ongoing) + history.count(FailureStatus::Rare);
     let (token, word) = match (n_new, open) {
+        (0, 0) if describe_doubt(campaigns).is_some() => ("unknown", "? UNKNOWN".to_owned()),
         (0, 0) => ("good", "✓ NO OPEN FAILURES".to_owned()),
         (0, open) => ("unknown", format!("● {open} OPEN")),
         (n_new, _) => ("bad", format!("✕ {n_new} NEW")),
     };
-    html! { h1 { span class=(token) { (word) } b { (headline(campaigns, history)) "." } } }
+    html! {
+        h1 { span class=(token) { (word) } b { (headline(campaigns, history)) "." } }
+        @if let Some(latest) = campaigns.last() {
+            p.lead { "Latest campaign: " (latest.account.describe_faults()) "." }
+        }
+    }
 }
 
 fn anchor(state: FailureStatus) -> String {
@@ -108,7 +120,7 @@ fn render_failure(root: &Path, campaigns: &[CampaignDigest], failure: &FailureTr
 
 /// Draws a failure's rate in each campaign that had runs, with 95 % confidence intervals.
 fn rate_chart(failure: &FailureTrend, campaigns: &[CampaignDigest]) -> SvgDrawing {
-    const LEFT: f64 = 48.0;
+    const LEFT: f64 = 64.0;
     const SIZE: (f64, f64) = (320.0, 80.0);
     const TOP: f64 = 10.0;
     let per_point = campaigns.len().div_ceil(POINTS_MAX).max(1);
@@ -135,6 +147,8 @@ fn rate_chart(failure: &FailureTrend, campaigns: &[CampaignDigest]) -> SvgDrawin
             (line(LEFT, at, LEFT + SIZE.0, at, "row"))
             (text(LEFT - 8.0, at + 4.0, "end", "small", &format!("{percent} %")))
         }
+        (vertical_title(12.0, TOP + SIZE.1 / 2.0, "failed runs"))
+        (text(LEFT + SIZE.0 / 2.0, TOP + SIZE.1 + 18.0, "middle", "small", "campaigns"))
         (path(&known().map(interval).collect::<String>(), "interval"))
         @for rate in known().filter(|rate| rate.hits > 0) {
             (circle(x(rate.night), y(f64::from(rate.hits) / f64::from(rate.runs)), 2.5, "hit"))

@@ -80,6 +80,8 @@ fn generate_campaign(
         }
     }
     CampaignDigest {
+        account: Default::default(),
+        doubt: None,
         folder: number.to_string(),
         at_s: number as u64,
         seed: number as u64,

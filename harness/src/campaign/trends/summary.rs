@@ -12,6 +12,7 @@ use serde::de::IgnoredAny;
 use squall_checker::verdict::Verdict;
 
 use super::digest::{CampaignDigest, FailureExample, relative_path};
+use crate::campaign::JobAccount;
 use crate::campaign::fuzz::{system_name, with_settings};
 use crate::codec;
 use crate::exit::usage;
@@ -32,6 +33,8 @@ pub(super) struct CampaignSummaryFile {
     squall_fuzz: u32,
     pub(super) seed: u64,
     verdict: Verdict,
+    #[serde(default)]
+    account: Option<JobAccount>,
     groups: Vec<SummaryFailureEntry>,
     systems: Vec<SummarySystemEntry>,
     #[serde(default)]
@@ -68,6 +71,8 @@ struct SummarySystemEntry {
     invalid: u32,
     #[serde(default)]
     undecided: u32,
+    #[serde(default)]
+    faults: BTreeMap<String, u64>,
 }
 
 impl CampaignSummaryFile {
@@ -119,7 +124,20 @@ impl CampaignSummaryFile {
     /// runs keep the paths that the user gave, so they are not relative to `root`.
     pub(super) fn into_digest(self, root: &Path, dir: &Path) -> CampaignDigest {
         debug_assert_eq!(self.squall_fuzz, FORMAT, "others are refused");
+        let account_of = |it: &SummarySystemEntry| {
+            let (mut account, conclusive) =
+                (JobAccount::default(), u64::from(it.valid + it.invalid));
+            account.add_runs(conclusive + u64::from(it.undecided), conclusive, it.faults.keys());
+            account
+        };
+        let parts: Vec<JobAccount> = self.systems.iter().map(account_of).collect();
+        let account = self.account.clone().unwrap_or_else(|| JobAccount::combine(&parts));
         let mut digest = CampaignDigest {
+            doubt: self
+                .reason
+                .clone()
+                .filter(|_| self.not_seen.is_empty() || !account.supports_success()),
+            account,
             folder: relative_path(root, dir),
             at_s: 0,
             seed: self.seed,

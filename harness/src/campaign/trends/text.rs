@@ -9,6 +9,10 @@ use crate::report::formatting::{escape_text, format_count, plural, wrap_text};
 /// Renders the headline and the trend of every failure.
 pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) -> String {
     let mut text = wrap_text(&headline(campaigns, trends), "", "");
+    let faults = campaigns
+        .last()
+        .map(|latest| format!("latest campaign: {}", latest.account.describe_faults()));
+    text.extend(faults.map(|line| wrap_text(&line, "  ", "    ")));
     for failure in &trends.failures {
         let _ = writeln!(
             text,
@@ -46,7 +50,21 @@ pub(super) fn headline(campaigns: &[CampaignDigest], trends: &FailureTrends) -> 
         (Some(first), _) => format!(", {}", format_date(first.at_s)),
         _ => String::new(),
     };
-    format!("{}{days}: {counts}", plural(campaigns.len() as u64, "campaign"))
+    let doubt = describe_doubt(campaigns).map(|doubt| doubt + ". ").unwrap_or_default();
+    format!("{doubt}{}{days}: {counts}", plural(campaigns.len() as u64, "campaign"))
+}
+
+/// Says why the latest campaign does not show that the store is free of failures.
+pub(super) fn describe_doubt(campaigns: &[CampaignDigest]) -> Option<String> {
+    let CampaignDigest { account, doubt, .. } = campaigns.last()?;
+    Some(match (account.describe_interruption(), doubt) {
+        (Some(interruption), _) => format!("The latest campaign was {interruption}"),
+        (None, Some(doubt)) => {
+            format!("The latest campaign is inconclusive: {}", escape_text(doubt))
+        }
+        (None, None) if account.supports_success() => return None,
+        (None, None) => "The latest campaign had no conclusive run".to_owned(),
+    })
 }
 
 /// Describes when and how often a failure occurred, and how many clean runs would confirm a fix.

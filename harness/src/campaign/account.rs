@@ -1,0 +1,173 @@
+//! The account of a job: what it planned, what ran, what was conclusive, and which faults took
+//! effect. Every job derives its conclusion from this account, and every output format renders it.
+
+use std::collections::BTreeSet;
+
+use maud::{Markup, html};
+use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
+use serde::{Deserialize, Serialize};
+use squall_checker::verdict::Verdict;
+
+use crate::report::formatting::{escape_text, format_count, plural};
+use crate::report::page::to_sentence;
+use crate::results::fault_family::{COMMON_FAMILIES, families_of};
+
+/// What a job, or a part of one, has done.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobAccount {
+    /// Whether the job has not reached its end. The end of its time budget is a normal end.
+    pub(crate) interrupted: bool,
+    /// The number of runs that the job needs, unless only a time budget limits it.
+    pub(crate) planned: Option<u64>,
+    pub(crate) ran: u64,
+    /// The number of runs that were valid or had a violation.
+    pub(crate) conclusive: u64,
+    /// The fault families that took effect in a conclusive run.
+    tested: BTreeSet<String>,
+    /// In a job with several systems or settings, the families that only some of them got.
+    partly_tested: BTreeSet<String>,
+    not_tested: Vec<String>,
+}
+
+impl Default for JobAccount {
+    fn default() -> JobAccount {
+        JobAccount {
+            interrupted: false,
+            planned: None,
+            ran: 0,
+            conclusive: 0,
+            tested: BTreeSet::new(),
+            partly_tested: BTreeSet::new(),
+            not_tested: COMMON_FAMILIES.map(String::from).into(),
+        }
+    }
+}
+
+impl JobAccount {
+    /// Adds `ran` runs. The `fault_kinds` that took effect in them count only if some were
+    /// `conclusive`.
+    pub(crate) fn add_runs<'a>(
+        &mut self,
+        ran: u64,
+        conclusive: u64,
+        fault_kinds: impl IntoIterator<Item = &'a String>,
+    ) {
+        (self.ran, self.conclusive) = (self.ran + ran, self.conclusive + conclusive);
+        for kind in fault_kinds.into_iter().filter(|_| conclusive > 0) {
+            self.tested.extend(families_of(kind).into_iter().map(String::from));
+        }
+        self.not_tested.retain(|family| !self.tested.contains(family));
+    }
+
+    /// Combines the accounts of the systems or settings of one job. A fault family counts as tested
+    /// only if all of them got it.
+    pub(crate) fn combine(parts: &[JobAccount]) -> JobAccount {
+        let mut sum = JobAccount::default();
+        for part in parts {
+            sum.add_runs(part.ran, part.conclusive, &part.tested);
+        }
+        let is_common = |family: &String| parts.iter().all(|part| part.tested.contains(family));
+        (sum.tested, sum.partly_tested) = sum.tested.into_iter().partition(is_common);
+        sum
+    }
+
+    /// Returns whether the job may be presented as a success: it finished, and tested something.
+    pub(crate) fn supports_success(&self) -> bool {
+        !self.interrupted && self.conclusive > 0
+    }
+
+    /// Returns `verdict`, or `Unknown` if that would be an unearned `Valid`.
+    pub(crate) fn limit_verdict(&self, verdict: Verdict) -> Verdict {
+        match verdict {
+            Verdict::Valid if !self.supports_success() => Verdict::Unknown,
+            verdict => verdict,
+        }
+    }
+
+    /// Returns what every output of an interrupted job begins with, such as `interrupted after 3 of
+    /// 24 runs`.
+    pub(crate) fn describe_interruption(&self) -> Option<String> {
+        self.interrupted.then(|| match self.planned.filter(|planned| *planned > self.ran) {
+            Some(all) => {
+                format!("interrupted after {} of {}", format_count(self.ran), plural(all, "run"))
+            }
+            None => format!("interrupted after {}", plural(self.ran, "run")),
+        })
+    }
+
+    pub(crate) fn has_tested(&self, family: &str) -> bool {
+        self.tested.contains(family)
+    }
+
+    /// Lists the fault families that were tested, or returns `None` if there are none.
+    pub(crate) fn list_tested(&self) -> Option<String> {
+        (!self.tested.is_empty()).then(|| list_families(&self.tested))
+    }
+
+    /// Names the fault families that were tested and those that were not.
+    pub(crate) fn describe_faults(&self) -> String {
+        let lists = [
+            ("faults tested", self.list_tested().unwrap_or_else(|| "none".into())),
+            ("tested only with some systems or settings", list_families(&self.partly_tested)),
+            ("not tested", list_families(&self.not_tested)),
+        ];
+        let lists = lists.iter().filter(|(_, list)| !list.is_empty());
+        lists.map(|(title, list)| format!("{title}: {list}")).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Renders the paragraph that follows the heading of a job's page.
+    pub(crate) fn render_html(&self) -> Markup {
+        html! {
+            p.lead {
+                "Conclusive runs: " (format_count(self.conclusive)) " of " (format_count(self.ran)) ". "
+                (to_sentence(&self.describe_faults()))
+            }
+        }
+    }
+
+    /// Starts a JUnit test suite. That of an interrupted job begins with an error.
+    pub(crate) fn start_junit_suite(&self, name: &str) -> TestSuite {
+        let mut suite = TestSuite::new(name);
+        if let Some(interruption) = self.describe_interruption() {
+            let mut status = TestCaseStatus::non_success(NonSuccessKind::Error);
+            status
+                .set_type("interrupted")
+                .set_message(&*interruption)
+                .set_description(interruption);
+            suite.add_test_case(TestCase::new("the job finished", status));
+        }
+        suite.set_system_out(self.describe_faults());
+        suite
+    }
+}
+
+/// Joins the names of families, the common ones first.
+fn list_families<'a>(families: impl IntoIterator<Item = &'a String> + Copy) -> String {
+    let all = || families.into_iter().map(String::as_str);
+    let common = COMMON_FAMILIES.into_iter().filter(|family| all().any(|it| it == *family));
+    let others = all().filter(|family| !COMMON_FAMILIES.contains(family));
+    escape_text(&common.chain(others).collect::<Vec<_>>().join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn account(conclusive: u64, kinds: &[&str]) -> JobAccount {
+        let mut account = JobAccount::default();
+        account.add_runs(2, conclusive, &kinds.iter().map(ToString::to_string).collect::<Vec<_>>());
+        account
+    }
+
+    #[test]
+    fn a_family_is_tested_only_by_conclusive_runs_of_every_part() {
+        let parts = [account(1, &["torn", "delay", "move (not verified)"]), account(2, &["kill"])];
+        assert_eq!(
+            JobAccount::combine(&parts).describe_faults(),
+            "faults tested: node crashes; tested only with some systems or settings: power \
+             failures, link faults, move (not verified); not tested: partitions, pauses, clock \
+             faults, other disk faults"
+        );
+        assert!(account(0, &["power"]).describe_faults().starts_with("faults tested: none; not"));
+    }
+}
