@@ -20,8 +20,8 @@ const HINT: Style = AnsiColor::Cyan.on_default();
 
 /// Writes `text` to stdout, dropping ANSI styles for `NO_COLOR`, a pipe or a dumb terminal.
 pub fn print(text: &str) {
-    // The test harness captures only the macro.
     if cfg!(test) {
+        #[expect(clippy::print_stdout, reason = "the test harness captures only this macro")]
         return print!("{text}");
     }
     let mut out = anstream::stdout().lock();

@@ -110,7 +110,9 @@ class Node:
             moved = VERSION == 2 and BUG == "dropped"
             fields = {"entries": [(term, NO_OPERATION) for term, _ in entries], "commands": entries}
             fields = fields if moved else {"entries": entries}
-            self.send(peer, "append", at=at, before=self.log[at - 1][0], commit=self.applied, **fields)
+            self.send(
+                peer, "append", at=at, before=self.log[at - 1][0], commit=self.applied, **fields
+            )
             self.next[peer] += len(entries)
 
     def propose(self, command):
@@ -214,7 +216,9 @@ class Node:
                 _, _, rest = head.partition("content-length:")
                 body = await reader.readexactly(int(rest.split()[0]) if rest else 0)
                 status, text = await self.answer(head.split()[1], body.decode())
-                writer.write(f"HTTP/1.1 {status} X\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+                writer.write(
+                    f"HTTP/1.1 {status} X\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
+                )
         except (asyncio.IncompleteReadError, OSError):
             writer.close()
 

@@ -207,7 +207,8 @@ pub(super) fn evaluate_check(
 /// Checks that the conclusive runs tested as much as the check requires. A violation is evidence
 /// enough.
 fn check_minimums(check: &GateCheck, runs: &GateCheckMeasurements) -> Vec<RequirementResult> {
-    let minimums: [(_, _, fn(&RunMeasurements) -> Option<u64>, _); 2] = [
+    type RunCount = fn(&RunMeasurements) -> Option<u64>;
+    let minimums: [(_, _, RunCount, _); 2] = [
         (
             check.min_failovers,
             ("failover", ""),

@@ -202,7 +202,7 @@ pub(super) fn draw_visibility_chart(
     band.extend(curve(&|point| Some(point.interval.0)).into_iter().rev());
     let marks = html! {
         (line(LEFT, y(0.0), LEFT + SIZE.0, y(0.0), "axis"))
-        @let n_steps = if (most * 100.0).round() as u32 % 4 == 0 || most < 0.03 { 2 } else { 5 };
+        @let n_steps = if ((most * 100.0).round() as u32).is_multiple_of(4) || most < 0.03 { 2 } else { 5 };
         @for share in (0..=n_steps).map(|step| most * f64::from(step) / f64::from(n_steps)) {
             (line(LEFT, y(share), LEFT + SIZE.0, y(share), "row"))
             (text(LEFT - 8.0, y(share) + 4.0, "end", "small", &format_percent(Some(share), 0)))
