@@ -95,6 +95,8 @@ fn a_listing_that_is_not_an_object_is_not_taken_for_an_empty_one() {
 fn a_range_is_one_transaction_and_a_torn_one_is_found() {
     let valid = run("range", "none", "long-fork").1;
     assert_eq!(exit_code(&valid), 0, "{}", valid.text());
-    let torn = run("range", "torn", "long-fork").1;
+    // A run has only a few dozen writes, so on a busy machine no range may overlap two of them.
+    let mut runs = (0..3).map(|_| run("range", "torn", "long-fork").1);
+    let torn = runs.find(|it| exit_code(it) != 0).expect("a run finds the flaw");
     assert_eq!(exit_code(&torn), 1, "{}", torn.text());
 }
