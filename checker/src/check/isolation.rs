@@ -96,7 +96,7 @@ pub(super) fn check_isolation(
     let options = Options::default().with_stop(config.options.stop);
     let mut levels = IsolationReport::check(&transactions, &options).ok()?;
     levels.promised = level;
-    levels.has_real_time = !assumptions.lacks_real_time;
+    levels.set_time_source(history, !assumptions.lacks_real_time);
     let mut checked = result_from_levels(config, levels, timeline);
     // No level can be confirmed if the result of some transaction could not be interpreted.
     if let Some(doubt) = history.doubts.first() {
@@ -131,7 +131,7 @@ pub(super) fn check_sql(
         stop: config.options.stop,
     };
     let mut levels = IsolationReport::from_sql_history(history, options);
-    levels.has_real_time = !assumptions.lacks_real_time;
+    levels.set_time_source(history, !assumptions.lacks_real_time);
     result_from_levels(config, levels, timeline)
 }
 
@@ -278,13 +278,13 @@ fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFin
                 .with_evidence([format!("levels that hold: {}", level_name(free))])
         }
         Some(true) => {
-            let stronger: Vec<String> = levels
-                .strongest
+            let strongest = levels.strongest_confirmed();
+            let stronger: Vec<String> = strongest
                 .iter()
                 .filter(|strongest| **strongest != level)
                 .map(|strongest| level_name(*strongest))
                 .collect();
-            let is_strongest = levels.strongest.contains(&level);
+            let is_strongest = strongest.contains(&level);
             let what =
                 if is_strongest { "other levels that hold" } else { "strongest levels that hold" };
             let more = (!stronger.is_empty()).then(|| format!("{what}: {}", stronger.join(", ")));
@@ -370,7 +370,7 @@ fn violation_evidence(violation: &IsolationViolation) -> Vec<String> {
 }
 
 fn describe_satisfied_levels(levels: &IsolationReport) -> Option<String> {
-    let strongest: Vec<String> = levels.strongest.iter().map(|level| level_name(*level)).collect();
+    let strongest: Vec<String> = levels.strongest_confirmed().into_iter().map(level_name).collect();
     let what = if strongest.is_empty() { "none".to_owned() } else { strongest.join(", ") };
     Some(format!("levels that hold: {what}"))
 }

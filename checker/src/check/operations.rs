@@ -87,7 +87,7 @@ fn check_as_transactions(
     let mut levels =
         IsolationReport::check(&converted.transactions, &options).map_err(|why| why.to_string())?;
     levels.promised = Some(level);
-    levels.has_real_time = !assumptions.lacks_real_time;
+    levels.set_time_source(history, !assumptions.lacks_real_time);
     match (levels.holds(level), converted.open) {
         (Some(true), Some(open)) => return Err(open),
         (None, _) => {

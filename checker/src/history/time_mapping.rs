@@ -11,6 +11,9 @@ use crate::seconds::seconds_with_digits;
 /// Synthetic time between consecutive events in a file without timestamps.
 pub(crate) const SYNTHETIC_STEP_NS: u64 = 1_000;
 
+/// In [`TimeMapping::Moved`], stands for a time that the file does not have.
+pub(crate) const UNRECORDED_NS: u64 = u64::MAX;
+
 /// Relates the timestamps that the checker uses to those in the history file. They differ if the
 /// file has no timestamps or its events had to be reordered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -101,7 +104,10 @@ impl History {
         }
         match &self.moments {
             TimeMapping::Counted => format!("event {}", time_ns / SYNTHETIC_STEP_NS + 1),
-            moments => seconds_with_digits(moments.to_file_time_ns(time_ns), decimal_places),
+            moments => match moments.to_file_time_ns(time_ns) {
+                UNRECORDED_NS if time_ns != UNRECORDED_NS => "an unrecorded time".to_owned(),
+                file_ns => seconds_with_digits(file_ns, decimal_places),
+            },
         }
     }
 

@@ -35,7 +35,10 @@ pub(crate) fn standard_fields(
 ) -> [(&'static str, String); 9] {
     let text = |text: Option<&str>| serde_json::Value::from(text).to_string();
     let or_null = |json: Option<String>| json.unwrap_or_else(|| "null".to_owned());
-    let time = |time_ns| history.moments.to_file_time_ns(time_ns).to_string();
+    let time = |time_ns| match history.moments.to_file_time_ns(time_ns) {
+        crate::history::time_mapping::UNRECORDED_NS => "null".to_owned(),
+        file_ns => file_ns.to_string(),
+    };
     let outcome = match operation.outcome {
         Outcome::Ok => "ok",
         Outcome::Fail => "fail",

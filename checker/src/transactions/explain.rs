@@ -39,6 +39,8 @@ pub struct IsolationViolation {
     /// The violation as a small history of its own, in JSON lines. It has only these transactions;
     /// the effects of all others are removed.
     pub history: String,
+    /// Whether the times of the transactions are those of the file. Otherwise reports show lines.
+    pub(crate) has_file_times: bool,
 }
 
 /// One transaction of a violation, prepared for display.
@@ -108,7 +110,16 @@ impl IsolationViolation {
             }
         };
         let (others, history) = (*others, format_history(subhistory));
-        Some(IsolationViolation { level, anomaly, transactions, because, arrows, others, history })
+        Some(IsolationViolation {
+            has_file_times: true,
+            level,
+            anomaly,
+            transactions,
+            because,
+            arrows,
+            others,
+            history,
+        })
     }
 
     /// Returns the time span from the first invocation to the last known completion.
@@ -140,8 +151,12 @@ impl IsolationViolation {
                 (_, u64::MAX) => "to an unknown time".to_owned(),
                 (_, time) => format!("to {}", seconds_with_digits(time, digits)),
             };
-            let when =
-                format!("(process {process}, {} {end})", seconds_with_digits(invoked_ns, digits));
+            let when = match (self.has_file_times, outcome) {
+                (true, _) => format!("{} {end}", seconds_with_digits(invoked_ns, digits)),
+                (false, Outcome::Fail) => format!("line {}, failed", entry.transaction.lines[0]),
+                (false, _) => format!("line {}", entry.transaction.lines[0]),
+            };
+            let when = format!("(process {process}, {when})");
             if !self.is_sql() {
                 return vec![format!("T{number}  {}  {when}", entry.text)];
             }
@@ -529,6 +544,7 @@ pub(super) fn merge_violations_across_initial_states(
             transactions.len()
         );
         Some(IsolationViolation {
+            has_file_times: true,
             anomaly: "no possible order",
             transactions,
             because: vec![text],

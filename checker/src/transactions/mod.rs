@@ -486,6 +486,41 @@ impl IsolationReport {
         }
     }
 
+    /// Records which times the file of `history` has.
+    pub(crate) fn set_time_source(
+        &mut self,
+        history: &crate::history::History,
+        has_real_time: bool,
+    ) {
+        let is_counted = history.moments == crate::history::time_mapping::TimeMapping::Counted;
+        self.has_real_time = has_real_time;
+        self.violations.iter_mut().for_each(|it| it.has_file_times = has_real_time && !is_counted);
+    }
+
+    /// Like [`IsolationReport::holds`], but a level with real-time order is undecided if the file
+    /// lacks the times that could violate it.
+    pub fn is_confirmed(&self, level: IsolationLevel) -> Option<bool> {
+        let is_untested = !self.has_real_time && level.order == OrderConstraint::RealTime;
+        self.holds(level).filter(|holds| !(*holds && is_untested))
+    }
+
+    /// Returns the strongest levels that [are confirmed](IsolationReport::is_confirmed).
+    pub(crate) fn strongest_confirmed(&self) -> Vec<IsolationLevel> {
+        if self.has_real_time {
+            return self.strongest.clone();
+        }
+        let confirm = |level: &IsolationLevel| {
+            let orders = OrderConstraint::ALL.into_iter().rev();
+            let mut weaker = orders.map(|order| IsolationLevel { order, ..*level });
+            weaker.find(|it| level.implies(*it) && self.is_confirmed(*it) == Some(true))
+        };
+        let mut levels: Vec<IsolationLevel> = self.strongest.iter().filter_map(confirm).collect();
+        let all = levels.clone();
+        levels.retain(|it| !all.iter().any(|other| other != it && other.implies(*it)));
+        levels.dedup();
+        levels
+    }
+
     /// Returns whether `level` holds, or `None` if it is undecided.
     pub fn holds(&self, level: IsolationLevel) -> Option<bool> {
         if let Some(sql) = &self.sql {

@@ -13,7 +13,7 @@ use crate::formats::FieldMapping;
 use crate::formats::text::ImportAmbiguities;
 use crate::history::History;
 use crate::history::operation::NEVER_NS;
-use crate::history::time_mapping::TimeMapping;
+use crate::history::time_mapping::{TimeMapping, UNRECORDED_NS};
 use crate::sorting::LightSort as _;
 
 /// How messages name the interpretation in which operations are unordered. It has no command-line
@@ -35,6 +35,7 @@ pub(in crate::formats) fn add_sequential_interpretations(
         Some(leak_option_string(fields.to_fields_option([format!("{role}={name}")])))
     };
     let is_timed = set.main.history.moments != TimeMapping::Counted;
+    let recorded = recorded_times(&set.main.history, ambiguities);
     if ambiguities.lacks_completions && is_timed {
         let sequential = option("begin").unwrap_or(LINE_ORDER);
         add_sequential_client_copies(
@@ -53,6 +54,27 @@ pub(in crate::formats) fn add_sequential_interpretations(
             infer_invocation_times,
         );
     }
+    for it in std::iter::once(&mut set.main).chain(&mut set.others).filter(|_| !recorded.is_empty())
+    {
+        let times = it.history.operations.iter().flat_map(|it| [it.invoked_ns, it.returned_ns]);
+        let file_ns = |time_ns| recorded.get(&time_ns).copied().unwrap_or(UNRECORDED_NS);
+        let mut moved: Vec<(u64, u64)> = times.map(|time_ns| (time_ns, file_ns(time_ns))).collect();
+        moved.light_sort_by_key(|(time_ns, _)| *time_ns);
+        if it.history.moments == TimeMapping::Recorded {
+            it.history.moments = TimeMapping::Moved(moved);
+        }
+    }
+}
+
+/// Maps each time of an operation that is in the file to its value there. The map is empty unless
+/// the file lacks some times.
+fn recorded_times(history: &History, ambiguities: &ImportAmbiguities) -> FxHashMap<u64, u64> {
+    let ImportAmbiguities { lacks_invocations, lacks_completions, time_offset_ns, .. } =
+        *ambiguities;
+    let operations = history.operations.iter().filter(|_| lacks_invocations || lacks_completions);
+    let times = operations
+        .flat_map(|it| [Some(it.invoked_ns), it.returned_ns().filter(|_| !lacks_completions)]);
+    times.flatten().filter_map(|ns| Some((ns, ns.checked_sub(time_offset_ns)?))).collect()
 }
 
 /// Copies each interpretation in `set`, and applies `make_sequential` so that the copy's clients

@@ -107,6 +107,7 @@ pub(super) fn build_history(
     };
     history.set_extra_fields(std::mem::take(&mut collector.extra_fields));
     let offset_ns = add_operations(&mut history, &collector, layout, joined, &times)?;
+    diagnostics.update_ambiguities(|ambiguities| ambiguities.time_offset_ns = offset_ns);
     for (line, [time_ns, _]) in collector.feed_lines.iter().zip(&times[collector.events.len()..]) {
         line.append_to_feeds(&mut history.feeds, time_ns.saturating_add(offset_ns))?;
     }

@@ -21,6 +21,8 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) lacks_invocations: bool,
     /// Whether no operation has a completion time.
     pub(in crate::formats) lacks_completions: bool,
+    /// The time that was added to those of the file, to make room for the missing invocations.
+    pub(in crate::formats) time_offset_ns: u64,
     /// Name of the field that holds the timestamps.
     pub(in crate::formats) time_field: Option<String>,
     /// A field with an unknown name, such as `sku`, that may be all or part of the operations' key.

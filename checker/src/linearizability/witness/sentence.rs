@@ -307,10 +307,11 @@ impl CertificateExplainer<'_> {
         format!(
             "process {} {} {} at {}",
             self.process_name(operation),
-            if operation.f == OpFunction::Cas {
-                "observed the expected value of cas"
-            } else {
-                "read"
+            match (operation.f, operation.outcome) {
+                (OpFunction::Cas, crate::history::operation::Outcome::Fail) =>
+                    "saw, in a failed compare-and-set,",
+                (OpFunction::Cas, _) => "observed the expected value of cas",
+                _ => "read",
             },
             self.format_value(operation),
             self.format_return_time(read)

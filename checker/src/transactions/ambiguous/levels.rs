@@ -440,6 +440,7 @@ impl<'j> AmbiguousHistoryChecker<'j> {
             ),
         };
         IsolationViolation {
+            has_file_times: true,
             level,
             anomaly: "no possible order",
             transactions: txns.into_iter().map(entry).collect(),

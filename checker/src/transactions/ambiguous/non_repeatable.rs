@@ -65,6 +65,7 @@ impl<'s> NonRepeatableRead<'s> {
             transaction: history.transactions[txn as usize],
         };
         let violation = IsolationViolation {
+            has_file_times: true,
             level,
             anomaly: "non-repeatable read (P2)",
             transactions: vec![entry],

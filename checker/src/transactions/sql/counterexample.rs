@@ -41,18 +41,24 @@ impl SqlCounterexample {
         let reduced = ReducedGroup::shrink(without_failed(&recorded), model);
         let shown = with_aborted_writers(&reduced.transactions, &recorded);
         let mut explanation = explain(&shown, model)?;
-        if let Some(sentence) = find_index_disagreement(&shown, &recorded, model) {
+        let mut transactions: Vec<_> = shown.iter().map(|it| describe(history, it)).collect();
+        if let Some((sentence, index, finder)) = find_index_disagreement(&shown, &recorded, model) {
             explanation.anomaly = INDEX_DISAGREES;
             explanation.because.push(sentence);
+            let mut with_finder = shown[index].clone();
+            with_finder.statements.extend(finder);
+            transactions[index].text = format_transaction(&with_finder);
         }
-        let AnomalyExplanation { anomaly, because, arrows } = explanation;
+        let AnomalyExplanation { anomaly, mut because, arrows } = explanation;
+        because.extend(explain_unmentioned(&shown, &because));
         let violation = IsolationViolation {
             level: model.level(),
             anomaly,
-            transactions: shown.iter().map(|it| describe(history, it)).collect(),
+            transactions,
             because,
             arrows,
             others: 0,
+            has_file_times: true,
             history: reader.format_history(&group.name, &shown),
         };
         let (group, size) = (group.name.clone(), reduced.size());
@@ -136,12 +142,13 @@ fn explain(shown: &[SqlTransaction], model: SqlModel) -> Option<AnomalyExplanati
 }
 
 /// Looks for a transaction of the counterexample that finds a row by one column, and misses it by
-/// the other although no recorded write can have changed that.
+/// the other although no recorded write can have changed that. Returns the sentence, the position of
+/// the transaction, and the statement that found the row unless it is shown already.
 fn find_index_disagreement(
     shown: &[SqlTransaction],
     recorded: &[SqlTransaction],
     model: SqlModel,
-) -> Option<String> {
+) -> Option<(String, usize, Option<RecordedStatement>)> {
     let needs_no_snapshot =
         matches!(model.isolation, Isolation::ReadCommitted | Isolation::StatementSnapshot);
     (1..).zip(shown).find_map(|(number, reduced)| {
@@ -154,7 +161,9 @@ fn find_index_disagreement(
         pairs.find_map(|(finder, misser)| {
             let uses_other_index =
                 finder.predicate.0 != misser.predicate.0 || misser.kind == StatementKind::Keys;
-            (uses_other_index && is_shown(misser)).then_some(())?;
+            // Before the final reads, one statement may just have had a stale snapshot.
+            let is_cited = is_shown(misser) && (is_shown(finder) || whole.is_final());
+            (uses_other_index && is_cited).then_some(())?;
             let missed = finder.rows().iter().find(|row| {
                 let is_missing = match &misser.answer {
                     StatementAnswer::Keys(keys) => !keys.contains(&row.key),
@@ -170,12 +179,39 @@ fn find_index_disagreement(
                     && misser.predicate.matches(row.key, Some(row.value))
                     && !writes.any(|(_, it)| it.rows().iter().any(|it| it.id() == row.id()))
             })?;
-            Some(format!(
+            let sentence = format!(
                 "T{number}'s {} returned {}, which its {} missed",
                 name_statement(finder),
                 format_row(missed),
                 name_statement(misser)
-            ))
+            );
+            Some((sentence, number - 1, Some(finder.clone()).filter(|it| !is_shown(it))))
         })
     })
+}
+
+/// Says why each transaction is shown that none of the `reasons` mentions.
+fn explain_unmentioned(shown: &[SqlTransaction], reasons: &[String]) -> Vec<String> {
+    let words = reasons.iter().flat_map(|it| it.split(|char: char| !char.is_ascii_alphanumeric()));
+    let words: Vec<&str> = words.collect();
+    let explain = |(number, transaction): (usize, &SqlTransaction)| {
+        let name = Some(format!("T{number}")).filter(|name| !words.contains(&&**name))?;
+        let writes = || transaction.statements.iter().filter(|it| it.has_effect());
+        let sighting =
+            (1..).zip(shown).filter(|(other, _)| *other != number).find_map(|(other, it)| {
+                let mut rows = it.statements.iter().flat_map(RecordedStatement::rows);
+                let row = rows.find(|row| {
+                    writes().any(|it| it.write.is_some_and(|it| row.trail.contains(&it)))
+                })?;
+                Some(format!("T{other} found its write in {}", format_row(row)))
+            });
+        let why = sighting.unwrap_or_else(|| match writes().next() {
+            Some(write) => {
+                format!("its {} changes which rows the others can have seen", name_statement(write))
+            }
+            None => "its answers rule out other orders".into(),
+        });
+        Some(format!("{name} is shown because {why}"))
+    };
+    (1..).zip(shown).filter_map(explain).collect()
 }

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::super::level::Isolation;
 use super::decide::{GroupChecker, GroupVerdict};
 use super::group::SqlTransaction;
 use super::model::SqlModel;
@@ -170,6 +171,35 @@ impl GroupReducer<'_> {
         reduced
     }
 
+    /// Returns whether a serializable `reader`, which sees one state throughout, has a statement that
+    /// would have returned `version`, and never met its row.
+    fn is_ruled_out_by_own_answers(
+        &self,
+        reader: &SqlTransaction,
+        version: &DroppedVersion,
+    ) -> bool {
+        let statements = || reader.live().map(|(_, statement)| statement);
+        self.model.isolation == Isolation::Serializable
+            && statements().flat_map(RecordedStatement::rows).all(|row| row.id() != version.row)
+            && statements().any(|it| {
+                matches!(it.answer, StatementAnswer::Rows(_))
+                    && !it.is_refused_insert()
+                    && self.model.finds_all_rows(it)
+                    && it.predicate.matches(version.key, version.value)
+            })
+    }
+
+    /// Returns whether `version` builds on a write that the transaction makes only after the
+    /// statement at `position`.
+    fn follows_own_later_write(&self, position: (usize, usize), version: &DroppedVersion) -> bool {
+        let writer = &self.group[version.writer.0].statements[version.writer.1];
+        let later = self.group[position.0].live().filter(|(at, _)| *at > position.1);
+        let rows = || writer.rows().iter().filter(|row| row.id() == version.row);
+        later
+            .filter_map(|(_, it)| it.write)
+            .any(|write| rows().any(|row| writer.trail_before(row).contains(&write)))
+    }
+
     /// Returns whether `reduced` is a right answer wherever `original` is. A statement that saw a
     /// dropped version sees the row's last remaining version instead.
     fn stays_true(
@@ -207,9 +237,11 @@ impl GroupReducer<'_> {
             if has_row(original) {
                 return has_row(reduced) || !kept_matches;
             }
-            let is_invisible = is_timed
-                && ((version.replaced_ns < reader.begin_ns && !may_count_old_versions)
-                    || reader.end_ns < self.group[version.writer.0].begin_ns);
+            let is_untimely = (version.replaced_ns < reader.begin_ns && !may_count_old_versions)
+                || reader.end_ns < self.group[version.writer.0].begin_ns;
+            let is_invisible = is_untimely
+                && (is_timed || self.is_ruled_out_by_own_answers(reader, version))
+                || self.follows_own_later_write(position, version);
             let matches = predicate.matches(version.key, version.value);
             let (may_appear, may_vanish) = (kept_matches && !matches, matches && !kept_matches);
             is_invisible

@@ -58,7 +58,7 @@ pub(super) fn format_answer(statement: &RecordedStatement) -> String {
         StatementAnswer::Missing => "no answer".into(),
         StatementAnswer::Garbage(text) => text.escape_debug().to_string(),
         StatementAnswer::Count(n) => n.to_string(),
-        StatementAnswer::Keys(keys) => join(keys.iter().map(i64::to_string).collect()),
+        StatementAnswer::Keys(keys) => join(keys.iter().map(|key| format!("k = {key}")).collect()),
         _ if statement.is_refused_insert() => "not inserted".into(),
         StatementAnswer::Rows(rows) => join(rows.iter().map(format_row).collect()),
     }
