@@ -83,6 +83,10 @@ pub(crate) fn rate_upper_bound(events: u32, runs: u32) -> f64 {
     if runs == 0 {
         return 1.0;
     }
+    if events == 0 {
+        // Exact, which matters for few runs.
+        return 1.0 - 0.05_f64.powf(1.0 / f64::from(runs));
+    }
     let next = f64::from(events) + 1.0;
     let cube = 1.0 - 1.0 / (9.0 * next) + Z_ONE_SIDED / (3.0 * next.sqrt());
     (next * cube.powi(3) / f64::from(runs)).min(1.0)
@@ -193,7 +197,7 @@ mod tests {
         assert!((of_100(0) - 3.0).abs() < 0.05, "{}", of_100(0));
         assert!((of_100(1) - 4.74).abs() < 0.05, "{}", of_100(1));
         assert!((of_100(3) - 7.75).abs() < 0.05, "{}", of_100(3));
-        assert_eq!((rate_upper_bound(0, 0), rate_upper_bound(0, 2)), (1.0, 1.0));
+        assert_eq!([0, 3].map(|runs| (rate_upper_bound(0, runs) * 100.0).round()), [100.0, 63.0]);
     }
 
     #[test]
