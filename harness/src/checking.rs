@@ -105,7 +105,11 @@ fn write_results(
 /// is a start-up script that launches the real server.
 pub(crate) fn note_if_server_is_child_process(run_dir: &RunDirectory) -> Option<String> {
     let program = TestedProgram::from_run_directory(run_dir)?;
-    let started = program.starts?.describe();
+    // A node with several programs says itself which of them it starts.
+    let plan = RunPlan::from_json(&codec::read_file(run_dir.plan()).ok()?).ok();
+    let has_programs =
+        plan.is_some_and(|it| it.system.roles().iter().any(|role| !role.programs.is_empty()));
+    let started = program.starts.filter(|_| !has_programs)?.describe();
     Some(format!(
         "clients were not served by {}, but by another program on the node: {started}",
         program.path.display()

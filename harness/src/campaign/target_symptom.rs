@@ -2,7 +2,8 @@
 //! same rule.
 //!
 //! One run tells the shape of an anomaly reliably, but not the fault that it needs: a race also
-//! strikes just as a fault begins. The need therefore counts only where shapes cannot decide.
+//! strikes just as a fault begins. The need therefore counts only if the user names it, or
+//! where the shapes cannot decide.
 
 use crate::results::RunDirectory;
 use crate::results::saved_verdict::SavedVerdict;
@@ -68,16 +69,19 @@ pub(crate) struct TargetSymptom {
 
 impl TargetSymptom {
     fn from_original(symptoms: &[RunSymptom]) -> TargetSymptom {
-        let Some((first, others)) = symptoms.split_first() else { return TargetSymptom::default() };
-        let has_same_shape = |it: &RunSymptom| it.symptom.common_shapes(&first.symptom).is_some();
-        let is_need_required = others.iter().any(has_same_shape);
-        TargetSymptom { wanted: Some(first.symptom.clone()), is_need_required }
+        let wanted = symptoms.first().map(|first| first.symptom.clone());
+        TargetSymptom { wanted, is_need_required: false }
     }
 
     fn accepts(&self, observed: &Symptom) -> bool {
         self.wanted.as_ref().is_none_or(|wanted| {
-            let has_shape = observed.shapes.iter().all(|shape| wanted.shapes.contains(shape));
-            wanted.intersect(observed).is_some() || (has_shape && !self.is_need_required)
+            let fits = wanted.intersect(observed).is_some();
+            let has_same_suspect =
+                wanted.needs.first().is_none_or(|it| observed.needs.first() == Some(it));
+            match observed.has_shapes_within(wanted) {
+                true => fits || !self.is_need_required,
+                false => fits && has_same_suspect,
+            }
         })
     }
 
@@ -131,9 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_need_may_be_chance_unless_the_run_has_two_failures_of_one_shape() {
-        let [cut_off, race] = ["stale read; needs a network fault", "stale read; needs no fault"];
-        assert!(accepts(&[cut_off], race));
-        assert!(!accepts(&[cut_off, race], race));
+    fn a_need_may_be_chance() {
+        assert!(accepts(&["stale read; needs a network fault"], "stale read; needs no fault"));
     }
 }

@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use squall_checker::verdict::Verdict;
 
+use super::triage::TriageFileArgs;
+use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
-    self, AdvancedFuzzOptions, CampaignResult, CampaignShard, FuzzOptions,
+    self, AdvancedFuzzOptions, CampaignRecords, CampaignResult, CampaignShard, FuzzOptions,
 };
 use crate::campaign::fuzz::{page as fuzz_page, report};
-use crate::campaign::trends::PriorFailures;
+use crate::campaign::trends::{PriorFailures, find_returned_failures};
 use crate::campaign::write_reports;
 use crate::codec;
 use crate::command_line::SquallCommand;
@@ -90,6 +92,9 @@ pub(super) struct FuzzArgs {
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
 
+    #[command(flatten)]
+    triage: TriageFileArgs,
+
     /// Maximum size of the results directory, such as 500MB or 2GiB. To stay within the limit,
     /// Squall deletes saved runs, starting with extra runs of the same failure
     #[arg(long, value_name = "SIZE", default_value = "2GiB", value_parser = parse_size)]
@@ -117,6 +122,9 @@ pub(super) struct MergeArgs {
     #[arg(long, value_name = "NUM")]
     expect: Option<u32>,
 
+    #[command(flatten)]
+    triage: TriageFileArgs,
+
     /// Directory to write the merged campaign to: its records, its failed runs, and its summary as
     /// text, Markdown, HTML, JSON and JUnit XML
     #[arg(long, visible_alias = "to", value_name = "DIR")]
@@ -132,7 +140,7 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
             "to repeat runs against a running server, use `squall run URL --live --runs 100`",
         ));
     }
-    let began = Instant::now();
+    let (began, triage) = (Instant::now(), args.triage.read()?);
     let seed = args.seed.map_or_else(random_seed, Ok)?;
     stdout::print_note(&format!("seed {seed}"));
     let shard = args.shard.as_deref().map(|text| parse_shard(text, non_empty_env)).transpose()?;
@@ -179,6 +187,11 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     if campaign.interrupted {
         stdout::print_note(&format!("to resume, repeat the command with `--seed {seed}`"));
     }
+    if triage.is_some() {
+        let mut records = fuzz::read_shards(std::slice::from_ref(&options.out))?;
+        records.expected_shards = campaign.interrupted.then_some(0);
+        campaign.result = evaluate(records, triage, Some(&options.out));
+    }
     let mut has_earlier_campaigns = false;
     if let Some(prior) = PriorFailures::load(std::slice::from_ref(&options.out), None) {
         has_earlier_campaigns = prior.has_earlier_campaigns;
@@ -193,19 +206,36 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
             "  ",
         ));
     }
-    Ok(exit::code_for_verdict(campaign.result.verdict, campaign.interrupted))
+    Ok(exit::code_for_verdict(campaign.result.effective_verdict(), campaign.interrupted))
 }
 
 /// Combines the shards of a campaign into one verdict.
 pub(super) fn run_merge(args: &MergeArgs) -> Result<u8> {
+    let triage = args.triage.read()?;
     let campaign = fuzz::merge_shards(&args.folders, args.expect, args.out.as_deref())?;
-    let result = CampaignResult::from_campaign(&campaign);
+    let result = evaluate(campaign, triage, args.out.as_deref());
     let result = match PriorFailures::load(&args.folders, args.out.as_deref()) {
         Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
         None => result,
     };
     report_campaign_result(&result, args.out.as_deref())?;
-    Ok(exit::code_for_verdict(result.verdict, false))
+    Ok(exit::code_for_verdict(result.effective_verdict(), false))
+}
+
+/// Evaluates a campaign that is saved in `out`. Without a corpus, only the campaigns beside it can tell
+/// whether an accepted failure had been fixed.
+fn evaluate(
+    mut records: CampaignRecords,
+    triage: Option<TriageFile>,
+    out: Option<&Path>,
+) -> CampaignResult {
+    if let Some(triage) = triage {
+        let root = out.filter(|_| records.known.is_none()).and_then(|out| out.parent());
+        records.returns_s =
+            root.map(|it| find_returned_failures(&it.join("."))).unwrap_or_default();
+        records.apply_triage(triage);
+    }
+    CampaignResult::from_campaign(&records)
 }
 
 /// Prints a campaign's result, writes the summary files to `out_dir`, and reports to GitHub Actions

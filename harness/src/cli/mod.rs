@@ -43,6 +43,7 @@ mod shrink;
 mod sim;
 mod store_client;
 mod tally;
+mod triage;
 mod unsupported_faults;
 mod usage_tips;
 mod zoo;
@@ -127,6 +128,8 @@ enum CliCommand {
     Fuzz(DeferredArgs<fuzz::FuzzArgs>),
     /// Combine the results of `squall fuzz --shard` from several machines into one verdict
     Merge(DeferredArgs<fuzz::MergeArgs>),
+    /// Accept a campaign's failure as known, or declare two failures the same
+    Triage(DeferredArgs<triage::TriageArgs>),
     /// Compare configurations of a store with each other and with theoretical predictions
     Compare(DeferredArgs<compare::CompareArgs>),
     /// Run a release gate: the checks that a version must pass before it ships
@@ -356,6 +359,7 @@ fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
         CliCommand::Sim(args) => sim::run_sim(&args),
         CliCommand::Fuzz(args) => fuzz::run_fuzz(&args),
         CliCommand::Merge(args) => fuzz::run_merge(&args),
+        CliCommand::Triage(args) => triage::run_triage(&args),
         CliCommand::Compare(args) => compare::run_compare(&args),
         CliCommand::Gate(args) => gate::run_release_gate(&args),
         CliCommand::Demo(args) => demo::run_demo(&args),

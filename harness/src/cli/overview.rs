@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Test a database", &["run", "init", "demo", "doctor", "list", "plan", "clean"]),
     ("Check and inspect results", &["check", "report", "show", "serve", "export"]),
     ("Reproduce a violation", &["replay", "shrink", "bisect", "pack"]),
-    ("Run many tests", &["fuzz", "merge", "compare", "gate"]),
+    ("Run many tests", &["fuzz", "merge", "triage", "compare", "gate"]),
     ("Squall's built-in stores", &["sim", "zoo", "node", "kv"]),
     ("Other commands", &["maelstrom", "completions", "man"]),
 ];

@@ -6,6 +6,7 @@ use anyhow::Result;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
+use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::trends::{self, CampaignArchive};
 use crate::checking::check_run_then;
 use crate::command_line::SquallCommand;
@@ -28,12 +29,18 @@ pub(super) struct ReportArgs {
     /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
+
+    #[command(flatten)]
+    triage: super::triage::TriageFileArgs,
 }
 
 /// Rechecks a run to regenerate its HTML report, or reports the failure trends of many campaigns.
 pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
     let is_run = RunDirectory::from_path(&args.run).history().exists();
-    if args.run.is_dir() && !is_run && write_failure_trends_report(&args.run)? {
+    if args.run.is_dir()
+        && !is_run
+        && write_failure_trends_report(&args.run, &args.triage.read()?.unwrap_or_default())?
+    {
         return Ok(exit::VALID);
     }
     let input = history_file::resolve_input(&args.run, &args.out)?;
@@ -53,9 +60,9 @@ pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
 
 /// Prints and saves the failure trends of the campaigns in `root`. Returns `false` if there are
 /// none.
-fn write_failure_trends_report(root: &Path) -> Result<bool> {
+fn write_failure_trends_report(root: &Path, triage: &TriageFile) -> Result<bool> {
     let Some(archive) = CampaignArchive::load(root)? else { return Ok(false) };
-    let trends = trends::FailureTrends::from_campaigns(&archive.campaigns);
+    let trends = trends::FailureTrends::from_triaged(&archive.campaigns, triage);
     stdout::print(&trends::render_text(&archive.campaigns, &trends));
     let path = root.join("nights.html");
     let html = trends::render_html(root, &archive.campaigns, &trends);

@@ -17,19 +17,17 @@ pub(super) enum ParagraphImportance {
     Background,
     Note,
     OtherFinding,
-    /// A fact that supports the first sentence of a counterexample, which is complete without it.
-    SupportingFact,
     Evidence,
     /// The numbers of operations and faults.
     Counts,
-    /// A paragraph that suggests why the violation happened, such as a known bug or a file lost in
-    /// a power failure.
+    /// A paragraph that suggests why the violation happened, such as a file lost in a power failure.
     LikelyCause,
     /// The paragraph says what ran, or where the evidence is saved.
     Context,
     KeyEvidence,
-    /// The nodes of the violation, or the fault before it.
+    /// The nodes of the violation, or its fault.
     Cause,
+    /// The verdict, the damage, the counterexample and known bugs, which are never omitted.
     Verdict,
 }
 
@@ -38,6 +36,12 @@ pub(super) enum ParagraphImportance {
 pub(super) struct ReportParagraph {
     pub(super) importance: ParagraphImportance,
     pub(super) text: String,
+}
+
+/// Counts the lines that say what ran and what was found, and the one that says that there is more.
+pub(super) fn essential_lines(paragraphs: &[ReportParagraph]) -> usize {
+    let essential = paragraphs.iter().filter(|it| it.importance >= ParagraphImportance::Context);
+    1 + essential.map(|paragraph| paragraph.text.lines().count()).sum::<usize>()
 }
 
 /// Joins the paragraphs, omitting the least important ones until at most `lines_max` lines remain.

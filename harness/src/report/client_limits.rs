@@ -6,7 +6,7 @@ use squall_checker::history::History;
 use super::formatting::{format_count, plural};
 use crate::parse::duration::format_time_ms;
 use crate::plan::PLAN_FIELD;
-use crate::systems::cluster_file::CLIENT_SHORTAGE_EVENT;
+use crate::systems::cluster_file::{CLIENT_CRASH_EVENT, CLIENT_SHORTAGE_EVENT};
 
 /// Timeouts without a fault get a hint from this number, if they are also one operation in 100.
 const TIMEOUTS_MIN: u64 = 5;
@@ -23,6 +23,17 @@ pub(super) fn client_limit_hints(history: &History, timeline: &Timeline) -> Vec<
         )
     });
     timeout_hint(history, timeline).into_iter().chain(shortage).collect()
+}
+
+/// Returns a warning if the client program ended in the middle of an operation.
+pub(super) fn describe_client_crashes(history: &History) -> Option<String> {
+    let n_crashes = history.harness_events(CLIENT_CRASH_EVENT).count() as u64;
+    (n_crashes > 0).then(|| {
+        format!(
+            "the client program crashed {}; its output is in clients.log",
+            plural(n_crashes, "time")
+        )
+    })
 }
 
 fn timeout_hint(history: &History, timeline: &Timeline) -> Option<String> {

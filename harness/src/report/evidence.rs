@@ -29,6 +29,8 @@ pub(super) struct ReportEvidence {
     /// Advice for a run that its clients limited.
     pub(super) client_hints: Vec<String>,
     pub(super) cause: ViolationDiagnosis,
+    /// The notes that even the shortest report shows.
+    pub(super) warnings: Vec<String>,
 }
 
 impl ReportEvidence {
@@ -55,6 +57,7 @@ impl ReportEvidence {
             ignored_fields: Vec::new(),
             client_hints: client_limit_hints(history, &timeline),
             cause: ViolationDiagnosis::default(),
+            warnings: Vec::new(),
         }
     }
 }

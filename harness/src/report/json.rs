@@ -7,7 +7,7 @@ use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::{RuleFinding, ViolationClass};
 use squall_checker::verdict::Verdict;
 
-use super::cause::ViolationDiagnosis;
+use super::cause::{HistoryDamage, ViolationDiagnosis};
 use super::losses::PowerLoss;
 use super::objects::CheckedObjects;
 use super::outages::Outages;
@@ -26,6 +26,8 @@ struct VerdictJson<'a> {
     squall_verdict: u32,
     /// The overall verdict, placed near the top for human readers.
     verdict: Verdict,
+    #[serde(skip_serializing_if = "HistoryDamage::is_empty")]
+    damage: &'a HistoryDamage,
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<ViolationClass>,
     interrupted: bool,
@@ -85,6 +87,7 @@ pub(super) fn render_verdict_json(report: &Report) -> String {
     let file = VerdictJson {
         squall_verdict: FORMAT_VERSION,
         verdict: result.verdict,
+        damage: &evidence.cause.damage,
         class: result.most_severe_finding().and_then(|finding| finding.class),
         interrupted: result.interrupted,
         exit_code: report.exit_code(),

@@ -5,8 +5,10 @@ use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 
 use super::Report;
+use super::formatting::wrap_text;
 use crate::codec;
 use crate::plan::PLAN_FIELD;
+use crate::systems::cluster_file::ClusterFile;
 use crate::systems::etcd;
 use crate::systems::known::{FailedRunSummary, KnownBug, KnownBugMatch, find_matching_known_bugs};
 
@@ -33,13 +35,21 @@ pub(super) fn matching_known_bugs(report: &Report) -> Vec<KnownBugMatch> {
     find_matching_known_bugs(&known_bugs_of_tested_system(header), &ran)
 }
 
-/// Returns the known bugs listed in the run's cluster file, or else the built-in list for etcd.
+/// Returns the known bugs listed in the run's cluster file, or else those of the template for the
+/// server that answered.
 fn known_bugs_of_tested_system(header: &HistoryHeader) -> Vec<KnownBug> {
     let plan = header.extra.get(PLAN_FIELD);
     let listed = plan.and_then(|plan| plan.pointer("/system/cluster-file/cluster/known"));
     match listed {
         Some(listed) => codec::from_value(listed).unwrap_or_default(),
-        None => etcd::known_bugs(&header.system),
+        None => {
+            let template = match ["PostgreSQL", "MariaDB"].map(|it| header.system.contains(it)) {
+                [true, _] => include_str!("../systems/templates/postgres.toml"),
+                [_, true] => include_str!("../systems/templates/mysql.toml"),
+                _ => return etcd::known_bugs(&header.system),
+            };
+            ClusterFile::from_toml(template).map(|file| file.known).unwrap_or_default()
+        }
     }
 }
 
@@ -49,7 +59,8 @@ pub(super) fn report_lines(report: &Report) -> Vec<String> {
     let head = (!bugs.is_empty())
         .then(|| "  known bugs in this release that could explain the violation:".to_owned());
     let line = |found: &KnownBugMatch| {
-        format!("    {}: {} ({})", found.reference, found.about, found.describe_fix())
+        let text = format!("{}: {} ({})", found.reference, found.about, found.describe_fix());
+        wrap_text(&text, "    ", "      ").trim_end().to_owned()
     };
     head.into_iter().chain(bugs.iter().map(line)).collect()
 }

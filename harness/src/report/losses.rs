@@ -41,6 +41,9 @@ pub(crate) struct FileLoss {
     pub(crate) age_ms: u64,
     /// Whether the file lost its directory entry, not only data.
     pub(crate) lost_name: bool,
+    /// Whether the node had asked for a sync of the change, which Squall blocked, failed or ignored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) sync_thwarted: bool,
 }
 
 /// Returns the power losses recorded in `history`, in chronological order.
@@ -53,15 +56,16 @@ pub(super) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
 /// that lost the oldest changes come first: they are the most suspicious, because a store that
 /// syncs correctly loses only its latest writes.
 pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Vec<String> {
+    let suspicion = |file: &FileLoss| (!file.sync_thwarted, file.age_ms);
     let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
     for PowerLoss { node, files, .. } in losses {
         for file in files {
             let kept = oldest.entry((node, &file.path)).or_insert(file);
-            *kept = if file.age_ms > kept.age_ms { file } else { kept };
+            *kept = if suspicion(file) > suspicion(kept) { file } else { kept };
         }
     }
     let mut all: Vec<_> = oldest.into_iter().collect();
-    all.light_sort_by_key(|(_, file)| Reverse(file.age_ms));
+    all.light_sort_by_key(|(_, file)| Reverse(suspicion(file)));
     let sentence = |((node, path), file): &((&str, &str), &FileLoss)| {
         let (node, path, bytes) =
             (escape_text(node), escape_text(path), plural(file.bytes, "byte"));
@@ -69,14 +73,17 @@ pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Ve
             ..1_000 => format!("{} ms", file.age_ms),
             age_ms => format!("{} s", format_ms_as_seconds(age_ms)),
         };
+        let why = match file.sync_thwarted {
+            true => "; the node had asked for a sync, which Squall blocked or failed",
+            false => " and never synced",
+        };
         match file.lost_name {
             true => format!(
                 "power failure: {node} lost the file `{path}` ({bytes}), whose directory entry \
-                 was created {age} earlier and never synced"
+                 was created {age} earlier{why}"
             ),
             false => format!(
-                "power failure: {node} lost {bytes} of `{path}`, written {age} earlier and never \
-                 synced"
+                "power failure: {node} lost {bytes} of `{path}`, written {age} earlier{why}"
             ),
         }
     };

@@ -8,7 +8,7 @@
 mod account;
 mod axis;
 mod brief;
-mod cause;
+pub(crate) mod cause;
 mod client_limits;
 mod compressed_axis;
 mod crash_points;
@@ -217,6 +217,11 @@ impl Report {
     ) -> Report {
         let mut objects = CheckedObjects::new(history, &result.examination, sections);
         objects.evidence.cause = ViolationDiagnosis::find(history, &result);
+        let listings =
+            (result.verdict == Verdict::Invalid).then(|| cause::note_on_listings(history));
+        objects.evidence.warnings.extend(listings.flatten().map(str::to_owned));
+        objects.evidence.warnings.extend(client_limits::describe_client_crashes(history));
+        result.notes.extend(objects.evidence.warnings.iter().cloned());
         result.notes.extend(sandbox_notes::notes_for_verdict(
             history,
             &objects.evidence,
@@ -269,9 +274,13 @@ impl Report {
         run_dir: &RunDirectory,
         report_link_line: &str,
     ) -> String {
-        let end = hints::format_brief_hints(self, run_dir) + report_link_line.trim_start();
         let paragraphs = text::verdict_paragraphs(self, witness, &TextReportLimits::COMPACT);
-        brief::fit_to_lines(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + &end
+        let link = report_link_line.trim_start();
+        let end = hints::format_brief_hints(self, run_dir) + link;
+        // The hints make room for the explanation of a violation.
+        let is_full = brief::essential_lines(&paragraphs) + end.lines().count() > brief::LINES_MAX;
+        let end = if is_full && self.judgement.verdict == Verdict::Invalid { link } else { &end };
+        brief::fit_to_lines(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + end
     }
 
     /// Returns the statistics as a compact block set off by an empty line; empty if there are none.

@@ -73,7 +73,11 @@ fn the_default_output_fits_on_one_screen_and_keeps_the_verdict_and_its_cause() {
             link,
         ));
         assert!(text.lines().count() <= 16 && text.ends_with(link), "{text}");
-        assert!(text.contains(" operations: ") && text.contains("\nhint: "), "{text}");
+        assert!(
+            text.contains(" operations: ")
+                && (text.contains("\nhint: ") || text.contains("\nINVALID ")),
+            "{text}"
+        );
         assert!(!text.contains("p99") && !text.contains("retransmits"), "{text}");
         text
     };
@@ -118,7 +122,7 @@ fn an_invalid_run_of_etcd_names_the_known_bugs_that_can_explain_it() {
     assert_eq!(known, 2, "{text}");
     let line =
         "etcd-io/etcd#20418: a linearizable read can be stale after a pause (fixed in 3.4.42)";
-    assert!(text.contains(line), "{text}");
+    assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(line), "{text}");
     for (system, is_stale) in [
         ("etcd 3.4.23, linearizable reads, 5 nodes", false),
         ("etcd 3.4.42, linearizable reads, 5 nodes", true),
@@ -353,7 +357,7 @@ fn a_violation_of_any_rule_has_a_witness_text() {
     let exit = json!({"node": "n4", "expected": false, "status": "exit 1", "log_tail": ["boom"]});
     fixture.add_event(2_700, "harness", "exit", exit);
     let crash = saved_witness(&build_report(&fixture)).unwrap();
-    assert!(crash.contains("boom") && crash.contains("fault before it: kill (n4)"), "{crash}");
+    assert!(crash.contains("boom") && crash.contains("likely cause: kill (n4)"), "{crash}");
     assert!(!run_dir.witness_history().exists(), "no operations prove a crash");
     fixture.add_stale_read("k3");
     let both = saved_witness(&build_report(&fixture)).unwrap();

@@ -16,6 +16,7 @@ use squall_checker::verdict::Verdict;
 use super::brief::{ParagraphImportance, ReportParagraph};
 use super::formatting::{
     escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
+    wrap_text,
 };
 use super::stats::{FaultStats, RunStats};
 use super::strict_disk_rules::STRICT_DISK_RULES_NOTE;
@@ -23,9 +24,11 @@ use super::witness::files::decisive_transactions;
 use super::{Report, TextReportLimits, WitnessLocation, account, known_bugs, losses, roles};
 use crate::systems::program::TestedProgram;
 
-/// Maximum number of lines of a witness to print when it was not saved to a file. This fits six
-/// operations with their explanations.
+/// Maximum number of lines of a witness to print when it is not minimal, and not saved to a file.
 const WITNESS_LINES_MAX: usize = 24;
+
+/// Maximum length of a line of a counterexample, which only a huge value reaches.
+const PROOF_LINE_CHARS: usize = 2_000;
 
 /// Maximum length of the last line of a finding's evidence on a terminal, in characters.
 const LAST_LINE_CHARS: usize = 4_000;
@@ -89,26 +92,36 @@ pub(super) fn verdict_paragraphs(
         ParagraphImportance::Background,
         linearizability_explanation(report).map(str::to_owned).as_slice(),
     );
-    let sql = decisive_transactions(result).filter(|it| it.is_sql());
-    let n_lines = limits.evidence.saturating_add(sql.map_or(0, |_| WITNESS_LINES_MAX));
-    let evidence_limits = &TextReportLimits { evidence: n_lines, ..*limits };
-    let decisive =
-        result.findings.first().map(|it| evidence_lines(it, evidence_limits)).unwrap_or_default();
-    for (index, line) in decisive.iter().enumerate() {
+    let cause = &report.objects.evidence.cause;
+    let damage = cause.damage.describe(limits.findings.saturating_sub(1));
+    for (total, windows) in &damage {
+        let windows = windows.iter().map(|window| wrap_text(window, "    ", "      "));
+        let lines =
+            std::iter::once(format!("  {total}:")).chain(windows.map(|it| it.trim_end().into()));
+        add(ParagraphImportance::Verdict, &lines.collect::<Vec<_>>());
+    }
+    let transactions = decisive_transactions(result);
+    let sql = transactions.filter(|it| it.is_sql());
+    // The first lines of the evidence are the proof, which is never cut.
+    let n_proof = match (&result.witness, transactions) {
+        (Some(witness), _) => 1 + witness.because.len(),
+        (None, violation) => violation.map_or(0, |it| it.lines().len() + it.because.len()),
+    };
+    let evidence = result.findings.first().map_or(&[][..], |it| &it.evidence);
+    let (proof, rest) = evidence.split_at(n_proof.min(evidence.len()));
+    let proof = proof.iter().map(|line| format!("  {}", printable(line, PROOF_LINE_CHARS)));
+    add(ParagraphImportance::Verdict, &proof.collect::<Vec<_>>());
+    let rest = evidence_lines(rest, limits);
+    for (index, line) in rest.iter().enumerate() {
         // The first line states the violation. The last line of a node's log has the cause.
-        let importance = match result.witness {
-            _ if index == 0 => ParagraphImportance::KeyEvidence,
-            Some(_) => ParagraphImportance::SupportingFact,
-            None if sql.is_some_and(|it| index < it.because.len()) => {
-                ParagraphImportance::LikelyCause
-            }
-            None if sql.is_some() => ParagraphImportance::Evidence,
-            None if index + 1 == decisive.len() => ParagraphImportance::KeyEvidence,
-            None => ParagraphImportance::Evidence,
+        let importance = match index == 0 || index + 1 == rest.len() {
+            _ if n_proof > 0 => ParagraphImportance::Note,
+            true => ParagraphImportance::KeyEvidence,
+            false => ParagraphImportance::Evidence,
         };
         add(importance, std::slice::from_ref(line));
     }
-    for line in report.objects.evidence.cause.lines() {
+    for line in cause.lines_beyond(&damage) {
         add(ParagraphImportance::Cause, &[format!("  {line}")]);
     }
     if let Some(witness) = &result.witness {
@@ -127,7 +140,7 @@ pub(super) fn verdict_paragraphs(
             format!("  diagram of the messages around the violation: {}", escape_text(spacetime));
         add(ParagraphImportance::Note, &[line]);
     }
-    add(ParagraphImportance::LikelyCause, &known_bugs::report_lines(report));
+    add(ParagraphImportance::Verdict, &known_bugs::report_lines(report));
     for line in other_finding_lines(&result.findings, limits) {
         add(ParagraphImportance::OtherFinding, &[line]);
     }
@@ -152,6 +165,7 @@ pub(super) fn verdict_paragraphs(
             continue;
         }
         let importance = match note == STRICT_DISK_RULES_NOTE {
+            _ if report.objects.evidence.warnings.contains(note) => ParagraphImportance::Verdict,
             true => ParagraphImportance::KeyEvidence,
             false => ParagraphImportance::Note,
         };
@@ -303,8 +317,8 @@ fn format_finding(finding: &RuleFinding, limits: &TextReportLimits) -> String {
 /// Formats a finding's evidence, such as an excerpt from a node's log, truncated to `limits`. The
 /// last line usually states the cause, so it is always included and may be much longer than the
 /// others.
-fn evidence_lines(finding: &RuleFinding, limits: &TextReportLimits) -> Vec<String> {
-    let Some((last, others)) = finding.evidence.split_last() else { return Vec::new() };
+fn evidence_lines(evidence: &[String], limits: &TextReportLimits) -> Vec<String> {
+    let Some((last, others)) = evidence.split_last() else { return Vec::new() };
     // Never replace just one line with the "more lines" marker.
     let n_shown = if others.len() <= limits.evidence { others.len() } else { limits.evidence - 1 };
     let shown = others[..n_shown].iter().map(|line| printable(line, limits.line_chars));
@@ -330,11 +344,12 @@ fn witness_lines(
             // The last paragraph of the witness text is its table; the explanation was printed
             // above.
             let table = text.trim_end().rsplit("\n\n").next().unwrap_or_default();
+            let n_lines = if witness.is_smallest() { usize::MAX } else { WITNESS_LINES_MAX };
             let lines = table
                 .lines()
-                .take(WITNESS_LINES_MAX)
+                .take(n_lines)
                 .map(|line| format!("  {}", printable(line, limits.line_chars)));
-            let cut = table.lines().count().saturating_sub(WITNESS_LINES_MAX);
+            let cut = table.lines().count().saturating_sub(n_lines);
             let cut = (cut > 0).then(|| format!("    … {cut} more"));
             [format!("  {head}: {size}")].into_iter().chain(lines).chain(cut).collect()
         }
@@ -356,7 +371,9 @@ fn other_finding_lines(findings: &[RuleFinding], limits: &TextReportLimits) -> V
         lines.push(format!("  {}: {}", finding.verdict, format_finding(finding, limits)));
         if *limits == TextReportLimits::FULL {
             lines.extend(
-                evidence_lines(finding, limits).into_iter().map(|line| format!("  {line}")),
+                evidence_lines(&finding.evidence, limits)
+                    .into_iter()
+                    .map(|line| format!("  {line}")),
             );
         }
     }

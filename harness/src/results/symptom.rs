@@ -2,8 +2,8 @@
 //! Symptoms tell apart bugs that violate the same rule.
 //!
 //! One violation rarely settles either question. A stale read during a partition may need the
-//! network, or may be a race that needs no fault. A symptom therefore lists every candidate, the
-//! most likely first, and [`super::identity`] narrows the lists by comparing violations.
+//! network, or may be a race that needs no fault. The symptom of a run therefore lists every
+//! candidate, the most likely first, and a campaign settles the need by experiment.
 //!
 //! A symptom is stored as the end of a failure's name: `… [lost write; needs a crash]`.
 
@@ -87,24 +87,25 @@ impl FaultNeed {
 pub(crate) struct Symptom {
     /// Empty if the rule already names the anomaly, as an isolation level's does.
     pub(crate) shapes: Vec<AnomalyShape>,
-    /// Never empty.
+    /// Empty in the name of a failure whose need is not settled.
     pub(crate) needs: Vec<FaultNeed>,
 }
 
 impl Symptom {
     /// Returns the candidates that both symptoms have, or `None` if they must be different bugs.
     pub(crate) fn intersect(&self, other: &Symptom) -> Option<Symptom> {
-        let needs = common(&self.needs, &other.needs);
+        let needs = common(&self.needs, &other.needs)?;
         Some(Symptom { shapes: self.common_shapes(other)?, needs })
-            .filter(|both| !both.needs.is_empty())
     }
 
     /// Returns the shapes that both symptoms may have, or `None` if their shapes differ.
     pub(crate) fn common_shapes(&self, other: &Symptom) -> Option<Vec<AnomalyShape>> {
-        match (&self.shapes[..], &other.shapes[..]) {
-            ([], shapes) | (shapes, []) => Some(shapes.to_vec()),
-            (one, other) => Some(common(one, other)).filter(|shapes| !shapes.is_empty()),
-        }
+        common(&self.shapes, &other.shapes)
+    }
+
+    /// Returns whether this symptom has no shape that `other` lacks.
+    pub(crate) fn has_shapes_within(&self, other: &Symptom) -> bool {
+        self.shapes.iter().all(|shape| other.shapes.contains(shape))
     }
 
     /// Splits a failure's name into the part before its symptom, and the symptom if it has one.
@@ -116,12 +117,20 @@ impl Symptom {
 
     /// Returns the name of a failure with this symptom. `base` has no symptom.
     pub(crate) fn append_to(&self, base: &str) -> String {
-        format!("{base} [{self}]")
+        match self.shapes.is_empty() && self.needs.is_empty() {
+            true => base.to_owned(),
+            false => format!("{base} [{self}]"),
+        }
     }
 }
 
-fn common<T: PartialEq + Copy>(one: &[T], other: &[T]) -> Vec<T> {
-    one.iter().copied().filter(|item| other.contains(item)).collect()
+/// Returns the candidates of both lists, or `None` if there are none. An empty list fits any other.
+fn common<T: PartialEq + Copy>(one: &[T], other: &[T]) -> Option<Vec<T>> {
+    if one.is_empty() || other.is_empty() {
+        return Some([one, other].concat());
+    }
+    let both: Vec<T> = one.iter().copied().filter(|item| other.contains(item)).collect();
+    (!both.is_empty()).then_some(both)
 }
 
 impl fmt::Display for Symptom {
@@ -129,10 +138,10 @@ impl fmt::Display for Symptom {
         fn alternatives(all: &[impl ToString]) -> String {
             all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ")
         }
-        if !self.shapes.is_empty() {
-            write!(formatter, "{}; ", alternatives(&self.shapes))?;
-        }
-        write!(formatter, "needs {}", alternatives(&self.needs))
+        let shapes = (!self.shapes.is_empty()).then(|| alternatives(&self.shapes));
+        let needs =
+            (!self.needs.is_empty()).then(|| format!("needs {}", alternatives(&self.needs)));
+        formatter.write_str(&Vec::from_iter(shapes.into_iter().chain(needs)).join("; "))
     }
 }
 
@@ -140,7 +149,10 @@ impl FromStr for Symptom {
     type Err = strum::ParseError;
 
     fn from_str(text: &str) -> Result<Symptom, strum::ParseError> {
-        let (shapes, needs) = text.split_once("needs ").ok_or(Self::Err::VariantNotFound)?;
+        let Some((shapes, needs)) = text.split_once("needs ") else {
+            let shapes = text.split(" or ").map(str::parse).collect::<Result<_, _>>()?;
+            return Ok(Symptom { shapes, needs: Vec::new() });
+        };
         let shapes = shapes.trim_end_matches("; ").split_terminator(" or ");
         Ok(Symptom {
             shapes: shapes.map(str::parse).collect::<Result<_, _>>()?,
@@ -188,7 +200,11 @@ mod tests {
 
     #[test]
     fn a_symptom_is_read_back_from_a_name() {
-        for text in ["needs no fault", "lost write or stale read; needs a disk fault or a crash"] {
+        for text in [
+            "needs no fault",
+            "stale read",
+            "lost write or stale read; needs a disk fault or a crash",
+        ] {
             let name = format!("db: rule: a [b] [{text}]");
             let (base, symptom) = Symptom::split_name(&name);
             assert_eq!(base, "db: rule: a [b]");

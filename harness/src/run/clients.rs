@@ -17,8 +17,11 @@ use tokio::time::timeout;
 
 use crate::client::{AttemptDecision, ClientOperationTracker};
 pub use crate::client::{BackOff, ClientIndex, ClientStats, fail_indeterminate_read};
+use crate::report::cause::REDIRECT_EVENT;
 use crate::run::record::{RecorderGone, RecorderHandle};
-use crate::systems::cluster_file::{CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY};
+use crate::systems::cluster_file::{
+    CLIENT_CRASH_EVENT, CLIENT_ENDED, CLIENT_SHORTAGE_EVENT, NO_PROCESS_READY,
+};
 
 /// How long an operation may be retried, as a multiple of the operation timeout.
 const RETRY_WINDOW_TIMEOUTS: u64 = 3;
@@ -154,6 +157,17 @@ impl ClientDriver {
             let ((outcome, observed), returned_ns) = self.send_once(request, prepared).await;
             if self.last_redirect().is_some() || matches!(outcome, ClientOutcome::Ok(_)) {
                 pending.set_answering_node(self.client.node());
+            }
+            if let Some((from, to)) = self.last_redirect() {
+                let operation = (self.retry_state.process(), pending.invoked_ns());
+                let redirect = json!({ "operation": operation, "from": from, "to": to });
+                history.record_info(REDIRECT_EVENT.into(), redirect);
+            }
+            if let ClientOutcome::Unknown(error) | ClientOutcome::Failed(error) = &outcome
+                && error.message.starts_with(CLIENT_ENDED)
+            {
+                let process = self.retry_state.process();
+                history.record_info(CLIENT_CRASH_EVENT.into(), json!({ "process": process }));
             }
             let elapsed_ns = returned_ns.saturating_sub(first_ns);
             match self.retry_state.record_attempt(request, outcome, was_prepared, elapsed_ns) {

@@ -88,3 +88,39 @@ fn another_bug_of_the_same_rule_is_not_a_reproduction() {
     expect("shrink stale --runs 1", "the violation did not reproduce");
     expect("shrink stale --runs 1 --symptom unwritten_value;_needs_no_fault", "minimized to");
 }
+
+#[test]
+#[ignore = "slow: runs three campaigns"]
+fn an_accepted_failure_passes_until_another_appears() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let (options, run_options) = ("--runs 1 --jobs 2 --corpus corpus", "--faults none --time 2s");
+    let night = |bugs: &[&str], seed: u32, more: &str| {
+        write_store(&squall, bugs);
+        let frequent = include_str!("../data/five_bugs_store.py").replace("% 100 == 0", "% 3 == 0");
+        fs::write(squall.dir().join("store.py"), frequent).expect("a script");
+        let args = format!(
+            "fuzz store.toml {options} --seed {seed}{more} -- --nodes 1 --rate 300 {run_options}"
+        );
+        squall.run(&args.split(' ').collect::<Vec<_>>())
+    };
+    assert_eq!(exit_code(&night(&["race"], 1, "")), 1);
+    let name = "store: linearizability [stale read; needs no fault]";
+    assert_eq!(exit_code(&squall.run(&["triage", name, "--accept", "T-1"])), 0);
+    let known = night(&["race"], 2, " --triage triage.toml");
+    assert!(exit_code(&known) == 0 && known.stdout.starts_with("ACCEPTED"), "{}", known.text());
+    let new = night(&["race", "garbage"], 3, " --triage triage.toml");
+    assert!(exit_code(&new) == 1 && new.stdout.contains("[unwritten value"), "{}", new.text());
+}
+
+#[test]
+#[ignore = "nightly: runs 100 clusters"]
+fn the_fault_that_triggers_a_planted_bug_is_named() {
+    let Some(squall) = disks_or_skip() else { return };
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/cause_runs.py");
+    let mut measure = std::process::Command::new("python3");
+    measure.args([script, env!("CARGO_BIN_EXE_squall")]).arg(squall.dir()).args(["0", "100"]);
+    let counts: Value = serde_json::from_slice(&measure.output().unwrap().stdout).unwrap();
+    let count = |name: &str| counts[name].as_u64().unwrap_or(0);
+    // The bounds leave room for chance.
+    assert!(count("guilty") >= 70 && count("innocent") <= 8, "{counts}");
+}

@@ -45,6 +45,7 @@ fn check_two_nights(squall: &Squall, run_night: impl Fn() -> CapturedOutput) {
         set -- $(echo "$@" | sed 's/--budget 5h/--runs 4/') -- --time 2s --faults none --rate 100"#;
     let program = env!("CARGO_BIN_EXE_squall");
     install_program(squall, "squall", &format!("{shorten}\nexec '{program}' \"$@\""));
+    fs::write(squall.dir().join("triage.toml"), "").expect("the triage file");
     let night = |date: u32, quirks: &str| -> Value {
         install_program(squall, "date", &format!("echo {date}"));
         write_cluster_file(squall, &format!("{STORE_COMMAND} {quirks}"), "");

@@ -73,7 +73,10 @@ fn the_tutorial_finds_the_bug_and_its_fix_makes_the_store_valid() {
         }
         if command.starts_with("squall run") {
             codes.push(exit_code(&actual));
-            let is_short = command.contains("--runs") || actual.stdout.lines().count() <= 20;
+            // The damage is never cut, and a busy machine can give it several windows.
+            let is_short = command.contains("--runs")
+                || actual.stdout.contains(" windows")
+                || actual.stdout.lines().count() <= 20;
             assert!(is_short, "{}", actual.text());
         }
     }

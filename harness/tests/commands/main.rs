@@ -9,6 +9,7 @@ mod client_programs;
 mod defaults;
 mod documents;
 mod downloads;
+mod explanations;
 mod external_histories;
 mod feeds;
 mod fields;

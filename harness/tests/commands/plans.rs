@@ -70,6 +70,7 @@ fn toml_examples() -> Vec<String> {
                 "[log]",
                 "takes_over",
                 "[[known]]",
+                "[[accept]]",
                 "[demo]",
                 "[promises]",
                 "[usual]",

@@ -502,6 +502,9 @@ impl SharedDiskState {
         ino: Option<u64>,
         job: DeferredOp,
     ) {
+        if from_node {
+            self.lock_fs().unfinished_syncs.insert(ino, std::time::Instant::now());
+        }
         let gated = Arc::clone(self);
         let pass = move || {
             // A probe's fsync is never held.

@@ -1,14 +1,10 @@
 //! Finds the anomalies that a weak guarantee allows. They do not make a run invalid, but they are
 //! the price of a setting.
 
-use std::collections::{HashMap, HashSet};
-
 use serde_json::{Map, Value};
-use squall_checker::check::timeline::Timeline;
 use squall_checker::check::{NodeTraceAvailability, check_history};
 use squall_checker::history::History;
 use squall_checker::history::mark::MODEL;
-use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::parts::PARTS;
 use squall_checker::model::ModelChoice;
 use squall_checker::verdict::Verdict;
@@ -56,72 +52,13 @@ fn strengthen_guarantee(workload: &str, fields: &mut Map<String, Value>) {
     }
 }
 
-/// The lost elements and the stale reads of a history's sets.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct SetAnomalies {
-    pub(super) reads: u64,
-    /// Reads that missed an element which had been acknowledged and was not lost.
-    pub(super) stale_reads: u64,
-    /// Acknowledged elements that every final read of their set missed.
-    pub(super) lost_elements: u64,
-}
-
-impl SetAnomalies {
-    pub(super) fn from_history(history: &History, timeline: &Timeline) -> SetAnomalies {
-        let final_ns = timeline.phase_began_ns("final").unwrap_or(u64::MAX);
-        let mut by_key: HashMap<_, Vec<&Operation>> = HashMap::new();
-        for operation in history.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
-            by_key.entry(operation.key).or_default().push(operation);
-        }
-        let mut counts = SetAnomalies::default();
-        for of_key in by_key.values().filter_map(|it| count_for_set(history, it, final_ns)) {
-            counts.reads += of_key.reads;
-            counts.stale_reads += of_key.stale_reads;
-            counts.lost_elements += of_key.lost_elements;
-        }
-        counts
-    }
-}
-
-/// Returns `None` unless the successful `operations` of a key are those of a set with elements.
-fn count_for_set(
-    history: &History,
-    operations: &[&Operation],
-    final_ns: u64,
-) -> Option<SetAnomalies> {
-    let (mut added, mut reads) = (Vec::new(), Vec::new());
-    for operation in operations {
-        if operation.f == OpFunction::Read {
-            let elements: Option<HashSet<i64>> =
-                serde_json::from_str(&history.value(operation.observed()?)).ok()?;
-            reads.push((operation.invoked_ns, elements.unwrap_or_default()));
-        } else if history.function(operation) == "add" {
-            let element: i64 = history.value(operation.argument).parse().ok()?;
-            added.push((operation.returned_ns()?, element));
-        } else {
-            return None;
-        }
-    }
-    let n_added = Some(added.len()).filter(|count| *count > 0)?;
-    added.retain(|(added_ns, element)| {
-        let mut last = reads.iter().filter(|(at_ns, _)| *at_ns >= final_ns && at_ns > added_ns);
-        last.clone().next().is_none() || last.any(|(_, elements)| elements.contains(element))
-    });
-    let stale = reads.iter().filter(|(at_ns, elements)| {
-        added.iter().any(|(added_ns, element)| added_ns < at_ns && !elements.contains(element))
-    });
-    Some(SetAnomalies {
-        reads: reads.len() as u64,
-        stale_reads: stale.count() as u64,
-        lost_elements: (n_added - added.len()) as u64,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use squall_checker::check::timeline::Timeline;
 
     use super::*;
+    use crate::report::cause::misses::MissedWrites;
 
     /// Adds 1 and 2 to a set without a guarantee, reads `early`, and finally reads `last`.
     fn history(early: &[u64], last: &[u64]) -> History {
@@ -150,8 +87,12 @@ mod tests {
     fn stale_reads_and_lost_elements_are_told_apart() {
         let count = |early: &[u64], last: &[u64]| {
             let history = history(early, last);
-            let sets = SetAnomalies::from_history(&history, &Timeline::from_history(&history));
-            (sets.stale_reads, sets.lost_elements, find_allowed_anomaly(history).is_some())
+            let sets = MissedWrites::find(&history, &Timeline::from_history(&history), |_| false);
+            (
+                sets.collection_reads.1,
+                sets.n_lost(),
+                find_allowed_anomaly(history.clone()).is_some(),
+            )
         };
         assert_eq!(count(&[1, 2], &[1, 2]), (0, 0, false));
         assert_eq!(count(&[1], &[1, 2]), (1, 0, true));

@@ -15,15 +15,15 @@ use squall_checker::staleness::{
 use squall_checker::transactions::{SqlIsolationSurvey, SqlLevelTally};
 use squall_checker::verdict::Verdict;
 
-use super::anomalies::{SetAnomalies, find_allowed_anomaly};
+use super::anomalies::find_allowed_anomaly;
 use super::load::{
     AvailabilityWindow, NodeUptime, OpSuccessCounts, RequestRate, WeightedOperations,
 };
-use super::lost_writes::count_lost_writes;
 use super::trace_metrics::TraceMetrics;
 use crate::campaign::JobAccount;
 use crate::campaign::compare::load::LatencySummary;
 use crate::codec;
+use crate::report::cause::misses::MissedWrites;
 use crate::report::debug_build;
 use crate::report::outages::{OutageStats, Outages};
 use crate::report::stats::{RunStats, TimeToFirstSuccess};
@@ -232,14 +232,14 @@ impl StalenessMetrics {
             reads: range.reads,
             stale: range.stale,
         });
-        let sets = SetAnomalies::from_history(history, timeline);
+        let missed = MissedWrites::find(history, timeline, |_| false);
         StalenessMetrics {
             violations: gaps.gamma_ns.len() as u64 + gaps.lost_writes + impossible_reads,
-            reads: reads.all + sets.reads,
-            stale_reads: reads.stale + sets.stale_reads,
+            reads: reads.all + missed.collection_reads.0,
+            stale_reads: reads.stale + missed.collection_reads.1,
             missed: reads.missed,
             visibility: buckets.collect(),
-            lost_writes: count_lost_writes(history, timeline) + sets.lost_elements,
+            lost_writes: missed.n_lost(),
             unseen_writes: gaps.lost_writes,
             impossible_reads,
             k: match atomicity(&registers) {

@@ -18,7 +18,6 @@ mod driver;
 mod isolation;
 mod journal;
 mod load;
-mod lost_writes;
 mod measurements;
 mod options;
 mod predictions;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use squall_checker::sorting::{self, LightSort as _};
 
 use super::known::{KnownFailure, KnownFailureList};
-use super::record::{RunPurpose, RunRecord};
+use super::record::RunRecord;
 use crate::codec;
 use crate::exit::usage;
 use crate::options::plan::{cluster_file_path, is_cluster_file, plan_from_args};
@@ -46,6 +46,10 @@ pub(super) struct CorpusEntry {
 }
 
 impl CorpusEntry {
+    pub(super) fn has_failed(&self) -> bool {
+        self.path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"failed-"))
+    }
+
     /// Returns the `squall run` arguments that replay the plan. They point to the current cluster
     /// file, not the copy saved in the plan, because the user may have fixed the failure by editing
     /// it.
@@ -99,27 +103,27 @@ impl Corpus {
         all.into_iter().collect()
     }
 
-    /// If `record` is a replay of a plan saved for a known failure, returns the name of that
-    /// failure.
-    pub(super) fn replayed_failure_name(&self, record: &RunRecord) -> Option<String> {
-        let plan = record.plan_file().filter(|_| record.why == RunPurpose::Corpus)?;
-        let known = self.known.read().unwrap_or_default();
-        known.into_iter().find(|known| known.has_plan_file(&plan)).map(|known| known.name)
+    /// Returns the known failures for which the plan that `record` replayed was saved.
+    pub(super) fn replayed_failure_names(&self, record: &RunRecord) -> Vec<String> {
+        let known = self.known.read().unwrap_or_default().into_iter();
+        known.filter(|known| known.is_rerun_in(record)).map(|known| known.name).collect()
     }
 
-    /// Returns the plans that must be replayed to find out whether a known failure is fixed. A
-    /// failure needs no replay if this campaign has already hit it again, which `has_recurred`
+    /// Returns the plans that must be replayed to find out whether a known failure is fixed, each
+    /// with the failure's clean runs so far.
+    ///
+    /// A failure needs no replay if this campaign has already hit it again, which `has_recurred`
     /// tells.
     pub(super) fn plans_of_unresolved_failures(
         &self,
         has_recurred: impl Fn(&KnownFailure) -> bool,
-    ) -> impl Iterator<Item = &CorpusEntry> {
+    ) -> impl Iterator<Item = (u32, &CorpusEntry)> {
         let known = self.known.read().unwrap_or_default().into_iter();
         let open: Vec<_> =
             known.filter(|it| it.clean_runs_remaining() > 0 && !has_recurred(it)).collect();
-        self.plans
-            .iter()
-            .filter(move |entry| open.iter().any(|known| known.has_plan_file(&entry.path)))
+        self.plans.iter().filter_map(move |entry| {
+            Some((open.iter().find(|known| known.has_plan_file(&entry.path))?.clean, entry))
+        })
     }
 
     /// Returns the unresolved failures that have no readable plan, and so cannot be confirmed as

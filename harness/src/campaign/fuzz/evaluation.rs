@@ -1,6 +1,7 @@
 //! Combines the records of a campaign's shards into failure groups, statistics and a verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use serde::Serialize;
 use squall_checker::sorting::{self, LightSort as _};
@@ -16,12 +17,14 @@ use super::read::CampaignRecords;
 use super::regroup::apply_shrink_results;
 use super::repeats::{RepeatedRuns, StoppedServingRuns, group_repeated_runs};
 use super::systems::{SystemRunStats, system_name, tally_by_release};
+use super::triage::TriageFile;
 use super::{RunPurpose, RunRecord};
 use crate::campaign::JobAccount;
 use crate::report::RunListEntry;
 use crate::report::formatting::plural;
 use crate::results::RunDirectory;
 use crate::results::group::normalize_message;
+use crate::results::identity::may_be_same_failure;
 
 /// If more than this percentage of runs is inconclusive, the campaign's verdict is unknown.
 const INCONCLUSIVE_PERCENT_MAX: usize = 1;
@@ -35,6 +38,9 @@ pub(crate) struct CampaignResult {
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
+    /// The verdict without the accepted failures, if a triage file was given. It decides the exit code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) verdict_without_accepted: Option<Verdict>,
     /// Why the campaign could not be declared valid even if it had found no violation, such as a
     /// missing shard.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,6 +64,9 @@ pub(crate) struct CampaignResult {
     /// Unresolved failures from earlier campaigns that did not recur in this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_seen: Vec<UnresolvedFailure>,
+    /// The corpus's failures that did not recur, and are considered fixed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) fixed: Vec<String>,
 }
 
 /// A failure from an earlier campaign that did not recur in this one, but needs more passing
@@ -72,6 +81,12 @@ pub(crate) struct UnresolvedFailure {
     /// saved plans was replayed, or the replays were inconclusive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
+    /// One of the failure's plans in the corpus, if the campaign replayed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) plan: Option<PathBuf>,
+    /// The note with which the triage file accepts the failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted: Option<String>,
 }
 
 impl CampaignResult {
@@ -87,10 +102,17 @@ impl CampaignResult {
             result.verdict = Verdict::Invalid;
         }
         result
-            .with_unresolved_failures(campaign.known.clone().unwrap_or_default(), records.values())
+            .with_unresolved_failures(
+                (
+                    campaign.known.clone().unwrap_or_default(),
+                    &campaign.triage.clone().unwrap_or_default(),
+                ),
+                records.values(),
+            )
             .with_damage(&campaign.damage)
             .fill_missing_failure_summaries()
             .limited_by_account()
+            .with_acceptances(campaign)
     }
 
     /// Withholds a valid verdict from a campaign that was interrupted or has tested nothing.
@@ -149,6 +171,7 @@ impl CampaignResult {
             version,
             seed: first.map_or(0, |manifest| manifest.seed),
             verdict,
+            verdict_without_accepted: None,
             reason,
             groups,
             systems,
@@ -159,6 +182,7 @@ impl CampaignResult {
             missing_shards,
             damage: Vec::new(),
             not_seen: Vec::new(),
+            fixed: Vec::new(),
         }
     }
 
@@ -167,30 +191,43 @@ impl CampaignResult {
     /// because the bug may still exist.
     fn with_unresolved_failures<'a>(
         mut self,
-        known: Vec<KnownFailure>,
+        (known, triage): (Vec<KnownFailure>, &TriageFile),
         records: impl Iterator<Item = &'a RunRecord> + Clone,
     ) -> CampaignResult {
-        let is_seen =
-            |known: &KnownFailure| self.groups.iter().any(|group| known.matches_group(&group.name));
-        let unresolved = known.into_iter().filter(|known| !is_seen(known)).filter_map(|known| {
+        let is_seen = |known: &KnownFailure| {
+            let is_same = |name: &str| {
+                triage.same_as(&known.name).is_some_and(|it| may_be_same_failure(it, name))
+            };
+            self.groups.iter().any(|group| known.matches_group(&group.name) || is_same(&group.name))
+        };
+        let absent = known.into_iter().filter(|known| !is_seen(known)).map(|known| {
+            let plan =
+                records.clone().find(|run| known.is_rerun_in(run)).and_then(RunRecord::plan_file);
+            let name = triage.same_as(&known.name).unwrap_or(&known.name);
+            let accepted = triage.acceptance(name, &|_| true, (known.came_back_s, u64::MAX));
+            let accepted = accepted.map(str::to_owned);
             let (known, why) = known.add_passing_reruns(records.clone());
-            let to_go = known.clean_runs_remaining();
-            (to_go > 0).then_some(UnresolvedFailure { known, to_go, why })
+            UnresolvedFailure { to_go: known.clean_runs_remaining(), known, why, plan, accepted }
         });
-        self.not_seen = unresolved.collect();
-        let to_go: u32 = self.not_seen.iter().map(|it| it.to_go).sum();
+        let (fixed, not_seen): (Vec<_>, Vec<_>) = absent.partition(|it| it.to_go == 0);
+        (self.fixed, self.not_seen) =
+            (fixed.into_iter().map(|it| it.known.name).collect(), not_seen);
+        let open = || self.not_seen.iter().filter(|it| it.accepted.is_none());
+        let to_go: u32 = open().map(|it| it.to_go).sum();
+        if !self.not_seen.is_empty() {
+            self.verdict = self.verdict.max(Verdict::Unknown);
+        }
         // Missing shards explain more, because they hold some of the clean runs.
         if to_go > 0
             && self.missing_shards.is_empty()
             && (self.account.conclusive > 0 || self.reason.is_none())
         {
-            let failures = plural(self.not_seen.len() as u64, "known failure");
+            let failures = plural(open().count() as u64, "known failure");
             let runs = plural(to_go.into(), "clean run");
             self.reason = Some(format!(
-                "{failures} did not recur in this campaign, but Squall needs another {runs} to \
+                "{failures} did not recur in this campaign, and Squall needs another {runs} to \
                  confirm a fix"
             ));
-            self.verdict = self.verdict.max(Verdict::Unknown);
         }
         self
     }
@@ -215,7 +252,8 @@ impl CampaignResult {
         for group in &mut self.groups {
             group.is_new = Some(!is_known(&group.name));
         }
-        self.groups.light_sort_by_key(|group| group.is_new != Some(true));
+        self.groups
+            .light_sort_by_key(|group| (group.accepted.is_some(), group.is_new != Some(true)));
         self
     }
 
@@ -366,13 +404,16 @@ mod tests {
             ..KnownFailure::default()
         };
         let with = |runs: &[RunRecord], clean| {
-            evaluate(runs).with_unresolved_failures(vec![known("raft: rule", clean)], runs.iter())
+            evaluate(runs).with_unresolved_failures(
+                (vec![known("raft: rule", clean)], &TriageFile::default()),
+                runs.iter(),
+            )
         };
         let result = with(&good, 0);
         assert_eq!(result.verdict, Verdict::Unknown);
         assert_eq!(
             result.reason.unwrap(),
-            "1 known failure did not recur in this campaign, but Squall needs another 82 clean \
+            "1 known failure did not recur in this campaign, and Squall needs another 82 clean \
              runs to confirm a fix"
         );
         assert_eq!(with(&good, 81).not_seen[0].to_go, 1);
@@ -390,7 +431,10 @@ mod tests {
         assert!(with(&bad, 0).not_seen.is_empty(), "it was seen");
         // A corpus from an older version identifies a failure only by the hash of its group.
         for (name, n_open) in [(hash.as_str(), 0), ("0123456789abcdef", 1)] {
-            let result = evaluate(&bad).with_unresolved_failures(vec![known(name, 0)], bad.iter());
+            let result = evaluate(&bad).with_unresolved_failures(
+                (vec![known(name, 0)], &TriageFile::default()),
+                bad.iter(),
+            );
             assert_eq!(result.not_seen.len(), n_open, "{name}");
         }
     }

@@ -12,7 +12,9 @@ use super::budget::CampaignBudget;
 use super::corpus::Corpus;
 use super::pairs::kinds_to_pair;
 use super::record::{RunId, RunPurpose, RunRecord};
-use super::run_facts::{read_history_facts, read_run_summary, read_symptoms};
+use super::run_facts::{
+    read_history_facts, read_other_violations, read_run_summary, read_symptoms,
+};
 use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler, mean_run_duration};
 use super::settings::{settings_of_run, with_settings};
 use super::shrink_record::ShrinkRecord;
@@ -335,9 +337,9 @@ impl<'a> CampaignExecutor<'a> {
         }
         for failure in [&record].into_iter().chain(&record.further_failures()) {
             self.report_run(failure);
-            if let Some(corpus) = self.scheduler.corpus {
-                self.update_corpus(corpus, failure);
-            }
+        }
+        if let Some(corpus) = self.scheduler.corpus {
+            self.update_corpus(corpus, &record);
         }
         let has_failed = record.group.is_some();
         self.store.record_run(record)?;
@@ -346,25 +348,25 @@ impl<'a> CampaignExecutor<'a> {
 
     /// Saves a run's plan in the corpus if it is of interest, and updates the known failures.
     fn update_corpus(&self, corpus: &Corpus, record: &RunRecord) {
-        let repeated = match record.why {
+        let known = corpus.replayed_failure_names(record);
+        let repeated: Vec<&str> = match record.why {
             RunPurpose::Canary | RunPurpose::FromSimulator => return,
-            RunPurpose::Search => None,
-            RunPurpose::Corpus => corpus.replayed_failure_name(record),
-            RunPurpose::Again => {
-                self.store.first_failure_record(record.number).and_then(|first| first.group.clone())
+            RunPurpose::Search | RunPurpose::Experiment => Vec::new(),
+            RunPurpose::Corpus => known.iter().map(String::as_str).collect(),
+            RunPurpose::Again => self.store.failures_of_plan(record.number).into_iter().collect(),
+        };
+        for failure in [record].into_iter().chain(&record.further_failures()) {
+            // The corpus may name the repeated failure in the wording of an earlier release.
+            let is_other = |name: &String| match record.why {
+                RunPurpose::Experiment => !self.store.has_similar_failure(name),
+                _ => !repeated.iter().any(|known| may_be_same_failure(known, name)),
+            };
+            if record.why == RunPurpose::Search || failure.group.as_ref().is_some_and(is_other) {
+                corpus.save_if_interesting(failure);
             }
-        };
-        // The corpus may name the repeated failure in the wording of an earlier release.
-        let is_repeated = |group: &String| match (&repeated, record.why) {
-            (Some(known), RunPurpose::Corpus) => may_be_same_failure(known, group),
-            (repeated, _) => repeated.as_ref() == Some(group),
-        };
-        if record.why == RunPurpose::Search
-            || record.group.as_ref().is_some_and(|it| !is_repeated(it))
-        {
-            corpus.save_if_interesting(record);
         }
-        if let Err(error) = corpus.known.record_run(repeated.as_deref(), record) {
+        if let Err(error) = corpus.known.record_run((&repeated, &self.store.known_failures), record)
+        {
             stdout::print_note(&format!("cannot record a run's result in the corpus: {error:#}"));
         }
     }
@@ -438,6 +440,7 @@ impl<'a> CampaignExecutor<'a> {
             .unwrap_or_default();
         let summary = found.as_ref().and_then(|_| read_run_summary(&out));
         let symptoms = results.as_ref().map(|results| read_symptoms(&out, &system, results));
+        let others = results.as_ref().map(|it| read_other_violations(&out, &system_name, it));
         let with_pairs = RunOptions::parse(&args).ok().filter(|it| !it.test.overlap.is_empty());
         RunRecord {
             paired_kinds: with_pairs.as_ref().map(kinds_to_pair).unwrap_or_default(),
@@ -453,6 +456,7 @@ impl<'a> CampaignExecutor<'a> {
             group: found.map(|(group, _)| group),
             symptoms: symptoms.unwrap_or_default(),
             further_groups: Vec::new(),
+            other_violations: others.unwrap_or_default(),
             message,
             stopped_serving: stopped.is_some(),
             overloaded,
@@ -511,7 +515,9 @@ impl<'a> CampaignExecutor<'a> {
                     all += 1;
                     failed += u32::from(record.group.is_some());
                 }
-                RunPurpose::Again | RunPurpose::FromSimulator => repeated += 1,
+                RunPurpose::Again | RunPurpose::FromSimulator | RunPurpose::Experiment => {
+                    repeated += 1
+                }
                 RunPurpose::Canary | RunPurpose::Corpus => {}
             }
         }

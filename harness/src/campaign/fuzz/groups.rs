@@ -27,6 +27,12 @@ pub(crate) struct FailureGroup {
     /// Whether no earlier campaign found this failure; `None` if no earlier campaign is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) is_new: Option<bool>,
+    /// When the failure last recurred after it had been considered fixed, in Unix seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) came_back_s: Option<u64>,
+    /// The note with which the triage file accepts the failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted: Option<String>,
     /// Number of real runs that had this failure.
     pub(crate) hits: u32,
     /// How many of `hits` were reruns or replays, which the campaign's number of runs leaves out.
@@ -141,11 +147,13 @@ fn counts_as_separate_failure(record: &RunRecord, all_records: &[&RunRecord]) ->
     match record.why {
         RunPurpose::Canary => false,
         RunPurpose::Search | RunPurpose::Corpus => true,
-        RunPurpose::Again | RunPurpose::FromSimulator => !all_records.iter().any(|first| {
-            first.why.is_search_or_corpus()
-                && first.number == record.number
-                && first.group == record.group
-        }),
+        RunPurpose::Again | RunPurpose::FromSimulator | RunPurpose::Experiment => {
+            !all_records.iter().any(|first| {
+                first.why.is_search_or_corpus()
+                    && first.number == record.number
+                    && first.group == record.group
+            })
+        }
     }
 }
 
@@ -185,6 +193,8 @@ fn build_group(
         message: message.cloned().unwrap_or_default(),
         sentence: summary,
         is_new: None,
+        came_back_s: None,
+        accepted: None,
         symptom: distinguishing_symptom(name, records.iter().filter_map(|it| it.group.as_deref())),
         hits: saturating_u32(occurrences.real.len()),
         repeat_hits: saturating_u32(

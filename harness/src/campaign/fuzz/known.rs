@@ -4,7 +4,7 @@
 //! plan has had enough consecutive clean runs, across campaigns, to refute its reproduction rate. A
 //! user can also resolve it by commenting out its line with `#`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
-use squall_checker::verdict::Verdict;
 
 use super::{RunPurpose, RunRecord};
 use crate::codec;
@@ -30,6 +29,13 @@ const LIST_FILE: &str = "known.jsonl";
 /// a rate of 0, no number of reruns would be enough.
 const REPRODUCTION_RATE_MIN: f64 = 0.01;
 
+/// Returns how many passing runs in a row show that a failure which had `hits` in `runs` is absent.
+/// The risk is 5 % at the lower confidence bound of its rate.
+pub(super) fn clean_runs_to_refute(hits: u32, runs: u32) -> u32 {
+    let (rate_min, _) = wilson_interval(hits, runs);
+    runs_needed_to_rule_out_rate(rate_min.max(REPRODUCTION_RATE_MIN))
+}
+
 /// A failure that a campaign found, with its reproduction statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownFailure {
@@ -46,6 +52,9 @@ pub(crate) struct KnownFailure {
     /// Hashes of the other names that this failure has had. Its plan files may use any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) aliases: Vec<String>,
+    /// When the failure last recurred after it had been considered fixed, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) came_back_s: Option<u64>,
 }
 
 impl KnownFailure {
@@ -56,8 +65,7 @@ impl KnownFailure {
     /// Returns how many consecutive passing reruns are needed to conclude that the failure is
     /// fixed, given how often it used to reproduce.
     pub(crate) fn clean_runs_needed(&self) -> u32 {
-        let (rate_min, _) = wilson_interval(self.hits, self.runs);
-        runs_needed_to_rule_out_rate(rate_min.max(REPRODUCTION_RATE_MIN))
+        clean_runs_to_refute(self.hits, self.runs)
     }
 
     /// Returns how many more reruns must pass before the failure is considered fixed.
@@ -66,8 +74,12 @@ impl KnownFailure {
     }
 
     /// Updates the statistics when the failure occurs again. The reruns that passed in the meantime
-    /// no longer suggest a fix, so they are moved from `clean` to `runs`.
-    fn record_recurrence(&mut self, is_rerun: bool) {
+    /// no longer suggest a fix, so they are moved from `clean` to `runs`, unless it had been fixed.
+    fn record_recurrence(&mut self, is_rerun: bool, is_back: bool) {
+        if is_back {
+            (self.clean, self.came_back_s) =
+                (0, u64::try_from(chrono::Utc::now().timestamp()).ok());
+        }
         self.runs += self.clean + u32::from(is_rerun);
         self.hits += u32::from(is_rerun);
         self.clean = 0;
@@ -115,11 +127,12 @@ impl KnownFailure {
         let mut aliases = [self.aliases.clone(), other.aliases.clone()].concat();
         aliases.sort();
         aliases.dedup();
+        let came_back_s = self.came_back_s.max(other.came_back_s);
         let rank = |it: &KnownFailure| (it.clean_runs_remaining(), it.runs, it.hits, it.clean);
         if rank(&self) > rank(other) {
             *other = self;
         }
-        other.aliases = aliases;
+        (other.aliases, other.came_back_s) = (aliases, came_back_s);
     }
 
     /// Returns whether the corpus file `plan` is one of this failure's plans.
@@ -136,7 +149,7 @@ impl KnownFailure {
     }
 
     /// Returns whether `run` replayed one of this failure's plans.
-    fn is_rerun_in(&self, run: &RunRecord) -> bool {
+    pub(super) fn is_rerun_in(&self, run: &RunRecord) -> bool {
         run.why == RunPurpose::Corpus
             && run.plan_file().is_some_and(|plan| self.has_plan_file(&plan))
     }
@@ -176,7 +189,7 @@ impl KnownFailure {
         records: impl Iterator<Item = &'a RunRecord>,
     ) -> (KnownFailure, Option<String>) {
         let runs: Vec<&RunRecord> = records.filter(|record| self.is_rerun_in(record)).collect();
-        let n_clean = runs.iter().filter(|run| run.verdict == Some(Verdict::Valid)).count();
+        let n_clean = runs.iter().filter(|run| run.rules_out(&self.name)).count();
         let reason = match (runs.last(), n_clean) {
             (None, _) => Some("this campaign did not rerun any plan of the known failure".into()),
             (Some(last), 0) if last.is_inconclusive() => Some(format!(
@@ -316,48 +329,49 @@ impl KnownFailureList {
         self.update(|lines| lines.extend(names_and_messages.iter().map(known)))
     }
 
-    /// Updates the list with the result of a run. If the run replayed the plan of a known failure,
-    /// `replayed_failure` is that failure's name.
+    /// Updates the list with the result of a run, which repeated a plan of the `replayed` failures.
+    /// Only those that were known `before` the campaign can have been fixed.
     pub(super) fn record_run(
         &self,
-        replayed_failure: Option<&str>,
+        (replayed, before): (&[&str], &[KnownFailure]),
         record: &RunRecord,
     ) -> Result<()> {
-        let is_hit = record.group.is_some();
-        let is_clean = replayed_failure.is_some() && record.verdict == Some(Verdict::Valid);
-        let Some(name) =
-            record.group.as_deref().or(replayed_failure).filter(|_| is_hit || is_clean)
-        else {
+        if record.group.is_none() && replayed.is_empty() {
             return Ok(());
-        };
+        }
         self.update(|lines| {
-            if find_by_name(lines, name).is_none()
-                && let Some(known) = replayed_failure
-                    .and_then(|replayed_failure| find_by_name(lines, replayed_failure))
-            {
-                known.recover_name_from_runs(std::iter::once(record));
-            }
-            match find_by_name(lines, name) {
-                Some(known) if is_hit => {
-                    known.record_recurrence(
-                        replayed_failure
-                            .is_some_and(|it| known.matches_group(it) || known.has_hash(it)),
-                    );
-                    known.message.clone_from(&record.message);
-                    // A reworded failure keeps its old name, because its plan files are named after
-                    // it.
-                    if known.has_name(name) {
-                        name.clone_into(&mut known.name);
-                    } else {
-                        known.narrow_symptom(name);
-                        known.add_alias(coverage::short_hash(name));
+            for name in replayed {
+                let is_named =
+                    record.group.as_ref().is_none_or(|it| find_by_name(lines, it).is_some());
+                match find_by_name(lines, name) {
+                    Some(known) if record.rules_out(&known.name) => known.clean += 1,
+                    Some(known) if !is_named => {
+                        known.recover_name_from_runs(std::iter::once(record))
                     }
+                    _ => {}
                 }
-                Some(known) => known.clean += 1,
-                None if is_hit => {
-                    lines.push(KnownFailureLine::Known(KnownFailure::new(name, &record.message)))
+            }
+            for name in BTreeSet::from_iter(record.failure_names()) {
+                let Some(known) = find_by_name(lines, name) else {
+                    lines.push(KnownFailureLine::Known(KnownFailure::new(name, &record.message)));
+                    continue;
+                };
+                let is_rerun =
+                    replayed.iter().any(|it| known.matches_group(it) || known.has_hash(it));
+                let was_fixed =
+                    |it: &KnownFailure| it.matches_group(name) && it.clean_runs_remaining() == 0;
+                known.record_recurrence(
+                    is_rerun,
+                    known.clean_runs_remaining() == 0 && before.iter().any(was_fixed),
+                );
+                known.message.clone_from(&record.message);
+                // A reworded failure keeps its old name, because its plan files are named after it.
+                if known.has_name(name) {
+                    name.clone_into(&mut known.name);
+                } else {
+                    known.narrow_symptom(name);
+                    known.add_alias(coverage::short_hash(name));
                 }
-                None => {}
             }
         })
     }
@@ -370,8 +384,17 @@ impl KnownFailureList {
         before: &[KnownFailure],
     ) -> Result<()> {
         let is_earlier = |name: &str| before.iter().any(|known| known.matches_group(name));
-        for (old, new) in renamed.iter().filter(|(old, _)| !is_earlier(old)) {
+        for (old, new) in renamed {
             self.update(|lines| {
+                if is_earlier(old) {
+                    let mut added = KnownFailure::new(old, "");
+                    added.set_name(new.clone());
+                    return match find_by_name(lines, new) {
+                        Some(known) => known.narrow_symptom(new),
+                        // The experiments have told it apart from the earlier failure.
+                        None => lines.push(KnownFailureLine::Known(added)),
+                    };
+                }
                 let is_old =
                     |line: &_| matches!(line, KnownFailureLine::Known(known) if known.name == *old);
                 let Some(index) = lines.iter().position(is_old) else { return };
@@ -408,6 +431,8 @@ impl KnownFailureList {
 
 #[cfg(test)]
 mod tests {
+    use squall_checker::verdict::Verdict;
+
     use super::super::store::tests::sample_record;
     use super::*;
 
@@ -427,10 +452,10 @@ mod tests {
     #[test]
     fn clean_runs_add_up_until_they_refute_the_reproduction_rate() {
         let (_folder, list) = empty_list();
-        list.record_run(None, &sample_record(0, Verdict::Invalid)).unwrap();
+        list.record_run((&[], &[]), &sample_record(0, Verdict::Invalid)).unwrap();
         assert_eq!(only_failure(&list).clean_runs_remaining(), 299, "nothing is known of its rate");
         for verdict in [Verdict::Invalid, Verdict::Valid, Verdict::Invalid, Verdict::Vacuous] {
-            list.record_run(Some(NAME), &sample_record(0, verdict)).unwrap();
+            list.record_run((&[NAME], &[]), &sample_record(0, verdict)).unwrap();
         }
         let known = only_failure(&list);
         assert_eq!(
@@ -441,11 +466,11 @@ mod tests {
         let needed = known.clean_runs_remaining();
         for _ in 0..needed {
             assert!(only_failure(&list).clean_runs_remaining() > 0);
-            list.record_run(Some(NAME), &sample_record(0, Verdict::Valid)).unwrap();
+            list.record_run((&[NAME], &[]), &sample_record(0, Verdict::Valid)).unwrap();
         }
         assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
         // The search finds the failure again, so the clean runs were luck.
-        list.record_run(None, &sample_record(9, Verdict::Invalid)).unwrap();
+        list.record_run((&[], &[]), &sample_record(9, Verdict::Invalid)).unwrap();
         let known = only_failure(&list);
         assert_eq!((known.hits, known.runs, known.clean), (2, 3 + needed, 0));
     }
@@ -457,10 +482,10 @@ mod tests {
             group: Some(format!("raft: trace T8: {words}")),
             ..sample_record(0, Verdict::Invalid)
         };
-        list.record_run(None, &in_words("n# committed entry #")).unwrap();
+        list.record_run((&[], &[]), &in_words("n# committed entry #")).unwrap();
         let before = only_failure(&list);
         let anew = in_words("two leaders committed at #");
-        list.record_run(Some(&before.name), &anew).unwrap();
+        list.record_run((&[&before.name], &[]), &anew).unwrap();
         let known = only_failure(&list);
         assert_eq!((known.hits, known.runs), (1, 1));
         assert_eq!(known.name, before.name, "it still owns its plans");
@@ -484,7 +509,7 @@ mod tests {
             let (_folder, list) = empty_list();
             let line = format!(r#"{{"name":"{stored}","hits":15,"runs":16,"clean":3}}"#);
             fs::write(list.path(), line).unwrap();
-            list.record_run(Some(&stored), &replay).unwrap();
+            list.record_run((&[&stored], &[]), &replay).unwrap();
             let known = only_failure(&list);
             assert_eq!((known.hits, known.runs, known.clean), (16, 20, 0), "{stored}");
             assert!(
@@ -500,7 +525,7 @@ mod tests {
         let (_folder, list) = empty_list();
         let hit = |symptom: &str| {
             let group = Some(format!("{NAME}: broken{symptom}"));
-            list.record_run(None, &RunRecord { group, ..sample_record(0, Verdict::Invalid) })
+            list.record_run((&[], &[]), &RunRecord { group, ..sample_record(0, Verdict::Invalid) })
         };
         hit("").unwrap();
         let plan = format!("failed-{}-0.json", coverage::short_hash(&only_failure(&list).name));
@@ -519,16 +544,16 @@ mod tests {
     #[test]
     fn a_confirmed_fix_or_a_commented_line_resolves_a_failure() {
         let (dir, list) = empty_list();
-        list.record_run(None, &sample_record(0, Verdict::Invalid)).unwrap();
+        list.record_run((&[], &[]), &sample_record(0, Verdict::Invalid)).unwrap();
         assert!(list.mark_fixed(NAME).unwrap() && !list.mark_fixed("raft: other").unwrap());
         assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
         let path = dir.path().join(LIST_FILE);
         let line = fs::read_to_string(&path).unwrap();
         fs::write(&path, format!("#{line}")).unwrap();
         assert!(list.read().unwrap().is_empty());
-        list.record_run(Some(NAME), &sample_record(0, Verdict::Valid)).unwrap();
+        list.record_run((&[NAME], &[]), &sample_record(0, Verdict::Valid)).unwrap();
         assert!(fs::read_to_string(&path).unwrap().starts_with('#'), "the line stays");
-        list.record_run(None, &sample_record(1, Verdict::Invalid)).unwrap();
+        list.record_run((&[], &[]), &sample_record(1, Verdict::Invalid)).unwrap();
         assert_eq!(only_failure(&list).clean, 0, "it came again, and is known again");
         fs::write(&path, &line[..20]).unwrap();
         assert!(format!("{:#}", list.read().unwrap_err()).contains("line 1"));

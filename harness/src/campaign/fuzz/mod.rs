@@ -6,13 +6,15 @@
 //! hundred simulated ones, and `evaluation` combines the records of one or more machines into a
 //! verdict.
 //!
-//! `identify` tells bugs apart by their symptoms. Failures are shrunk during the campaign, by
+//! `identify` tells bugs apart by their symptoms, `experiments` settles which faults they need, and
+//! `triage` applies what the team has decided about them. Failures are shrunk during the campaign, by
 //! `squall shrink` in a child process, and `regroup` attaches the results. `merged` stores the
 //! records of all shards as one campaign.
 //!
 //! A campaign also tests itself with a *canary*, a setting that is known to be broken. If the
 //! canary is not caught, the campaign proves nothing.
 
+mod acceptance;
 mod batch;
 mod budget;
 mod canary;
@@ -21,6 +23,7 @@ mod corpus;
 mod driver;
 mod evaluation;
 mod executor;
+mod experiments;
 pub(crate) mod generate;
 mod groups;
 mod identify;
@@ -44,6 +47,7 @@ mod shrink_record;
 mod state_counts;
 mod store;
 mod systems;
+pub(crate) mod triage;
 
 pub(crate) use self::batch::{BatchPurpose, BatchRecord};
 pub(crate) use self::driver::run_campaign_since;

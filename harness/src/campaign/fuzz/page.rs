@@ -6,8 +6,8 @@ use maud::{Markup, html};
 
 use super::report::is_informative_bound;
 use crate::campaign::fuzz::report::{
-    describe_active_faults, describe_canary_detection, describe_reproduction_rate,
-    describe_unresolved_failure, headline,
+    describe_active_faults, describe_canary_detection, describe_reproduction_rate, describe_triage,
+    describe_unresolved_failure, headline, status_label,
 };
 use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRunStats};
 use crate::report::formatting::{escape_text, format_count, format_percent_two_digits, plural};
@@ -32,7 +32,9 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
         ("Repeated runs", "repeated", repeated_section(campaign)),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
-    let (mark, css_class) = verdict_style(campaign.verdict);
+    let (word, verdict) = (campaign.outcome_word(), campaign.effective_verdict());
+    let is_accepted = word != verdict.to_string();
+    let (mark, css_class) = if is_accepted { ("●", "unknown") } else { verdict_style(verdict) };
     let main = html! {
         main {
             p.crumb {
@@ -42,7 +44,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
                 span { "version " (campaign.version) }
             }
             h1 {
-                span class=(css_class) { (mark) " " (campaign.verdict.label().to_uppercase()) }
+                span class=(css_class) { (mark) " " (word.to_uppercase()) }
                 b { (to_sentence(&headline(campaign))) }
             }
             (campaign.account.render_html())
@@ -53,7 +55,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
             }
             nav {
                 @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } }
-                (verdict_badge(campaign.verdict))
+                @if !is_accepted { (verdict_badge(verdict)) }
             }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
         }
@@ -62,7 +64,7 @@ pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
         keep_backticks(main, campaign.systems.iter().flat_map(|it| [&it.settings, &it.release]));
     let interrupted = if campaign.account.interrupted { "interrupted, " } else { "" };
     render_document(
-        &format!("{interrupted}{}: fuzz, seed {}", campaign.verdict, campaign.seed),
+        &format!("{interrupted}{word}: fuzz, seed {}", campaign.seed),
         PageKind::Static,
         &main,
     )
@@ -102,7 +104,7 @@ fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, Strin
 }
 
 fn failures_section(campaign: &CampaignResult, out: &Path) -> Markup {
-    html! { @for group in &campaign.groups { (render_failure(group, out)) } }
+    html! { @for group in &campaign.groups { (render_failure(campaign, group, out)) } }
 }
 
 fn damage_section(campaign: &CampaignResult) -> Markup {
@@ -119,7 +121,7 @@ fn unresolved_section(campaign: &CampaignResult) -> Markup {
 }
 
 /// Renders one failure group, with the commands that reproduce it.
-fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
+fn render_failure(campaign: &CampaignResult, group: &FailureGroup, out: &Path) -> Markup {
     let sim_command = group.for_ever.as_ref().filter(|command| **command != group.command);
     let minimised = group.small.as_ref();
     let (repeat, effort) = group.reproduce_command();
@@ -133,13 +135,16 @@ fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
         group.folder.as_deref().or(minimised.and_then(|minimised| minimised.example.as_deref()));
     html! {
         h3 {
-            @if group.is_new == Some(true) { span.pill.bad { "new" } " " }
+            @if let Some(status) = status_label(group).strip_suffix(": ") {
+                span class=(if group.accepted.is_some() { "pill unknown" } else { "pill bad" }) { (status) } " "
+            }
             (escape_text(&group.summary()))
         }
         p.links {
             @if let Some(run) = run { (run_links(out, Path::new(run))) }
             @if let Some(plan) = plan { a href=(plan) { "minimized plan" } }
         }
+        @if let Some(triage) = describe_triage(campaign, group) { p.why { (triage) } }
         p.why { "Rule: " (escape_text(&group.name)) }
         @if group.sentence.is_some() { p.why { (to_sentence(&escape_text(&group.message))) } }
         p.why { (to_sentence(&describe_reproduction_rate(group))) }

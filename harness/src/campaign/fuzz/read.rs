@@ -43,6 +43,11 @@ pub(crate) struct CampaignRecords {
     pub(crate) damage: Vec<String>,
     /// The damage that a power loss cannot explain, because it cuts off only a file's last line.
     pub(super) corruption: Vec<String>,
+    /// The team's decisions, if the user has named a triage file.
+    pub(super) triage: Option<super::triage::TriageFile>,
+    /// The failures that earlier campaigns without a corpus had considered fixed, each with the time at
+    /// which it last came back.
+    pub(crate) returns_s: Vec<(String, u64)>,
 }
 
 impl CampaignRecords {

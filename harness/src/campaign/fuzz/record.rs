@@ -11,7 +11,8 @@ use super::store::PLANS;
 use crate::command_line::SquallCommand;
 use crate::report::page::to_sentence;
 use crate::results::coverage::RunCoverage;
-use crate::results::symptom::RunSymptom;
+use crate::results::group::stable_group_id;
+use crate::results::symptom::{RunSymptom, Symptom};
 
 /// The purpose of a run in a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -28,6 +29,8 @@ pub(crate) enum RunPurpose {
     Corpus,
     /// A rerun of a simulated failure on real processes.
     FromSimulator,
+    /// A rerun of a failed run without some of its faults, to learn what the failure needs.
+    Experiment,
 }
 
 impl RunPurpose {
@@ -74,6 +77,10 @@ pub(crate) struct RunRecord {
     /// The failure groups of all symptoms but the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) further_groups: Vec<String>,
+    /// The names of the other rules that the run violated. They count as failures only if the run's own
+    /// are accepted, because one bug often violates several rules.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) other_violations: Vec<String>,
     /// The message of the finding that determined the verdict or, if there is none, the last output
     /// of the run.
     #[serde(default)]
@@ -143,7 +150,9 @@ impl RunRecord {
         };
         let kept = self.folder.as_ref().map(|dir| Path::new(dir).join("plan.json"));
         let mut sources = [self.plan_copy.take(), kept, Some(original)].into_iter().flatten();
-        let name = Path::new(PLANS).join(format!("{}.json", self.number));
+        let variant = (self.why == RunPurpose::Experiment).then(|| format!("-{}", self.attempt));
+        let name = format!("{}{}.json", self.number, variant.unwrap_or_default());
+        let name = Path::new(PLANS).join(name);
         let _ = fs::create_dir_all(root.join(PLANS));
         self.plan_copy =
             sources.any(|from| fs::copy(from, root.join(&name)).is_ok()).then_some(name);
@@ -152,6 +161,23 @@ impl RunRecord {
     /// Returns the names of all failures of this run.
     pub(crate) fn failure_names(&self) -> impl Iterator<Item = &str> {
         self.group.iter().chain(&self.further_groups).map(String::as_str)
+    }
+
+    /// Returns the ID of the rule that the run violated, without a symptom.
+    pub(super) fn rule_id(&self) -> Option<String> {
+        Some(stable_group_id(Symptom::split_name(self.group.as_ref()?).0))
+    }
+
+    /// Returns whether the run shows that the failure `name` did not occur in it. It does if it was
+    /// valid, or if all its violations were examined and have other shapes.
+    pub(crate) fn rules_out(&self, name: &str) -> bool {
+        let (base, symptom) = Symptom::split_name(name);
+        let differs = |wanted: Symptom| {
+            self.symptoms.iter().all(|it| it.symptom.common_shapes(&wanted).is_none())
+        };
+        let is_examined =
+            !self.symptoms.is_empty() && self.rule_id() == Some(stable_group_id(base));
+        self.verdict == Some(Verdict::Valid) || is_examined && symptom.is_some_and(differs)
     }
 
     /// Returns one record for each further failure of this run, as if the run had only that one.

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus};
 use squall_checker::sorting::LightSort as _;
+use squall_checker::verdict::Verdict;
 
 use super::read::find_all_shards;
 use crate::campaign::fuzz::evaluation::UnresolvedFailure;
@@ -19,6 +20,7 @@ use crate::report::formatting::{
     wrap_text,
 };
 use crate::report::markdown::{markdown_code, markdown_text};
+use crate::results::group::stable_group_id;
 use crate::sim::report::format_coverage;
 
 /// Maximum number of active faults listed for a failure.
@@ -27,10 +29,11 @@ const LISTED_FAULTS_MAX: usize = 4;
 /// Renders the campaign's summary for a terminal.
 pub(crate) fn render_text(campaign: &CampaignResult) -> String {
     let mut text = String::new();
-    let verdict = campaign.verdict.to_string().to_uppercase();
+    let verdict = campaign.outcome_word().to_uppercase();
     text.push_str(&wrap_line(&format!("{verdict}  {}", headline(campaign))));
     for group in &campaign.groups {
-        let _ = writeln!(text, "  {}{}", label_if_new_failure(group), escape_text(&group.name));
+        let _ = writeln!(text, "  {}{}", status_label(group), escape_text(&group.name));
+        text.extend(describe_triage(campaign, group).map(|line| format!("    {line}\n")));
         text.push_str(&wrap_text(&escape_text(&group.summary()), "    ", "    "));
         // The plain-language summary does not name the rule, so print the rule's message too.
         if group.sentence.is_some() {
@@ -67,9 +70,22 @@ pub(crate) fn render_text(campaign: &CampaignResult) -> String {
     text
 }
 
-/// Returns the prefix that marks a failure as new, or an empty string.
-fn label_if_new_failure(group: &FailureGroup) -> &'static str {
-    if group.is_new == Some(true) { "new: " } else { "" }
+/// Returns the prefix that marks a failure as accepted, back again or new, or an empty string.
+pub(super) fn status_label(group: &FailureGroup) -> &'static str {
+    match (&group.accepted, group.came_back_s, group.is_new) {
+        (Some(_), ..) => "accepted: ",
+        (_, Some(_), _) => "back again: ",
+        (.., Some(true)) => "new: ",
+        _ => "",
+    }
+}
+
+/// Quotes the note that accepts a failure, or says how to accept it if a triage file is in use.
+pub(super) fn describe_triage(campaign: &CampaignResult, group: &FailureGroup) -> Option<String> {
+    let command =
+        SquallCommand::new("triage").arg(stable_group_id(&group.name)).option("--accept", "NOTE");
+    let hint = campaign.verdict_without_accepted.map(|_| format!("to accept it: `{command}`"));
+    group.accepted.as_ref().map(|note| format!("note: {}", escape_text(note))).or(hint)
 }
 
 /// Returns the lines that describe a failure's minimised plan and the status of its shrinking.
@@ -111,19 +127,26 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
 pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
     let interrupted = if campaign.account.interrupted { "interrupted, " } else { "" };
     let headline = markdown_text(&headline(campaign), false);
-    let mut text = format!("## Squall: {interrupted}{}\n\n{headline}.\n\n", campaign.verdict);
+    let mut text =
+        format!("## Squall: {interrupted}{}\n\n{headline}.\n\n", campaign.outcome_word());
     if !campaign.groups.is_empty() {
         text.push_str("| failure | runs | reproduced | command |\n|---|---|---|---|\n");
         for group in &campaign.groups {
             let cells = [
                 format!(
-                    "{}{}<br>{}",
-                    label_if_new_failure(group),
+                    "{}{}<br>{}{}",
+                    status_label(group),
                     escape_table_cell(&group.name),
+                    String::from_iter(
+                        group.accepted.iter().map(|it| escape_table_cell(it) + "<br>")
+                    ),
                     escape_table_cell(&group.summary())
                 ),
                 format_count(group.hits.into()),
-                format!("{} of {}", group.again.0, group.again.1),
+                match group.again {
+                    (_, 0) => "not rerun".to_owned(),
+                    (hits, runs) => format!("{hits} of {runs}"),
+                },
                 markdown_commands(group),
             ];
             let _ = writeln!(text, "| {} |", cells.join(" | "));
@@ -173,8 +196,9 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
     let line = |group: &FailureGroup| {
         let summary =
             format!("{} ({})", escape_text(&group.summary()), group.reproduce_command().0);
-        let name = format!("{}{}", label_if_new_failure(group), escape_text(&group.name));
-        format!("::error title={}::{}\n", title(&name), message(&summary))
+        let name = format!("{}{}", status_label(group), escape_text(&group.name));
+        let level = if group.accepted.is_some() { "notice" } else { "error" };
+        format!("::{level} title={}::{}\n", title(&name), message(&summary))
     };
     let n_groups = campaign.groups.len();
     let n_shown = if n_groups > ANNOTATIONS_MAX { ANNOTATIONS_MAX - 1 } else { n_groups };
@@ -192,9 +216,11 @@ pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
 /// # Errors
 /// If the XML cannot be serialised.
 pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
+    const ACCEPTED: &str = "accepted";
     let mut suite = campaign.account.start_junit_suite("squall fuzz");
     let mut add = |name: &str, failure: Option<(&str, String)>| {
         let mut status = match &failure {
+            Some((ACCEPTED, _)) => TestCaseStatus::skipped(),
             Some(_) => TestCaseStatus::non_success(NonSuccessKind::Failure),
             None => TestCaseStatus::success(),
         };
@@ -211,7 +237,25 @@ pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
         let minimised =
             minimised.map(|it| format!("; {}: {}", it.size, it.command)).unwrap_or_default();
         let message = format!("{} {}{minimised}", group.summary(), group.reproduce_command().0);
-        add(&group.name, Some(("invalid", message)));
+        // CI systems track tests by name, so only those who triage get the status in it.
+        let label = status_label(group);
+        match (&group.accepted, campaign.verdict_without_accepted) {
+            (Some(note), _) => add(&group.name, Some((ACCEPTED, format!("{label}{note}")))),
+            (None, None) => add(&group.name, Some(("invalid", format!("{label}{message}")))),
+            (None, Some(_)) => {
+                let label =
+                    if group.is_new.is_none() && label.is_empty() { "new: " } else { label };
+                add(
+                    &format!("{label}{}", group.name),
+                    Some(("invalid", format!("{label}{message}"))),
+                );
+            }
+        }
+    }
+    for (name, note) in
+        campaign.not_seen.iter().filter_map(|it| Some((&it.known.name, it.accepted.as_ref()?)))
+    {
+        add(name, Some((ACCEPTED, format!("accepted: {note}"))));
     }
     // Keep run counts out of the names, because CI systems track tests by name.
     let is_clean = |runs: &&SystemRunStats| {
@@ -253,6 +297,10 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
             )
         }
         (0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
+        (0, None) if !campaign.not_seen.is_empty() => {
+            let failures = plural(campaign.not_seen.len() as u64, "accepted failure");
+            format!("no violation in {runs}, but the fix of {failures} is not confirmed")
+        }
         (0, None) => format!("no violation in {runs}{}", too_few_runs_warning(campaign)),
         (groups, _) => {
             let damage = match campaign.damage.is_empty() {
@@ -262,7 +310,12 @@ pub(crate) fn headline(campaign: &CampaignResult) -> String {
             // Replays from the corpus find failures too, but are not counted as runs.
             let runs = if total_runs(campaign) > 0 { format!(" in {runs}") } else { String::new() };
             let interruption = interruption.map(|it| it + "; ").unwrap_or_default();
-            format!("{interruption}{}{runs}{damage}", format_failure_count(campaign, groups))
+            let is_doubtful =
+                campaign.effective_verdict() == Verdict::Unknown && interruption.is_empty();
+            let doubt =
+                campaign.reason.iter().filter(|_| is_doubtful).map(|it| format!(", but {it}"));
+            let doubt = String::from_iter(doubt);
+            format!("{interruption}{}{runs}{damage}{doubt}", format_failure_count(campaign, groups))
         }
     }
 }
@@ -280,7 +333,14 @@ pub(super) fn describe_unresolved_failure(failure: &UnresolvedFailure) -> (Strin
         plural((*clean).into(), "clean run"),
         failure.to_go
     );
-    let details = [Some(rate), failure.why.as_deref().map(escape_text)];
+    let replay =
+        failure.plan.as_ref().map(|plan| SquallCommand::new("replay").path(plan).arg("--fixed"));
+    let details = [
+        failure.accepted.as_ref().map(|note| format!("accepted: {}", escape_text(note))),
+        Some(rate),
+        failure.why.as_deref().map(escape_text),
+        replay.map(|command| format!("to make these runs now: `{command}`")),
+    ];
     (
         format!("known failure from an earlier campaign: {}", escape_text(name)),
         details.into_iter().flatten().collect(),
@@ -289,16 +349,23 @@ pub(super) fn describe_unresolved_failure(failure: &UnresolvedFailure) -> (Strin
 
 /// Formats the failure count, split into new and known failures if earlier campaigns are known.
 fn format_failure_count(campaign: &CampaignResult, total: u64) -> String {
-    let count_where =
-        |is_new| campaign.groups.iter().filter(|it| it.is_new == Some(is_new)).count() as u64;
-    match (count_where(true), count_where(false)) {
-        (0, 0) => plural(total, "distinct failure"),
+    let open = || campaign.groups.iter().filter(|it| it.accepted.is_none());
+    let count_where = |is_new| open().filter(|it| it.is_new == Some(is_new)).count() as u64;
+    let (n_open, accepted) =
+        (open().count() as u64, plural(total - open().count() as u64, "accepted failure"));
+    let counts = match (count_where(true), count_where(false)) {
+        _ if n_open == 0 => return format!("only {accepted}"),
+        (0, _) if open().all(|it| it.came_back_s.is_some()) => {
+            format!("{} back after a fix", plural(n_open, "failure"))
+        }
+        (0, 0) => plural(n_open, "distinct failure"),
         (new, 0) => plural(new, "new failure"),
         (0, known) => format!("no new failures, but {}", plural(known, "known failure")),
         (new, known) => {
             format!("{} and {}", plural(new, "new failure"), plural(known, "known failure"))
         }
-    }
+    };
+    if n_open == total { counts } else { format!("{counts}, besides {accepted},") }
 }
 
 /// The summary warns that there were too few runs if the true failure rate could still be above
@@ -439,6 +506,12 @@ fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
     let mut facts = vec![(campaign.account.describe_faults(), Vec::new())];
     facts.extend(campaign.systems.iter().map(system_item));
     facts.extend(campaign.not_seen.iter().map(describe_unresolved_failure));
+    facts.extend(
+        campaign
+            .fixed
+            .iter()
+            .map(|it| (format!("considered fixed: {}", escape_text(it)), Vec::new())),
+    );
     let damage = campaign.damage.iter().map(|it| format!("warning: {}", escape_text(it)));
     facts.extend(damage.map(|line| (line, Vec::new())));
     if (!campaign.groups.is_empty() || campaign.account.interrupted)
@@ -470,8 +543,6 @@ fn escape_table_cell(text: &str) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use squall_checker::verdict::Verdict;
-
     use super::*;
     use crate::campaign::fuzz::MinimisedPlan;
     use crate::campaign::fuzz::pairs::FaultPairCoverage;
@@ -490,6 +561,8 @@ pub(crate) mod tests {
         let mut account = crate::campaign::JobAccount::default();
         account.add_runs(300, 298, &["kill".into(), "partition".into()]);
         CampaignResult {
+            fixed: Vec::new(),
+            verdict_without_accepted: None,
             squall_fuzz: 1,
             account: account.clone(),
             version: "0.1.0".into(),
@@ -528,6 +601,8 @@ pub(crate) mod tests {
 
     pub(in crate::campaign::fuzz) fn sample_failure() -> FailureGroup {
         FailureGroup {
+            accepted: None,
+            came_back_s: None,
             name: "raft: trace T8: n# committed".into(),
             message: "n1 committed <b>|entry|</b> 31: 5 %".into(),
             sentence: None,

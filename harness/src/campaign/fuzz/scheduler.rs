@@ -4,6 +4,7 @@
 //! resumes where it stopped.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,12 +13,15 @@ use squall_checker::verdict::Verdict;
 use super::batch::{BATCH_SIZE, BatchId, BatchPurpose};
 use super::corpus::{Corpus, CorpusEntry};
 use super::driver::{AdvancedFuzzOptions, CampaignShard, FuzzOptions};
+use super::experiments::{experiment_id, plan_without};
 use super::generate::RunGenerator;
+use super::identify::identify_failures;
 use super::known::KnownFailure;
 use super::shrink_queue::ShrinkBudget;
 use super::shrink_record::ShrinkRecord;
 use super::store::CampaignStore;
 use super::{RunId, RunPurpose, RunRecord};
+use crate::options::plan::plan_from_args;
 use crate::options::run_options::RunOptions;
 use crate::sim::is_supported_system;
 
@@ -31,6 +35,9 @@ pub(super) const FAILURES_PER_RERUN: usize = 10;
 
 /// Number of reruns for a run whose kind of failure has already occurred in this campaign.
 const REPEAT_FAILURE_RERUNS: u32 = 2;
+
+/// Experiments may use at most the budget divided by this number.
+const EXPERIMENT_BUDGET_DIVISOR: u32 = 3;
 
 /// Maximum number of distinct kinds of failure that a campaign reruns or shrinks.
 pub(super) const GROUPS_MAX: usize = 20;
@@ -122,6 +129,9 @@ impl<'a> JobScheduler<'a> {
             return Ok(Some(job));
         }
         if let Some(job) = self.next_failure_rerun_job(store, active) {
+            return Ok(Some(job));
+        }
+        if let Some(job) = self.next_experiment_job(store, active) {
             return Ok(Some(job));
         }
         if let Some(job) = self.simulator_reproduction_job(store, active) {
@@ -237,6 +247,36 @@ impl<'a> JobScheduler<'a> {
         Some(FuzzJob::Run { id, args: args.clone(), system: system.to_owned() })
     }
 
+    /// Returns a rerun of a failure without some of its faults, if one is due. Experiments wait for the
+    /// reruns that measure the failure's rate.
+    fn next_experiment_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+        let records: Vec<&RunRecord> = store.records.values().collect();
+        let spent_ms =
+            records.iter().filter(|it| it.why == RunPurpose::Experiment).map(|it| it.took_ms);
+        let spent = Duration::from_millis(spent_ms.sum()) / self.options.jobs.max(1) as u32;
+        if self.options.budget.is_some_and(|budget| spent > budget / EXPERIMENT_BUDGET_DIVISOR) {
+            return None;
+        }
+        identify_failures(&records).iter().take(GROUPS_MAX).find_map(|failure| {
+            let (first, (family, n_runs)) =
+                (failure.experiments.first, failure.experiments.next_experiment()?);
+            let is_measuring =
+                active.runs.iter().any(|id| (id.0, id.1) == (RunPurpose::Again, first.number));
+            let fits =
+                active.time_left.is_none_or(|left| Duration::from_millis(first.took_ms) < left);
+            let mut ids = (0..n_runs).map(|attempt| experiment_id(first.number, family, attempt));
+            let id =
+                ids.find(|id| fits && !is_measuring && is_run_not_started(store, active, id))?;
+            let plan = plan_without(plan_from_args(&first.words).ok()?, family)?;
+            let path = store.run_scratch_dir(id).with_extension("json");
+            fs::create_dir_all(path.parent()?)
+                .and_then(|()| fs::write(&path, plan.to_json()))
+                .ok()?;
+            let system = first.system().to_owned();
+            Some(self.replay_job(id, &CorpusEntry { number: first.number, system, path }))
+        })
+    }
+
     /// Returns a job that tries to reproduce a real failure in the simulator. Its first run uses
     /// the failing run's seed, and its other runs use new seeds.
     fn simulator_reproduction_job(
@@ -308,34 +348,37 @@ impl<'a> JobScheduler<'a> {
         let n_begun = begun(RunPurpose::Corpus);
         let seen = failing_runs_by_group(store);
         let is_seen = |known: &KnownFailure| seen.keys().any(|name| known.matches_group(name));
-        let unresolved: Vec<&CorpusEntry> = corpus.plans_of_unresolved_failures(is_seen).collect();
+        let unresolved: Vec<_> = corpus.plans_of_unresolved_failures(is_seen).collect();
         let interval =
             if unresolved.is_empty() { REPLAY_INTERVAL } else { UNRESOLVED_REPLAY_INTERVAL };
         if n_begun * (interval - 1) > begun(RunPurpose::Search) {
             return None;
         }
         let CampaignShard { index, of: n_shards } = self.options.share;
-        // Plans of unresolved failures are replayed repeatedly, alternating with plans not yet
-        // replayed.
+        // Each seed has its own order of the plans, so that short campaigns take turns with them.
+        let turn = |entry: &CorpusEntry| crate::seed::seed_for_run(self.options.seed, entry.number);
+        // Plans of unresolved failures are replayed repeatedly, those with the fewest clean runs first.
         let replay_unresolved = || {
-            let all = unresolved.iter().flat_map(|entry| {
+            let all = unresolved.iter().filter_map(|&(clean, entry)| {
                 let id = |attempt| (RunPurpose::Corpus, entry.number, attempt * n_shards + index);
                 let attempt =
                     (1..).find(|attempt| is_run_not_started(store, active, &id(*attempt)))?;
-                Some((id(attempt), *entry))
+                Some(((attempt, clean, turn(entry)), id(attempt), entry))
             });
-            all.min_by_key(|(id, _)| id.2).map(|(id, entry)| self.replay_job(id, entry))
+            all.min_by_key(|it| it.0).map(|(_, id, entry)| self.replay_job(id, entry))
         };
-        if n_begun % 2 == 1
+        if n_begun % 3 != 2
             && let Some(job) = replay_unresolved()
         {
             return Some(job);
         }
+        let mut plans: Vec<&CorpusEntry> = corpus.plans.iter().collect();
+        plans.sort_by_key(|entry| (!entry.has_failed(), turn(entry)));
         // Shards that share a corpus start with different plans. Each goes on to the other plans,
         // because it may have a corpus of its own.
-        let own = corpus.plans.iter().skip(index as usize).step_by(n_shards as usize);
+        let own = plans.iter().skip(index as usize).step_by(n_shards as usize);
         let id = |entry: &CorpusEntry| (RunPurpose::Corpus, entry.number, index);
-        match own.chain(&corpus.plans).find(|entry| is_run_not_started(store, active, &id(entry))) {
+        match own.chain(&plans).find(|entry| is_run_not_started(store, active, &id(entry))) {
             Some(entry) => Some(self.replay_job(id(entry), entry)),
             None => replay_unresolved(),
         }
@@ -382,9 +425,7 @@ fn is_run_not_started(store: &CampaignStore, active: &ActiveJobs, id: &RunId) ->
 fn failing_runs_by_group(store: &CampaignStore) -> BTreeMap<&str, Vec<&RunRecord>> {
     let mut groups: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
     for record in store.records.values().filter(|record| record.why.is_search_or_corpus()) {
-        if let Some(group) = &record.group {
-            groups.entry(group).or_default().push(record);
-        }
+        record.failure_names().for_each(|name| groups.entry(name).or_default().push(record));
     }
     groups
 }

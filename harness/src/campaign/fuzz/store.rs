@@ -3,7 +3,7 @@
 //! The directory holds one JSON line per run, synced before the campaign relies on it, one line per
 //! batch of a hundred simulated runs, and the directories of failed runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use super::read::{CampaignRecords, read_manifest, read_records};
 use super::scheduler::FAILURES_PER_RERUN;
 use super::shrink_record::{ShrinkId, ShrinkRecord};
 use super::state_counts::StateCounts;
-use super::{RunId, RunRecord, compress};
+use super::{RunId, RunPurpose, RunRecord, compress};
 use crate::codec;
 use crate::exit::usage;
 use crate::results::{self, LATEST};
@@ -153,11 +153,12 @@ impl CampaignStore {
                 .any(|hit| hit.group == failure_group)
     }
 
-    /// Returns the record of the failure that run `run_number` found, as opposed to the later
-    /// attempts to reproduce it.
-    pub(super) fn first_failure_record(&self, run_number: u64) -> Option<&RunRecord> {
-        let mut all = self.records.values().filter(|record| record.number == run_number);
-        all.find(|record| record.why.is_search_or_corpus() && record.group.is_some())
+    /// Returns the failures that the plan of run `run_number` has had so far.
+    pub(super) fn failures_of_plan(&self, run_number: u64) -> BTreeSet<&str> {
+        let is_of_plan = |it: &&RunRecord| {
+            it.number == run_number && (it.why.is_search_or_corpus() || it.why == RunPurpose::Again)
+        };
+        self.records.values().filter(is_of_plan).flat_map(RunRecord::failure_names).collect()
     }
 
     /// Names the failures of `record`, a run that is about to be recorded. It may also settle what
@@ -166,7 +167,7 @@ impl CampaignStore {
         &mut self,
         record: &mut RunRecord,
     ) -> BTreeMap<String, String> {
-        if record.symptoms.is_empty() {
+        if record.symptoms.is_empty() && record.why != RunPurpose::Experiment {
             return BTreeMap::new();
         }
         let renamed = name_failures(self.records.values_mut().chain([record]));
@@ -411,7 +412,7 @@ pub(super) fn write_atomically(path: &Path, text: &str) -> Result<()> {
 pub(super) mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::{CampaignStartInfo, RunPurpose};
+    use super::super::CampaignStartInfo;
     use super::*;
     use crate::results::coverage::RunCoverage;
 
@@ -444,6 +445,7 @@ pub(super) mod tests {
             group: (verdict == Verdict::Invalid).then(|| "raft: rule".into()),
             symptoms: Vec::new(),
             further_groups: Vec::new(),
+            other_violations: Vec::new(),
             message: "it is broken".into(),
             settings: String::new(),
             stopped_serving: false,
@@ -499,9 +501,9 @@ pub(super) mod tests {
         let mut store =
             CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         store.record_run(sample_record(3, Verdict::Vacuous)).unwrap();
-        assert!(store.first_failure_record(3).is_none());
+        assert!(store.failures_of_plan(3).is_empty());
         store.record_run(RunRecord { attempt: 1, ..sample_record(3, Verdict::Invalid) }).unwrap();
-        assert_eq!(store.first_failure_record(3).map(|first| first.attempt), Some(1));
+        assert_eq!(store.failures_of_plan(3), ["raft: rule"].into());
     }
 
     #[test]

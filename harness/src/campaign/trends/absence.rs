@@ -1,4 +1,4 @@
-//! Decides with a sequential test when a failure counts as gone.
+//! Decides with a sequential test when a failure that no corpus lists counts as gone.
 //!
 //! A bug that occurs in one run of a hundred can be absent for whole campaigns. Repeating a test at
 //! the 5 % level after every campaign would eventually declare almost every live bug gone. A single
@@ -77,12 +77,18 @@ pub(super) struct FailureEpisode {
     /// Number of campaigns since the failure last occurred. Only those that tested the same system
     /// with the same options count.
     pub(super) clean_campaigns: u32,
+    /// The count of the latest campaign whose corpus lists the failure. It overrides this test, so that
+    /// the two never disagree.
+    pub(super) corpus_to_go: Option<u32>,
 }
 
 impl FailureEpisode {
     /// Returns how many more random or simulated runs without the failure are needed to declare it
     /// gone, or `None` if no number suffices.
     pub(super) fn clean_runs_remaining(&self) -> Option<u32> {
+        if self.corpus_to_go.is_some() {
+            return self.corpus_to_go;
+        }
         let (number, restarts) = (f64::from(self.number), f64::from(self.restarts));
         // The terms 1/(n(n+1)) sum to 1. Half of the error probability goes to reproduction
         // attempts.

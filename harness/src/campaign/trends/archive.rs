@@ -45,6 +45,7 @@ pub(crate) struct CampaignArchive {
 struct TrendCacheOutput<'a> {
     /// The account of the latest campaign.
     account: Option<&'a JobAccount>,
+    version: &'a str,
     root: &'a Path,
     history: &'a FailureTrends,
     nights: Vec<CachedDigest<&'a CampaignDigest>>,
@@ -53,6 +54,8 @@ struct TrendCacheOutput<'a> {
 /// The part of `nights.json` that is read back.
 #[derive(Deserialize)]
 struct LoadedTrendCache {
+    /// The build that wrote it, since another may name failures differently.
+    version: String,
     /// The directory as the user typed it, which is part of the cached commands. The caches of
     /// earlier releases lack it, and are rebuilt.
     root: PathBuf,
@@ -77,7 +80,10 @@ impl CampaignArchive {
             return Ok(None);
         }
         let cached = read_cache(&root.join(CACHE_FILE))?;
-        let cached = cached.filter(|it| it.root == root).into_iter().flat_map(|it| it.nights);
+        let cached = cached
+            .filter(|it| it.root == root && it.version == crate::build::ID)
+            .into_iter()
+            .flat_map(|it| it.nights);
         let mut cached: BTreeMap<String, CachedDigest<CampaignDigest>> = cached
             .map(|cached| (cached.night.folder.clone() + &cached.night.seed.to_string(), cached))
             .collect();
@@ -154,6 +160,7 @@ impl CampaignArchive {
             &temp_path,
             FORMAT_FIELD,
             &TrendCacheOutput {
+                version: crate::build::ID,
                 account: self.campaigns.last().map(|it| &it.account),
                 root: &self.root,
                 history: trends,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use crate::campaign::JobAccount;
+use crate::campaign::fuzz::triage::TriageFile;
 use crate::campaign::fuzz::{
     BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
     RunPurpose, RunRecord, report, system_name, with_settings,
@@ -16,6 +17,7 @@ use crate::options::plan::is_cluster_file;
 use crate::report::formatting::plural;
 use crate::results::coverage;
 use crate::results::group::stable_group_id;
+use crate::results::identity::may_be_same_failure;
 use crate::results::symptom::{FaultNeed, Symptom};
 
 /// The summary of a campaign that trend analysis needs.
@@ -49,6 +51,10 @@ pub(crate) struct CampaignDigest {
     /// plain crash loses writes too. The campaign is no evidence that they are fixed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) masked: BTreeSet<String>,
+    /// For each failure of the corpus, the clean runs that it still needed to be considered fixed: after
+    /// the campaign, or before it if it recurred.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) clean_runs_to_go: Vec<(String, u32)>,
 }
 
 /// The runs of one system in a campaign.
@@ -148,6 +154,34 @@ impl CampaignDigest {
         options_without_program(&Vec::from_iter(with.split_whitespace())).or(Some(with.clone()))
     }
 
+    /// Returns the campaign's own count of the clean runs that would confirm a fix of the failure `id`,
+    /// if its corpus lists that.
+    pub(super) fn clean_runs_to_go_for(&self, id: &str) -> Option<u32> {
+        self.clean_runs_to_go
+            .iter()
+            .filter(|it| may_be_same_failure(&it.0, id))
+            .map(|it| it.1)
+            .max()
+    }
+
+    /// Joins the failures that `triage` declares to be the same.
+    pub(super) fn apply_triage(&mut self, triage: &TriageFile) {
+        for mut failure in std::mem::take(&mut self.found) {
+            failure.id = stable_group_id(triage.same_as(&failure.id).unwrap_or(&failure.id));
+            match self.found.iter_mut().find(|it| it.id == failure.id) {
+                Some(same) => same.absorb(&failure),
+                None => self.found.push(failure),
+            }
+        }
+        let all = self.clean_runs_to_go.clone();
+        for (name, to_go) in &mut self.clean_runs_to_go {
+            // The fix of one is the fix of all.
+            let same = all.iter().filter(|it| triage.joins(&it.0, name));
+            *to_go = same.fold(*to_go, |least, it| least.min(it.1));
+            *name = triage.same_as(name).unwrap_or(name).to_owned();
+        }
+    }
+
     /// Summarises the campaign that was read from `shard_dirs`. `root` is the archive root.
     pub(super) fn from_records(
         root: &Path,
@@ -173,7 +207,15 @@ impl CampaignDigest {
             found: Vec::new(),
             clean_again: BTreeMap::new(),
             masked: BTreeSet::new(),
+            clean_runs_to_go: Vec::new(),
         };
+        for known in lines.known.iter().flatten() {
+            let open =
+                result.not_seen.iter().find(|it| it.known.name == known.name).map(|it| it.to_go);
+            let fixed = result.fixed.contains(&known.name).then_some(0);
+            let to_go = open.or(fixed).unwrap_or(known.clean_runs_remaining());
+            digest.clean_runs_to_go.push((known.name.clone(), to_go));
+        }
         let names = SystemNames::from_records(lines);
         for record in lines.records.values() {
             digest.add_run(record, manifest, &names, lines);
@@ -245,7 +287,7 @@ impl CampaignDigest {
             }
             return;
         };
-        if !observed.needs.contains(&FaultNeed::Nothing) {
+        if observed.needs.first().is_some_and(|need| *need != FaultNeed::Nothing) {
             let likely = Symptom { needs: observed.needs[..1].to_vec(), ..observed.clone() };
             self.masked.insert(stable_group_id(&likely.append_to(Symptom::split_name(name).0)));
         }

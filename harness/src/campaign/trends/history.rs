@@ -9,6 +9,7 @@ use squall_checker::sorting::LightSort as _;
 use super::absence::FailureEpisode;
 use super::digest::{CampaignDigest, FailureExample, ObservedFailure, SystemRunCounts};
 use super::registry::FailureRegistry;
+use crate::campaign::fuzz::triage::TriageFile;
 use crate::results::coverage;
 use crate::results::identity::may_be_same_failure;
 use crate::statistics::wilson_interval;
@@ -97,6 +98,9 @@ pub(crate) struct FailureTrend {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) to_go: Option<u32>,
     pub(crate) example: FailureExample,
+    /// The note with which the triage file accepts the failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted: Option<String>,
     #[serde(skip)]
     life: FailureEpisode,
     /// The extra `squall run` options of each campaign that hit the failure.
@@ -151,6 +155,20 @@ impl FailureTrends {
         FailureTrends { failures }
     }
 
+    /// Computes the trends with the decisions of a `triage` file.
+    pub(crate) fn from_triaged(campaigns: &[CampaignDigest], triage: &TriageFile) -> FailureTrends {
+        let mut campaigns = campaigns.to_vec();
+        campaigns.iter_mut().for_each(|campaign| campaign.apply_triage(triage));
+        let mut trends = FailureTrends::from_campaigns(&campaigns);
+        let latest_s = campaigns.last().map_or(0, |latest| latest.at_s);
+        for failure in trends.failures.iter_mut().filter(|it| it.state != FailureStatus::Gone) {
+            let times_s = (failure.came_back_s(&campaigns), latest_s);
+            failure.accepted =
+                triage.acceptance(&failure.id, &|_| true, times_s).map(str::to_owned);
+        }
+        trends
+    }
+
     /// Returns the number of failures with this status.
     pub(crate) fn count(&self, state: FailureStatus) -> usize {
         self.failures.iter().filter(|failure| failure.state == state).count()
@@ -178,10 +196,16 @@ impl FailureTrend {
             campaigns_since: 0,
             to_go: None,
             example: FailureExample::default(),
+            accepted: None,
             life: FailureEpisode::default(),
             with: BTreeSet::new(),
             hashes: BTreeSet::new(),
         }
+    }
+
+    /// Returns when the failure last recurred after it had been considered fixed.
+    pub(crate) fn came_back_s(&self, campaigns: &[CampaignDigest]) -> Option<u64> {
+        Some(campaigns.get(*self.came_back.last()?)?.at_s)
     }
 
     /// Returns the name of the system in which the failure occurs.
@@ -196,7 +220,9 @@ impl FailureTrend {
         n_appearances: &mut u32,
     ) {
         let is_first = self.over_time.is_empty();
+        self.life.corpus_to_go = campaign.clean_runs_to_go_for(&self.id).or(self.life.corpus_to_go);
         let is_back = !is_first && self.life.is_presumed_fixed();
+        self.life.corpus_to_go = None;
         if is_first || is_back {
             *n_appearances += 1;
             self.life = FailureEpisode { number: *n_appearances, ..FailureEpisode::default() };
@@ -240,6 +266,7 @@ impl FailureTrend {
         campaign_index: usize,
         campaign: &CampaignDigest,
     ) {
+        self.life.corpus_to_go = campaign.clean_runs_to_go_for(&self.id).or(self.life.corpus_to_go);
         if self.life.is_presumed_fixed() {
             // A failure stays gone until it is hit again.
             return self.push_zero_rate_point(campaign_index, campaign);

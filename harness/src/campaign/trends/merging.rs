@@ -163,20 +163,28 @@ fn runs_with(symptom: Option<&str>) -> Vec<RunRecord> {
 #[test]
 fn merged_campaigns_retire_a_failure_and_the_page_says_once_when() {
     let root = scratch_dir();
-    let known = [known_race()];
-    let write = |day: u64, symptom| {
+    let write = |day: u64, symptom, clean| {
         let dir = root.path().join(format!("night-{day}"));
-        write_night(&dir, day, 2, &runs_with(symptom), Some(&known))
+        write_night(
+            &dir,
+            day,
+            2,
+            &runs_with(symptom),
+            Some(&[KnownFailure { clean, ..known_race() }]),
+        )
     };
-    write(1, Some(RACE));
-    assert!(write(2, None).reason.unwrap().contains("clean runs"));
+    write(1, Some(RACE), 0);
+    let to_go = write(2, None, 3).not_seen[0].to_go;
+    assert_eq!(trends(root.path()).failures[0].to_go, Some(to_go), "both count alike");
     let campaigns = CampaignArchive::load(root.path()).unwrap().unwrap().campaigns;
     let page = render_html(root.path(), &campaigns, &trends(root.path()));
     assert_eq!(page.matches("clean run").count(), 1, "{page}");
-    (3..6).for_each(|day| drop(write(day, None)));
+    assert_eq!(write(3, None, 3 + to_go).verdict, Verdict::Valid);
     let failures = trends(root.path()).failures;
     assert_eq!((failures.len(), failures[0].state), (1, FailureStatus::Gone));
     assert!(failures[0].last.releases.contains("store, build 1"));
+    assert!(write(4, Some(RACE), 3 + to_go).groups[0].came_back_s.is_some());
+    assert_eq!(trends(root.path()).failures[0].state, FailureStatus::BackAgain);
 }
 
 #[test]
@@ -211,9 +219,9 @@ fn a_failure_of_an_earlier_release_continues_with_a_symptom_and_hides_no_other()
     assert_eq!(news(1, &old), [None]);
     assert_eq!(news(2, &runs_with(Some(RACE))), [Some(true)], "it needs no power failure");
     assert_eq!(news(3, &runs_with(Some(LOST))), [Some(false)]);
-    assert_eq!(news(4, &runs_with(Some("lost write; needs a crash"))), [Some(true)]);
+    assert_eq!(news(4, &runs_with(Some("lost update; needs a crash"))), [Some(true)]);
     let failures = trends(root.path()).failures;
-    let lost = failures.iter().find(|it| it.id.ends_with("a disk fault]")).unwrap();
+    let lost = failures.iter().find(|it| it.id.ends_with("[lost write]")).unwrap();
     assert_eq!((failures.len(), lost.first.night, lost.last.night), (3, 0, 2));
 }
 

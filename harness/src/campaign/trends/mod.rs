@@ -31,6 +31,13 @@ pub(crate) use self::page::render_html;
 pub(crate) use self::prior_failures::PriorFailures;
 pub(crate) use self::text::render_text;
 
+/// Returns the failures of the campaigns in `root` that came back after a fix, with the time.
+pub(crate) fn find_returned_failures(root: &Path) -> Vec<(String, u64)> {
+    let Ok(Some(archive)) = CampaignArchive::load(root) else { return Vec::new() };
+    let failures = FailureTrends::from_campaigns(&archive.campaigns).failures.into_iter();
+    failures.filter_map(|it| Some((it.id.clone(), it.came_back_s(&archive.campaigns)?))).collect()
+}
+
 /// Renders the trend page for the campaigns in `root`, or returns `None` if there are none.
 ///
 /// # Errors

@@ -74,8 +74,9 @@ pub(crate) fn render_html(
 }
 
 fn render_heading(campaigns: &[CampaignDigest], history: &FailureTrends) -> Markup {
-    let n_new = history.count(FailureStatus::New) + history.count(FailureStatus::BackAgain);
-    let open = history.count(FailureStatus::Ongoing) + history.count(FailureStatus::Rare);
+    let is_new = |it: &&FailureTrend| it.state <= FailureStatus::BackAgain && it.accepted.is_none();
+    let n_new = history.failures.iter().filter(is_new).count();
+    let open = history.failures.len() - history.count(FailureStatus::Gone);
     let (token, word) = match (n_new, open) {
         (0, 0) if describe_doubt(campaigns).is_some() => ("unknown", "? UNKNOWN".to_owned()),
         (0, 0) => ("good", "✓ NO OPEN FAILURES".to_owned()),

@@ -69,7 +69,10 @@ impl FailureRegistry {
     }
 
     fn narrow_fitting_entry(&mut self, observed: &ObservedFailure, limit: usize) -> Option<usize> {
-        let needs = Symptom::split_name(&observed.id).1.map(|symptom| symptom.needs);
+        let needs = Symptom::split_name(&observed.id)
+            .1
+            .map(|symptom| symptom.needs)
+            .filter(|it| !it.is_empty());
         let fit = |(index, known): (usize, &RegisteredFailure)| {
             let faults = known.preceding_faults.as_ref().zip(needs.as_ref());
             let is_plausible =

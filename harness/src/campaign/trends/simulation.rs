@@ -80,6 +80,7 @@ fn generate_campaign(
         }
     }
     CampaignDigest {
+        clean_runs_to_go: Vec::new(),
         account: Default::default(),
         doubt: None,
         folder: number.to_string(),

@@ -148,6 +148,7 @@ impl CampaignSummaryFile {
             found: Vec::new(),
             clean_again: Default::default(),
             masked: Default::default(),
+            clean_runs_to_go: Vec::new(),
         };
         for system in self.systems {
             let name = system_name(&system.system, &system.release);

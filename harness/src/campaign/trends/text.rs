@@ -37,12 +37,17 @@ pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) 
 pub(super) fn headline(campaigns: &[CampaignDigest], trends: &FailureTrends) -> String {
     let states = FailureStatus::ALL.map(|state| (trends.count(state), state));
     let mut states = states.into_iter().filter(|(number, _)| *number > 0);
-    let first = states
-        .next()
-        .map(|(number, state)| plural(number as u64, &format!("{} failure", state.label())));
+    let first = states.next().map(|(number, state)| match state {
+        FailureStatus::BackAgain => format!("{} back again", plural(number as u64, "failure")),
+        _ => plural(number as u64, &format!("{} failure", state.label())),
+    });
     let rest = states.map(|(number, state)| format!("{number} {}", state.label()));
     let counts: Vec<String> = first.into_iter().chain(rest).collect();
     let counts = if counts.is_empty() { "no failures".to_owned() } else { counts.join(", ") };
+    let counts = match trends.failures.iter().filter(|it| it.accepted.is_some()).count() {
+        0 => counts,
+        n_accepted => format!("{counts}; {n_accepted} of them accepted"),
+    };
     let days = match (campaigns.first(), campaigns.last()) {
         (Some(first), Some(last)) if format_date(first.at_s) != format_date(last.at_s) => {
             format!(", {} to {}", format_date(first.at_s), format_date(last.at_s))
@@ -69,7 +74,8 @@ pub(super) fn describe_doubt(campaigns: &[CampaignDigest]) -> Option<String> {
 
 /// Describes when and how often a failure occurred, and how many clean runs would confirm a fix.
 pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
-    let mut facts = Vec::new();
+    let mut facts =
+        Vec::from_iter(failure.accepted.iter().map(|it| format!("accepted: {}", escape_text(it))));
     let (first, last) = (format_occurrence(&failure.first), format_occurrence(&failure.last));
     facts.push(match failure.first.night == failure.last.night {
         true => format!("seen on {first}"),

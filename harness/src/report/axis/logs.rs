@@ -1,6 +1,7 @@
 //! Reads the nodes' logs for the time-axis chart. Each line carries the time at which Squall read
 //! it. Raft role changes are extracted from the lines.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 
@@ -10,10 +11,13 @@ use crate::report::links::program_logs;
 use crate::results::RunDirectory;
 
 /// Maximum number of bytes read from one node's log.
-const BYTES_MAX: u64 = 4 << 20;
+const BYTES_MAX: u64 = 256 << 20;
 
-/// Maximum number of lines kept across all nodes, most severe first. More would bloat the page.
+/// Maximum number of lines kept across all nodes. More would bloat the page.
 const LINES_MAX: usize = 250;
+
+/// The run is divided into this many periods, which share the lines equally.
+const PERIODS: u64 = 80;
 
 /// Maximum length of a line, in characters.
 const CHARS_MAX: usize = 160;
@@ -52,21 +56,35 @@ pub(super) struct NodeLogs {
     pub(super) roles: Vec<LoggedRoleChange>,
     /// Whether some node runs named programs.
     pub(super) has_programs: bool,
+    period_ns: u64,
 }
 
 impl NodeLogs {
-    /// Reads the logs of `nodes`. A missing log counts as empty.
-    pub(super) fn read(run_dir: &RunDirectory, nodes: &[String]) -> NodeLogs {
-        let mut logs = NodeLogs::default();
+    /// Reads the logs of `nodes` in a run that ended at `end_ns`. A missing log counts as empty.
+    pub(super) fn read(run_dir: &RunDirectory, nodes: &[String], end_ns: u64) -> NodeLogs {
+        let mut logs = NodeLogs { period_ns: end_ns / PERIODS, ..NodeLogs::default() };
         for (node, name) in nodes.iter().enumerate() {
             logs.has_programs |= !program_logs(run_dir, name).is_empty();
             if let Ok(file) = File::open(run_dir.node(name).log()) {
                 logs.add_log(node, BufReader::new(file.take(BYTES_MAX)));
             }
         }
-        logs.lines.light_sort_by_key(|line| (std::cmp::Reverse(line.level), line.time_ns));
-        logs.lines.truncate(LINES_MAX);
+        logs.thin_out();
         logs
+    }
+
+    /// Keeps the most severe lines of each period, so that a noisy one cannot crowd out the others.
+    fn thin_out(&mut self) {
+        self.lines.light_sort_by_key(|line| (std::cmp::Reverse(line.level), line.time_ns));
+        let mut counts = BTreeMap::new();
+        let ranked = self.lines.drain(..).map(|line| {
+            let count = counts.entry(line.time_ns / self.period_ns.max(1)).or_insert(0);
+            *count += 1;
+            (*count, line)
+        });
+        let mut ranked: Vec<(usize, NodeLogLine)> = ranked.collect();
+        ranked.light_sort_by_key(|(rank, _)| *rank);
+        self.lines = ranked.into_iter().take(LINES_MAX).map(|(_, line)| line).collect();
     }
 
     fn add_log(&mut self, node: usize, log: impl BufRead) {
@@ -82,6 +100,9 @@ impl NodeLogs {
             }));
             let text = text.chars().take(CHARS_MAX).collect();
             self.lines.push(NodeLogLine { node, time_ns, level: guess_severity(&line), text });
+            if self.lines.len() > 100 * LINES_MAX {
+                self.thin_out();
+            }
         }
     }
 }
@@ -115,6 +136,15 @@ fn parse_role_change(text: &str) -> Option<(bool, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_noisy_start_leaves_room_for_the_rest_of_the_run() {
+        let log = "0.5 ERROR starting\n".repeat(30_000) + "79.5 promoted\n";
+        let mut logs = NodeLogs { period_ns: 1_000_000_000, ..NodeLogs::default() };
+        logs.add_log(0, log.as_bytes());
+        logs.thin_out();
+        assert!(logs.lines.len() == LINES_MAX && logs.lines.iter().any(|it| it.text == "promoted"));
+    }
 
     #[test]
     fn lines_are_parsed_with_their_time_level_and_role() {

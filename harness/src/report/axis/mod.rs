@@ -225,8 +225,10 @@ impl TimeAxis {
             .iter()
             .map(|violation| axis.build_violation_marker(violation, &order))
             .collect();
-        let logs =
-            sources.run_dir.map(|run_dir| NodeLogs::read(run_dir, &nodes)).unwrap_or_default();
+        let logs = sources
+            .run_dir
+            .map(|run_dir| NodeLogs::read(run_dir, &nodes, end_ns))
+            .unwrap_or_default();
         axis.add_label(17, "whole run", "ink-2");
         add_lanes(&mut axis, sources, &logs);
         Some(axis)

@@ -64,8 +64,7 @@ pub(super) fn accesses_of_witness<'a>(
     let is_plain = |operation: &Operation| !matches!(operation.f, OpFunction::Other(_));
     let is_register = witness.heart.is_none()
         || examination.model == ModelChoice::Kv && history.operations.iter().all(is_plain);
-    let all = on_key().map(|operation| register_access(history, operation));
-    is_register.then(|| RegisterAccesses::new(history, None, all.collect())).into_iter().collect()
+    is_register.then(|| RegisterAccesses::from_register(history, on_key())).into_iter().collect()
 }
 
 fn register_access<'a>(history: &History, operation: &'a Operation) -> RegisterAccess<'a> {
@@ -116,6 +115,14 @@ fn set_access<'a>(
 }
 
 impl<'a> RegisterAccesses<'a> {
+    pub(super) fn from_register(
+        history: &'a History,
+        operations: impl Iterator<Item = &'a Operation>,
+    ) -> RegisterAccesses<'a> {
+        let all = operations.map(|operation| register_access(history, operation));
+        RegisterAccesses::new(history, None, all.collect())
+    }
+
     fn new(
         history: &'a History,
         element: Option<ValueId>,
@@ -184,11 +191,16 @@ impl<'a> RegisterAccesses<'a> {
         if newer.saw == Some(old) && self.only_write_of(old).is_some() {
             return true;
         }
-        let writes = self.writes.get(&old).map_or(&[][..], Vec::as_slice);
+        self.settled_ns(read).is_some_and(|settled_ns| settled_ns <= newer.operation.invoked_ns)
+    }
+
+    /// Returns the time by which every write that can have given `read` its value had taken effect,
+    /// or `None` if there is no such write.
+    pub(super) fn settled_ns(&self, read: &RegisterAccess<'_>) -> Option<u64> {
+        let value = read.saw?;
+        let writes = self.writes.get(&value).map_or(&[][..], Vec::as_slice);
         let n_begun = writes.partition_point(|&(index, _)| !self.precedes(read, &self.all[index]));
-        match writes[..n_begun].last() {
-            Some(&(_, settled_ns)) => settled_ns <= newer.operation.invoked_ns,
-            None => old == ValueId::NULL,
-        }
+        let last = writes[..n_begun].last().map(|&(_, settled_ns)| settled_ns);
+        last.or((value == ValueId::NULL).then_some(0))
     }
 }

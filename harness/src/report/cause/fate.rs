@@ -5,14 +5,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use squall_checker::check::timeline::Timeline;
-use squall_checker::history::operation::{MISMATCH, Operation, Outcome};
+use squall_checker::history::operation::{Operation, Outcome};
 
 use super::accesses::{RegisterAccess, RegisterAccesses};
-use super::fault;
-
-/// How long after an overwrite a node must have served no client to count as not serving.
-const SILENCE_NS: u64 = 1_000_000_000;
+use super::misses::{MissOutcome, MissedWrite, MissedWrites};
 
 /// Maximum number of a witness's operations that are compared with each other.
 const CITED_MAX: usize = 1_000;
@@ -20,13 +16,11 @@ const CITED_MAX: usize = 1_000;
 /// What became of a write after a read had missed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteFate {
-    /// Every node served an older value, and none served the write again.
+    /// The write is lost, and every node served an older value.
     LostOnAllNodes,
-    /// As above, for the nodes that still served clients, such as a new leader.
-    LostOnServingNodes,
-    /// No node served the write again, but not every node was read.
+    /// The last reads of the object missed the write, but not every node was read.
     Lost,
-    /// The store still had the write, so the read was stale.
+    /// A later read returned the write, so the read was stale.
     Kept,
     Undecided,
 }
@@ -46,8 +40,8 @@ pub(super) struct FollowedWrite<'a> {
     pub(super) sighting: Option<&'a RegisterAccess<'a>>,
     /// The operations that found an older value after the last sighting.
     pub(super) misses: Vec<&'a RegisterAccess<'a>>,
-    /// The first write that may have replaced the value after the read.
-    pub(super) overwrite: Option<&'a RegisterAccess<'a>>,
+    /// Whether another write may have replaced the value during or after the read.
+    pub(super) is_overwritten: bool,
     pub(super) fate: WriteFate,
 }
 
@@ -55,7 +49,7 @@ pub(super) struct FollowedWrite<'a> {
 /// is of another kind, such as a read of a value that no client wrote.
 pub(super) fn find_missed_write<'a>(
     accesses: &'a RegisterAccesses<'a>,
-    timeline: &Timeline,
+    all: &MissedWrites<'_>,
     cited: &[&Operation],
 ) -> Option<FollowedWrite<'a>> {
     let cited = &cited[cited.len().saturating_sub(CITED_MAX)..];
@@ -72,17 +66,19 @@ pub(super) fn find_missed_write<'a>(
     let later = accesses.all.iter().filter(|it| !accesses.precedes(it, read));
     let mut served_again = later.filter_map(|it| accesses.only_write_of(it.saw?));
     let served_again = served_again.find(|write| read.saw.is_some() && is_missed(read, write));
-    let newer = served_again.unwrap_or(newer);
-    let write = match newer.wrote {
-        Some(_) => newer,
-        None => accesses.only_write_of(newer.saw?).or_else(|| {
-            let mut writes = cited.iter().copied().filter(|it| it.wrote == newer.saw);
-            writes.next().filter(|_| writes.next().is_none())
-        })?,
+    let follow = |newer: &'a RegisterAccess<'a>| {
+        let write = match newer.wrote {
+            Some(_) => newer,
+            None => accesses.only_write_of(newer.saw?).or_else(|| {
+                let mut writes = cited.iter().copied().filter(|it| it.wrote == newer.saw);
+                writes.next().filter(|_| writes.next().is_none())
+            })?,
+        };
+        let mut missed = FollowedWrite::follow(accesses, read, newer, write)?;
+        missed.fate = missed.decide_fate(all);
+        Some(missed)
     };
-    let mut missed = FollowedWrite::follow(accesses, read, newer, write)?;
-    missed.fate = missed.decide_fate(timeline);
-    Some(missed)
+    served_again.and_then(follow).filter(|it| it.fate == WriteFate::Kept).or_else(|| follow(newer))
 }
 
 impl<'a> FollowedWrite<'a> {
@@ -105,7 +101,7 @@ impl<'a> FollowedWrite<'a> {
                 && repeat.is_none_or(|repeat| accesses.precedes(it, repeat))
         };
         let sightings = || accesses.all.iter().filter(is_sighting);
-        let last = sightings().max_by_key(|it| accesses.over_ns(it));
+        let last = sightings().max_by_key(invoked_ns);
         let is_miss = |it: &&RegisterAccess<'_>| {
             accesses.precedes(newer, it)
                 && last.is_none_or(|last| accesses.precedes(last, it))
@@ -118,77 +114,50 @@ impl<'a> FollowedWrite<'a> {
                 && !accesses.precedes(it, read)
         };
         let elsewhere = sightings()
-            .find(|it| !accesses.precedes(it, read) && it.operation.node != read.operation.node);
+            .find(|it| accesses.precedes(read, it) && it.operation.node != read.operation.node);
         Some(FollowedWrite {
             accesses,
             write,
             read,
             sighting: elsewhere.or(last),
             misses: accesses.all.iter().filter(is_miss).collect(),
-            overwrite: accesses.all.iter().filter(is_other).find(is_overwrite),
+            is_overwritten: accesses.all.iter().filter(is_other).any(|it| is_overwrite(&it)),
             fate: WriteFate::Undecided,
         })
     }
 
-    fn decide_fate(&self, timeline: &Timeline) -> WriteFate {
+    fn decide_fate(&self, all: &MissedWrites<'_>) -> WriteFate {
         let (history, missing) = (self.accesses.history, self.nodes_without_write());
-        if !missing.is_empty() {
+        if all.lost().any(|lost| std::ptr::eq(lost.write, self.write.operation)) {
             let named = history.header.iter().flat_map(|header| &header.nodes).map(String::as_str);
-            if named.chain(history.nodes.iter()).all(|node| missing.contains(node)) {
-                return WriteFate::LostOnAllNodes;
-            }
-            if self.are_other_nodes_silent(&missing) {
-                return WriteFate::LostOnServingNodes;
-            }
+            let is_everywhere = named.chain(history.nodes.iter()).all(|it| missing.contains(it));
+            return match is_everywhere && !missing.is_empty() {
+                true => WriteFate::LostOnAllNodes,
+                false => WriteFate::Lost,
+            };
         }
-        // A fault on a node that had the write is a reason to doubt that the node still has it.
-        let was_hit = |access: &RegisterAccess<'_>| {
-            let span_ns = (access.operation.invoked_ns, self.accesses.over_ns(self.read));
-            self.node(access).is_some_and(|node| fault::began_on_node(timeline, node, span_ns))
-        };
-        let is_in_doubt = |access: &RegisterAccess<'_>| {
-            self.node(access).is_none_or(|node| missing.contains(node)) || was_hit(access)
-        };
-        if self
-            .sighting
-            .is_some_and(|it| !self.accesses.precedes(it, self.read) || !is_in_doubt(it))
-        {
-            return WriteFate::Kept;
-        }
-        // A successful compare-and-set of the older value discards the write for good.
-        let is_discarded = self.misses.iter().any(|it| it.wrote.is_some());
-        let is_widely_missed = match self.node(self.write) {
-            Some(_) => missing.len() > 1 || self.misses.len() > 1 && is_in_doubt(self.write),
-            None => self.misses.len() > 1,
-        };
-        if is_discarded || is_widely_missed && self.overwrite.is_none() {
-            WriteFate::Lost
-        } else {
-            WriteFate::Undecided
+        // A node that showed the write only before the read may have lost it since.
+        match self.sighting.is_some_and(|it| self.accesses.precedes(self.read, it)) {
+            true => WriteFate::Kept,
+            false => WriteFate::Undecided,
         }
     }
 
-    /// Returns whether the nodes outside `missing` served no client after the read, although
-    /// clients tried. The followers of a store in which only the leader serves behave like that.
-    fn are_other_nodes_silent(&self, missing: &BTreeSet<&str>) -> bool {
-        let history = self.accesses.history;
-        let last_ns = self.misses.iter().chain(&self.overwrite).map(|it| self.accesses.over_ns(it));
-        let until_ns = last_ns.max().filter(|_| self.overwrite.is_some()).unwrap_or(u64::MAX);
-        let period_ns = self.write.operation.invoked_ns..=until_ns.saturating_add(SILENCE_NS);
-        let since_ns = self.misses.iter().map(invoked_ns).min().unwrap_or_default();
-        let mut was_tried = false;
-        for operation in history.operations.iter().filter(|it| period_ns.contains(&it.invoked_ns)) {
-            if history.node(operation).is_none_or(|node| missing.contains(node)) {
-                continue;
-            }
-            let is_served =
-                operation.outcome == Outcome::Ok || history.error_kind(operation) == Some(MISMATCH);
-            if is_served && operation.returned_ns() >= Some(since_ns) {
-                return false;
-            }
-            was_tried |= !is_served;
-        }
-        was_tried
+    /// Returns the miss, if a read of a register missed an acknowledged write that is not lost.
+    pub(super) fn as_stale_read(&self) -> Option<MissedWrite<'a>> {
+        let (write, read) = (self.write.operation, self.read.operation);
+        let outcome = match self.fate {
+            WriteFate::Kept => MissOutcome::Kept,
+            WriteFate::Undecided => MissOutcome::Undecided,
+            WriteFate::Lost | WriteFate::LostOnAllNodes => return None,
+        };
+        let is_plain = self.accesses.element.is_none() && self.read.saw.is_some();
+        (is_plain && write.outcome == Outcome::Ok).then_some(MissedWrite {
+            write,
+            intact_ns: write.invoked_ns,
+            read,
+            outcome,
+        })
     }
 
     /// Returns the nodes that served an older value after the write was last seen.

@@ -1,127 +1,346 @@
-//! Chooses the fault to name as the one before a violation. Faults often overlap, so a fault on one
-//! of the violation's nodes is preferred to a later fault elsewhere.
+//! Weighs each fault as the cause of a violation, by its times, its nodes and its kind.
+//!
+//! A fault can destroy what was written before it, spoil what happens while it lasts, or leave a
+//! node in a bad state when it ends. Each of these predicts that the damage begins or ends at one of
+//! the fault's edges. The weights were fitted to runs with a known cause (docs/detection.md).
 
-use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Serialize;
 use serde_json::Value;
+use squall_checker::check::evidence::leader_claims;
+use squall_checker::check::roles::RecordedRole;
 use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::escape::printable;
 use squall_checker::history::History;
 use squall_checker::history::event::EventProcess;
+use squall_checker::history::operation::Outcome;
 use squall_checker::seconds::seconds;
 
+use super::takeovers::{LeaderTakeover, find_takeovers};
 use crate::report::stats_text::describe_fault_target;
+use crate::results::symptom::FaultNeed;
 
-/// How long after its heal a fault on one of the violation's nodes is still preferred.
-const RECENT_NS: u64 = 2_000_000_000;
+/// A fault is singled out if it weighs this many times as much as any other.
+const MARGIN: f64 = 1.7;
 
-/// Maximum number of overlapping faults that are named besides the chosen one.
-const OTHERS_MAX: usize = 2;
+/// The least weight of a fault that is singled out.
+const WEIGHT_MIN: f64 = 0.45;
+
+/// How long a store may take to react to the start or the end of a fault.
+const LAG_NS: u64 = 300_000_000;
+
+/// How long a node may take to serve clients again after a heal.
+const RECOVERY_NS: u64 = 800_000_000;
+
+/// How long after a fault a leader change still counts as its consequence.
+const TAKEOVER_NS: u64 = 1_000_000_000;
+
+/// A fault that ended this long before the first write involved is not singled out.
+const LINGER_NS: u64 = 1_500_000_000;
+
+const CANDIDATES_MAX: usize = 4;
 
 /// Maximum length of a fault's kind or target, in characters.
-const NAME_CHARS_MAX: usize = 40;
+const NAME_CHARS_MAX: usize = 200;
 
-/// Where and when a violation happened.
+/// Faults that only degrade a node or link, and that often last for much of a run.
+const BACKGROUND_KINDS: [&str; 11] = [
+    "delay",
+    "loss",
+    "duplicate",
+    "reorder",
+    "corrupt",
+    "rate",
+    "slow-receiver",
+    "region-slow",
+    "slow-disk",
+    "disk-rate",
+    "cpu",
+];
+
+/// Where and when a violation, or a series of them, happened.
+#[derive(Debug, Clone)]
 pub(super) struct ViolationSite<'a> {
-    /// The nodes involved, the most suspect first.
-    pub(super) nodes: Vec<&'a str>,
-    /// The times of the first operation involved and of the result that revealed the violation.
-    pub(super) span_ns: (u64, u64),
-    /// The line of that result in the history file.
-    pub(super) line: Option<u64>,
+    /// The nodes that acknowledged the lost writes, or that gave the wrong results.
+    pub(super) nodes: BTreeSet<&'a str>,
+    /// The nodes of the other operations.
+    pub(super) other_nodes: BTreeSet<&'a str>,
+    /// When the first write involved returned.
+    pub(super) written_ns: u64,
+    /// When the first and the last affected operation returned: a write that vanished, or an
+    /// operation with a wrong result.
+    pub(super) affected_ns: (u64, u64),
+    pub(super) n_affected: usize,
+    /// The last invocation that still found one of the writes, or else that of the last write.
+    pub(super) intact_ns: u64,
+    /// When a result first revealed the damage.
+    pub(super) found_ns: u64,
+    pub(super) is_loss: bool,
+    /// Whether lost writes had been read, and none was missed until the last had been acknowledged.
+    pub(super) is_sudden: bool,
+    /// Whether the damage is on so many nodes that it points to none of them.
+    pub(super) is_spread: bool,
 }
 
 impl ViolationSite<'_> {
-    /// Names the fault before the violation, or says that there was none. Returns `None` if the
-    /// history may not record its faults.
-    pub(super) fn describe_preceding_fault(
-        &self,
-        history: &History,
-        timeline: &Timeline,
-    ) -> Option<String> {
+    /// Returns how close `time_ns` is to the period `edge_ns`, in 1/s. The fewer operations were
+    /// affected, the less precisely they show when the damage began and ended.
+    fn closeness(&self, (from_ns, to_ns): (u64, u64), time_ns: u64) -> f64 {
+        let tolerance_s = 0.1 + 0.8 / self.n_affected.max(1) as f64;
+        let distance_ns = from_ns.saturating_sub(time_ns).max(time_ns.saturating_sub(to_ns));
+        // The longer a period is, the less it means that a time falls into it.
+        let distance_ns =
+            distance_ns.saturating_add((to_ns - from_ns.min(to_ns)).min(RECOVERY_NS) / 10);
+        1.0 / (distance_ns as f64 / 1e9 + tolerance_s)
+    }
+}
+
+/// A fault that may have caused a violation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(in crate::report) struct SuspectFault {
+    /// The fault's number in the plan.
+    pub(in crate::report) id: u64,
+    pub(super) kind: String,
+    target: String,
+    from_ns: u64,
+    /// When the heal was requested. As everywhere in a report, the fault is active until then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) to_ns: Option<u64>,
+}
+
+/// The faults that may have caused a violation, and the leader change that belongs to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(in crate::report) struct FaultAttribution {
+    /// The fault that the evidence singles out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::report) likely_fault: Option<SuspectFault>,
+    /// Otherwise the faults that fit, best first. Empty if the violation began before any fault.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::report) candidate_faults: Vec<SuspectFault>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_change: Option<LeaderTakeover>,
+}
+
+/// The faults and leader changes of a run.
+pub(super) struct RunFaults<'a> {
+    pub(super) faults: Vec<&'a InjectionRecord>,
+    pub(super) takeovers: Vec<LeaderTakeover>,
+    /// The nodes that answered clients, or are their peers. Any other node may be behind all of them.
+    serving: BTreeSet<&'a str>,
+    /// For each node, when it gave its answers.
+    answers_ns: BTreeMap<&'a str, Vec<u64>>,
+    /// Whether the history says which faults there were.
+    pub(super) are_recorded: bool,
+}
+
+impl<'a> RunFaults<'a> {
+    pub(super) fn new(history: &'a History, timeline: &'a Timeline) -> RunFaults<'a> {
+        let faults = timeline.injected().filter(|it| it.was_applied() && it.kind != "heal-all");
         let is_run = history.header.as_ref().is_some_and(|header| header.has_nodes_or_faults());
-        if !is_run && timeline.injections.is_empty() {
-            return self.describe_foreign_nemesis_event(history);
-        }
-        let to_ns = self.span_ns.1;
-        let begun = faults(timeline).filter(|it| it.began_ns().is_some_and(|ns| ns <= to_ns));
-        let mut begun: Vec<&InjectionRecord> = begun.collect();
-        begun.sort_by_key(|fault| Reverse(self.relevance(fault)));
-        let Some((chosen, others)) = begun.split_first() else {
-            return Some("no fault had been injected yet".into());
-        };
-        // As everywhere in a report, a fault is active until its heal is requested.
-        let when = match chosen.heal_asked_ns.or(chosen.healed_ns).filter(|end_ns| *end_ns < to_ns)
+        let are_recorded = is_run || !timeline.injections.is_empty();
+        let mut answers_ns: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        for operation in
+            history.operations.iter().filter(|it| are_recorded && it.outcome == Outcome::Ok)
         {
-            _ if start_ns(chosen) > to_ns => "which was being injected".to_owned(),
-            Some(end_ns) => format!("from {} to {}", seconds(start_ns(chosen)), seconds(end_ns)),
-            None => format!("active since {}", seconds(start_ns(chosen))),
+            if let Some(node) = history.node(operation) {
+                answers_ns.entry(node).or_default().extend(operation.returned_ns());
+            }
+        }
+        answers_ns.values_mut().for_each(|times_ns| times_ns.sort_unstable());
+        let mut serving: BTreeSet<&str> = answers_ns.keys().copied().collect();
+        let claims = leader_claims(history);
+        let roles =
+            history.header.iter().flat_map(RecordedRole::from_header).filter(|it| it.clients);
+        let roles: Vec<RecordedRole> = roles.collect();
+        let is_peer = |node: &&str| roles.is_empty() || roles.iter().any(|it| it.contains(node));
+        serving.extend(claims.iter().map(|it| it.1.node).filter(is_peer));
+        RunFaults {
+            faults: faults.collect(),
+            takeovers: find_takeovers(history),
+            serving,
+            answers_ns,
+            are_recorded,
+        }
+    }
+
+    pub(super) fn begun_by(&self, time_ns: u64) -> impl Iterator<Item = &'a InjectionRecord> {
+        self.faults.iter().copied().filter(move |fault| start_ns(fault).0 <= time_ns)
+    }
+
+    /// Names the fault behind one violation. If it may be a loss or a stale read, it has two `sites`.
+    pub(super) fn attribute(&self, sites: &[ViolationSite<'_>]) -> FaultAttribution {
+        let Some(site) = sites.first() else { return FaultAttribution::default() };
+        let weigh = |fault| sites.iter().map(|site| self.weigh(fault, site)).sum();
+        let weighed = self.begun_by(site.found_ns).map(|it| (weigh(it), it));
+        let mut weighed: Vec<(f64, &InjectionRecord)> = weighed.collect();
+        weighed.sort_by(|one, other| other.0.total_cmp(&one.0));
+        let Some(&(best, first)) = weighed.first() else { return FaultAttribution::default() };
+        let n_close = weighed.iter().filter(|(weight, _)| weight * MARGIN > best).count();
+        let is_recent = site.written_ns <= self.recovery_ns(first).1.saturating_add(LINGER_NS)
+            || self.takeovers.iter().any(|it| has_deposed(first, it));
+        let is_clear = n_close == 1 && best >= WEIGHT_MIN && is_recent;
+        // A list must not omit the cause, so it also has the faults that fit less well.
+        let listed =
+            weighed.iter().filter(|(weight, _)| !is_clear && weight * MARGIN * MARGIN > best);
+        FaultAttribution {
+            likely_fault: is_clear.then(|| SuspectFault::new(first)),
+            candidate_faults: listed
+                .take(CANDIDATES_MAX)
+                .map(|it| SuspectFault::new(it.1))
+                .collect(),
+            leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
+        }
+    }
+
+    /// Returns the first leader change during the violation that involves its nodes or its fault.
+    fn find_leader_change(
+        &self,
+        site: &ViolationSite<'_>,
+        cause: Option<&InjectionRecord>,
+    ) -> Option<&LeaderTakeover> {
+        let since_ns = site.written_ns.min(cause.map_or(u64::MAX, |it| start_ns(it).0));
+        let period_ns =
+            since_ns.saturating_sub(TAKEOVER_NS / 10)..site.found_ns.saturating_add(TAKEOVER_NS);
+        let during = || {
+            let all = self.takeovers.iter();
+            all.filter(|it| period_ns.contains(&it.time_ns) || period_ns.contains(&it.vacant_ns))
         };
-        let others = others.iter().filter(|it| self.overlaps(it)).take(OTHERS_MAX);
-        let others: Vec<String> = others.map(|fault| name(fault)).collect();
-        let also = if others.is_empty() { "" } else { "; also " };
-        Some(format!("fault before it: {}, {when}{also}{}", name(chosen), others.join(", ")))
+        let is_of_site = |it: &&LeaderTakeover| {
+            site.nodes.contains(&*it.from) || !site.is_loss && site.nodes.contains(&*it.to)
+        };
+        let caused = during().find(|it| cause.is_some_and(|cause| has_deposed(cause, it)));
+        caused.or_else(|| during().find(is_of_site))
     }
 
-    /// Returns a key that is highest for the fault that most likely led to the violation.
-    fn relevance(&self, fault: &InjectionRecord) -> impl Ord + use<> {
-        let is_recent = end_ns(fault).saturating_add(RECENT_NS) >= self.span_ns.0;
-        let node = self.nodes.iter().position(|node| is_recent && is_on_node(fault, node));
-        let is_applied = start_ns(fault) <= self.span_ns.1;
-        let time_ns = if self.overlaps(fault) { start_ns(fault) } else { end_ns(fault) };
-        (node.is_some(), is_applied, self.overlaps(fault), node.map(Reverse), time_ns)
+    /// Returns the period from the heal of a fault to the first answer of its target.
+    fn recovery_ns(&self, fault: &InjectionRecord) -> (u64, u64) {
+        let (asked_ns, healed_ns) = end_ns(fault);
+        let answers_ns = targets(fault).into_iter().filter_map(|node| {
+            let all = self.answers_ns.get(node)?;
+            all.get(all.partition_point(|ns| *ns < asked_ns)).copied()
+        });
+        let first_ns = answers_ns.min().unwrap_or(healed_ns);
+        (asked_ns, first_ns.clamp(healed_ns, healed_ns.saturating_add(RECOVERY_NS)))
     }
 
-    fn overlaps(&self, fault: &InjectionRecord) -> bool {
-        start_ns(fault) <= self.span_ns.1 && end_ns(fault) >= self.span_ns.0
+    fn weigh(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> f64 {
+        let (start, end) = (start_ns(fault), self.recovery_ns(fault));
+        let (first_ns, last_ns) = site.affected_ns;
+        let is_before = |one_ns: u64, other_ns: u64| one_ns <= other_ns.saturating_add(50_000_000);
+        let near_if =
+            |holds: bool, edge, time_ns| if holds { site.closeness(edge, time_ns) } else { 0.0 };
+        // A failover does not explain the loss of what the new leader acknowledged afterwards.
+        let is_over = |it: &LeaderTakeover| {
+            site.is_loss && it.time_ns < site.written_ns && !site.nodes.contains(&*it.from)
+        };
+        let has_failover = self.takeovers.iter().any(|it| has_deposed(fault, it) && !is_over(it));
+        let family = FaultNeed::candidates_for(&fault.kind)[0];
+        // A former leader may show its writes for a while after their fate is sealed.
+        let intact_ns = if has_failover { last_ns } else { site.intact_ns };
+        let stops = matches!(family, FaultNeed::Crash | FaultNeed::Disk | FaultNeed::Pause);
+        let lag_ns = if stops { LAG_NS / 6 } else { LAG_NS };
+        let destroys = near_if(intact_ns <= start.1.saturating_add(lag_ns), start, intact_ns)
+            .max(0.6 * near_if(end.0 <= site.found_ns && start.0 <= intact_ns, end, intact_ns));
+        let onset =
+            site.closeness(start, first_ns).max(0.5 * site.closeness(start, site.written_ns));
+        let is_throughout = is_before(start.0, first_ns) && last_ns <= end.1.saturating_add(LAG_NS);
+        let spoils = match start.0 <= last_ns && end.0 >= site.written_ns {
+            true if is_throughout => onset + 0.3 * site.closeness(end, last_ns) + 1.0,
+            true => 0.3 * (onset + 1.0),
+            false => 0.0,
+        };
+        // What a fault leaves behind shows at once, or not at all.
+        let after = |time_ns: u64| {
+            let delay_s = time_ns.saturating_sub(end.1) as f64 / 1e9;
+            near_if(is_before(end.0, time_ns), end, time_ns) / (1.0 + delay_s)
+        };
+        let lingers = 1.5 * after(first_ns).max(0.7 * after(site.written_ns));
+        let is_background = BACKGROUND_KINDS.contains(&&*fault.kind);
+        // How likely each kind is to destroy, to spoil and to linger. A stopped node spoils nothing.
+        let likelihoods = match family {
+            // One that is aimed at the leader may have deposed it.
+            _ if is_background && has_failover && targets(fault).len() == 1 => [0.3, 0.3, 0.3],
+            _ if is_background => [0.01, 0.03, 0.01],
+            _ if has_failover => [2.0, 2.0, 2.0],
+            FaultNeed::Clock => [0.03, 0.1, 0.03],
+            FaultNeed::Network => [0.65, 1.0, 0.7],
+            FaultNeed::Pause => [0.75, 0.2, 1.0],
+            FaultNeed::Crash | FaultNeed::Disk => [1.0, 0.2, 1.0],
+            _ => [0.75, 1.0, 0.5],
+        };
+        // Writes that were read and then vanished together were destroyed, unless a lone node kept them.
+        let gradual = if site.is_sudden && site.is_spread { 0.08 } else { 1.0 };
+        let fits = [if site.is_loss { destroys } else { 0.0 }, gradual * spoils, gradual * lingers];
+        let timing: f64 =
+            fits.iter().zip(likelihoods).map(|(fit, likelihood)| fit * likelihood).sum();
+        // A fault that fits no pattern is still more suspect the closer it is.
+        let rest = 0.05 * likelihoods[2] * site.closeness((start.0, end.1), last_ns);
+        let was_replaced = |it: &LeaderTakeover| {
+            site.is_loss
+                && site.nodes.contains(&*it.from)
+                && (last_ns..start.0).contains(&it.time_ns)
+        };
+        let lateness = if self.takeovers.iter().any(was_replaced) { 0.1 } else { 1.0 };
+        let nodes = self.weigh_nodes(fault, site).max(if has_failover { 0.4 } else { 0.0 });
+        (timing + rest) * nodes * lateness
     }
 
-    /// Quotes the last nemesis event in another tool's history, whose meaning Squall does not know.
-    fn describe_foreign_nemesis_event(&self, history: &History) -> Option<String> {
-        let line = self.line?;
-        let mark = history.marks.iter().rev().find(|mark| {
-            let is_nemesis =
-                matches!(&mark.event.process, EventProcess::Named(it) if it == "nemesis");
-            is_nemesis && mark.line < line
-        })?;
-        let f = printable(&mark.event.f, NAME_CHARS_MAX);
-        Some(format!("last nemesis event before it: {f}, on line {}", mark.line))
+    fn weigh_nodes(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> f64 {
+        let targets = targets(fault);
+        let is_on = |nodes: &BTreeSet<&str>| targets.iter().any(|node| nodes.contains(node));
+        match is_on(&site.nodes) {
+            true => 1.0,
+            false if site.is_spread => 0.9,
+            false if targets.is_empty() || !is_on(&self.serving) => {
+                if self.answers_ns.len() > 1 {
+                    0.35
+                } else {
+                    1.0
+                }
+            }
+            false if is_on(&site.other_nodes) || site.n_affected == 1 && site.is_loss => 0.25,
+            false => 0.1,
+        }
     }
 }
 
-/// Returns whether a fault on `node` began between the two times.
-pub(super) fn began_on_node(timeline: &Timeline, node: &str, (from_ns, to_ns): (u64, u64)) -> bool {
-    faults(timeline).any(|fault| {
-        let has_begun = fault.began_ns().is_some_and(|began_ns| began_ns <= to_ns);
-        has_begun && start_ns(fault) >= from_ns && is_on_node(fault, node)
-    })
+/// Returns whether the fault hit a leader that was replaced before the fault was long over.
+fn has_deposed(fault: &InjectionRecord, takeover: &LeaderTakeover) -> bool {
+    let period_ns = start_ns(fault).0..end_ns(fault).1.saturating_add(TAKEOVER_NS);
+    period_ns.contains(&takeover.time_ns)
+        && start_ns(fault).0 <= takeover.vacant_ns
+        && is_on_node(fault, &takeover.from)
 }
 
-pub(super) fn faults(timeline: &Timeline) -> impl Iterator<Item = &InjectionRecord> {
-    timeline.injected().filter(|fault| fault.was_applied() && fault.kind != "heal-all")
+/// Returns the period within which the fault began.
+pub(super) fn start_ns(fault: &InjectionRecord) -> (u64, u64) {
+    let applied_ns = fault.applied_ns.or(fault.asked_ns).unwrap_or_default();
+    (fault.asked_ns.unwrap_or(applied_ns), applied_ns)
 }
 
-fn start_ns(fault: &InjectionRecord) -> u64 {
-    fault.applied_ns.or(fault.asked_ns).unwrap_or_default()
+/// Returns the period within which the fault ended.
+pub(super) fn end_ns(fault: &InjectionRecord) -> (u64, u64) {
+    let healed_ns = fault.healed_ns.unwrap_or(u64::MAX);
+    (fault.heal_asked_ns.unwrap_or(healed_ns), healed_ns)
 }
 
-pub(super) fn end_ns(fault: &InjectionRecord) -> u64 {
-    fault.healed_ns.unwrap_or(u64::MAX)
+fn resolved(fault: &InjectionRecord) -> &Value {
+    fault.resolved.as_ref().map_or(&Value::Null, |it| it.get("resolved").unwrap_or(it))
 }
 
-/// Names a fault with its target, such as `kill (n1)`.
-fn name(fault: &InjectionRecord) -> String {
-    let kind = printable(&fault.kind, NAME_CHARS_MAX);
-    let target = describe_fault_target(&fault.kind, fault.asked.as_ref(), fault.resolved.as_ref());
-    if target == "?" { kind } else { format!("{kind} ({})", printable(&target, NAME_CHARS_MAX)) }
+/// Returns the nodes at which the fault was aimed. A partition without targets has none.
+fn targets(fault: &InjectionRecord) -> Vec<&str> {
+    let resolved = resolved(fault);
+    let lists = [&resolved["nodes"], &resolved["state"]["down"], &resolved["state"]["paused"]];
+    let names = lists.into_iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
+    names.chain(resolved["node"].as_str()).collect()
 }
 
 /// Returns whether `node` is a target of the fault or, if it has no targets, is affected by it.
 fn is_on_node(fault: &InjectionRecord, node: &str) -> bool {
-    let Some(receipt) = &fault.resolved else { return false };
-    let resolved = receipt.get("resolved").unwrap_or(receipt);
-    let has_targets = resolved["nodes"].as_array().is_some_and(|nodes| !nodes.is_empty());
-    mentions(if has_targets { &resolved["nodes"] } else { resolved }, node)
+    let targets = targets(fault);
+    targets.contains(&node) || targets.is_empty() && mentions(resolved(fault), node)
 }
 
 fn mentions(value: &Value, node: &str) -> bool {
@@ -131,4 +350,73 @@ fn mentions(value: &Value, node: &str) -> bool {
         Value::Object(fields) => fields.iter().any(|(key, it)| key == node || mentions(it, node)),
         _ => false,
     }
+}
+
+impl SuspectFault {
+    fn new(fault: &InjectionRecord) -> SuspectFault {
+        SuspectFault {
+            id: fault.id,
+            kind: fault.kind.clone(),
+            target: describe_fault_target(
+                &fault.kind,
+                fault.asked.as_ref(),
+                fault.resolved.as_ref(),
+            ),
+            from_ns: start_ns(fault).1,
+            to_ns: fault.heal_asked_ns.or(fault.healed_ns),
+        }
+    }
+
+    /// Names the fault with its target and time, such as `kill (n1) from 1.700 s to 2.000 s`.
+    fn describe(&self) -> String {
+        let target = match self.target.as_str() {
+            "?" => String::new(),
+            target => format!(" ({})", printable(target, NAME_CHARS_MAX)),
+        };
+        let until = self.to_ns.map(|to_ns| format!(" to {}", seconds(to_ns))).unwrap_or_default();
+        let kind = printable(&self.kind, NAME_CHARS_MAX);
+        format!("{kind}{target} from {}{until}", seconds(self.from_ns))
+    }
+}
+
+impl FaultAttribution {
+    pub(super) fn has_later_failover_than(&self, earlier: &FaultAttribution) -> bool {
+        let both = self.leader_change.as_ref().zip(earlier.leader_change.as_ref());
+        both.is_some_and(|(own, other)| own.time_ns > other.time_ns)
+    }
+
+    pub(super) fn has_same_suspects(&self, later: &FaultAttribution) -> bool {
+        let ids = |it: &FaultAttribution| BTreeSet::from_iter(it.suspects().map(|fault| fault.id));
+        ids(self) == ids(later) && !later.has_later_failover_than(self)
+    }
+
+    /// Returns the faults that are named, best first.
+    pub(in crate::report) fn suspects(&self) -> impl Iterator<Item = &SuspectFault> {
+        self.likely_fault.iter().chain(&self.candidate_faults)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let faults: Vec<String> = self.suspects().map(SuspectFault::describe).collect();
+        let text = match (&self.likely_fault, faults.join(", ")) {
+            (Some(_), fault) => format!("likely cause: {fault}"),
+            (None, none) if none.is_empty() => "it began before any fault".to_owned(),
+            (None, fault) if faults.len() == 1 => {
+                format!("no fault fits well; the only candidate: {fault}")
+            }
+            (None, faults) => format!("the evidence singles out no fault; candidates: {faults}"),
+        };
+        let change = self.leader_change.as_ref().map(|it| format!("; {}", it.describe()));
+        text + &change.unwrap_or_default()
+    }
+}
+
+/// Quotes the last nemesis event before `line` in another tool's history, whose meaning Squall does
+/// not know.
+pub(super) fn describe_foreign_nemesis_event(history: &History, line: u64) -> Option<String> {
+    let mark = history.marks.iter().rev().find(|mark| {
+        let is_nemesis = matches!(&mark.event.process, EventProcess::Named(it) if it == "nemesis");
+        is_nemesis && mark.line < line
+    })?;
+    let f = printable(&mark.event.f, NAME_CHARS_MAX);
+    Some(format!("last nemesis event before it: {f}, on line {}", mark.line))
 }

@@ -29,6 +29,18 @@ fn history(workload: &str, rows: &str) -> History {
             continue;
         }
         let value: Value = serde_json::from_str(words[2]).expect("the value is JSON");
+        let event = match words[1] {
+            "leads" => Some(("leader-claim", json!({"node": words[0], "leads": value}))),
+            "listing" => Some(("listing", json!({"reads": value}))),
+            _ => None,
+        };
+        if let Some((f, value)) = event {
+            text += &format!(
+                "\n{}",
+                json!({"time": time, "type": "info", "process": "harness", "f": f, "value": value})
+            );
+            continue;
+        }
         for (time, kind) in [(time, "invoke"), (time + 1_000_000, *words.get(3).unwrap_or(&"ok"))] {
             let mut line = json!({
                 "time": time, "type": kind, "process": index, "f": words[1], "key": "k",
@@ -59,20 +71,21 @@ fn after_two_writes(rows: &str) -> String {
 fn a_write_that_every_node_misses_is_lost_on_all_nodes() {
     let expected = "the write of 2 that n1 acknowledged is lost on all nodes: n2 served the older \
                     value, and no node showed it again (read afterwards: n1, n2, n3)";
-    assert_eq!(after_two_writes("n2 read 1; n3 read 1; n1 read 1; n1 write 3"), expected);
+    assert_eq!(after_two_writes("n2 read 1; n3 read 1; n1 read 1"), expected);
+    let overwritten = after_two_writes("n2 read 1; n3 read 1; n1 read 1; n1 write 3");
+    assert!(overwritten.ends_with("too soon to tell whether it was lost"), "{overwritten}");
     // The old leader still served the write for a while.
-    assert_eq!(after_two_writes("n2 read 1; n1 read 2; n2 read 1; n3 read 1; n1 read 1"), expected);
+    assert_eq!(
+        after_two_writes("n2 read 1; n1 read 2; n2 read 1; n3 read 1; n1 read 1"),
+        expected.replace("no node showed it again", "the last reads all missed it")
+    );
 }
 
 #[test]
 fn a_loss_is_claimed_only_for_the_nodes_that_were_read() {
-    let leader = after_two_writes("+kill n1; n2 read 1; n3 read null fail; n2 write 3");
-    assert!(leader.contains("is lost on every node that still served clients"), "{leader}");
-    assert!(leader.ends_with("(read afterwards: only n2)"), "{leader}");
-    for rows in ["n2 read 1; n3 read 1", "n2 cas [1,3]; n3 read 3"] {
-        let some = after_two_writes(rows);
-        assert!(some.contains("n1 acknowledged is lost: n2 served"), "{rows}: {some}");
-    }
+    let some = after_two_writes("n2 read 1; n3 read 1");
+    assert!(some.contains("n1 acknowledged is lost: n2 served"), "{some}");
+    assert!(some.ends_with("(read afterwards: only n2, n3)"), "{some}");
 }
 
 #[test]
@@ -80,21 +93,23 @@ fn a_value_is_stale_if_a_node_still_serves_the_newer_one() {
     let later = "n2 served a stale value: n3 later showed the write of 2 that n1 acknowledged";
     assert_eq!(after_two_writes("n2 read 1; n1 read 1; n3 read 1; n3 read 2"), later);
     assert_eq!(after_two_writes("n2 cas [2,3] fail; n3 read 2"), later);
-    let before = after_two_writes("+partition n2; n3 read 2; n2 read 1; n2 read 1");
-    assert!(before.starts_with("n2 served a stale value: n3 had already shown"), "{before}");
     let newest = after_two_writes("n1 write 3; n2 read 1; n3 read 3");
     assert!(newest.contains("stale value: n3 later showed the write of 3"), "{newest}");
 }
 
 #[test]
 fn nothing_is_claimed_if_the_history_cannot_tell() {
-    for rows in ["n2 read 1; n1 write 3; n1 read 3; n2 read 3; n3 read 3", "n2 read 1; n2 read 1"] {
+    for rows in [
+        "n2 read 1; n1 write 3; n1 read 3; n2 read 3; n3 read 3",
+        "n2 read 1; n2 read 1",
+        "n3 read 2; n2 read 1; n2 read 1",
+    ] {
         let text = after_two_writes(rows);
         assert!(
             text.starts_with("n2 served the older value after the write of 2 that n1"),
             "{text}"
         );
-        assert!(!text.contains("lost") && !text.contains("stale"), "{text}");
+        assert!(!text.contains("is lost") && !text.contains("stale"), "{text}");
     }
     assert_eq!(cause("register", "? write 1; ? write 2; ? read 1").0, "");
     assert_eq!(after_two_writes("n2 read 9"), "n2 served the result that revealed the violation");
@@ -105,22 +120,91 @@ fn an_element_of_a_set_is_lost_or_read_stale() {
     for model in ["set", "set-full"] {
         let lost = cause(model, "n1 add 1; n1 add 2; n1 read [1]; n2 read [1]; n3 read [1]").0;
         assert!(lost.starts_with("the add of 2 that n1 acknowledged is lost on all"), "{lost}");
-        let stale = cause(model, "n1 add 1; n1 add 2; n1 read [1,2]; n3 read [1]").0;
-        assert!(stale.starts_with("n3 served a stale value: n1 had already"), "{stale}");
     }
+    let stale = cause("set", "n1 add 1; n1 add 2; n3 read [1]; n1 read [1,2]").0;
+    assert!(stale.starts_with("n3 served a stale value: n1 later showed"), "{stale}");
 }
 
 #[test]
-fn the_fault_on_a_node_of_the_violation_is_preferred() {
-    let fault = |rows: &str| cause("register", &format!("n1 write 1; {rows}")).1;
-    assert_eq!(fault("n1 write 2; n2 read 1; +kill n2"), "no fault had been injected yet");
+fn a_fault_is_singled_out_by_its_node_and_time_or_else_listed() {
+    let fault =
+        |rows: &str| cause("register", &format!("n1 write 1; n2 read 1; n3 read 1; {rows}")).1;
+    assert_eq!(fault("n1 write 2; n2 read 1; +kill n2"), "it began before any fault");
     assert_eq!(
-        fault("+pause n2; n1 write 2; +kill n3; -pause n2; n2 read 1; +clock n2"),
-        "fault before it: pause (n2), from 0.200 s to 0.500 s; also kill (n3)"
+        fault("+partition n2; +delay n2; n1 write 2; +kill n3; n2 read 1; n1 read 2"),
+        "likely cause: partition (n2) from 0.400 s"
     );
+    // The search for a loss begins at the acknowledgement, however late the read is.
+    let idle = "n3 read 9 fail; ".repeat(20);
     assert_eq!(
-        fault("+pause n3; -pause n3; +kill n3; n1 write 2; n2 read 1"),
-        "fault before it: kill (n3), active since 0.400 s"
+        fault(&format!(
+            "n1 write 2; +kill n1; -kill n1; {idle} +pause n1; -pause n1; n1 read 1; n2 read 1"
+        )),
+        "likely cause: kill (n1) from 0.500 s to 0.600 s"
+    );
+    let both = fault("n1 write 2; +kill n1; +wipe n1; -kill n1; -wipe n1; n1 read 1; n2 read 1");
+    assert!(both.starts_with("the evidence singles out no fault; candidates: kill (n1)"), "{both}");
+}
+
+#[test]
+fn a_fault_that_was_long_over_is_not_singled_out_but_a_delay_that_deposed_the_leader_is() {
+    let idle = "n3 read 9 fail; ".repeat(30);
+    let rows = format!("n1 write 1; +kill n1; -kill n1; {idle} n1 write 2; n1 read 1; n1 write 3");
+    let text = cause("register", &rows).1;
+    assert!(text.contains("the only candidate: kill (n1)"), "{text}");
+    let rows = "n1 leads true; n2 leads false; n3 leads false; +kill n3; n1 add 1; -kill n3; \
+        +delay n1; n1 add 2; n1 add 3; n2 leads true; -delay n1; n1 read [1]; n2 read [1]";
+    let text = cause("set", rows).1;
+    assert!(text.starts_with("likely cause: delay (n1)"), "{text}");
+}
+
+#[test]
+fn the_stale_read_of_the_counterexample_is_always_counted() {
+    let lines = [(0, 9, "write", 1), (1, 8, "write", 2), (10, 11, "read", 1), (12, 13, "read", 2)];
+    let mut events = lines
+        .map(|(start, end, f, value)| {
+            [(start, "invoke"), (end, "ok")].map(|(time, kind)| {
+            json!({"time": time, "type": kind, "process": start, "f": f, "value": value})
+        })
+        })
+        .concat();
+    events.sort_by_key(|event| event["time"].as_u64());
+    let text = String::from_iter(events.iter().map(|event| format!("{event}\n")));
+    let history = History::read(text.as_bytes()).unwrap();
+    let report = Report::from_history(&history, NodeTraceAvailability::Missing).files().report;
+    assert!(report.contains("1 of 2 reads was outdated"), "{report}");
+}
+
+#[test]
+fn the_damage_comes_first_with_a_window_for_each_failover() {
+    let rows = "n1 leads true; n2 leads false; n1 add 1; +partition n1; n1 add 2; n1 add 3; \
+        n2 leads true; -partition n1; n1 leads false; n2 add 4; n2 read [1,4]; n2 read [1,4]; n2 add 5; +kill n2; n1 leads true; \
+        -kill n2; n1 add 6; n1 read [1,4,6]; n2 read [1,4,6]";
+    let history = history("set", rows);
+    let report = Report::from_history(&history, NodeTraceAvailability::Missing);
+    let inputs = HtmlReportInputs { history: &history, traces: None, folder: None, named: "h" };
+    let (files, page) = (report.files(), report.page(&inputs).html);
+    let text = files.report.split_whitespace().collect::<Vec<_>>().join(" ");
+    let expected = "3 of 6 acknowledged writes were lost, in 2 windows: \
+        2 acknowledged by n1 from 0.501 s to 0.601 s; likely cause: partition (n1) from 0.400 s to \
+        0.800 s; n2 took over as leader from n1 at 0.700 s \
+        1 acknowledged by n2 at 1.301 s; likely cause: kill (n2) from 1.400 s to 1.600 s; n1 took";
+    assert!(text.contains(expected), "{text}");
+    assert!(
+        page.contains("<b>3 of 6 acknowledged writes were lost") && page.contains("2 lost writes")
+    );
+    let json: Value = serde_json::from_str(&files.verdict).unwrap();
+    assert_eq!(json["damage"]["lost_writes"]["windows"][1]["leader_change"]["to"], "n1");
+}
+
+#[test]
+fn a_stale_listing_is_called_a_listing() {
+    let rows = "n1 write 1; n1 write 2; n1 listing [[4,400000000]]; n1 read 1; n1 read 2";
+    let report = Report::from_history(&history("register", rows), NodeTraceAvailability::Missing);
+    let text = report.files().report.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        text.contains("process 4 was part of a listing") && text.contains("only the listings"),
+        "{text}"
     );
 }
 
@@ -135,7 +219,7 @@ fn every_output_has_the_cause_and_calls_a_delete_a_delete() {
     for text in [&files.report, &witness, &page, &files.verdict] {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let cause = "deleted value came back: n2 served a stale value: n3 later showed the delete";
-        assert!(text.contains(cause) && text.contains("pause (n2), active since"), "{text}");
+        assert!(text.contains(cause) && text.contains("pause (n2) from"), "{text}");
     }
     for text in [&files.report, &witness, &files.picture.unwrap().html] {
         assert!(text.contains("delete") && !text.contains("null"), "{text}");
@@ -153,34 +237,22 @@ fn symptoms(history: &History) -> Vec<String> {
 #[test]
 fn a_symptom_has_the_shape_of_the_anomaly_and_the_faults_that_may_have_caused_it() {
     for (rows, expected) in [
-        ("n1 write 1; n1 write 2; n1 read 1; n1 read 2", "stale read; needs no fault"),
+        ("n1 write 1; n1 write 2; n1 read 1; n1 read 2", &["stale read; needs no fault"][..]),
         (
             "n1 write 1; n1 read 1; +kill n3; -kill n3; n2 read null",
-            "lost write or stale read; needs a crash",
+            &["lost write or stale read; needs a crash or no fault"],
         ),
-        (
-            "n1 write 1; +partition n1; n1 read null; n1 read null; n1 read null",
-            "lost write or stale read; needs a network fault",
-        ),
-        ("n1 write 1; n1 read 7", "unwritten value; needs no fault"),
-        ("n1 write 1 fail; n1 read 1", "aborted read; needs no fault"),
+        ("n1 write 1; n1 read 7", &["unwritten value; needs no fault"]),
+        ("n1 write 1 fail; n1 read 1", &["aborted read; needs no fault"]),
         (
             "n1 write 1; +power n1; -power n1; n1 read null; n1 read null",
-            "lost write; needs a disk fault or a crash",
+            &["lost write; needs a disk fault or a crash or no fault"],
         ),
         (
-            "n1 write 1; +partition n2; n1 write 2; n2 read 1; n2 read 2",
-            "stale read; needs a network fault or no fault",
-        ),
-        (
-            "n1 write 1; +partition n2; n1 write 2; n2 read 1; n2 read 1; n1 read 2",
-            "stale read; needs a network fault",
-        ),
-        (
-            "+partition n2; n1 write 1; n1 write 2; n2 read 1",
-            "lost write or stale read; needs a network fault or no fault",
+            "n1 write 1; n1 read null; n1 read 1; n1 write 2; +kill n1; -kill n1; n1 read 1; n2 read 1",
+            &["stale read; needs no fault", "lost write; needs a crash or no fault"],
         ),
     ] {
-        assert_eq!(symptoms(&history("register", rows)), [expected], "{rows}");
+        assert_eq!(symptoms(&history("register", rows)), expected, "{rows}");
     }
 }

@@ -27,32 +27,27 @@ pub(super) fn describe_missed_write(missed: &FollowedWrite<'_>) -> Option<String
     };
     let is_set = missed.accesses.element.is_some();
     let older = served(if is_set { "the set without that change" } else { "the older value" });
-    let lost = |scope: &str| {
-        format!("{write} is lost{scope}: {older}, and no node showed it again{read_from}")
+    // A former leader may show a write for a while after another node has missed it.
+    let end = match missed.sighting.is_some_and(|it| !missed.accesses.precedes(it, missed.read)) {
+        true => "the last reads all missed it",
+        false => "no node showed it again",
     };
+    let lost = |scope: &str| format!("{write} is lost{scope}: {older}, and {end}{read_from}");
     let sentence = match missed.fate {
         WriteFate::LostOnAllNodes => lost(" on all nodes"),
-        WriteFate::LostOnServingNodes => lost(" on every node that still served clients"),
         WriteFate::Lost => lost(""),
         WriteFate::Kept => {
             let sighting = missed.sighting?;
-            let when = if missed.accesses.precedes(missed.read, sighting) {
-                "later showed"
-            } else if missed.accesses.precedes(sighting, missed.read) {
-                "had already shown"
-            } else {
-                "at the same time showed"
-            };
             let node = missed.node(sighting).map_or_else(|| "another read".into(), abbreviate);
-            format!("{}: {node} {when} {write}", served("a stale value"))
+            format!("{}: {node} later showed {write}", served("a stale value"))
         }
         WriteFate::Undecided if reader.is_none() && !is_delete(missed) => return None,
         WriteFate::Undecided => {
-            let why = match missed.overwrite {
-                Some(_) => "it was overwritten too soon",
-                None => "too few reads followed",
+            let why = match missed.is_overwritten {
+                true => "it was overwritten too soon",
+                false => "too few reads followed",
             };
-            format!("{older} after {write}; {why} to tell whether another node had it")
+            format!("{older} after {write}; {why} to tell whether it was lost")
         }
     };
     let came_back = match (is_delete(missed), is_set) {
@@ -105,7 +100,7 @@ pub(super) fn describe_nodes(
     Some(format!("{node} served the result that revealed the violation{others}"))
 }
 
-fn list_nodes(nodes: &BTreeSet<&str>) -> String {
+pub(super) fn list_nodes(nodes: &BTreeSet<&str>) -> String {
     let more = (nodes.len() > NODES_MAX).then(|| format!("{} more", nodes.len() - NODES_MAX));
     let names = nodes.iter().take(NODES_MAX).map(|node| abbreviate(node));
     names.chain(more).collect::<Vec<_>>().join(", ")

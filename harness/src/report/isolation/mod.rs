@@ -56,7 +56,7 @@ impl IsolationSummary {
         let names_where = |holds: Option<bool>| {
             IsolationLevel::all()
                 .chain(levels.sql_tallies().map(|_| statement_levels).into_iter().flatten())
-                .filter(|level| levels.holds(*level) == holds)
+                .filter(|level| levels.is_confirmed(*level) == holds)
                 .flat_map(level_names)
                 .collect()
         };
@@ -147,7 +147,7 @@ fn transaction_table(violation: &IsolationViolation) -> Markup {
 pub(super) fn levels_table(levels: &IsolationReport) -> Markup {
     let cell = |isolation: Isolation, order: OrderConstraint| {
         let level = IsolationLevel { isolation, order };
-        let sign = match levels.holds(level) {
+        let sign = match levels.is_confirmed(level) {
             Some(true) => "✓",
             Some(false) => "✕",
             None => "?",

@@ -35,6 +35,9 @@ const SCRIPT_HASH: &str = "+uBPVN7/Qk0++e8FY6fBb/Rfabch6lKelb3R4G0JAUg=";
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
 
+/// Most windows of lost writes, or of stale reads, that the page lists.
+const WINDOWS_MAX: usize = 12;
+
 /// Renders `report.html` and its JSON counterpart, `report.json`.
 pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) -> RenderedReport {
     let timeline = report_timeline(inputs.history);
@@ -131,12 +134,20 @@ fn page_header(
     let (symbol, class) = verdict_style(summary.verdict);
     let word = summary.verdict.label().to_uppercase();
     let until = if summary.interrupted { ", interrupted" } else { "" };
+    let damage = summary.cause.damage.describe(WINDOWS_MAX);
+    let headline = damage.first().map_or_else(|| summary.sentence.clone(), |it| to_sentence(&it.0));
     html! {
         @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
-        h1 { span class=(class) { (symbol) " " (word) (until) } b { (summary.sentence) } }
+        h1 { span class=(class) { (symbol) " " (word) (until) } b { (headline) } }
         ul.lead {
+            @for (index, (total, windows)) in damage.iter().enumerate() {
+                @if index > 0 { li { b { (to_sentence(total)) } } }
+                @for window in windows { li { (to_sentence(window)) } }
+            }
+            @if !damage.is_empty() { li { b { (summary.sentence) } } }
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule) } }
-            @for line in summary.cause.lines() { li { (to_sentence(line)) } }
+            @for line in summary.cause.lines_beyond(&damage) { li { (to_sentence(line)) } }
+            @for warning in &report.objects.evidence.warnings { li { (to_sentence(warning)) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
             @if let Some(roles) = roles::describe_roles(inputs.history.header.as_ref()) {
                 li { "Roles: " (roles) "." }

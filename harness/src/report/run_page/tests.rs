@@ -58,7 +58,7 @@ fn a_violation_is_reported_with_its_time_and_active_faults() {
     let mut fixture = RunFixture::valid();
     fixture.add_stale_read("k3");
     let (heading, data) = heading_and_json(&fixture);
-    assert!(heading.starts_with("✕ INVALID Process "), "{heading}");
+    assert!(heading.starts_with("✕ INVALID 1 of 357 reads was stale"), "{heading}");
     assert_eq!(data["sentence"], data["violations"][0]["sentence"]);
     assert_eq!(data["meanwhile"], "Faults active at that time: partition (halves) since 1.501 s.");
     let html = render_page(&fixture).html;

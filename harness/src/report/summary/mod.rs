@@ -22,7 +22,7 @@ use self::rules::RuleResultRow;
 use self::setting::ConfigurationAdvice;
 use self::suggestions::SuggestedCommand;
 use super::axis::ViolationInterval;
-use super::cause::ViolationDiagnosis;
+use super::cause::{HistoryDamage, ViolationDiagnosis};
 use super::outages::Outages;
 use super::page::to_sentence;
 use super::stats::{FaultStats, LatencyRow, OutcomeCounts};
@@ -47,6 +47,8 @@ pub(super) struct ReportSummary<'a> {
     /// listing runs needs to read only the start of each file.
     run: RunListEntry,
     pub(super) verdict: Verdict,
+    #[serde(skip_serializing_if = "HistoryDamage::is_empty")]
+    damage: &'a HistoryDamage,
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<ViolationClass>,
     pub(super) interrupted: bool,
@@ -130,7 +132,7 @@ impl<'a> ReportSummary<'a> {
         let first = conflicts.first().copied().flatten();
         let cause = &report.objects.evidence.cause;
         // A lost write is not a stale read, although the counterexample looks the same.
-        let older = if cause.is_lost_write { "older" } else { "stale" };
+        let older = if cause.is_stale_read { "stale" } else { "older" };
         let violations =
             witnesses.into_iter().zip(&conflicts).map(|(witness, conflict)| ObjectViolation {
                 object: witness.key_name().replace('`', ""),
@@ -140,7 +142,15 @@ impl<'a> ReportSummary<'a> {
             });
         let mut violations: Vec<ObjectViolation> = violations.collect();
         let more_violations = list_remaining_violations_by_name(history, result, &mut violations);
-        let broken = violation_time_ranges(history, result, &violations, &conflicts);
+        let mut broken = violation_time_ranges(history, result, &violations, &conflicts);
+        let windows = cause.damage.windows().map(|window| ViolationInterval {
+            from_ns: window.from_ns,
+            to_ns: window.to_ns,
+            label: window.label.clone(),
+            operation_index: None,
+        });
+        // A lost write happened in its window, and not at the read that found it.
+        broken.splice(..0, windows);
         let decisive = result.most_severe_finding();
         let explanation = violations.first().and_then(|violation| violation.sentence.clone());
         let plain = headline::describe_verdict(report, timeline);
@@ -149,6 +159,7 @@ impl<'a> ReportSummary<'a> {
             squall_report: FORMAT_VERSION,
             run: RunListEntry::from_report(history, report, &sentence),
             verdict: result.verdict,
+            damage: &cause.damage,
             class: decisive.and_then(|finding| finding.class),
             interrupted: result.interrupted,
             exit_code: report.exit_code(),

@@ -428,7 +428,8 @@ fn row_label(
 }
 
 /// Returns the faults active within `from_ns..=to_ns`. If there are more than `FAULTS_MAX`, keeps
-/// those that started last.
+/// those that started first and the last one: a write is lost soon after it, and a read goes wrong
+/// soon after its fault.
 fn overlapping_faults(timeline: &Timeline, from_ns: u64, to_ns: u64) -> Vec<FaultBar> {
     let to_bar = |injection: &InjectionRecord| {
         let began_ns = injection.applied_ns.filter(|_| injection.skipped.is_none())?;
@@ -447,5 +448,8 @@ fn overlapping_faults(timeline: &Timeline, from_ns: u64, to_ns: u64) -> Vec<Faul
     };
     let mut faults: Vec<FaultBar> = timeline.injections.iter().filter_map(to_bar).collect();
     faults.light_sort_by_key(|fault| fault.from_ns);
-    faults.split_off(faults.len().saturating_sub(FAULTS_MAX))
+    if faults.len() > FAULTS_MAX {
+        faults.drain(FAULTS_MAX - 1..faults.len() - 1);
+    }
+    faults
 }

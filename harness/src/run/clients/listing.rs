@@ -8,6 +8,7 @@ use squall_workloads::{
 };
 
 use super::{ClientDriver, fail_indeterminate_read};
+use crate::report::cause::LISTING_EVENT;
 use crate::run::record::RecorderGone;
 
 impl ClientDriver {
@@ -17,12 +18,15 @@ impl ClientDriver {
         (request, listing): (&StoreRequest, &ClientTransaction),
         prepared: Result<(), OperationError>,
     ) -> Result<ClientOutcome, RecorderGone> {
-        let (history, mut reads) = (self.history.clone(), Vec::new());
+        let (history, mut reads, mut ids) = (self.history.clone(), Vec::new(), Vec::new());
         for (position, step) in (0..).zip(listing.micro_ops()) {
             let process = self.retry_state.concurrent_process(position);
             let read = ClientOperation::read(step.key().clone());
-            reads.push(history.reserve().await?.invoke(process, read, &self.node));
+            let read = history.reserve().await?.invoke(process, read, &self.node);
+            ids.push((process, read.invoked_ns()));
+            reads.push(read);
         }
+        history.record_info(LISTING_EVENT.into(), serde_json::json!({ "reads": ids }));
         let was_prepared = prepared.is_ok();
         let ((outcome, values), returned_ns) = self.send_once(request, prepared).await;
         let outcome = fail_indeterminate_read(request, outcome);

@@ -22,11 +22,12 @@ impl NodeCluster {
     /// If a file cannot be removed.
     pub(crate) fn finish_power_failure(&self, node: &str) -> Result<()> {
         let files = self.disk(node).map(|disk| disk.take_lost_files()).unwrap_or_default();
-        let file = |LostFile { path, bytes, age_ms, lost_name, .. }| FileLoss {
+        let file = |LostFile { path, bytes, age_ms, lost_name, sync_thwarted, .. }| FileLoss {
             path,
             bytes,
             age_ms,
             lost_name,
+            sync_thwarted,
         };
         let scratch = scratch::clear_node_dirs(node)
             .context("cannot clear the node's /tmp and /dev/shm")?

@@ -414,11 +414,12 @@ impl ClientProcess {
                 self.n_responses
             ));
         }
-        let closed = || "it ended, or closed its standard input".to_owned();
+        let closed = || format!("{}, or closed its standard input", super::CLIENT_ENDED);
         let input = self.input.as_mut().ok_or_else(closed)?;
         input.write_all(format!("{line}\n").as_bytes()).await.map_err(|_| closed())?;
         let response = self.output.next_line().await.map_err(|error| error.to_string())?;
-        let response = response.ok_or_else(|| "it ended without sending a response".to_owned())?;
+        let response = response
+            .ok_or_else(|| format!("{} without sending a response", super::CLIENT_ENDED))?;
         self.n_responses += 1;
         let (answer, keep_alive) = ProgramResponse::parse(&response)
             .map_err(|error| format!("output line {}: {error}", self.n_responses))?;

@@ -18,6 +18,7 @@ impl CrashSimulatingFs {
             return Ok(());
         }
         let is_directory = self.inode(ino)?.is_directory();
+        self.unfinished_syncs.remove(&Some(ino));
         if self.rules == DurabilityRules::Ext4Ordered
             && self.sync_needs_journal_commit(ino, is_fdatasync)?
         {
@@ -59,6 +60,7 @@ impl CrashSimulatingFs {
         if self.ignores_syncs {
             return Ok(());
         }
+        self.unfinished_syncs.remove(&None);
         self.make_directory_changes_durable()?;
         for inode in self.inodes_except(probe_file) {
             inode.durable_metadata = None;

@@ -69,6 +69,9 @@ pub(in crate::disk) struct CrashSimulatingFs {
     pub(in crate::disk) ignores_syncs: bool,
     /// The node's files that the last power cut changed.
     pub(in crate::disk) lost_files: Vec<LostFile>,
+    /// When the node last asked to sync an inode, or with `None` the whole disk, without success.
+    pub(in crate::disk) unfinished_syncs:
+        std::collections::BTreeMap<Option<Ino>, std::time::Instant>,
 }
 
 /// Converts an errno value into an `io::Error`.
@@ -96,6 +99,7 @@ impl CrashSimulatingFs {
             committed: 0,
             ignores_syncs: false,
             lost_files: Vec::new(),
+            unfinished_syncs: Default::default(),
         };
         core.import_host_directory(ROOT, Path::new(""), &mut BTreeMap::new())?;
         Ok(core)

@@ -28,6 +28,8 @@ pub struct LostFile {
     pub age_ms: u64,
     /// Whether the directory entry was lost, rather than only data.
     pub lost_name: bool,
+    /// Whether a sync that would have saved the change was blocked, failed or ignored.
+    pub sync_thwarted: bool,
 }
 
 impl LostFile {
@@ -36,6 +38,7 @@ impl LostFile {
         lost_bytes: u64,
         unsynced_since: Instant,
         lost_dir_entry: bool,
+        sync_requested: Option<&Instant>,
     ) -> LostFile {
         let age_ms = u64::try_from(unsynced_since.elapsed().as_millis()).unwrap_or(u64::MAX);
         LostFile {
@@ -43,6 +46,7 @@ impl LostFile {
             bytes: lost_bytes,
             age_ms,
             lost_name: lost_dir_entry,
+            sync_thwarted: sync_requested.is_some_and(|requested| *requested >= unsynced_since),
         }
     }
 }
@@ -78,7 +82,8 @@ impl CrashSimulatingFs {
                 .count() as u64,
             survived: surviving.iter().filter(|step| !step.edits.is_empty()).count() as u64,
         };
-        let files = self.files_written_by_node();
+        let (files, syncs) =
+            (self.files_written_by_node(), std::mem::take(&mut self.unfinished_syncs));
         let reached = self.names.roll_back(&kept);
         // Report each file once: as a lost directory entry, or else as lost data.
         let (remaining, mut lost_files, mut paths) =
@@ -88,7 +93,13 @@ impl CrashSimulatingFs {
             if remaining.get(&path) == Some(&ino) {
                 paths.insert(ino, path);
             } else {
-                lost_files.push(LostFile::new(&path, inode.length, inode.linked_at, true));
+                lost_files.push(LostFile::new(
+                    &path,
+                    inode.length,
+                    inode.linked_at,
+                    true,
+                    syncs.values().max(),
+                ));
             }
         }
         let gone: Vec<Ino> =
@@ -130,7 +141,9 @@ impl CrashSimulatingFs {
                 }
             };
             let path = paths.get(&ino).filter(|_| bytes > 0);
-            lost_files.extend(path.map(|path| LostFile::new(path, bytes, unsynced.since, false)));
+            let sync = syncs.get(&Some(ino)).max(syncs.get(&None));
+            lost_files
+                .extend(path.map(|path| LostFile::new(path, bytes, unsynced.since, false, sync)));
             lost.sectors += image.sectors_lost;
             lost.survived +=
                 unsynced.written_sectors() - image.sectors_lost.min(unsynced.written_sectors());

@@ -1,0 +1,61 @@
+//! Implements `squall triage`, and the `--triage` option of the commands that judge campaigns.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::builder::NonEmptyStringValueParser;
+
+use crate::campaign::fuzz::triage::TriageFile;
+use crate::exit;
+use crate::report::formatting::escape_text;
+use crate::report::stdout;
+
+/// Arguments of `squall triage`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("decision").required(true))]
+pub(super) struct TriageArgs {
+    /// Name of the failure as in a campaign's summary, with its symptom in brackets
+    #[arg(value_name = "FAILURE")]
+    failure: String,
+
+    /// Accept the failure as known, with a note or a ticket URL
+    #[arg(long, value_name = "NOTE", group = "decision", value_parser = NonEmptyStringValueParser::new())]
+    accept: Option<String>,
+
+    /// Declare the failure to be the same as this one
+    #[arg(long, value_name = "FAILURE", group = "decision")]
+    same_as: Option<String>,
+
+    /// The triage file, which is created if necessary
+    #[arg(long, value_name = "FILE", default_value = "triage.toml")]
+    triage: PathBuf,
+}
+
+/// The `--triage` option.
+#[derive(Debug, clap::Args)]
+pub(super) struct TriageFileArgs {
+    /// File of accepted failures and of failures that are the same, as written by `squall triage`
+    #[arg(long, value_name = "FILE")]
+    triage: Option<PathBuf>,
+}
+
+impl TriageFileArgs {
+    pub(super) fn read(&self) -> Result<Option<TriageFile>> {
+        self.triage.as_deref().map(TriageFile::read).transpose()
+    }
+}
+
+/// Adds one entry to a triage file.
+pub(super) fn run_triage(args: &TriageArgs) -> Result<u8> {
+    let entry = match &args.same_as {
+        Some(other) => TriageFile::joining(&args.failure, other),
+        None => TriageFile::accepting(&args.failure, args.accept.as_deref().unwrap_or_default()),
+    };
+    let text = entry.append_to(&args.triage)?;
+    let lines: String = text.lines().map(|line| format!("  {}\n", escape_text(line))).collect();
+    stdout::print(&format!(
+        "added to {}:\n{lines}",
+        escape_text(&args.triage.display().to_string())
+    ));
+    Ok(exit::VALID)
+}
