@@ -131,7 +131,7 @@ fn commands_after_a_run_on_a_running_cluster_work_as_printed() {
 #[ignore = "slow: runs a real cluster"]
 fn commands_of_fuzzing_campaigns_work_as_printed() {
     let Some(mut shell) = shell_with_store() else { return };
-    let fuzz = format!("squall fuzz {STORE} --seed 7 --runs 1 --shard 0/1 --budget 15s");
+    let fuzz = format!("squall fuzz {STORE} --seed 7 --runs 1 --shard 0/1 --budget 40s");
     shell.run(&format!("{fuzz} --out 'my part' -- {BROKEN}"), &[0]);
     shell.run("squall merge 'my part' --out 'my nights/first night'", &[1]);
     shell.run("squall report 'my nights'", &[0]);

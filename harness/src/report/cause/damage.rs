@@ -108,6 +108,10 @@ impl HistoryDamage {
         self.lost_writes.is_none() && self.stale_reads.is_none()
     }
 
+    pub(in crate::report) fn has_lost_writes(&self) -> bool {
+        self.lost_writes.is_some()
+    }
+
     pub(super) fn lost_windows(&self) -> impl Iterator<Item = &DamageWindow> {
         self.lost_writes.iter().flat_map(|total| &total.windows)
     }

@@ -150,7 +150,8 @@ impl<'a> ReportSummary<'a> {
             operation_index: None,
         });
         // A lost write happened in its window, and not at the read that found it.
-        broken.splice(..0, windows);
+        let at = if cause.damage.has_lost_writes() { 0 } else { broken.len().min(1) };
+        broken.splice(at..at, windows);
         let decisive = result.most_severe_finding();
         let explanation = violations.first().and_then(|violation| violation.sentence.clone());
         let plain = headline::describe_verdict(report, timeline);

@@ -86,10 +86,7 @@ fn the_report_can_be_navigated_by_keyboard_and_by_links() {
         assert_eq!(browser.evaluate(wide), 0, "{width} px");
         let first = browser.evaluate("document.querySelector('h1').innerText");
         let first = first.as_str().expect("a heading has text");
-        assert!(
-            first.contains("INVALID") && first.contains("Process 2 read the stale value"),
-            "{first}"
-        );
+        assert!(first.contains("INVALID") && first.contains("1 of 1 read was outdated"), "{first}");
     }
     let full_range = browser.evaluate("range.textContent");
     browser.press_key("v");
