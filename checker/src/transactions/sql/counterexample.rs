@@ -1,10 +1,13 @@
 //! Builds the violation that a report shows from a group that violates a level.
 
+use rustc_hash::FxHashSet;
+
 use super::super::data::{self, Transaction};
 use super::super::explain::{IsolationViolation, WitnessTransaction};
 use super::super::level::Isolation;
 use super::constraints::OrderConstraints;
-use super::decide::{CommitScenario, GroupChecker};
+use super::decide::{CommitScenario, GroupChecker, StopPoll};
+use super::encode::EncodingFailure;
 use super::explain::{AnomalyExplanation, INDEX_DISAGREES, RefutationExplainer};
 use super::explain_defect::explain_defect;
 use super::group::{GroupOperations, GroupReader, SqlTransaction};
@@ -36,11 +39,12 @@ impl SqlCounterexample {
         (history, reader): (&History, &GroupReader<'_>),
         group: &GroupOperations,
         model: SqlModel,
+        is_stopped: StopPoll<'_>,
     ) -> Option<SqlCounterexample> {
         let recorded = reader.read(group, true).ok()?;
-        let reduced = ReducedGroup::shrink(without_failed(&recorded), model);
+        let reduced = ReducedGroup::shrink(without_failed(&recorded), model, is_stopped);
         let shown = with_aborted_writers(&reduced.transactions, &recorded);
-        let mut explanation = explain(&shown, model)?;
+        let mut explanation = explain(&shown, model, is_stopped)?;
         let mut transactions: Vec<_> = shown.iter().map(|it| describe(history, it)).collect();
         if let Some((sentence, index, finder)) = find_index_disagreement(&shown, &recorded, model) {
             explanation.anomaly = INDEX_DISAGREES;
@@ -92,11 +96,12 @@ fn with_aborted_writers(
     reduced: &[SqlTransaction],
     recorded: &[SqlTransaction],
 ) -> Vec<SqlTransaction> {
-    let live = || reduced.iter().flat_map(SqlTransaction::live).map(|(_, it)| it);
-    let is_shown_without_writer = |write: i64| {
-        live().flat_map(RecordedStatement::rows).any(|row| row.trail.contains(&write))
-            && live().all(|it| it.write != Some(write))
-    };
+    let shown = || reduced.iter().flat_map(|it| &it.statements);
+    let writes: FxHashSet<i64> = shown().filter_map(|it| it.write).collect();
+    let trails = shown().flat_map(RecordedStatement::rows).flat_map(|row| &row.trail);
+    let without_writer: FxHashSet<i64> =
+        trails.copied().filter(|it| !writes.contains(it)).collect();
+    let is_shown_without_writer = |write: i64| without_writer.contains(&write);
     let restore = |transaction: &SqlTransaction| {
         let kept = reduced.iter().find(|it| it.index == transaction.index);
         let aborted = transaction.statements.iter().filter(|it| {
@@ -110,17 +115,22 @@ fn with_aborted_writers(
     recorded.iter().filter_map(restore).collect()
 }
 
-fn explain(shown: &[SqlTransaction], model: SqlModel) -> Option<AnomalyExplanation> {
+fn explain(
+    shown: &[SqlTransaction],
+    model: SqlModel,
+    is_stopped: StopPoll<'_>,
+) -> Option<AnomalyExplanation> {
     let mut checker = GroupChecker::new(shown);
     let optional: Vec<String> = checker.optional.iter().map(|it| format!("T{}", it + 1)).collect();
     let CommitScenario { committed, rows } = checker.scenario(0);
     let names = CounterexampleNames { shown, committed };
-    let built = rows
-        .as_ref()
-        .map_err(Clone::clone)
-        .and_then(|group| Ok((group, OrderConstraints::build((committed, group), model, true)?)));
+    let built =
+        rows.as_ref().map_err(|defect| EncodingFailure::Defect(defect.clone())).and_then(|group| {
+            Ok((group, OrderConstraints::build((committed, group), model, true, is_stopped)?))
+        });
     let mut explanation = match built {
-        Err(defect) => explain_defect(names, &defect),
+        Err(EncodingFailure::Defect(defect)) => explain_defect(names, &defect),
+        Err(EncodingFailure::Stopped) => return None,
         Ok((group, ref constraints)) => {
             let mut budget = EXPLANATION_BUDGET;
             let SolverResult::Refuted(refutation) =

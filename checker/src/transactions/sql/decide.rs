@@ -2,7 +2,9 @@
 
 use rustc_hash::FxHashSet;
 
+use super::super::STOPPED_REASON;
 use super::constraints::OrderConstraints;
+use super::encode::EncodingFailure;
 use super::group::{SqlTransaction, promote_replica_reads};
 use super::model::{N_MODELS, SqlModel};
 use super::solver::{PointOrderSolver, SolverResult};
@@ -34,13 +36,19 @@ pub(super) struct CommitOrder {
 }
 
 pub(super) const OUT_OF_BUDGET: &str = "the search for an order reached its limit";
-const TOO_LARGE: &str =
-    "a group has more than 5,000 transactions, or a row more than 127 versions; use smaller groups";
+const TOO_LARGE: &str = "a group has more than 5,000 transactions or 40,000 snapshots, or a row more than 127 \
+    versions; use smaller groups";
 const TOO_MANY_UNKNOWN: &str = "a group has more than 10 commits whose outcome is unknown";
 const LOST_ANSWERS: &str = "a transaction with an unknown outcome has no answers, so the rows \
     that it changed are unknown; record the answers before sending COMMIT";
 const STALE_FINAL_READ: &str = "a final read misses acknowledged commits, but its node \
     acknowledged no recent write and may be a lagging replica; send final reads to the primary";
+
+/// The most points of a group: its commits and snapshots.
+const POINTS_MAX: usize = 8 * TRANSACTIONS_MAX;
+
+/// Returns true once the check is out of time.
+pub(super) type StopPoll<'a> = &'a dyn Fn() -> bool;
 
 /// One assumption about which transactions committed.
 pub(super) struct CommitScenario<'a> {
@@ -99,7 +107,12 @@ impl<'a> GroupChecker<'a> {
     }
 
     /// Decides `model` with at most about `budget` visits to points and views.
-    pub(super) fn decide(&mut self, model: SqlModel, mut budget: u64) -> GroupVerdict {
+    pub(super) fn decide(
+        &mut self,
+        model: SqlModel,
+        mut budget: u64,
+        is_stopped: StopPoll<'_>,
+    ) -> GroupVerdict {
         let n_all = 1_usize.checked_shl(self.optional.len() as u32).unwrap_or(usize::MAX);
         let mut undecided = (n_all > SCENARIOS_MAX).then_some(TOO_MANY_UNKNOWN);
         for number in 0..n_all.min(SCENARIOS_MAX) {
@@ -109,9 +122,17 @@ impl<'a> GroupChecker<'a> {
             if committed.len() > TRANSACTIONS_MAX || !rows.fits_masks() {
                 return GroupVerdict::Undecided(TOO_LARGE);
             }
-            let Ok(constraints) = OrderConstraints::build((committed, rows), model, false) else {
-                continue;
-            };
+            let constraints =
+                match OrderConstraints::build((committed, rows), model, false, is_stopped) {
+                    Ok(it) if it.points.len() > POINTS_MAX => {
+                        return GroupVerdict::Undecided(TOO_LARGE);
+                    }
+                    Ok(constraints) => constraints,
+                    Err(EncodingFailure::Defect(_)) => continue,
+                    Err(EncodingFailure::Stopped) => {
+                        return GroupVerdict::Undecided(STOPPED_REASON);
+                    }
+                };
             match PointOrderSolver::solve(&constraints, rows, &mut budget) {
                 SolverResult::Order(points) => {
                     let commits = points.iter().filter_map(|it| committed.get(*it as usize));
@@ -155,6 +176,7 @@ impl GroupVerdicts {
         transactions: &[SqlTransaction],
         wanted: [bool; N_MODELS],
         budget: u64,
+        is_stopped: StopPoll<'_>,
     ) {
         let has_lost_answers = has_unanswered_writes(transactions);
         let guesses: Vec<Vec<SqlTransaction>> = (0..N_GUESSES)
@@ -166,13 +188,13 @@ impl GroupVerdicts {
             false => vec![GroupChecker::new(transactions)],
         };
         let mut decide = |model| match has_lost_answers {
-            true => decide_by_guessing(&mut checkers, model, budget),
-            false => checkers[0].decide(model, budget),
+            true => decide_by_guessing(&mut checkers, model, budget, is_stopped),
+            false => checkers[0].decide(model, budget, is_stopped),
         };
         // A replica's final read excludes lost rows only if it is up to date.
         let if_up_to_date = promote_replica_reads(transactions).map(|promoted| {
             let mut verdicts = GroupVerdicts::default();
-            verdicts.decide(&promoted, wanted, budget);
+            verdicts.decide(&promoted, wanted, budget, is_stopped);
             verdicts
         });
         let mut decide = |model| match (decide(model), if_up_to_date.as_ref()) {
@@ -198,10 +220,12 @@ fn decide_by_guessing(
     checkers: &mut [GroupChecker<'_>],
     model: SqlModel,
     budget: u64,
+    is_stopped: StopPoll<'_>,
 ) -> GroupVerdict {
-    let holds = (0..).zip(checkers).find_map(|(guess, it)| match it.decide(model, budget) {
-        GroupVerdict::Holds(order) => Some(CommitOrder { guess: Some(guess), ..order }),
-        _ => None,
-    });
+    let holds =
+        (0..).zip(checkers).find_map(|(guess, it)| match it.decide(model, budget, is_stopped) {
+            GroupVerdict::Holds(order) => Some(CommitOrder { guess: Some(guess), ..order }),
+            _ => None,
+        });
     holds.map_or(GroupVerdict::Undecided(LOST_ANSWERS), GroupVerdict::Holds)
 }

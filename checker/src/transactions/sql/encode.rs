@@ -4,7 +4,7 @@ use super::super::level::Isolation;
 use super::constraints::{ClaimKind, CountLimit, FixedOrder, OrderConstraints, RowView, ViewClaim};
 use super::group::SqlTransaction;
 use super::model::SqlModel;
-use super::statement::{RangePredicate, RecordedStatement, StatementAnswer};
+use super::statement::{PredicateColumn, RangePredicate, RecordedStatement, StatementAnswer};
 use super::versions::{
     AnswerDefect, AnswerDefectKind, GroupRows, RowHistory, RowVersion, StatementRef, VersionMask,
 };
@@ -15,12 +15,14 @@ struct ConstraintBuilder<'a> {
     group: &'a GroupRows,
     model: SqlModel,
     at: StatementRef,
-    /// For each row, its latest view.
-    last_view: Vec<Option<usize>>,
+    /// For each row, its latest view at a snapshot and its latest view at a commit.
+    last_views: Vec<[Option<usize>; 2]>,
     /// For each row, the length of its trail after the current transaction's last write, or 0.
     own_length: Vec<usize>,
-    /// The rows that the current transaction has written, and where it first did.
-    own_rows: Vec<(usize, StatementRef)>,
+    /// The rows that the current transaction has written.
+    own_rows: Vec<usize>,
+    /// Returns true once the check is out of time.
+    is_stopped: &'a dyn Fn() -> bool,
     /// A buffer for the rows of other transactions that may match.
     others: Vec<(usize, RowMatch)>,
 }
@@ -54,12 +56,22 @@ struct MatchCount<'a> {
     kind: ClaimKind,
 }
 
+/// Why the answers of a group give no constraints.
+pub(super) enum EncodingFailure {
+    Defect(AnswerDefect),
+    Stopped,
+}
+
+/// A transaction with more statements than this asks after each one whether to stop.
+const UNPOLLED_STATEMENTS_MAX: usize = 64;
+
 impl OrderConstraints {
     pub(super) fn build(
         (committed, group): (&[&SqlTransaction], &GroupRows),
         model: SqlModel,
         keeps_claims: bool,
-    ) -> Result<OrderConstraints, AnswerDefect> {
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<OrderConstraints, EncodingFailure> {
         let commit_time = |it: &SqlTransaction| match it.end_ns {
             u64::MAX => it.begin_ns,
             end_ns => end_ns,
@@ -74,7 +86,8 @@ impl OrderConstraints {
             group,
             model,
             at: StatementRef { transaction: 0, statement: 0 },
-            last_view: vec![None; group.rows.len()],
+            last_views: vec![[None; 2]; group.rows.len()],
+            is_stopped,
             own_length: vec![0; group.rows.len()],
             own_rows: Vec::new(),
             others: Vec::new(),
@@ -92,7 +105,7 @@ impl OrderConstraints {
     }
 }
 
-impl ConstraintBuilder<'_> {
+impl<'a> ConstraintBuilder<'a> {
     fn defect(&self, kind: AnswerDefectKind, row: Option<usize>) -> AnswerDefect {
         AnswerDefect { at: self.at, row, kind }
     }
@@ -103,14 +116,26 @@ impl ConstraintBuilder<'_> {
     }
 
     /// Adds the constraints of a transaction, and returns its first point.
-    fn add_transaction(&mut self, index: usize) -> Result<usize, AnswerDefect> {
+    fn add_transaction(&mut self, index: usize) -> Result<usize, EncodingFailure> {
         let isolation = self.model.isolation;
         let has_snapshot = isolation == Isolation::SnapshotIsolation;
         let mut point = if has_snapshot { self.new_point(index) } else { index };
         let mut first_point = point;
-        for (position, statement) in self.committed[index].live() {
+        for (position, statement) in self.committed[index].statements.iter().enumerate() {
+            if position > UNPOLLED_STATEMENTS_MAX && (self.is_stopped)() {
+                return Err(EncodingFailure::Stopped);
+            }
             self.at = StatementRef { transaction: index, statement: position };
-            if isolation == Isolation::StatementSnapshot && !statement.kind.is_write() {
+            if statement.found_key_taken() {
+                self.add_refusal(statement.predicate.1).map_err(EncodingFailure::Defect)?;
+            }
+            if statement.is_undone {
+                continue;
+            }
+            // A write that no read precedes needs a point for the start of its transaction.
+            let needs_point = !statement.kind.is_write()
+                || point == index && self.model.finds_unchanged_rows(statement);
+            if isolation == Isolation::StatementSnapshot && needs_point {
                 let next = self.new_point(index);
                 match point == index {
                     true => first_point = next,
@@ -118,13 +143,12 @@ impl ConstraintBuilder<'_> {
                 }
                 point = next;
             }
-            self.add_statement(statement, point)?;
+            self.add_statement(statement, point).map_err(EncodingFailure::Defect)?;
         }
         if point != index {
             self.result.edges.push((point, index, FixedOrder::Program));
         }
-        self.add_unique_keys(index)?;
-        self.own_rows.drain(..).for_each(|(row, _)| self.own_length[row] = 0);
+        self.own_rows.drain(..).for_each(|row| self.own_length[row] = 0);
         Ok(first_point)
     }
 
@@ -145,26 +169,89 @@ impl ConstraintBuilder<'_> {
         self.result.edges.extend(direct.map(|(other, _)| (other, first_point, reason)));
     }
 
-    /// When a transaction commits, no other row has a key that it inserted.
-    fn add_unique_keys(&mut self, transaction: usize) -> Result<(), AnswerDefect> {
-        for position in 0..self.own_rows.len() {
-            let (index, at) = self.own_rows[position];
-            let row = &self.group.rows[index];
-            if row.versions[1].writer == transaction && row.versions[1].value.is_some() {
-                self.at = at;
-                self.add_count(&MatchCount {
-                    point: transaction,
-                    precision: ReadPrecision::Snapshot,
-                    predicate: RangePredicate::for_key(row.key),
-                    only_key: Some(row.key),
-                    except: &|other, _| other == index,
-                    min: 0,
-                    max: 0,
-                    kind: ClaimKind::UniqueKey,
-                })?;
-            }
+    /// A key that the statement inserted as `new_row` is free in the table at the commit, with the
+    /// transaction's earlier writes.
+    fn add_unique_key(&mut self, new_row: usize) -> Result<(), AnswerDefect> {
+        self.add_count(&MatchCount {
+            point: self.at.transaction,
+            precision: ReadPrecision::Snapshot,
+            predicate: RangePredicate::for_key(self.group.rows[new_row].key),
+            only_key: None,
+            except: &|other, _| other == new_row,
+            min: 0,
+            max: 0,
+            kind: ClaimKind::UniqueKey,
+        })
+    }
+
+    /// Some row has had the key of a refused insert by the time of the commit.
+    fn add_refusal(&mut self, key: i64) -> Result<(), AnswerDefect> {
+        let (group, transaction) = (self.group, self.at.transaction);
+        let rows = group.rows_with_key(key).iter().copied();
+        if rows.clone().any(|row| self.own_length[row] > 0) {
+            return Ok(());
+        }
+        let others = rows.filter(|row| group.rows[*row].versions[1].writer != transaction);
+        let max_missing = others.clone().count().checked_sub(1);
+        let max_missing = max_missing.ok_or(self.defect(AnswerDefectKind::TooManyRows, None))?;
+        // At `ser`, the refusal has read the row, which says more.
+        let statement = &self.committed[transaction].statements[self.at.statement];
+        if statement.is_undone || !self.model.finds_all_rows(statement) {
+            self.add_limit(
+                transaction,
+                max_missing,
+                others.map(|row| (row, 1)),
+                ClaimKind::Present,
+            );
         }
         Ok(())
+    }
+
+    /// A row that a write skipped does not have the same matching version at `point` and at the
+    /// commit.
+    fn add_skipped_rows(&mut self, count: &MatchCount<'_>) {
+        let (group, transaction) = (self.group, self.at.transaction);
+        for index in self.rows_in_range(count) {
+            let row = &group.rows[index];
+            if self.has_written_key(row.key) || (count.except)(index, row) {
+                continue;
+            }
+            let matching = row.matching(count.predicate);
+            for version in (1..row.versions.len()).filter(|it| matching >> it & 1 == 1) {
+                let (mask, next) = (1 << version, row.versions.get(version + 1));
+                if row.versions[version].writer == transaction {
+                    continue;
+                }
+                if next.is_none_or(|next| next.writer == transaction) {
+                    self.exclude((count.point, index), mask, ClaimKind::Absent);
+                    continue;
+                }
+                let points = [count.point, transaction].into_iter();
+                let terms =
+                    points.map(|it| (self.claim((it, index), mask, ClaimKind::Absent), mask));
+                let terms = terms.collect();
+                self.result.limits.push(CountLimit { max: 1, terms, at: self.at });
+            }
+        }
+    }
+
+    /// Returns the indexes of the rows that `count` may be about.
+    fn rows_in_range(&self, count: &MatchCount<'_>) -> impl Iterator<Item = usize> + use<'a> {
+        let key = match count.predicate {
+            RangePredicate(PredicateColumn::Key, low, high) if low == high => Some(low),
+            _ => None,
+        };
+        let group: &'a GroupRows = self.group;
+        let (all, some) = match count.only_key.or(key) {
+            Some(key) => (0..0, group.rows_with_key(key)),
+            None => (0..group.rows.len(), &[][..]),
+        };
+        all.chain(some.iter().copied())
+    }
+
+    fn has_written_key(&self, key: i64) -> bool {
+        !self.own_rows.is_empty()
+            && self.group.rows_with_key(key).iter().any(|row| self.own_length[*row] > 0)
     }
 
     fn add_statement(
@@ -190,11 +277,14 @@ impl ConstraintBuilder<'_> {
         match &statement.answer {
             StatementAnswer::Count(n) => self.add_count(&exactly(*n as usize)),
             StatementAnswer::Keys(keys) => {
-                let unlisted = |_, row: &RowHistory| keys.contains(&row.key);
+                let mut sorted = keys.clone();
+                sorted.sort_unstable();
+                let unlisted = |_, row: &RowHistory| sorted.binary_search(&row.key).is_ok();
                 let none = MatchCount { except: &unlisted, ..exactly(0) };
                 self.add_count(&none)?;
                 keys.iter().try_for_each(|key| {
-                    let n = keys.iter().filter(|other| *other == key).count();
+                    let n = sorted.partition_point(|it| it <= key)
+                        - sorted.partition_point(|it| it < key);
                     let (only_key, except) = (Some(*key), &|_, _: &RowHistory| false);
                     self.add_count(&MatchCount { only_key, except, min: n, max: n, ..none })
                 })
@@ -207,15 +297,22 @@ impl ConstraintBuilder<'_> {
             },
             _ => {
                 let rows = statement.rows();
-                let returned =
-                    |_, row: &RowHistory| rows.iter().any(|it| it.id() == row.writes[0].0);
+                let mut ids: Vec<i64> = rows.iter().map(|it| it.id()).collect();
+                ids.sort_unstable();
+                let returned = |_, row: &RowHistory| ids.binary_search(&row.writes[0].0).is_ok();
                 let none = MatchCount { except: &returned, ..exactly(0) };
                 self.add_returned_rows(statement, point)?;
                 self.add_count(&none)?;
+                if self.model.finds_unchanged_rows(statement) {
+                    self.add_skipped_rows(&none);
+                }
                 for row in rows.iter().filter(|_| statement.kind.is_write()) {
                     let index = self.group.index_of(row);
+                    if statement.trail_before(row).is_empty() {
+                        self.add_unique_key(index)?;
+                    }
                     if self.own_length[index] == 0 {
-                        self.own_rows.push((index, self.at));
+                        self.own_rows.push(index);
                     }
                     self.own_length[index] = statement.trail_before(row).len() + 1;
                 }
@@ -286,10 +383,8 @@ impl ConstraintBuilder<'_> {
     fn add_count(&mut self, count: &MatchCount<'_>) -> Result<(), AnswerDefect> {
         let (mut others, mut n_own) = (std::mem::take(&mut self.others), 0);
         others.clear();
-        for (index, row) in self.group.rows.iter().enumerate() {
-            if count.only_key.is_some_and(|key| key != row.key) {
-                continue;
-            }
+        for index in self.rows_in_range(count) {
+            let row = &self.group.rows[index];
             match self.own_length[index] {
                 0 => {
                     let found = self.row_match(row, count);
@@ -316,9 +411,7 @@ impl ConstraintBuilder<'_> {
         // After a transaction has inserted a key, its snapshot may hide the key's earlier rows.
         let may_hide =
             count.kind != ClaimKind::UniqueKey && self.model.isolation != Isolation::Serializable;
-        let key = |row: usize| self.group.rows[row].key;
-        let is_hidden =
-            |row: usize| may_hide && self.own_rows.iter().any(|it| key(it.0) == key(row));
+        let is_hidden = |row: usize| may_hide && self.has_written_key(self.group.rows[row].key);
         others.retain(|(row, found)| found.must != 0 && !is_hidden(*row));
         if max < others.len() {
             self.add_limit(
@@ -359,13 +452,14 @@ impl ConstraintBuilder<'_> {
         kind: ClaimKind,
     ) -> usize {
         let result = &mut self.result;
-        let view = self.last_view[row].filter(|view| result.views[*view].point == point);
+        let last_view = &mut self.last_views[row][usize::from(point == self.at.transaction)];
+        let view = last_view.filter(|view| result.views[*view].point == point);
         let view = view.unwrap_or_else(|| {
             result.views.push(RowView { point, row });
             result.candidates.push(self.group.rows[row].all());
             result.views.len() - 1
         });
-        self.last_view[row] = Some(view);
+        *last_view = Some(view);
         if let Some(claims) = &mut result.claims {
             claims.push(ViewClaim { view, excluded, kind, at: self.at });
         }

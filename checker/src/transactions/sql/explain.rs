@@ -143,6 +143,7 @@ impl RefutationExplainer<'_> {
                 contradicting.extend(claim.map(|it| (it, version)));
             }
         }
+        rows.dedup();
         let mut result = self.explain_cycles(&cycles);
         let is_key = !names.get(limit.at).is_refused_insert()
             && contradicting.iter().any(|it| self.is_about_key(it.0));
@@ -184,6 +185,7 @@ impl RefutationExplainer<'_> {
             (Isolation::SnapshotIsolation | Isolation::Serializable, _) => PHANTOM,
             (_, StatementKind::Count) => WRONG_COUNT,
             (_, StatementKind::Keys) => INDEX_DISAGREES,
+            (_, StatementKind::Update | StatementKind::Delete) => "skipped row",
             _ => PHANTOM,
         }
     }
@@ -255,8 +257,9 @@ impl RefutationExplainer<'_> {
         let arrow =
             |it: &PointDependency| (position(it.from), position(it.to), self.wording.reason(it));
         let arrows: Vec<(usize, usize, String)> = cycle.iter().map(arrow).collect();
-        let sentence = |(from, to, why): &(usize, usize, String)| {
-            format!("T{} must precede T{}: {why}", from + 1, to + 1)
+        let sentence = |(from, to, why): &(usize, usize, String)| match from == to {
+            true => why.clone(),
+            false => format!("T{} must precede T{}: {why}", from + 1, to + 1),
         };
         let because = arrows.iter().map(sentence).collect();
         AnomalyExplanation { anomaly: self.name_cycle(cycle), because, arrows }

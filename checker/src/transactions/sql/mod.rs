@@ -69,6 +69,12 @@ pub(crate) struct SqlCheckOptions<'a> {
     pub(crate) stop: Option<&'a (dyn Fn() -> bool + Sync)>,
 }
 
+impl SqlCheckOptions<'_> {
+    fn is_stopped(&self) -> bool {
+        self.stop.is_some_and(|stop| stop())
+    }
+}
+
 /// How many groups of an SQL history satisfy one isolation level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[non_exhaustive]
@@ -111,12 +117,13 @@ impl<'a> CheckedGroups<'a> {
         let reader = GroupReader::new(history);
         let groups = reader.groups();
         let check_group = |group: &GroupOperations| {
-            if options.stop.is_some_and(|stop| stop()) {
+            if options.is_stopped() {
                 return Err(STOPPED_REASON.to_owned());
             }
             let (transactions, mut verdicts) =
                 (reader.read(group, false)?, GroupVerdicts::default());
-            verdicts.decide(&transactions, [true; N_MODELS], QUICK_BUDGET);
+            verdicts
+                .decide(&transactions, [true; N_MODELS], QUICK_BUDGET, &|| options.is_stopped());
             Ok((verdicts, count_observations(&transactions)))
         };
         let results = parallel::map(&groups, options.threads, |_| 0, check_group);
@@ -146,11 +153,11 @@ impl<'a> CheckedGroups<'a> {
             (0..self.groups.len()).filter(gave_up).take(THOROUGH_GROUPS_MAX).collect();
         let search = |index: &usize| {
             let mut verdicts = self.verdicts[*index].clone();
-            let is_stopped = self.options.stop.is_some_and(|stop| stop());
+            let is_stopped = || self.options.is_stopped();
             if let (Ok(transactions), false) =
-                (self.reader.read(&self.groups[*index], false), is_stopped)
+                (self.reader.read(&self.groups[*index], false), is_stopped())
             {
-                verdicts.decide(&transactions, wanted, THOROUGH_BUDGET);
+                verdicts.decide(&transactions, wanted, THOROUGH_BUDGET, &is_stopped);
             }
             verdicts
         };
@@ -178,7 +185,8 @@ impl<'a> CheckedGroups<'a> {
 
     fn counterexamples(&self, wanted: &[(SqlModel, usize)]) -> Vec<SqlCounterexample> {
         let find = |(model, index): &(SqlModel, usize)| {
-            SqlCounterexample::find((self.history, &self.reader), &self.groups[*index], *model)
+            let (source, is_stopped) = ((self.history, &self.reader), || self.options.is_stopped());
+            SqlCounterexample::find(source, &self.groups[*index], *model, &is_stopped)
         };
         parallel::map(wanted, self.options.threads, |_| 0, find).into_iter().flatten().collect()
     }

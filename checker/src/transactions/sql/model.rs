@@ -8,6 +8,10 @@ use super::statement::{RecordedStatement, StatementKind};
 pub(super) struct SqlModel {
     pub(super) isolation: Isolation,
     pub(super) is_real_time: bool,
+    /// Whether the weaker rules of format 1 apply, under which stored proofs may have been written:
+    /// writes may skip any row, keys are unique only at the commit, and refusals below `ser` and
+    /// statements that were rolled back say nothing.
+    pub(super) is_lenient: bool,
 }
 
 /// The isolations that the checker decides. Each comes before those that imply it.
@@ -27,6 +31,7 @@ impl SqlModel {
         (0..N_MODELS).map(|index| SqlModel {
             isolation: ISOLATIONS[index % ISOLATIONS.len()],
             is_real_time: index >= ISOLATIONS.len(),
+            is_lenient: false,
         })
     }
 
@@ -61,6 +66,15 @@ impl SqlModel {
             Isolation::StatementSnapshot => !statement.kind.is_write(),
             _ => false,
         }
+    }
+
+    /// Returns whether `statement` must find the matching rows that no other transaction
+    /// changes between the snapshot of its transaction's previous read and the commit.
+    pub(super) fn finds_unchanged_rows(self, statement: &RecordedStatement) -> bool {
+        self.isolation == Isolation::StatementSnapshot
+            && statement.kind.is_write()
+            && !statement.kind.is_keyed()
+            && !self.is_lenient
     }
 
     /// Returns whether `statement` may find a row by a version that was replaced earlier.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::level::IsolationLevel;
 use super::super::proof::InvalidLevelProof;
-use super::group::{GroupOperations, GroupReader, SqlTransaction};
+use super::group::{GroupOperations, GroupReader, SqlTransaction, promote_replica_reads};
 use super::model::SqlModel;
 use super::reduce::GroupReduction;
 use super::replay::GroupReplay;
@@ -32,8 +32,8 @@ pub(super) enum SqlProofClaim {
 
 impl SqlLevelProof {
     /// Verifies the proof by executing the statements on a table, without the checker's search.
-    /// Returns the level, and whether it holds; `None` if a counterexample has too many orders to
-    /// try.
+    /// Returns the level, and whether it holds; `None` if the proof leaves that open, because a
+    /// group has too many orders to try or only replicas answered its final reads.
     ///
     /// # Errors
     /// If the proof is not valid for `history`.
@@ -53,27 +53,47 @@ impl SqlLevelProof {
                 return Err(InvalidLevelProof("the proof needs one order for each group".into()));
             }
             SqlProofClaim::Holds(orders) => {
+                let mut is_proved = true;
                 for (group, (order, guess)) in groups.iter().zip(orders) {
                     let recorded = read(group)?;
                     let guessed = guess.map(|guess| guess_answers(&recorded, guess));
-                    let transactions = guessed.as_ref().unwrap_or(&recorded);
-                    if !(GroupReplay { transactions, model }).accepts(order) {
-                        return Err(InvalidLevelProof(format!(
-                            "the order for the group `{}` does not satisfy {}",
-                            group.name, self.level
-                        )));
-                    }
+                    is_proved &= verify_order(guessed.as_ref().unwrap_or(&recorded), order, model)
+                        .ok_or_else(|| {
+                            InvalidLevelProof(format!(
+                                "the order for the group `{}` does not satisfy {}",
+                                group.name, self.level
+                            ))
+                        })?;
                 }
-                Some(true)
+                is_proved.then_some(true)
             }
             SqlProofClaim::Violated { group, reductions } => {
                 let found = groups.iter().find(|it| it.name == *group);
                 let unknown = || InvalidLevelProof(format!("the history has no group `{group}`"));
-                verify_violation(read(found.ok_or_else(unknown)?)?, reductions, model)?
+                let recorded = read(found.ok_or_else(unknown)?)?;
+                // What violates the weaker rules violates the others too.
+                let lenient = SqlModel { is_lenient: true, ..model };
+                verify_violation(recorded.clone(), reductions, model).or_else(|error| {
+                    verify_violation(recorded, reductions, lenient).or(Err(error))
+                })?
             }
         };
         Ok(holds.map(|holds| (model.level(), holds)))
     }
+}
+
+/// Returns whether `order` proves that the group satisfies `model`, or `None` if it is no valid
+/// order.
+fn verify_order(group: &[SqlTransaction], order: &[u32], model: SqlModel) -> Option<bool> {
+    // A replica's final read excludes lost rows only if it is up to date.
+    let promoted = promote_replica_reads(group);
+    let strict = GroupReplay { transactions: promoted.as_deref().unwrap_or(group), model };
+    if strict.accepts(order) {
+        return Some(true);
+    }
+    let lenient =
+        GroupReplay { transactions: group, model: SqlModel { is_lenient: true, ..model } };
+    lenient.accepts(order).then(|| strict.has_order() == Some(true))
 }
 
 fn verify_violation(

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::super::level::Isolation;
-use super::decide::{GroupChecker, GroupVerdict};
+use super::decide::{GroupChecker, GroupVerdict, StopPoll};
 use super::group::SqlTransaction;
 use super::model::SqlModel;
 use super::statement::{RecordedStatement, ReturnedRow, StatementAnswer};
@@ -18,6 +18,12 @@ const ATTEMPT_BUDGET: u64 = 300_000;
 
 /// The most transactions that shrinking checks, summed over its attempts.
 const TOTAL_TRANSACTIONS_MAX: usize = 200_000;
+
+/// A longer transaction counts as several.
+const STATEMENTS_PER_TRANSACTION: usize = 4;
+
+/// The most versions that one step may drop, because its cost grows with their square.
+const DROPPED_VERSIONS_MAX: usize = 2_000;
 
 /// One step that makes a group smaller. Positions refer to the group before the step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,12 +82,21 @@ impl GroupReduction {
                 statement.rows().iter().filter_map(|row| Some((row.id(), statement.write?))),
             );
         }
+        (roots.len() <= DROPPED_VERSIONS_MAX || model.is_lenient).then_some(())?;
         let mut reducer = GroupReducer { group, model, roots, dropped: Vec::new() };
         reducer.find_dropped_versions()?;
         let mut smaller = Vec::new();
         for (index, transaction) in group.iter().enumerate() {
             let mut statements = Vec::new();
-            for (at, statement) in transaction.live().filter(|(at, _)| !self.drops(index, *at)) {
+            let all = transaction.statements.iter().enumerate();
+            for (at, statement) in all.filter(|(at, _)| !self.drops(index, *at)) {
+                if statement.is_undone
+                    || statement.found_key_taken() && !model.finds_all_rows(statement)
+                {
+                    statements
+                        .extend(reducer.keeps_sources_of(statement).then(|| statement.clone()));
+                    continue;
+                }
                 let reduced = reducer.without_dropped_rows(statement);
                 match reducer.stays_true((index, at), statement, &reduced) {
                     true => statements.push(reduced),
@@ -145,6 +160,18 @@ impl GroupReducer<'_> {
             }
         }
         Some(())
+    }
+
+    /// Returns whether a statement stays true that says only that its rows or its key existed.
+    fn keeps_sources_of(&self, statement: &RecordedStatement) -> bool {
+        let is_source = |version: &DroppedVersion| match statement.found_key_taken() {
+            true => version.key == statement.predicate.1 && version.kept_value.is_none(),
+            false => statement.rows().iter().any(|row| row.id() == version.row),
+        };
+        match self.model.is_lenient {
+            true => !statement.is_undone,
+            false => !self.dropped.iter().any(is_source),
+        }
     }
 
     fn has_kept_version(&self, is_wanted: impl Fn(i64, Option<i64>) -> bool) -> bool {
@@ -244,6 +271,10 @@ impl GroupReducer<'_> {
                 || self.follows_own_later_write(position, version);
             let matches = predicate.matches(version.key, version.value);
             let (may_appear, may_vanish) = (kept_matches && !matches, matches && !kept_matches);
+            // A write may have skipped the row because of this change.
+            if self.model.finds_unchanged_rows(original) {
+                return is_invisible || !kept_matches;
+            }
             is_invisible
                 || !finds_all
                 || match &reduced.answer {
@@ -265,17 +296,23 @@ pub(super) fn without_failed(group: &[SqlTransaction]) -> Vec<SqlTransaction> {
 }
 
 /// A group that violates a level, and the steps that led to it from the recorded group.
-pub(super) struct ReducedGroup {
+pub(super) struct ReducedGroup<'a> {
     pub(super) transactions: Vec<SqlTransaction>,
     pub(super) steps: Vec<GroupReduction>,
     model: SqlModel,
     n_checked: usize,
+    is_stopped: StopPoll<'a>,
 }
 
-impl ReducedGroup {
+impl<'a> ReducedGroup<'a> {
     /// Shrinks `transactions`, which violate `model`, until no single step helps.
-    pub(super) fn shrink(transactions: Vec<SqlTransaction>, model: SqlModel) -> ReducedGroup {
-        let mut group = ReducedGroup { transactions, steps: Vec::new(), model, n_checked: 0 };
+    pub(super) fn shrink(
+        transactions: Vec<SqlTransaction>,
+        model: SqlModel,
+        is_stopped: StopPoll<'a>,
+    ) -> ReducedGroup<'a> {
+        let mut group =
+            ReducedGroup { transactions, steps: Vec::new(), model, n_checked: 0, is_stopped };
         let mut size = group.transactions.len() / 2;
         loop {
             let n_steps = group.steps.len();
@@ -309,6 +346,9 @@ impl ReducedGroup {
             statement.rows().iter().filter_map(|row| Some((row.id(), statement.write?)))
         });
         for (row, write) in versions.collect::<Vec<_>>() {
+            if self.is_exhausted() {
+                return;
+            }
             let exists = writes(&self.transactions).any(|(_, statement)| {
                 statement.write == Some(write) && statement.rows().iter().any(|it| it.id() == row)
             });
@@ -324,14 +364,19 @@ impl ReducedGroup {
         }
     }
 
+    fn is_exhausted(&self) -> bool {
+        self.n_checked > TOTAL_TRANSACTIONS_MAX || (self.is_stopped)()
+    }
+
     fn attempt(&mut self, step: GroupReduction) {
-        self.n_checked += self.transactions.len();
-        if self.n_checked > TOTAL_TRANSACTIONS_MAX {
+        if self.is_exhausted() {
             return;
         }
+        let (n_transactions, n_statements) = self.size();
+        self.n_checked += n_transactions.max(n_statements / STATEMENTS_PER_TRANSACTION);
         let Some(smaller) = step.apply(&self.transactions, self.model) else { return };
         if smaller != self.transactions
-            && GroupChecker::new(&smaller).decide(self.model, ATTEMPT_BUDGET)
+            && GroupChecker::new(&smaller).decide(self.model, ATTEMPT_BUDGET, self.is_stopped)
                 == GroupVerdict::Violated
         {
             self.transactions = smaller;

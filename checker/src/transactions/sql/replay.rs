@@ -3,14 +3,16 @@
 //! The order of the commits is the only choice. A snapshot changes nothing, so it is taken as soon
 //! as the table gives its answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashSet;
 
 use super::super::level::Isolation;
 use super::group::SqlTransaction;
 use super::model::SqlModel;
-use super::statement::{RecordedStatement, ReturnedRow, StatementAnswer, StatementKind};
+use super::statement::{
+    PredicateColumn, RangePredicate, RecordedStatement, ReturnedRow, StatementAnswer, StatementKind,
+};
 use crate::history::operation::Outcome;
 
 /// The most states that the search for an order visits.
@@ -27,6 +29,9 @@ struct ReplayState<'a> {
     versions: Vec<(&'a ReturnedRow, bool, &'a SqlTransaction)>,
     /// For each transaction, how many of its statements have had their snapshot, or `COMMITTED`.
     progress: Vec<usize>,
+    /// The matching rows that a write skipped and nobody has changed since, each after the index of
+    /// the write's transaction. Such a transaction cannot commit yet.
+    skipped: BTreeSet<(usize, i64)>,
 }
 
 const COMMITTED: usize = usize::MAX;
@@ -158,7 +163,58 @@ impl<'a> GroupReplay<'a> {
                 }
                 _ => end,
             };
+            let started =
+                transaction.live().filter(|it| (done..state.progress[index]).contains(&it.0));
+            for (at, write) in started.filter(|it| self.model.finds_unchanged_rows(it.1)) {
+                let own = own_rows(transaction, at);
+                let skipped = state.table.iter().filter(|(id, (row, exists))| {
+                    *exists
+                        && write.predicate.matches(row.key, Some(row.value))
+                        && write.rows().iter().all(|it| it.id() != **id)
+                        && own.values().all(|it| it.0.key != row.key)
+                });
+                state.skipped.extend(skipped.map(|(id, _)| (index, *id)));
+            }
         }
+    }
+
+    /// Returns whether each key that `transaction` inserted was free, and each that it was refused
+    /// has existed.
+    fn respects_keys(&self, state: &ReplayState<'a>, transaction: &'a SqlTransaction) -> bool {
+        let mut table = state.table.clone();
+        transaction.statements.iter().all(|statement| {
+            let mut same_key = table.values().filter(|it| it.0.key == statement.predicate.1);
+            if statement.found_key_taken() {
+                return same_key.next().is_some();
+            }
+            let inserts = statement.rows().iter().any(|row| is_new_row(statement, row));
+            let is_free = !(statement.has_effect() && inserts && same_key.any(|it| it.1));
+            let written = statement.rows().iter().filter(|_| statement.has_effect());
+            table.extend(
+                written.map(|row| (row.id(), (row, statement.kind != StatementKind::Delete))),
+            );
+            is_free
+        })
+    }
+
+    /// Returns whether each statement that a committed transaction rolled back found only rows that
+    /// a committed transaction wrote.
+    fn explains_undone_statements(&self, state: &ReplayState<'_>) -> bool {
+        let committed =
+            self.transactions.iter().zip(&state.progress).filter(|it| *it.1 == COMMITTED);
+        let statements = committed.flat_map(|(it, _)| &it.statements);
+        let writes = statements.clone().filter(|it| it.has_effect() && it.value.is_some());
+        statements.filter(|it| it.is_undone).all(|undone| {
+            let anywhere = RangePredicate(PredicateColumn::Key, i64::MIN, i64::MAX);
+            let kind = if undone.kind.is_keyed() { StatementKind::Upsert } else { undone.kind };
+            let finder = RecordedStatement { predicate: anywhere, kind, ..undone.clone() };
+            let is_explained = |row: &ReturnedRow| {
+                let mut written = writes.clone().flat_map(RecordedStatement::rows);
+                is_new_row(undone, row) || written.any(|before| produces(&finder, before, row))
+            };
+            !matches!(undone.answer, StatementAnswer::Garbage(_))
+                && undone.rows().iter().all(is_explained)
+        })
     }
 
     fn commit(&self, state: &ReplayState<'a>, index: usize) -> Option<ReplayState<'a>> {
@@ -182,11 +238,14 @@ impl<'a> GroupReplay<'a> {
         if state.progress[index] != transaction.statements.len()
             || !self.may_start(state, transaction)
             || !transaction.live().all(fits)
+            || state.skipped.iter().any(|(skipper, _)| *skipper == index)
+            || !(self.model.is_lenient || self.respects_keys(state, transaction))
         {
             return None;
         }
         let (mut next, written) = (state.clone(), own_rows(transaction, usize::MAX));
         next.versions.extend(written.values().map(|(row, exists)| (*row, *exists, transaction)));
+        next.skipped.retain(|(_, row)| !written.contains_key(row));
         next.table.extend(written);
         let mut keys = FxHashSet::default();
         next.table.values().all(|(row, exists)| !exists || keys.insert(row.key)).then_some(())?;
@@ -197,7 +256,8 @@ impl<'a> GroupReplay<'a> {
 
     fn initial_state(&self) -> ReplayState<'a> {
         let progress = vec![0; self.transactions.len()];
-        let mut state = ReplayState { table: BTreeMap::new(), versions: Vec::new(), progress };
+        let (table, skipped) = Default::default();
+        let mut state = ReplayState { table, versions: Vec::new(), progress, skipped };
         self.take_snapshots(&mut state);
         state
     }
@@ -205,6 +265,7 @@ impl<'a> GroupReplay<'a> {
     fn is_complete(&self, state: &ReplayState<'_>) -> bool {
         let mut all = self.transactions.iter().zip(&state.progress);
         all.all(|(it, progress)| it.outcome != Outcome::Ok || *progress == COMMITTED)
+            && (self.model.is_lenient || self.explains_undone_statements(state))
     }
 
     /// Returns whether the transactions with the history indexes `order` can commit in that order,
@@ -225,6 +286,9 @@ impl<'a> GroupReplay<'a> {
             }
             let mut next = Vec::new();
             for (index, transaction) in self.transactions.iter().enumerate().rev() {
+                if transaction.outcome != Outcome::Ok && !transaction.has_effect() {
+                    continue;
+                }
                 let Some(after) = self.commit(&state, index) else { continue };
                 // A commit that changes nothing never needs to wait.
                 if !transaction.has_effect() {
@@ -233,7 +297,10 @@ impl<'a> GroupReplay<'a> {
                 }
                 next.push(after);
             }
-            stack.extend(next.into_iter().filter(|it| seen.insert(it.progress.clone())));
+            stack.extend(
+                next.into_iter()
+                    .filter(|it| seen.insert((it.progress.clone(), it.skipped.clone()))),
+            );
             (seen.len() <= STATES_MAX).then_some(())?;
         }
         Some(false)

@@ -135,6 +135,11 @@ impl RecordedStatement {
         self.kind == StatementKind::Insert && self.rows().is_empty()
     }
 
+    /// Returns whether the statement is an insert that was answered with a refusal.
+    pub(super) fn found_key_taken(&self) -> bool {
+        self.kind == StatementKind::Insert && self.answer == StatementAnswer::Rows(Vec::new())
+    }
+
     /// Returns the trail of `row` as the statement found it. It is empty for an inserted row.
     pub(super) fn trail_before<'a>(&self, row: &'a ReturnedRow) -> &'a [i64] {
         &row.trail[..row.trail.len() - usize::from(self.kind.sets_value())]
@@ -217,7 +222,12 @@ impl StatementJson {
 pub(super) fn parse_statements(json: &str) -> Result<Vec<RecordedStatement>, String> {
     let all: Vec<StatementJson> = serde_json::from_str(json).map_err(|error| {
         let text = error.to_string();
-        text.rsplit_once(" at line ").map_or(&*text, |(what, _)| what).to_owned()
+        match text.rsplit_once(" at line ").map_or(&*text, |(what, _)| what) {
+            "trailing characters" => {
+                "`where` must be `[column, lowest, highest]`, and a row `[k, v, trail]`".to_owned()
+            }
+            what => what.to_owned(),
+        }
     })?;
     all.into_iter().map(|it| it.validate().map_err(str::to_owned)).collect()
 }

@@ -1,7 +1,7 @@
 //! Derives the versions of each row from the trails, and finds the defects that no isolation level
 //! allows.
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::group::SqlTransaction;
 use super::statement::{
@@ -96,6 +96,8 @@ pub(super) struct GroupRows {
     pub(super) rows: Vec<RowHistory>,
     /// Maps the ID of a row's insert to its index in `rows`.
     by_id: FxHashMap<i64, usize>,
+    /// The indexes of the rows, sorted by key.
+    by_key: Vec<usize>,
 }
 
 /// The longest trail of a row so far.
@@ -126,20 +128,70 @@ impl GroupRows {
         let mut group = GroupRows::default();
         let trails = group.merge_trails(committed, &writes)?;
         group.rows = trails.iter().map(|it| build_row(&it.trail, &writes)).collect();
+        group.by_key = (0..group.rows.len()).collect();
+        group.by_key.sort_by_key(|index| group.rows[*index].key);
+        let mut returned = FxHashSet::default();
         for (at, statement) in statements(committed) {
+            returned.clear();
             for (position, row) in statement.rows().iter().enumerate() {
                 let index = group.index_of(row);
                 let unreported = row.trail.iter().zip(&trails[index].is_reported).find(|it| !it.1);
                 let kind = match unreported {
                     Some((write, _)) => Some(AnswerDefectKind::UnreportedWrite(*write)),
-                    None => find_row_defect(statement, position, &group.rows[index], &writes),
+                    None if !returned.insert(index) => Some(AnswerDefectKind::RepeatedRow),
+                    None => find_row_defect(statement, row, &group.rows[index], &writes),
                 };
                 if let Some(kind) = kind {
                     return Err(AnswerDefect { at, row: Some(position), kind });
                 }
             }
         }
+        for (transaction, it) in committed.iter().enumerate() {
+            for (statement, undone) in it.statements.iter().enumerate().filter(|it| it.1.is_undone)
+            {
+                if let Some((row, kind)) = group.find_undone_defect(undone) {
+                    return Err(AnswerDefect {
+                        at: StatementRef { transaction, statement },
+                        row,
+                        kind,
+                    });
+                }
+            }
+        }
         Ok(group)
+    }
+
+    /// Finds a row that nobody wrote in the answer of a statement that was rolled back.
+    fn find_undone_defect(
+        &self,
+        statement: &RecordedStatement,
+    ) -> Option<(Option<usize>, AnswerDefectKind)> {
+        if matches!(statement.answer, StatementAnswer::Garbage(_)) {
+            return Some((None, AnswerDefectKind::Garbage));
+        }
+        statement.rows().iter().enumerate().find_map(|(position, row)| {
+            let before = statement.trail_before(row);
+            let history = self.by_id.get(&row.id()).map(|index| &self.rows[*index]);
+            let write = |depth: usize| history?.writes.get(depth).filter(|it| it.1.is_some());
+            let unknown =
+                (0..).zip(before).find(|(at, id)| write(*at).is_none_or(|it| it.0 != **id));
+            if let Some((_, id)) = unknown {
+                return Some((Some(position), AnswerDefectKind::UnreportedWrite(*id)));
+            }
+            let (key, value) = match history.filter(|_| !before.is_empty()) {
+                Some(history) => (Some(history.key), history.value_after(before.len())),
+                None => (statement.kind.is_keyed().then_some(statement.predicate.1), None),
+            };
+            let is_right = (Some(row.key), Some(row.value)) == (key, statement.value.or(value))
+                && (statement.value.is_none() || row.trail.last() == statement.write.as_ref());
+            (!is_right).then_some((Some(position), AnswerDefectKind::WrongContent))
+        })
+    }
+
+    /// Returns the indexes of the rows with `key`, in ascending order.
+    pub(super) fn rows_with_key(&self, key: i64) -> &[usize] {
+        let end = self.by_key.partition_point(|index| self.rows[*index].key <= key);
+        &self.by_key[self.by_key[..end].partition_point(|index| self.rows[*index].key < key)..end]
     }
 
     pub(super) fn index_of(&self, row: &ReturnedRow) -> usize {
@@ -220,14 +272,10 @@ fn build_row(trail: &[i64], writes: &RowWriteIndex<'_>) -> RowHistory {
 
 fn find_row_defect(
     statement: &RecordedStatement,
-    position: usize,
+    row: &ReturnedRow,
     history: &RowHistory,
     writes: &RowWriteIndex<'_>,
 ) -> Option<AnswerDefectKind> {
-    let row = &statement.rows()[position];
-    if statement.rows()[..position].iter().any(|other| other.id() == row.id()) {
-        return Some(AnswerDefectKind::RepeatedRow);
-    }
     if !writes[&row.id()].1.kind.is_keyed()
         || (row.key, Some(row.value)) != (history.key, history.value_after(row.trail.len()))
     {

@@ -84,6 +84,26 @@ fn execute(statement: &Value, found: &[&OracleRow]) -> Option<Vec<OracleRow>> {
     (returned == sorted(statement["rows"].as_array()?.iter().cloned())).then_some(written)
 }
 
+/// Returns whether each row of a statement that was rolled back is new, or follows from a version
+/// that one of the `committed` transactions wrote.
+fn undone_rows_were_written(committed: &[&TestTransaction]) -> bool {
+    let statements = || committed.iter().flat_map(|it| &it.statements);
+    let rows = |statement: &Value| statement["rows"].as_array().cloned().unwrap_or_default();
+    let writes = statements().filter(|it| it["undone"] != true && !it["v"].is_null());
+    let written: Vec<Value> = writes.flat_map(rows).collect();
+    statements().filter(|it| it["undone"] == true).all(|undone| {
+        let after = |before: &Value| match undone["v"].is_null() {
+            true => before.clone(),
+            false => {
+                let trail = [before[2].as_array().unwrap(), &[undone["w"].clone()][..]].concat();
+                json!([before[0], undone["v"], trail])
+            }
+        };
+        let new = json!([undone["k"], 0, []]);
+        rows(undone).iter().all(|row| written.iter().chain([&new]).any(|it| after(it) == *row))
+    })
+}
+
 impl SqlOracle<'_> {
     fn precedes(&self, first: &TestTransaction, second: &TestTransaction) -> bool {
         (self.is_real_time || is_final(second)) && first.outcome == "ok" && first.end < second.begin
@@ -107,7 +127,8 @@ impl SqlOracle<'_> {
                 self.extend(&[done, &[next]].concat(), &[tables, &[table]].concat(), &others)
             })
         };
-        rest.iter().all(|it| it.outcome == "info") || (0..rest.len()).any(commits_next)
+        rest.iter().all(|it| it.outcome == "info") && undone_rows_were_written(done)
+            || (0..rest.len()).any(commits_next)
     }
 
     fn commit(
@@ -136,7 +157,33 @@ impl SqlOracle<'_> {
         (done, tables): (&[&TestTransaction], &[OracleTable]),
     ) -> Option<OracleTable> {
         let (mut own, latest) = (OracleTable::new(), tables.len() - 1);
-        for statement in transaction.statements.iter().filter(|it| it["undone"] != true) {
+        for statement in &transaction.statements {
+            let mut table = tables[latest].clone();
+            own.iter().for_each(|row| store(&mut table, row.clone()));
+            table.retain(|row| statement["k"] == row.key);
+            if statement["f"] == "insert" && statement["rows"] == json!([]) && table.is_empty() {
+                return None;
+            }
+            if statement["undone"] == true {
+                continue;
+            }
+            let inserts = statement["k"].is_number() && statement["rows"][0][2][1].is_null();
+            if inserts && statement["rows"] != json!([]) && table.iter().any(|it| !it.is_deleted) {
+                return None;
+            }
+            if self.isolation == "statement"
+                && statement["w"].is_number()
+                && statement["k"].is_null()
+            {
+                let is_skipped = |row: &OracleRow| {
+                    let mut returned = statement["rows"].as_array().unwrap().iter();
+                    selects(statement, row)
+                        && tables[snapshot..].iter().all(|table| version(table, row) == Some(row))
+                        && own.iter().all(|it| it.key != row.key)
+                        && returned.all(|it| it[2][0] != row.trail[0])
+                };
+                (!tables[snapshot].iter().any(is_skipped)).then_some(())?;
+            }
             let source = match (self.isolation, statement["w"].is_null()) {
                 ("pl-2" | "rr", true) => {
                     self.reads_each_row(statement, transaction, (done, tables), &own)

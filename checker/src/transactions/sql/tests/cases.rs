@@ -295,3 +295,34 @@ fn counts_and_keys_need_committed_rows_at_every_level() {
     check("", "lost row", "0..1 insert k1 v1 w1\n 2..3 count v1 final = 0");
     check("", "lost row", "0..1 insert k1 v1 w1\n 2..3 keys v1 final =");
 }
+
+#[test]
+fn a_write_may_skip_only_rows_that_others_change() {
+    let untouched = "0..1 insert k1 v1 w1
+        2..7 select k1 = 1,1,1; update k1 v5 w2 = ; select k1 = 1,1,1";
+    check("strong-rr", "phantom", untouched);
+    let changed = "0..1 insert k1 v1 w1
+        2..7 select k1 = 1,1,1; update v1 v5 w2 =
+        3..4 update k1 v2 w3 = 1,2,1,3";
+    let (_, levels) = report(&notation::parse(changed), "strong-statement");
+    assert_eq!(levels.holds(level("strong-statement")), Some(true));
+}
+
+#[test]
+fn a_key_must_be_free_at_each_insert() {
+    let text = "0..1 insert k1 v1 w1\n 2..3 insert k1 v2 w2; delete v1 w3 = 1,1,1";
+    insta::assert_snapshot!(check("", "duplicate key", text));
+}
+
+#[test]
+fn a_refused_insert_needs_a_row_with_its_key() {
+    check("", "phantom", "0..1 insert k1 v1 w1\n 2..3 insert k2 v1 w2 =");
+    check("strong-ser", "", "0..1 insert k2 v1 w1\n 2..3 insert k2 v1 w2 =");
+}
+
+#[test]
+fn a_statement_that_is_rolled_back_returns_only_rows_that_were_written() {
+    let text =
+        "0..1 insert k1 v1 w1\n 2..3 update k0..9 v5 w2 undone = 7,5,99,2; select k1 = 1,1,1";
+    check("", "corrupt row", text);
+}

@@ -42,6 +42,18 @@ fn what_the_checker_does_not_understand_is_unknown() {
 }
 
 #[test]
+fn a_whole_number_may_be_written_as_a_float() {
+    let text =
+        history_text(&notation::parse("0..1 insert k1 v7 w1\n 2..3 select k1 = 1,7,1"), "ser");
+    let floats = text.replace("\"v\":7", "\"v\":7.0").replace("[1,7,[1]]", "[1.0,7.0,[1]]");
+    let read = formats::read_interpretations(floats.as_bytes(), &ReadOptions::default(), None);
+    let (traces, options) = (crate::check::NodeTraceAvailability::Missing, Default::default());
+    let result =
+        crate::check::check_interpretations(&read.unwrap().interpretations, traces, &options);
+    assert!(floats != text && result.verdict == Verdict::Valid, "{:?}", result.findings);
+}
+
+#[test]
 fn a_level_between_those_that_are_decided_is_unknown() {
     let phantom = notation::parse("0..9 select v1 = ; select v1 = 1,1,1\n 2..3 insert k1 v1 w1");
     let (verdict, message) = verdict(&history_text(&phantom, "ra"));

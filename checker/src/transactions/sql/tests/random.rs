@@ -21,7 +21,8 @@ fn compare_with_brute_force(seeds: Range<u64>, n_max: u64) {
         for (name, model) in LEVELS.into_iter().zip(SqlModel::all()) {
             let expected = brute_force::holds(&transactions, name);
             assert_eq!(levels.holds(level(name)), Some(expected), "{name}, {}", context());
-            let alone = GroupChecker::new(&group).decide(model, u64::MAX) != GroupVerdict::Violated;
+            let alone = GroupChecker::new(&group).decide(model, u64::MAX, &|| false)
+                != GroupVerdict::Violated;
             let replayed = GroupReplay { transactions: &group, model }.has_order();
             assert_eq!((alone, replayed), (expected, Some(expected)), "{name}, {}", context());
             assert_eq!(
@@ -84,7 +85,7 @@ fn check_reductions(seeds: Range<u64>) {
             for (step, smaller) in
                 steps.iter().filter_map(|it| Some((it, it.apply(&group, model)?)))
             {
-                let verdict = GroupChecker::new(&smaller).decide(model, u64::MAX);
+                let verdict = GroupChecker::new(&smaller).decide(model, u64::MAX, &|| false);
                 let text = || reader.format_history("g0", &group);
                 assert_ne!(
                     verdict,
