@@ -92,17 +92,52 @@ pub(super) struct FrontierProgress {
 /// A failure may be spurious, however. The state that was kept may have used up every indeterminate
 /// "write 3", say, while the dropped state had one left. If a sweep ran out of operations in this
 /// way, the search restarts and keeps more states ([`DominanceStrictness::tighten_after_failure`]).
-/// A failure is final only if the shortcut cannot have caused it.
+/// A failure is final only if the shortcut cannot have caused it, or if a sweep fails too in which
+/// indeterminate operations never run out ([`refute_by_relaxing`]).
 pub(super) fn search(register: &RegisterProblem, meter: &BudgetMeter<'_>) -> FrontierResult {
     let mut comparison = DominanceStrictness::new(register.classes.len());
+    let (mut last_failure, mut n_repeats) = (None, 0);
     loop {
         let (result, event, blocked) = run_sweep(register, meter, &comparison);
-        if !matches!(result, FrontierResult::Invalid(_)) || blocked.iter().all(|event| *event == 0)
-        {
+        let FrontierResult::Invalid(item) = result else { return result };
+        if blocked.iter().all(|event| *event == 0) {
             return result;
+        }
+        n_repeats = if last_failure.replace(item) == Some(item) { n_repeats + 1 } else { 0 };
+        if n_repeats == 1
+            && let Some(refuted) = refute_by_relaxing(register, item, meter)
+        {
+            return refuted;
         }
         comparison.tighten_after_failure(event, &blocked);
     }
+}
+
+/// The work of one relaxed sweep is limited to this much for each event, plus [`RELAXED_WORK_MIN`].
+const RELAXED_WORK_PER_EVENT: u64 = 200;
+const RELAXED_WORK_MIN: u64 = 10_000;
+
+/// Tries to refute the register with sweeps that allow more than the model does. In the first, each
+/// indeterminate operation may take effect any number of times. The second counts only those that
+/// write the value which `stuck_item` needs. Neither has to compare all the ways to use the others.
+fn refute_by_relaxing(
+    register: &RegisterProblem,
+    stuck_item: usize,
+    meter: &BudgetMeter<'_>,
+) -> Option<FrontierResult> {
+    let needed = match register.effects[stuck_item] {
+        CompactRegisterEffect::Observed(value) | CompactRegisterEffect::Replaced(value, _) => {
+            Some(value)
+        }
+        CompactRegisterEffect::ObservedOther(_) | CompactRegisterEffect::Wrote(_) => None,
+    };
+    let work = RELAXED_WORK_MIN + RELAXED_WORK_PER_EVENT * register.events.len() as u64;
+    std::iter::once(None).chain(needed.map(Some)).find_map(|counted| {
+        let classes = register.classes.iter().map(|it| it.effect.written_value() == counted);
+        let relaxed = DominanceStrictness::from_counted_classes(classes.collect());
+        let (result, ..) = meter.run_with_sub_budget(work, |it| run_sweep(register, it, &relaxed));
+        matches!(result, FrontierResult::Invalid(_)).then_some(result)
+    })
 }
 
 /// Runs one sweep through the history, with the smallest bitset type that fits all concurrent

@@ -172,7 +172,7 @@ fn explain_why_search_stopped(
     let until = describe_time(at);
     format!(
         "{why} between {since} and {until}, where {open} operations were concurrent and {unknown} \
-         with an unknown outcome were pending; the operations that returned before {until} are \
-         linearizable"
+         with an unknown outcome were pending; the operations that returned before {until} have \
+         a valid order"
     )
 }

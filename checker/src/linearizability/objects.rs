@@ -268,7 +268,7 @@ fn explain_unknown_verdict(history: &History, undecided: &general::InconclusiveS
     let until = history.format_time(until_ns, digits);
     format!(
         "{} between {} and {until} (line {line}), where up to {} operations were concurrent and \
-         {} had an unknown outcome; the operations that returned before {until} are linearizable",
+         {} had an unknown outcome; the operations that returned before {until} have a valid order",
         undecided.reason,
         history.format_time(since_ns, digits),
         undecided.concurrency,

@@ -225,6 +225,14 @@ impl LinearizabilityWitness {
         }
     }
 
+    /// Avoids the word "linearizable" if `history` has no real-time order.
+    pub(crate) fn worded_for(mut self, history: &History) -> LinearizabilityWitness {
+        if !history.has_real_time() {
+            self.violation.get_or_insert("has no valid order");
+        }
+        self
+    }
+
     /// Returns the phrase that follows the object's name, such as `is not linearizable` or
     /// `lost an element`.
     pub fn violation_phrase(&self) -> &'static str {

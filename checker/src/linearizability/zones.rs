@@ -144,7 +144,7 @@ impl Zones {
             }
         }
         let mut undecided = by_value.has_ambiguous_duplicate_writes();
-        let mut chains = CasChains::default();
+        let (mut chains, among_reads) = (CasChains::default(), best.clone());
         if by_value.has_cas() && !undecided {
             match by_value.build_cas_chains(&times, &mut best) {
                 Ok(linked) => chains = linked,
@@ -152,7 +152,7 @@ impl Zones {
             }
         }
         if by_value.has_cas() && undecided {
-            return Ok(Zones::inconclusive());
+            return Ok(Zones::inconclusive(among_reads));
         }
         let mut failed = by_value.check_failed_cas(&times, threads, &mut best);
         failed.sort_unstable();
@@ -173,9 +173,9 @@ impl Zones {
         })
     }
 
-    /// Returns empty zones that neither prove nor refute linearizability. The caller then falls
-    /// back to the slower general search.
-    fn inconclusive() -> Zones {
+    /// Returns empty zones, which refute linearizability only if a read does so by itself, such as
+    /// one of a value that nobody wrote. Otherwise the caller falls back to the frontier search.
+    fn inconclusive(best_violation: SmallestCertificate) -> Zones {
         Zones {
             clusters: Vec::new(),
             chains: CasChains::default(),
@@ -183,7 +183,7 @@ impl Zones {
             failed_cas: Vec::new(),
             unread_writes: Vec::new(),
             is_incomplete: true,
-            best_violation: SmallestCertificate::default(),
+            best_violation,
         }
     }
 

@@ -12,6 +12,9 @@ pub(super) struct DominanceStrictness {
     /// For each class of indeterminate operations, whether dominance compares how many of them were
     /// used.
     pub(super) classes: Vec<bool>,
+    /// Whether an operation of the other classes may take effect any number of times. A sweep then
+    /// allows too much, so only its failure means anything.
+    pub(super) is_relaxed: bool,
 }
 
 /// Initial radius, in events, of the range around a failure in which a retry prunes fewer
@@ -22,7 +25,16 @@ const EVENTS_FACTOR: u32 = 4;
 
 impl DominanceStrictness {
     pub(super) fn new(n_classes: usize) -> DominanceStrictness {
-        DominanceStrictness { total_ranges: Vec::new(), classes: vec![false; n_classes] }
+        DominanceStrictness {
+            total_ranges: Vec::new(),
+            classes: vec![false; n_classes],
+            is_relaxed: false,
+        }
+    }
+
+    /// Returns the strictness of a sweep that counts only the operations of these classes.
+    pub(super) fn from_counted_classes(classes: Vec<bool>) -> DominanceStrictness {
+        DominanceStrictness { total_ranges: Vec::new(), classes, is_relaxed: true }
     }
 
     /// Returns whether, at `event`, configurations are compared by the total number of

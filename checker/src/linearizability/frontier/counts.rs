@@ -73,6 +73,9 @@ impl UsageCounts {
     /// Counts one more used operation of `class`. Takes the id of a list of counts, and returns the
     /// id of the updated list.
     pub(super) fn increment(&mut self, list: u32, class: u32) -> u32 {
+        if self.is_relaxed() && !self.compares_count_of_class(class) {
+            return list;
+        }
         let mut longer = self.lists[list as usize].to_vec();
         match longer.binary_search_by_key(&class, |(class, _)| *class) {
             Ok(index) => longer[index].1 += 1,
@@ -118,6 +121,11 @@ impl UsageCounts {
     /// Returns whether dominance compares how many indeterminate operations of `class` were used.
     pub(super) fn compares_count_of_class(&self, class: u32) -> bool {
         self.comparison.classes[class as usize]
+    }
+
+    /// Returns whether the classes that dominance does not compare never run out.
+    pub(super) fn is_relaxed(&self) -> bool {
+        self.comparison.is_relaxed
     }
 
     /// Estimates the memory use in bytes. Each list is referenced by both the table and the map.

@@ -160,7 +160,10 @@ impl<'a, S: SlotSet> FrontierSweep<'a, S> {
                 last_converged = Some(item as usize);
             }
         }
-        let order = self.trail.build_linearization(self.frontier[0].last_step, register);
+        let order = match self.counts.is_relaxed() {
+            true => Vec::new(),
+            false => self.trail.build_linearization(self.frontier[0].last_step, register),
+        };
         (FrontierResult::Valid(order), self.now, self.exhausted_at)
     }
 

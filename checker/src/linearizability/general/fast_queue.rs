@@ -1,4 +1,5 @@
-//! Checks queues whose values are unique. The check is exact and takes O(n log n).
+//! Checks queues whose values are unique. The check is exact and takes O(n log n). Values that were
+//! enqueued several times are only counted, so with them it can only refute.
 //!
 //! There are four kinds of violation (Henzinger, Sezgin and Vafeiadis, Aspect-oriented
 //! linearizability proofs, CONCUR 2013): a value dequeued without an earlier enqueue, dequeued
@@ -19,7 +20,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::fast::FastResult;
 use super::problem::SearchProblem;
@@ -62,7 +63,10 @@ pub(super) fn check_queue(problem: &SearchProblem<QueueOp>) -> FastResult {
         Err(_) if is_ambiguous => return FastResult::Unknown,
         Err(refuted) => return refuted,
     };
-    FastResult::Order(queue.linearization(&instants))
+    match queue.has_repeated_values {
+        true => FastResult::Unknown,
+        false => FastResult::Order(queue.linearization(&instants)),
+    }
 }
 
 struct QueueHistory<'a> {
@@ -70,6 +74,40 @@ struct QueueHistory<'a> {
     elements: Vec<QueuedValue<'a>>,
     empties: Vec<QueueOpInterval>,
     indeterminate_dequeues: Vec<QueueOpInterval>,
+    /// Whether values were left out because they were enqueued several times.
+    has_repeated_values: bool,
+}
+
+/// Returns the values that were enqueued several times. Fails with one that was dequeued more often
+/// than it had been enqueued.
+fn count_repeated_values(
+    problem: &SearchProblem<QueueOp>,
+) -> Result<FxHashSet<&ModelValue>, &ModelValue> {
+    let mut n_items = vec![0_u32; problem.ops.len()];
+    problem.items.iter().for_each(|item| n_items[item.class as usize] += 1);
+    let repeated = problem.ops.iter().zip(n_items).filter_map(|(op, n_items)| match op {
+        QueueOp::Enqueue(value) if n_items > 1 => Some(value),
+        _ => None,
+    });
+    let repeated: FxHashSet<&ModelValue> = repeated.collect();
+    let mut events = Vec::new();
+    for (number, item) in (0..).zip(&problem.items).filter(|_| !repeated.is_empty()) {
+        match problem.op(number) {
+            QueueOp::Enqueue(value) if repeated.contains(value) => {
+                events.push((value, item.invoked_ns, -1))
+            }
+            QueueOp::Dequeue(value) if repeated.contains(value) && item.must_take_effect() => {
+                events.push((value, item.returned_ns, 1));
+            }
+            _ => {}
+        }
+    }
+    events.sort_unstable();
+    for own in events.chunk_by(|one, other| one.0 == other.0) {
+        let excess = |n: i64, event: &(_, _, i64)| Some(n + event.2).filter(|n| *n <= 0);
+        own.iter().try_fold(0, excess).ok_or(own[0].0)?;
+    }
+    Ok(repeated)
 }
 
 impl<'a> QueueHistory<'a> {
@@ -84,13 +122,14 @@ impl<'a> QueueHistory<'a> {
         let mut in_order: Vec<&ModelValue> = Vec::new();
         let (mut empties, mut indeterminate_dequeues) = (Vec::new(), Vec::new());
         let mut duplicate = None;
+        let repeated = count_repeated_values(problem)
+            .map_err(|value| build_counterexample(problem, vec![value.clone()], &[]))?;
         for number in 0..problem.items.len() as u32 {
             let span = span(number);
             match problem.op(number) {
+                QueueOp::Enqueue(value) | QueueOp::Dequeue(value) if repeated.contains(value) => {}
                 QueueOp::Enqueue(value) => {
-                    if enqueues.insert(value, span).is_some() {
-                        return Err(FastResult::Unknown);
-                    }
+                    enqueues.insert(value, span);
                     in_order.push(value);
                 }
                 QueueOp::Dequeue(value) => match dequeues.get_mut(value) {
@@ -133,7 +172,8 @@ impl<'a> QueueHistory<'a> {
             }
             elements.push(QueuedValue { value, enqueue, dequeue });
         }
-        Ok(QueueHistory { problem, elements, empties, indeterminate_dequeues })
+        let has_repeated_values = !repeated.is_empty();
+        Ok(QueueHistory { problem, elements, empties, indeterminate_dequeues, has_repeated_values })
     }
 
     /// Handles values that were never seen to be dequeued, although later values were. Each must
@@ -344,13 +384,14 @@ impl<'a> QueueHistory<'a> {
 
 /// Builds a counterexample from all operations that may have enqueued or dequeued one of `values`,
 /// plus `extra_operations`.
-fn build_counterexample(
+pub(super) fn build_counterexample(
     problem: &SearchProblem<QueueOp>,
     values: Vec<ModelValue>,
     extra_operations: &[u32],
 ) -> FastResult {
+    let wanted: FxHashSet<&ModelValue> = values.iter().collect();
     let on_values = |number: &u32| match problem.op(*number) {
-        QueueOp::Enqueue(value) | QueueOp::Dequeue(value) => values.contains(value),
+        QueueOp::Enqueue(value) | QueueOp::Dequeue(value) => wanted.contains(value),
         // An indeterminate dequeue may have removed any of the values.
         QueueOp::DequeueUnseen => true,
         QueueOp::Empty => false,

@@ -3,7 +3,7 @@
 //!
 //! | model | first | then |
 //! |---|---|---|
-//! | queue | `aspects` (in `fast_queue`): values enqueued once, O(n log n) | search |
+//! | queue | `aspects` (in `fast_queue`): values enqueued once, O(n log n) | `queue_search`; then search |
 //! | set | `chain`: grow-only, read in full; linear in the size of the reads | search, per element if nothing reads the full set |
 //! | counter | `bounds` (in `fast_counter`): refutes only | `sums`: only added to; then search |
 //! | mutex | – | search, which never branches |
@@ -32,6 +32,7 @@ mod parts;
 mod pending;
 mod problem;
 mod proof;
+mod queue_search;
 mod refutation;
 mod search;
 mod sets;
@@ -147,6 +148,7 @@ pub fn check_model(
         name: "bounds",
         decide: |problem, _| fast_counter::check_counter_read_bounds(problem),
     };
+    let departures = FastAlgorithm { name: "search", decide: queue_search::search_queue };
     let sums = FastAlgorithm { name: "search", decide: sums::check_counter_by_beam_search };
     match choice {
         ModelChoice::Register => split_and_check(history, &RegisterModel, &[], options),
@@ -154,7 +156,9 @@ pub fn check_model(
         ModelChoice::Kv => store::check_with_kv_model(history, options),
         ModelChoice::Counter => split_and_check(history, &CounterModel, &[bounds, sums], options),
         ModelChoice::Set => sets::check_sets(history, options),
-        ModelChoice::Queue => split_and_check(history, &QueueModel, &[aspects], options),
+        ModelChoice::Queue => {
+            split_and_check(history, &QueueModel, &[aspects, departures], options)
+        }
         ModelChoice::Mutex => split_and_check(history, &MutexModel, &[], options),
         invariant => invariant::check(history, invariant, options),
     }

@@ -11,7 +11,7 @@
 //! replayed, and a history is refuted only after every set of an earlier sum, reachable or not, was
 //! explored. Expensive cases are left to the general search.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::fast::FastResult;
 use super::problem::SearchProblem;
@@ -36,6 +36,10 @@ const RETRY_FACTOR: usize = 4;
 /// Limits the search for increments that sum to the next value read. Each candidate in the beam
 /// tries at most this many combinations, multiplied by the beam width.
 const COMBINATIONS_PER_WIDTH: usize = 64;
+
+/// A sum that needs more indeterminate adds than this, of several amounts, has too many sets to
+/// start a refutation from it.
+const PROOF_ADDS_MAX: i128 = 32;
 
 /// Number of search steps that the beam search gets even for a tiny history; the limit grows with
 /// each operation. The beam search is limited because the depth-first search may be faster on hard
@@ -75,8 +79,11 @@ struct AppliedIncrements {
     /// The time that the linearization has reached: the latest invocation among the increments and
     /// reads that it contains. Every increment that returned before then is in this set.
     now_ns: i64,
-    /// The increments in this set that were still in flight at `now_ns`, sorted by index.
+    /// The increments in this set that were still in flight at `now_ns`, sorted by index. Equal
+    /// indeterminate ones are used in order, so only the last of each amount is listed.
     pending: Vec<u32>,
+    /// Sum of the indeterminate increments in this set.
+    indeterminate_amount: i128,
     /// Index of the set that this one extends, in the beam of the previous counter value.
     parent: u32,
     /// The increments that are in this set but not in the set `parent`.
@@ -98,8 +105,8 @@ pub(super) struct CounterSearch<'a> {
     problem: &'a SearchProblem<CounterOp>,
     /// The positive adds, in invocation order.
     adds: Vec<TimedIncrement>,
-    /// Indices into `adds` of the add operations whose outcome is indeterminate.
-    optional: Vec<u32>,
+    /// Indices into `adds` of the add operations whose outcome is indeterminate, by amount.
+    optional: BTreeMap<i128, Vec<u32>>,
     /// One `(return time, running total)` pair per successful increment, sorted by time. The total
     /// is the sum of the increments that had returned by then.
     running_totals: Vec<(i64, i128)>,
@@ -154,13 +161,13 @@ impl<'a> CounterSearch<'a> {
             }
         }
         let finite = problem.items.iter().map(|item| item.returned_ns).filter(|&ns| ns != NEVER);
+        let mut optional: BTreeMap<i128, Vec<u32>> = BTreeMap::new();
+        for (index, add) in (0..).zip(&adds).filter(|(_, add)| add.returned_ns == NEVER) {
+            optional.entry(add.amount).or_default().push(index);
+        }
         CounterSearch {
             problem,
-            optional: (0..)
-                .zip(&adds)
-                .filter(|(_, add)| add.returned_ns == NEVER)
-                .map(|(index, _)| index)
-                .collect(),
+            optional,
             running_totals: running_totals_by_return_time(&adds),
             adds,
             zero_adds,
@@ -242,6 +249,11 @@ impl<'a> CounterSearch<'a> {
         let since_ns = self.sums[first].invoked_ns.min(self.sums[first].deadline_ns);
         let returned = self.running_totals.partition_point(|&(at_ns, _)| at_ns < since_ns);
         let amount = returned.checked_sub(1).map_or(0, |last| self.running_totals[last].1);
+        let largest = self.optional.last_key_value().filter(|_| self.optional.len() > 1);
+        let missing = self.sums[first].value - amount;
+        if largest.is_some_and(|(largest, _)| missing / largest > PROOF_ADDS_MAX) {
+            return Ok(false);
+        }
         let mut sets = CounterSearchBeam::starting_at(since_ns, amount);
         let mut candidates = CandidateAdds::with_window_start(self, since_ns);
         for index in first..=last {
@@ -432,6 +444,7 @@ impl CounterSearchBeam {
                 amount: counter_value,
                 now_ns,
                 pending: open,
+                indeterminate_amount: 0,
                 parent: 0,
                 added,
                 waste: 0,

@@ -44,7 +44,7 @@ fn assert_reports_progress(reason: &str, prefix: &str) {
         " between ",
         " operations were concurrent and ",
         " with an unknown outcome were pending; ",
-        " are linearizable",
+        " have a valid order",
     ] {
         assert!(reason.contains(part), "{part:?} is missing: {reason}");
     }

@@ -2,6 +2,7 @@
 
 use crate::history::History;
 use crate::history::names::NameTable;
+use crate::history::values::ValueTable;
 use crate::model::{ExternalModel, ModelValue, operation_json};
 
 /// Number of operations per partitioning request to the model.
@@ -32,7 +33,7 @@ pub(super) fn split(
     history: &History,
     model: &mut dyn ExternalModel,
 ) -> Option<Vec<ModelPartition>> {
-    let mut numbers = NameTable::default();
+    let (mut numbers, mut values) = (NameTable::default(), ValueTable::default());
     // A union-find forest over the keys.
     let mut parents: Vec<usize> = Vec::new();
     let mut first_keys: Vec<Option<usize>> = Vec::new();
@@ -41,7 +42,9 @@ pub(super) fn split(
         for keys in model.partition_keys(&texts).filter(|all| all.len() == batch.len())? {
             let mut first = None;
             for key in keys {
-                let number = numbers.intern(&key);
+                // Like all values of a history, `1` and `1.0` are equal.
+                let value = values.intern(&key).map(|value| values.text(value));
+                let number = numbers.intern(value.as_deref().unwrap_or(&key));
                 parents.extend(parents.len()..numbers.len());
                 let joined = find_root(&mut parents, number);
                 parents[joined] = find_root(&mut parents, *first.get_or_insert(number));

@@ -8,7 +8,6 @@ use crate::history::interval::NEVER;
 /// slides forward in time as the search advances.
 pub(super) struct CandidateAdds {
     succeeded: Vec<u32>,
-    indeterminate: Vec<u32>,
     next: usize,
 }
 
@@ -17,8 +16,7 @@ impl CandidateAdds {
     /// that returned before then is skipped.
     pub(super) fn with_window_start(search: &CounterSearch<'_>, start_ns: i64) -> CandidateAdds {
         let next = search.adds.partition_point(|add| add.max_returned_ns < start_ns);
-        let optional = search.optional.iter().copied().take_while(|&add| (add as usize) < next);
-        CandidateAdds { succeeded: Vec::new(), indeterminate: optional.collect(), next }
+        CandidateAdds { succeeded: Vec::new(), next }
     }
 
     /// Moves the window forward: includes the add operations invoked by `until_ns`, and drops those
@@ -26,10 +24,8 @@ impl CandidateAdds {
     pub(super) fn advance_window(&mut self, adds: &[TimedIncrement], since_ns: i64, until_ns: i64) {
         self.succeeded.retain(|&add| adds[add as usize].returned_ns >= since_ns);
         while let Some(add) = adds.get(self.next).filter(|add| add.invoked_ns <= until_ns) {
-            match add.returned_ns {
-                NEVER => self.indeterminate.push(self.next as u32),
-                returned_ns if returned_ns >= since_ns => self.succeeded.push(self.next as u32),
-                _ => {}
+            if (since_ns..NEVER).contains(&add.returned_ns) {
+                self.succeeded.push(self.next as u32);
             }
             self.next += 1;
         }
@@ -78,20 +74,39 @@ impl CounterSearchStep<'_> {
                 && set.pending.binary_search(add).is_err()
         };
         let mut free: Vec<u32> = candidates.succeeded.iter().copied().filter(is_free).collect();
+        let indeterminate = self.unused_indeterminate_adds(sum_index, set, candidates.next);
         if !self.must_be_exhaustive {
             let found = self.found.sets.len();
             self.extend_with_unused_adds(sum_index, set, &free);
             if self.found.sets.len() > found {
-                self.found.is_exhaustive &= candidates.indeterminate.is_empty();
+                self.found.is_exhaustive &= indeterminate.is_empty();
                 return;
             }
         }
-        if self.must_be_exhaustive || !candidates.indeterminate.is_empty() {
-            let is_free = |add: &u32| set.pending.binary_search(add).is_err();
-            free.extend(candidates.indeterminate.iter().copied().filter(is_free));
+        if self.must_be_exhaustive || !indeterminate.is_empty() {
+            free.extend(indeterminate);
             free.sort_unstable();
             self.extend_with_unused_adds(sum_index, set, &free);
         }
+    }
+
+    /// Returns the first unused indeterminate adds of each amount, as many as fit into the next sum.
+    /// Only the first `n_begun` adds have been invoked.
+    fn unused_indeterminate_adds(
+        &mut self,
+        sum_index: usize,
+        set: &AppliedIncrements,
+        n_begun: usize,
+    ) -> Vec<u32> {
+        let (missing, mut unused) = (self.sums.sums[sum_index].value - set.amount, Vec::new());
+        for (&amount, equal) in self.sums.optional.range(..=missing) {
+            let last = set.pending.iter().rev().find_map(|add| equal.binary_search(add).ok());
+            let rest = equal[last.map_or(0, |last| last + 1)..].iter();
+            let n_fitting = usize::try_from(missing / amount).unwrap_or(usize::MAX);
+            unused.extend(rest.take_while(|add| (**add as usize) < n_begun).take(n_fitting));
+            self.n_examined += 1;
+        }
+        unused
     }
 
     /// Grows `set` with some of `unused_adds` until it totals the counter value at `sum_index`.
@@ -197,20 +212,7 @@ impl CounterSearchStep<'_> {
         already_returned_adds: &[u32],
         missing_amount: i128,
     ) -> bool {
-        let mut soonest: Vec<u32> = Vec::with_capacity(pending.len());
-        // Keep no more equal indeterminate adds than fit into the amount.
-        let (mut alike, mut alike_amount) = (0, 0);
-        for &add in pending {
-            let TimedIncrement { amount, returned_ns, .. } = *self.counter_add(add);
-            if returned_ns == NEVER {
-                alike = if amount == alike_amount { alike + amount } else { amount };
-                alike_amount = amount;
-                if alike > missing_amount {
-                    continue;
-                }
-            }
-            soonest.push(add);
-        }
+        let mut soonest = pending.to_vec();
         soonest.sort_by_key(|&add| self.counter_add(add).returned_ns);
         let amounts: Vec<i128> = soonest.iter().map(|&add| self.counter_add(add).amount).collect();
         let Some(subset_sums) = SubsetSumTable::new(&amounts, missing_amount) else { return false };
@@ -321,16 +323,27 @@ impl CounterSearchStep<'_> {
         let mut pending: Vec<u32> =
             all.filter(|&add| self.counter_add(add).returned_ns >= target.now_ns).collect();
         pending.sort_unstable();
-        let waste = pending.iter().map(|&add| {
-            let TimedIncrement { amount, returned_ns, .. } = *self.counter_add(add);
-            amount * i128::from(returned_ns.min(self.sums.end_ns + 1) - target.now_ns)
-        });
+        let amount_if_unknown = |add: &u32| {
+            Some(self.counter_add(*add)).filter(|it| it.returned_ns == NEVER).map(|it| it.amount)
+        };
+        let newly: i128 = added.iter().filter_map(amount_if_unknown).sum();
+        for last in added.iter().rev().filter(|add| amount_if_unknown(add).is_some()) {
+            pending.retain(|add| add >= last || amount_if_unknown(add) != amount_if_unknown(last));
+        }
+        let indeterminate_amount = target.set.indeterminate_amount + newly;
+        let succeeded = pending.iter().map(|&add| self.counter_add(add));
+        let succeeded =
+            succeeded.filter(|it| it.returned_ns != NEVER).map(|it| (it.amount, it.returned_ns));
+        let waste = succeeded.chain([(indeterminate_amount, self.sums.end_ns + 1)]);
+        let waste =
+            waste.map(|(amount, end_ns)| amount.saturating_mul((end_ns - target.now_ns).into()));
         let waste = waste.fold(0, i128::saturating_add);
         let (amount, now_ns, from) = (target.amount, target.now_ns, self.parent);
         self.found.sets.push(AppliedIncrements {
             amount,
             now_ns,
             pending,
+            indeterminate_amount,
             parent: from,
             added,
             waste,

@@ -106,7 +106,34 @@ fn sets_agree_with_brute_force() {
 #[test]
 fn queues_agree_with_brute_force() {
     let aspects = [("aspects", Verdict::Valid), ("aspects", Verdict::Invalid)];
-    assert_agrees(ModelChoice::Queue, 40_000, &[SEARCH[0], SEARCH[1], aspects[0], aspects[1]]);
+    assert_agrees(ModelChoice::Queue, 40_000, &[SEARCH[0], aspects[0], aspects[1]]);
+}
+
+#[test]
+fn longer_queues_with_repeated_values_agree_with_brute_force() {
+    let mut rng = ChaCha8Rng::seed_from_u64(72);
+    let mut n_searched = [0; 2];
+    for _ in 0..rounds(20_000) {
+        let shape = ModelHistoryParams {
+            model: ModelChoice::Queue,
+            is_simple: false,
+            operations: rng.random_range(8..=14),
+            duration_ns: rng.random_range(0..=6),
+            unknown_one_in: rng.random_range(0..=2) * 5,
+        };
+        let mut operations = generate_linearizable(&mut rng, shape);
+        for _ in 0..rng.random_range(0..=3) {
+            perturb(&mut rng, &mut operations);
+        }
+        let history = history_from_ops(&operations);
+        let results = check_model(&history, shape.model, &Options::default());
+        let is_valid = is_linearizable(&[], &operations);
+        let expected = if is_valid { Verdict::Valid } else { Verdict::Invalid };
+        assert_eq!(results[0].answer.verdict(), expected, "{operations:#?}");
+        claims::assert_claims_and_witnesses(&history, shape.model, &results);
+        n_searched[usize::from(is_valid)] += usize::from(results[0].algorithm == "search");
+    }
+    assert!(n_searched.iter().all(|n| *n > rounds(500)), "{n_searched:?}");
 }
 
 #[test]
