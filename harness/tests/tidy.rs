@@ -23,6 +23,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &[
             "divan",
             "flate2",
+            "hashbrown",
             "insta",
             "memchr",
             "rand",

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::interpretations::check_each_interpretation;
+use super::ledger::check_accounting_for_input;
 use super::linearizable::{ModelCheckReport, ModelChoiceSource, findings_for_witness};
 use super::timeline::Timeline;
 use super::{
@@ -29,14 +30,13 @@ pub fn check_with_external_model(
     model: &mut dyn ExternalModel,
     options: &Options<'_>,
 ) -> CheckResult {
-    let candidates: Vec<_> =
-        std::iter::once(&interpretations.main).chain(&interpretations.others).collect();
-    let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
-    let mut result = check_each_interpretation(&flags, false, |index| {
-        check_interpretation(&candidates[index].history, traces, model, options)
-    });
-    result.notes.extend(interpretations.omission_notes());
-    result
+    check_accounting_for_input(interpretations, |file| {
+        let candidates: Vec<_> = std::iter::once(&file.main).chain(&file.others).collect();
+        let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
+        check_each_interpretation(&flags, false, |index| {
+            check_interpretation(&candidates[index].history, traces, model, options)
+        })
+    })
 }
 
 fn check_interpretation(
@@ -51,8 +51,9 @@ fn check_interpretation(
         ModelCheckReport::from_objects(history, ModelChoice::Kv, ModelChoiceSource::Asked, objects);
     // Mark the result as external even if the history is empty.
     report.algorithms.entry(EXTERNAL_ALGORITHM).or_default();
-    let witness =
-        check.counterexample.map(|found| LinearizabilityWitness::from_external(history, &found));
+    let witness = check
+        .counterexample
+        .map(|found| LinearizabilityWitness::from_external(history, &found).worded_for(history));
     let findings = findings_for_witness(history, &report, witness.as_ref(), "linearizable");
     let checked = ClientCheckResult { report, findings, witness, levels: None };
     let mut result =

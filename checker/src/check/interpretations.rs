@@ -5,6 +5,7 @@ use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
 
+use super::ledger::check_accounting_for_input;
 use super::linearizable::{CheckOptions, ModelChoiceSource};
 use super::{
     CheckAssumptions, CheckResult, NodeTraceAvailability, check_history_with,
@@ -48,9 +49,9 @@ pub fn check_interpretations_at_level(
     config: &CheckOptions<'_>,
     level: Option<IsolationLevel>,
 ) -> CheckResult {
-    let mut result = check_all_interpretations(interpretations, traces, config, level);
-    result.notes.extend(interpretations.omission_notes());
-    result
+    check_accounting_for_input(interpretations, |file| {
+        check_all_interpretations(file, traces, config, level)
+    })
 }
 
 fn check_all_interpretations(
@@ -63,7 +64,7 @@ fn check_all_interpretations(
         dropped_keys: None,
         level,
         initial_state_unknown: !interpretations.initial_is_known,
-        lacks_real_time: interpretations.lacks_real_time,
+        lacks_real_time: !interpretations.main.history.has_real_time(),
     };
     let check = |history: &History| {
         let result = check_interpretation(history, traces, config, assumptions, interpretations);
@@ -91,29 +92,12 @@ fn check_all_interpretations(
         check_each_interpretation(&flags, breaks_ties, |index| check(&candidates[index].history));
     let is_guessed =
         result.examination.chosen == ModelChoiceSource::Guessed && result.levels.is_none();
-    let result = match result.verdict {
+    match result.verdict {
         Verdict::Invalid if is_guessed => {
             model_fit::downgrade_if_model_guess_is_doubtful(interpretations, result, check)
         }
         _ => result,
-    };
-    if result.verdict != Verdict::Invalid {
-        return result;
     }
-    // Treating an operation as indeterminate only permits more, so only an invalid verdict can
-    // change.
-    let others = interpretations.possible_failures.iter().filter_map(|doubted| {
-        let other = check(&doubted.make_flagged_ops_indeterminate(&interpretations.main.history)?);
-        (other.verdict != Verdict::Invalid).then_some((doubted, other))
-    });
-    let others: Vec<_> = others.collect();
-    let Some((doubted, _)) = others.first() else { return result };
-    let mut alternatives = vec![(format!("`{}`", doubted.ignore_option), &result)];
-    alternatives.extend(
-        others.iter().map(|(doubted, other)| (format!("`{}`", doubted.failure_option), other)),
-    );
-    let reason = "the history has an unrecognized field that might mean that an operation failed";
-    conflicting_verdicts_result(reason, &alternatives, result.clone())
 }
 
 /// Checks each way of reading a history file, by calling `check` with its index, and merges the
@@ -181,7 +165,7 @@ pub(super) fn check_each_interpretation(
 
 /// Builds an unknown result for a history whose verdict depends on an option that the user did not
 /// give. `alternatives` pairs each possible option, such as `--init 0`, with its result.
-fn conflicting_verdicts_result(
+pub(super) fn conflicting_verdicts_result(
     reason: &str,
     alternatives: &[(String, &CheckResult)],
     result: CheckResult,
@@ -404,15 +388,16 @@ fn recheck_with_inferred_initial_state(
 ) -> CheckResult {
     match result.examination.model {
         _ if interpretations.initial_is_known => result,
-        ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv => {
-            recheck_registers_with_inferred_start(
-                history,
-                traces,
-                config,
-                result,
-                interpretations.nulls,
-            )
-        }
+        ModelChoice::Register
+        | ModelChoice::CasRegister
+        | ModelChoice::WeakRegister(_)
+        | ModelChoice::Kv => recheck_registers_with_inferred_start(
+            history,
+            traces,
+            config,
+            result,
+            interpretations.nulls,
+        ),
         ModelChoice::Counter | ModelChoice::PlainCounter => {
             recheck_counter_with_inferred_start(history, traces, config, result)
         }
@@ -487,7 +472,7 @@ fn recheck_registers_with_inferred_start(
     let rechecked = check_history_with(&other, traces, config);
     match rechecked.verdict {
         // The history is invalid whatever the initial values were.
-        Verdict::Invalid if flag.is_empty() || first.was_null_read_earlier(history) => result,
+        Verdict::Invalid if flag.is_empty() || !first.could_be_initial(history) => result,
         Verdict::Invalid => {
             let note = format!(
                 "checked with `{flag}`, because a read returned this initial value before any \

@@ -21,7 +21,7 @@ pub(super) fn invariant_findings(
     let objects = &report.objects;
     let is_tested = |object: &ObjectResult| {
         matches!(object.verdict(), Verdict::Unknown | Verdict::Invalid)
-            || rule.is_tested_by(history, object_operation_indices(object))
+            || rule.is_tested_by(history, object_operation_indices(object), report.model)
     };
     if !objects.is_empty() && !objects.iter().any(is_tested) {
         // No object was observed, and none has a violation such as a lost element.
@@ -54,11 +54,10 @@ fn vacuous_history_finding(
     report: &ModelCheckReport,
     rule: &InvariantRule,
 ) -> RuleFinding {
-    let message = format!(
-        "{}, so there was nothing to check{}",
-        rule.vacuous_message,
-        describe_unpolled_messages(history, report)
-    );
+    let suffix = message_suffix(history, report);
+    let (before, after) = if suffix.starts_with(';') { ("", &*suffix) } else { (&*suffix, "") };
+    let message =
+        format!("{}{}, so there was nothing to check{}", rule.vacuous_message, before, after);
     vacuous_finding(report.model.name(), &message, RECORD_READS_REMEDY)
 }
 
@@ -72,8 +71,9 @@ fn finding_if_all_valid(
     if objects.is_empty() || objects.iter().any(|object| object.verdict() != Verdict::Valid) {
         return None;
     }
-    let is_observed =
-        |object: &&ObjectResult| rule.is_tested_by(history, object_operation_indices(object));
+    let is_observed = |object: &&ObjectResult| {
+        rule.is_tested_by(history, object_operation_indices(object), report.model)
+    };
     let n_unobserved = objects.len() - objects.iter().filter(is_observed).count();
     if n_unobserved == objects.len() {
         return Some(vacuous_history_finding(history, report, rule));
@@ -85,14 +85,17 @@ fn finding_if_all_valid(
     let unobserved = (n_unobserved > 0).then(|| {
         format!("{n_unobserved} of these objects were never observed, so they were not tested")
     });
-    let message =
-        format!("{subject} {}{}", rule.valid_message, describe_unpolled_messages(history, report));
+    let message = format!("{subject} {}{}", rule.valid_message, message_suffix(history, report));
     let evidence = unobserved.into_iter().chain(describe_duplicates(history, report, rule));
     Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
 }
 
-/// Returns a message suffix that counts the acknowledged log messages that were never polled.
-fn describe_unpolled_messages(history: &History, report: &ModelCheckReport) -> String {
+/// Returns the name of a register's guarantees, or the number of a log's acknowledged messages that
+/// were never polled.
+fn message_suffix(history: &History, report: &ModelCheckReport) -> String {
+    if let Some(guarantees) = report.model.register_guarantees() {
+        return format!(" `{}`", guarantees.name());
+    }
     let logs = report.objects.iter().filter(|_| report.model == ModelChoice::Log);
     match logs
         .map(|log| count_unpolled_messages(history, object_operation_indices(log)))

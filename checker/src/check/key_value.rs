@@ -54,7 +54,7 @@ pub(super) fn check_advanced_kv_operations(
     {
         let field = history.unexportable_field().unwrap_or_default();
         let message = format!(
-            "the history is not linearizable, and {} cannot be checked for operations with the \
+            "the history has no valid order, and {} cannot be checked for operations with the \
              field `{field}`",
             isolation::level_name(level)
         );

@@ -13,7 +13,7 @@ use crate::linearizability::{
     LinearizabilityWitness, ObjectResult, Options, check_objects, first_object_violation,
     has_multi_key_transactions,
 };
-use crate::model::ModelChoice;
+use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::verdict::Verdict;
 
 const RULE: &str = "linearizability";
@@ -130,7 +130,7 @@ impl ModelCheckReport {
     pub(super) fn describe_object_count(&self) -> String {
         let noun = match self.model {
             _ if self.uses_external_model() => "partitions",
-            model if model.is_register() => "keys",
+            model if model.object_noun() == ModelChoice::Register.object_noun() => "keys",
             _ => "objects",
         };
         format!("{} {noun}", self.objects.len())
@@ -143,6 +143,12 @@ pub(super) fn select_model(
     requested: Option<ModelChoice>,
 ) -> (ModelChoice, ModelChoiceSource) {
     match (requested, ModelChoice::from_header(history)) {
+        // As in a cluster file, this word is also a guarantee for sets.
+        (Some(ModelChoice::WeakRegister(RegisterGuarantees::DURABLE)), _)
+            if ModelChoice::infer(history) == ModelChoice::Set =>
+        {
+            (ModelChoice::TolerantSet, ModelChoiceSource::Asked)
+        }
         (Some(model), _) => (model, ModelChoiceSource::Asked),
         (None, Some(model)) => (model, ModelChoiceSource::Declared),
         (None, None) => (ModelChoice::infer(history), ModelChoiceSource::Guessed),
@@ -160,7 +166,8 @@ pub(super) fn model_findings(
     }
     let violation = first_object_violation(&report.objects);
     let witness = violation.and_then(|object| object.witness(history, report.model));
-    let witness = witness.map(|witness| witness.with_file_notation(history, json_to_edn_text));
+    let witness = witness
+        .map(|witness| witness.with_file_notation(history, json_to_edn_text).worded_for(history));
     let guarantee = if has_multi_key_transactions(history, report.model) {
         "strictly serializable"
     } else {
@@ -177,6 +184,7 @@ pub(super) fn findings_for_witness(
     witness: Option<&LinearizabilityWitness>,
     guarantee: &str,
 ) -> Vec<RuleFinding> {
+    let guarantee = if history.has_real_time() { guarantee } else { "valid in some order" };
     let violation = witness.map(|witness| violation_finding(witness, report));
     violation
         .into_iter()
@@ -228,7 +236,7 @@ fn all_objects_valid_finding(report: &ModelCheckReport, guarantee: &str) -> Opti
         _ if !all_valid => return None,
         [_] if report.uses_external_model() => format!("the history is {guarantee}"),
         [only] if report.model.is_register() => {
-            format!("the only key is linearizable (algorithm: {})", only.algorithm())
+            format!("the only key is {guarantee} (algorithm: {})", only.algorithm())
         }
         [only] => {
             format!(

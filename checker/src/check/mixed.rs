@@ -23,8 +23,7 @@ const REASON_CHARS_MAX: usize = 200;
 /// Checks a history in which several workloads ran at once, one workload at a time. Returns `None`
 /// if the history has only one workload.
 ///
-/// A model that the user chose applies to just one workload: the one with the model's name, or else
-/// the first.
+/// A model that the user chose applies to just one workload.
 pub(super) fn check_mixed_workloads(
     history: &History,
     config: &CheckOptions<'_>,
@@ -45,9 +44,7 @@ pub(super) fn check_mixed_workloads(
             levels: None,
         });
     };
-    let has_requested_model =
-        |part: &ConcurrentWorkload| ModelChoice::from_name(&part.workload) == config.model;
-    let target = parts.iter().position(has_requested_model).unwrap_or(0);
+    let target = workload_for_model(&parts, config.model);
     let mut results: Vec<(ConcurrentWorkload, ClientCheckResult)> = Vec::new();
     for (index, part) in parts.into_iter().enumerate() {
         let sub_history = part.extract_history(history);
@@ -66,6 +63,17 @@ pub(super) fn check_mixed_workloads(
         (0..results.len()).max_by_key(|index| (results[*index].1.verdict(), usize::MAX - index))?;
     let (_, main) = results.swap_remove(index);
     Some(ClientCheckResult { findings, ..main })
+}
+
+/// Returns the index of the workload with the data type of `model`, or else of the first.
+fn workload_for_model(parts: &[ConcurrentWorkload], model: Option<ModelChoice>) -> usize {
+    let find = |name: fn(ModelChoice) -> &'static str| {
+        let fits = |part: &ConcurrentWorkload| {
+            ModelChoice::from_name(&part.workload).map(name) == model.map(name)
+        };
+        parts.iter().position(fits)
+    };
+    find(ModelChoice::name).or_else(|| find(ModelChoice::object_noun)).unwrap_or(0)
 }
 
 /// Returns whether several workloads ran concurrently.
@@ -141,7 +149,8 @@ pub fn checked_history<'a>(history: &'a History, report: &ModelCheckReport) -> C
     let matches_model = |sub_history: &History| {
         !sub_history.operations.is_empty() && select_model(sub_history, None).0 == report.model
     };
-    let first = || parts.first().filter(|_| report.chosen == ModelChoiceSource::Asked);
+    let asked = parts.get(workload_for_model(&parts, Some(report.model)));
+    let first = || asked.filter(|_| report.chosen == ModelChoiceSource::Asked);
     let sub_history =
         sub_histories.find(matches_model).or_else(|| Some(first()?.extract_history(history)));
     sub_history.map_or(Cow::Borrowed(history), Cow::Owned)

@@ -18,6 +18,7 @@ mod interpretations;
 mod invariant;
 mod isolation;
 mod key_value;
+mod ledger;
 mod linearizable;
 mod logs;
 mod marks;
@@ -51,6 +52,8 @@ use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
 pub use self::interpretations::{check_interpretations, check_interpretations_at_level};
 pub use self::isolation::check_levels;
+#[doc(hidden)]
+pub use self::ledger::NO_REAL_TIME_NOTE;
 pub use self::linearizable::{CheckOptions, ModelCheckReport, ModelChoiceSource};
 #[doc(hidden)]
 pub use self::logs::RULE as LOG_RULE;
@@ -190,6 +193,15 @@ fn check_consistency(
 ) -> ClientCheckResult {
     if history.has_sql_transactions() {
         return isolation::check_sql(history, options, assumptions, timeline);
+    }
+    let model = options.model.or_else(|| ModelChoice::from_header(history));
+    if model.is_some_and(|model| model.register_guarantees().is_some()) {
+        // A level that the user names replaces the header's guarantee.
+        if assumptions.level.is_none() || options.model.is_some() {
+            return check_objects_against_model(history, options, assumptions);
+        }
+        let strict = CheckOptions { model: Some(ModelChoice::CasRegister), ..*options };
+        return check_consistency(history, &strict, assumptions, timeline);
     }
     if let Some(checked) = key_value::check_advanced_kv_operations(history, options, assumptions) {
         return checked;
@@ -377,7 +389,11 @@ fn check_objects_against_model(
     assumptions: CheckAssumptions,
 ) -> ClientCheckResult {
     let report = ModelCheckReport::check_history(history, config);
-    let (findings, witness) = if crate::siblings::has_sibling_reads(history.header.as_ref()) {
+    let has_siblings = crate::siblings::has_sibling_reads(history.header.as_ref());
+    let (findings, witness) = if has_siblings && report.model.register_guarantees().is_some() {
+        let message = "this guarantee is not defined for reads that return several versions";
+        (vec![RuleFinding::new(report.model.name(), Verdict::Unknown, message)], None)
+    } else if has_siblings {
         (siblings::check_siblings(history), None)
     } else {
         let (findings, witness) = linearizable::model_findings(history, &report);

@@ -136,6 +136,16 @@ pub(super) fn downgrade_if_model_guess_is_doubtful(
         || [ModelChoice::Set, ModelChoice::Queue]
             .iter()
             .any(|known| known.object_noun() == model.object_noun());
+    let annotations = interpretations.main.history.annotations();
+    if let Some(line) =
+        annotations.and_then(|it| it.first_partial_read).filter(|_| model.is_register())
+    {
+        let message = format!(
+            "the history does not look like operations on a register: the read on line {line} \
+             asks for parts of a map"
+        );
+        return with_doubtful_model(message, None, result);
+    }
     let candidates = || std::iter::once(&interpretations.main).chain(&interpretations.others);
     let is_unwrapped = |interpretation: &&Interpretation| {
         interpretation.flags.contains(&ValueEquality::Alike.cli_option())
@@ -183,14 +193,20 @@ pub(super) fn downgrade_if_model_guess_is_doubtful(
             interpretations.fields.to_fields_option(["add=write".to_owned()])
         )
     });
+    with_doubtful_model(message, as_set, CheckResult { notes: rest.notes, ..result })
+}
+
+/// Returns an unknown result that says how to choose a model. `hint` comes first.
+fn with_doubtful_model(message: String, hint: Option<String>, result: CheckResult) -> CheckResult {
+    let model = result.examination.model;
     let named = format!(
         "if the object really is a {}, pass `--model {}` to see the violation",
         model.object_noun(),
         model.name()
     );
-    let evidence = as_set.into_iter().chain([CUSTOM_MODEL_HINT.to_owned(), named]);
+    let evidence = hint.into_iter().chain([CUSTOM_MODEL_HINT.to_owned(), named]);
     let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
-    CheckResult { verdict: Verdict::Unknown, findings, witness: None, notes: rest.notes, ..result }
+    CheckResult { verdict: Verdict::Unknown, findings, witness: None, ..result }
 }
 
 /// Returns whether every read in `read_indices` returned a list whose elements were all written by

@@ -152,7 +152,8 @@ fn prove_level_via_linearizability(
     }
     let report = ModelCheckReport::check_history(history, config);
     let is_valid = report.objects.iter().all(|object| object.verdict() == Verdict::Valid);
-    let message = format!("{} holds: the history is linearizable", level_name(level));
+    let why = if history.has_real_time() { ": the history is linearizable" } else { "" };
+    let message = format!("{} holds{why}", level_name(level));
     let findings = vec![RuleFinding::new(RULE, Verdict::Valid, message)];
     is_valid.then_some(ClientCheckResult { report, findings, witness: None, levels: None })
 }

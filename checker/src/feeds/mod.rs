@@ -68,6 +68,10 @@ struct FeedViolation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum FeedRule {
     Spurious,
+    /// An event whose key is outside the subscription.
+    Unwatched,
+    /// The same, but the watched key is a prefix of the event's, so the recorder may have meant that.
+    UnderWatchedKey,
     Uncommitted,
     /// An uncommitted event that was noticed only because another feed went idle without it.
     UncommittedWhileIdle,
@@ -116,6 +120,10 @@ pub(crate) fn check_feeds(
     let context = FeedContext::new(history, reads_are_linearizable);
     let coverage = FeedCoverage::new(&context);
     let (mut violations, logs) = check_cheap_feed_rules(&context, &coverage);
+    // Keys that no client used may be the clients' keys under other names.
+    if coverage.all_events_are_on_unused_keys() {
+        violations.retain(|it| !matches!(it.rule, FeedRule::Unwatched | FeedRule::UnderWatchedKey));
+    }
     let mut n_unsearched = 0;
     // Liveness may turn out to be unknown, so the search still looks for a violation of safety.
     let is_decided = |violations: &FeedViolation| {
@@ -196,6 +204,9 @@ fn one_finding_per_rule(
             Some(why) => {
                 let message = format!("{message}, but liveness cannot be checked: {why}");
                 RuleFinding::new(FEEDS, Verdict::Unknown, message)
+            }
+            None if *rule == FeedRule::UnderWatchedKey => {
+                RuleFinding::new(FEEDS, Verdict::Unknown, message.clone())
             }
             None if *rule == FeedRule::NeverDelivered => {
                 RuleFinding::violation(FEEDS, ViolationClass::Liveness, message.clone())

@@ -8,7 +8,7 @@ use super::delivery::{DeliveryLog, DeliveryProgress};
 use super::windows::{self, ChangeTimeWindow};
 use super::writes::{CandidateWrites, ClientWrite, NONE};
 use super::{FeedRule, FeedViolation, explain};
-use crate::history::feeds::{FeedItem, FeedPayload, FeedSubscription, FeedValue};
+use crate::history::feeds::{FeedFilter, FeedItem, FeedPayload, FeedSubscription, FeedValue};
 
 /// Remembers, for each client write, which feed event delivered it most recently. All subscriptions
 /// share one table, to avoid rebuilding it.
@@ -120,6 +120,8 @@ impl<'a> SequenceChecker<'a> {
         let (context, item) = (self.context, self.item(event.item));
         if self.subscription.filter.is_none() {
             self.log.keys.insert(event.key);
+        } else if !self.log.is_key_watched(context, self.subscription, event.key) {
+            self.report_unwatched_key(event);
         }
         let group = match event.matched {
             CandidateWrites::Unique(write) => context.client_write(write).group,
@@ -216,6 +218,21 @@ impl<'a> SequenceChecker<'a> {
     fn report(&mut self, rule: FeedRule, detail: String, evidence: Vec<String>) {
         let message = format!("{} {detail}", explain::format_feed(self.subscription));
         self.violations.push(FeedViolation { rule, message, evidence });
+    }
+
+    fn report_unwatched_key(&mut self, event: EventWithWrites) {
+        let key = self.context.table.translator.key_name(event.key);
+        let (rule, why) = match &self.subscription.filter {
+            Some(FeedFilter::Key(watched)) if key.starts_with(watched.as_str()) => (
+                FeedRule::UnderWatchedKey,
+                "; if the feed watches a prefix, record it as `prefix` instead of `key`",
+            ),
+            _ => (FeedRule::Unwatched, ""),
+        };
+        let change = self.format_change(event);
+        let detail = format!("delivered {change}, whose key is outside its subscription{why}");
+        let watch = format!("line {}: the subscription starts", self.subscription.line);
+        self.report(rule, detail, vec![watch, self.format_item(event.item)]);
     }
 
     fn report_duplicate_event(&mut self, earlier_item: u32, event: EventWithWrites) {

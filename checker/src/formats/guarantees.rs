@@ -8,6 +8,7 @@ use crate::feeds::{FEEDS, guarantees};
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::mark::{HistoryHeader, PROMISES};
 use crate::history::parts::workload_parts;
+use crate::model::RegisterGuarantees;
 use crate::transactions::IsolationLevel;
 
 /// Maximum length of a header value quoted in a message.
@@ -52,6 +53,7 @@ fn isolation_level_error(fields: &Map<String, Value>) -> Option<String> {
         other => other.to_string(),
     };
     let error = word.parse::<IsolationLevel>().err()?;
+    RegisterGuarantees::from_name(&word).is_none().then_some(())?;
     let remedy = match guarantees::GUARANTEE_NAMES.contains(&word.as_str()) {
         true => format!(
             "to declare this change feed guarantee, type `\"{FEEDS}\":\"{word}\"` in the header \

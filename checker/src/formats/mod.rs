@@ -30,6 +30,7 @@ mod independent;
 pub mod interpret;
 mod jepsen_log;
 mod keys;
+pub(crate) mod ledger;
 mod non_history;
 mod normalize;
 pub(crate) mod operation_lines;
@@ -49,6 +50,7 @@ use self::detect::{FileSyntax, has_squall_header};
 pub use self::independent::IndependentKeyMode;
 use self::interpret::InterpretContext;
 pub use self::interpret::{EventOrder, HistoryInterpretations, Interpretation, ValueEquality};
+use self::ledger::InputLedger;
 pub(crate) use self::normalize::unrecognized::format_name_list;
 use self::normalize::{functions, nested, unrecognized};
 pub use self::records::FieldMapping;
@@ -194,8 +196,8 @@ pub fn read(
     mut source: impl Read + Send,
     options: &ReadOptions,
 ) -> Result<ImportedHistory, HistoryReadError> {
-    let mut file = read_and_interpret(&mut source, options, None, false)?;
-    file.notes.extend(file.interpretations.omission_notes());
+    let mut file = enforce_strict_mode(read_and_interpret(&mut source, options, None, false)?)?;
+    file.notes.extend(file.interpretations.ledger.notes());
     Ok(ImportedHistory {
         history: file.interpretations.main.history,
         format: file.format,
@@ -214,7 +216,16 @@ pub fn read_interpretations(
     options: &ReadOptions,
     order: Option<EventOrder>,
 ) -> Result<HistoryFileInterpretations, HistoryReadError> {
-    read_and_interpret(&mut source, options, order, true)
+    enforce_strict_mode(ledger::read_and_keep(&mut source, options, order)?)
+}
+
+fn enforce_strict_mode(
+    (file, ambiguities): (HistoryFileInterpretations, ImportAmbiguities),
+) -> Result<HistoryFileInterpretations, HistoryReadError> {
+    if file.interpretations.fields.is_strict_mode() {
+        unrecognized::enforce_strict_mode(&file.interpretations, &ambiguities)?;
+    }
+    Ok(file)
 }
 
 /// Reads a history file and returns its plausible interpretations. `source` is a trait object so
@@ -225,9 +236,16 @@ fn read_and_interpret(
     options: &ReadOptions,
     order: Option<EventOrder>,
     include_alternatives: bool,
-) -> Result<HistoryFileInterpretations, HistoryReadError> {
-    let UninterpretedHistory { mut history, format, mut notes, ambiguities } =
+) -> Result<(HistoryFileInterpretations, ImportAmbiguities), HistoryReadError> {
+    let UninterpretedHistory { mut history, format, mut notes, mut ambiguities } =
         read_uninterpreted(source, options)?;
+    if ambiguities.roles.is_empty() {
+        ambiguities.roles = options.fields.roles_of_fixed_format(!history.keys.is_empty());
+        ambiguities.has_implicit_outcomes = format == HistoryFormat::OperationLines;
+    }
+    if ambiguities.lacks_real_time() {
+        history.annotations_mut().lacks_real_time = true;
+    }
     history.header.as_ref().map_or(Ok(()), guarantees::validate_header)?;
     let fields = &options.fields;
     let dropped = functions::drop_ignored_operations(&mut history, fields);
@@ -254,16 +272,9 @@ fn read_and_interpret(
     if include_alternatives {
         interpret::add_sequential_interpretations(&mut interpretations, fields, &ambiguities);
     }
-    interpretations.lacks_real_time =
-        ambiguities.lacks_invocations || ambiguities.lacks_completions;
-    interpretations.possible_failures.clone_from(&ambiguities.suspected_failure_fields);
-    interpretations.dropped_functions = dropped;
-    let ignored = unrecognized::ignored_fields(&interpretations.main.history, fields);
-    interpretations.ignored_fields.splice(..0, ignored);
-    if fields.is_strict_mode() {
-        unrecognized::enforce_strict_mode(&interpretations, &ambiguities)?;
-    }
-    Ok(HistoryFileInterpretations { interpretations, format, notes })
+    interpretations.ledger =
+        InputLedger::from_history(&interpretations.main.history, fields, &ambiguities, dropped);
+    Ok((HistoryFileInterpretations { interpretations, format, notes }, ambiguities))
 }
 
 /// A history file as parsed, before guessing what its function names and values mean.
@@ -296,7 +307,10 @@ fn read_uninterpreted(
             let format = options.format.unwrap_or_else(|| detect(&text.head));
             (read_known_format(text, format, options, &diagnostics), format)
         }
-        ReaderChoice::Generic(text, sample, format) => {
+        ReaderChoice::Generic(text, mut sample, format) => {
+            if options.initial.as_ref().is_some_and(|initial| initial.0 != edn::EdnForm::Nil) {
+                sample.keep_zeros();
+            }
             let (source, names) = (text.into_source(), &options.fields);
             (records::read(source, &sample, names, &diagnostics, options.chunking), format)
         }

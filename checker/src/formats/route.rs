@@ -46,14 +46,11 @@ pub(super) fn choose_reader<'a>(
     {
         return Ok(ReaderChoice::FormatSpecific(text));
     }
-    let (syntax, format) = match notation {
-        FileSyntax::Json => (RecordSyntax::Json, HistoryFormat::Squall),
-        FileSyntax::Edn => (RecordSyntax::Edn, HistoryFormat::Edn),
-        _ => match RecordSyntax::detect(&text.head, !mapping.is_empty()) {
-            Some(syntax) => (syntax, HistoryFormat::Squall),
-            None => return Ok(ReaderChoice::FormatSpecific(text)),
-        },
+    let Some(syntax) = record_syntax(&text.head, notation, mapping) else {
+        return Ok(ReaderChoice::FormatSpecific(text));
     };
+    let format =
+        if syntax == RecordSyntax::Edn { HistoryFormat::Edn } else { HistoryFormat::Squall };
     let start = &text.head[..SAMPLE_BYTES.min(text.head.len())];
     let keeps_names = mapping.keeps_operations_verbatim() && syntax == RecordSyntax::Json;
     if !is_named && can_use_format_specific_reader(&syntax, start, mapping)? {
@@ -88,6 +85,30 @@ pub(super) fn choose_reader<'a>(
         _ => text,
     };
     Ok(ReaderChoice::Generic(text, sample, format))
+}
+
+fn record_syntax(
+    head: &[u8],
+    notation: FileSyntax,
+    mapping: &FieldMapping,
+) -> Option<RecordSyntax> {
+    match notation {
+        FileSyntax::Json => Some(RecordSyntax::Json),
+        FileSyntax::Edn => Some(RecordSyntax::Edn),
+        _ => RecordSyntax::detect(head, !mapping.is_empty()),
+    }
+}
+
+/// Returns the names of the fields without a role at the start of `file`.
+pub(super) fn unrecognized_names(file: &[u8], mapping: &FieldMapping) -> Vec<String> {
+    let names = || {
+        let diagnostics = ReadDiagnostics::default();
+        let text = PeekedSource::open(file, &diagnostics).ok()?;
+        let head = text.unwrap_operation_array(&diagnostics).ok()?.head;
+        let syntax = record_syntax(&head, FileSyntax::detect(&head), mapping)?;
+        Some(sample_records(&syntax, &head, mapping).ok()?.unrecognized_names(mapping))
+    };
+    names().unwrap_or_default()
 }
 
 fn apply_renames<'a>(

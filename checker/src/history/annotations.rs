@@ -33,6 +33,10 @@ pub(crate) struct HistoryAnnotations {
     /// Names of the file's non-standard fields that the importer recognised and applied to the
     /// operations.
     pub(crate) applied_fields: BTreeSet<String>,
+    /// Whether the file lacks invocation or completion times, and so has no real-time order.
+    pub(crate) lacks_real_time: bool,
+    /// The first line on which a read asks for parts of a map, as in `{"a":null}`.
+    pub(crate) first_partial_read: Option<u64>,
     /// Whether the values were written as EDN.
     pub(crate) is_edn: bool,
     /// Whether the import converted any conditional write in the file to a compare-and-set.
@@ -139,6 +143,11 @@ impl History {
 
     pub(crate) fn annotations_mut(&mut self) -> &mut HistoryAnnotations {
         Arc::make_mut(self.values.annotations.get_or_insert_default())
+    }
+
+    /// Returns whether the history shows which operations precede others in real time.
+    pub(crate) fn has_real_time(&self) -> bool {
+        self.annotations().is_none_or(|annotations| !annotations.lacks_real_time)
     }
 
     /// Returns the name of an input field, such as `ttl` or `if_match`, that would be lost if this

@@ -148,6 +148,11 @@ impl NonClientEvent {
         serde_json::from_value(self.event.value.clone()).ok()
     }
 
+    /// Returns whether this event may start a phase of the run or end the run.
+    pub(crate) fn is_phase_or_end(&self) -> bool {
+        self.event.f == "phase" || self.event.f == "end"
+    }
+
     /// Parses this event as something that the harness observed during the run. Returns `None` for
     /// any other event.
     pub fn finding(&self) -> Option<HarnessObservation> {

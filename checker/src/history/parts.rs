@@ -111,7 +111,8 @@ impl ConcurrentWorkload {
             header,
             doubts: doubts.collect(),
             operations,
-            marks: Vec::new(),
+            // These say which reads are final.
+            marks: history.marks.iter().filter(|it| it.is_phase_or_end()).cloned().collect(),
             ..history.clone()
         }
     }

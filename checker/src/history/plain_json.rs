@@ -24,6 +24,47 @@ pub(super) fn canonicalize_plain(json: &str) -> Option<String> {
     writer.peek().is_none().then_some(writer.out)
 }
 
+/// Returns whether `json`, which is valid, is a list or an object that [`canonicalize_plain`] would
+/// not change, but not a list of two items. Most files have only such values.
+pub(super) fn is_canonical_and_no_pair(json: &str) -> bool {
+    let bytes = json.as_bytes();
+    // The last name of each open object.
+    let mut names: [Option<&[u8]>; PLAIN_DEPTH_MAX] = [None; PLAIN_DEPTH_MAX];
+    let (mut at, mut depth, mut n_outer_commas) = (0, 0, 0);
+    while let Some(&byte) = bytes.get(at) {
+        let start = at;
+        at += 1;
+        match byte {
+            b'[' | b'{' if depth + 1 < PLAIN_DEPTH_MAX => {
+                depth += 1;
+                names[depth] = None;
+            }
+            _ if depth == 0 => return false,
+            b']' | b'}' => depth -= 1,
+            b',' => n_outer_commas += usize::from(depth == 1),
+            b'0'..=b'9' | b'-' => {
+                at += bytes[at..].iter().take_while(|it| it.is_ascii_digit()).count();
+                let is_integer = matches!(bytes.get(at), Some(b',' | b']' | b'}'));
+                if !is_integer || at - start > INTEGER_CHARS_MAX || bytes[start..at] == *b"-0" {
+                    return false;
+                }
+            }
+            b'"' => {
+                at += bytes[at..].iter().take_while(|it| !matches!(it, b'"' | b'\\')).count() + 1;
+                let text = Some(&bytes[start + 1..at - 1]);
+                let is_name = bytes.get(at) == Some(&b':');
+                if bytes.get(at - 1) != Some(&b'"') || is_name && names[depth] >= text {
+                    return false;
+                }
+                names[depth] = if is_name { text } else { names[depth] };
+            }
+            b':' | b'a'..=b'z' => {}
+            _ => return false,
+        }
+    }
+    at > 0 && (n_outer_commas != 1 || bytes[0] != b'[')
+}
+
 impl<'a> PlainJsonWriter<'a> {
     fn peek(&mut self) -> Option<u8> {
         self.rest = self.rest.trim_ascii_start();
@@ -116,7 +157,20 @@ impl<'a> PlainJsonWriter<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::canonicalize_plain;
+    use super::{canonicalize_plain, is_canonical_and_no_pair};
+
+    #[test]
+    fn only_text_that_needs_no_change_counts_as_canonical() {
+        for json in [r#"[["poll",{"0":[[0,-1]],"1":[]}]]"#, r#"{"":"b","a":"a"}"#, "[1,null,3]"] {
+            assert!(is_canonical_and_no_pair(json), "{json}");
+            assert_eq!(canonicalize_plain(json).as_deref(), Some(json));
+        }
+        let objects = [r#"{"b":1,"a":2}"#, r#"[{"a":{"z":1},"a":2}]"#, r#"["\u0061"]"#];
+        let others = ["[1,2]", "[1, 2,3]", "[-0]", "[1.0]", "[1e3]", "[1234567890123456789]", "7"];
+        for json in objects.into_iter().chain(others) {
+            assert!(!is_canonical_and_no_pair(json), "{json}");
+        }
+    }
 
     #[test]
     fn plain_json_loses_its_spaces_and_gets_sorted_names() {

@@ -9,14 +9,16 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use rustc_hash::FxHashMap;
+use hashbrown::HashTable;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde_json::value::RawValue;
 
 use super::annotations::HistoryAnnotations;
 use super::extra_fields::ExtraFields;
-use super::plain_json::{PLAIN_DEPTH_MAX, canonicalize_plain};
+use super::plain_json::{PLAIN_DEPTH_MAX, canonicalize_plain, is_canonical_and_no_pair};
 
 /// The ID of a value. Within one history, IDs are equal exactly if their values are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,13 +108,8 @@ const FIRST_SMALL_PAIR: i64 = -5;
 /// Interns the values of a history that a [`ValueId`] cannot encode inline.
 #[derive(Clone, Default)]
 pub struct ValueTable {
-    entries: Vec<InternedValue>,
-    /// Index into `entries` for each JSON text. Never iterated, so the hash order cannot affect
-    /// results.
-    texts: FxHashMap<Arc<str>, usize>,
-    /// Maps each interned two-element list to its index in `entries`. The map is never iterated, so
-    /// its hash order cannot affect results.
-    pairs: FxHashMap<(ValueId, ValueId), usize>,
+    /// The copies of a history share their values until one of them adds a value.
+    interned: Arc<InternedValues>,
     /// The non-standard fields of the history's lines. They are stored here because `History` is a
     /// released type and cannot gain a field.
     pub(super) extra_fields: Option<Arc<ExtraFields>>,
@@ -121,17 +118,40 @@ pub struct ValueTable {
     pub(super) annotations: Option<Arc<HistoryAnnotations>>,
 }
 
+/// The entries of a [`ValueTable`]. The hash tables are never iterated, so their order cannot
+/// affect results.
+#[derive(Clone, Default)]
+struct InternedValues {
+    entries: Vec<ValueLocation>,
+    /// All JSON texts, one after the other.
+    text: String,
+    /// The items of all two-element lists.
+    pair_items: Vec<(ValueId, ValueId)>,
+    /// The hash and the index of each JSON text.
+    texts: HashTable<(u32, u32)>,
+    /// The index of each two-element list.
+    pairs: FxHashMap<(ValueId, ValueId), usize>,
+}
+
+/// Where [`InternedValues`] keeps an entry.
+#[derive(Clone, Copy)]
+enum ValueLocation {
+    Text { start: usize, length: u32 },
+    Pair(usize),
+}
+
 impl fmt::Debug for ValueTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ValueTable").field("entries", &self.entries).finish_non_exhaustive()
+        let entries: Vec<_> = self.entries().collect();
+        f.debug_struct("ValueTable").field("entries", &entries).finish_non_exhaustive()
     }
 }
 
 /// An entry of the value table.
-#[derive(Debug, Clone)]
-pub(crate) enum InternedValue {
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum InternedValue<'a> {
     /// Canonical JSON.
-    Text(Arc<str>),
+    Text(&'a str),
     /// A two-element list that cannot be encoded inline. Every `cas` has a pair as its argument, so
     /// pairs must be compact and cheap to split.
     Pair(ValueId, ValueId),
@@ -154,11 +174,11 @@ impl ValueTable {
         if let Some((first, second)) = value.small_pair() {
             return format!("[{},{}]", self.text(first), self.text(second)).into();
         }
-        match value.table_index().and_then(|index| self.entries.get(index)) {
+        match value.table_index().and_then(|index| self.entry(index)) {
             Some(InternedValue::Text(text)) => Cow::Borrowed(text),
             // The recursion is bounded by `DEPTH_MAX`.
             Some(InternedValue::Pair(first, second)) => {
-                format!("[{},{}]", self.text(*first), self.text(*second)).into()
+                format!("[{},{}]", self.text(first), self.text(second)).into()
             }
             None => Cow::Borrowed("null"),
         }
@@ -168,8 +188,8 @@ impl ValueTable {
     /// values.
     pub fn pair(&self, value: ValueId) -> Option<(ValueId, ValueId)> {
         value.small_pair().or_else(|| {
-            match value.table_index().and_then(|index| self.entries.get(index))? {
-                InternedValue::Pair(first, second) => Some((*first, *second)),
+            match value.table_index().and_then(|index| self.entry(index))? {
+                InternedValue::Pair(first, second) => Some((first, second)),
                 InternedValue::Text(_) => None,
             }
         })
@@ -180,26 +200,42 @@ impl ValueTable {
         if let Some(small) = ValueId::from_small_pair(first, second) {
             return small;
         }
-        let index = *self.pairs.entry((first, second)).or_insert(self.entries.len());
-        if index == self.entries.len() {
-            self.entries.push(InternedValue::Pair(first, second));
-        }
+        let index = self.interned.pairs.get(&(first, second)).copied().unwrap_or_else(|| {
+            let InternedValues { entries, pairs, pair_items, .. } =
+                Arc::make_mut(&mut self.interned);
+            pairs.insert((first, second), entries.len());
+            entries.push(ValueLocation::Pair(pair_items.len()));
+            pair_items.push((first, second));
+            entries.len() - 1
+        });
         ValueId::from_table_index(index)
     }
 
     /// Returns the interned values in index order.
-    pub(crate) fn entries(&self) -> &[InternedValue] {
-        &self.entries
+    pub(crate) fn entries(&self) -> impl Iterator<Item = InternedValue<'_>> {
+        (0..).map_while(|index| self.entry(index))
+    }
+
+    fn entry(&self, index: usize) -> Option<InternedValue<'_>> {
+        let InternedValues { entries, text, pair_items, .. } = &*self.interned;
+        Some(match *entries.get(index)? {
+            ValueLocation::Text { start, length } => {
+                InternedValue::Text(&text[start..][..length as usize])
+            }
+            ValueLocation::Pair(index) => {
+                InternedValue::Pair(pair_items[index].0, pair_items[index].1)
+            }
+        })
     }
 
     /// Returns the number of interned values, which excludes inline ones.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.interned.entries.len()
     }
 
     /// Returns whether nothing is interned: every value is a small integer, null or a small pair.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.interned.entries.is_empty()
     }
 
     /// Returns the ID of a value given as JSON text in any spelling, interning it if necessary.
@@ -218,6 +254,9 @@ impl ValueTable {
         if json == "null" {
             return Ok(ValueId::NULL);
         }
+        if depth + PLAIN_DEPTH_MAX <= DEPTH_MAX && is_canonical_and_no_pair(json) {
+            return Ok(self.intern_text(json));
+        }
         if let Some((first, second)) = split_pair(json) {
             if depth >= DEPTH_MAX {
                 return Err(NestingTooDeepError);
@@ -227,17 +266,24 @@ impl ValueTable {
             return Ok(self.intern_pair(first, second));
         }
         let canonical = canonicalize(json, depth)?;
-        if let Some(integer) = parse_inline_integer(&canonical) {
-            return Ok(integer);
+        Ok(parse_inline_integer(&canonical).unwrap_or_else(|| self.intern_text(&canonical)))
+    }
+
+    fn intern_text(&mut self, canonical: &str) -> ValueId {
+        // The table uses both the highest and the lowest bits of a hash.
+        let widen = |hash: u32| u64::from(hash) << 32 | u64::from(hash);
+        let hash = FxBuildHasher.hash_one(canonical) as u32;
+        let is_same = |&(other, index): &(u32, u32)| {
+            other == hash && self.entry(index as usize) == Some(InternedValue::Text(canonical))
+        };
+        if let Some(&(_, index)) = self.interned.texts.find(widen(hash), is_same) {
+            return ValueId::from_table_index(index as usize);
         }
-        if let Some(&index) = self.texts.get(canonical.as_ref()) {
-            return Ok(ValueId::from_table_index(index));
-        }
-        let index = self.entries.len();
-        let shared: Arc<str> = canonical.into();
-        self.entries.push(InternedValue::Text(shared.clone()));
-        self.texts.insert(shared, index);
-        Ok(ValueId::from_table_index(index))
+        let InternedValues { entries, texts, text, .. } = Arc::make_mut(&mut self.interned);
+        texts.insert_unique(widen(hash), (hash, entries.len() as u32), |it| widen(it.0));
+        entries.push(ValueLocation::Text { start: text.len(), length: canonical.len() as u32 });
+        text.push_str(canonical);
+        ValueId::from_table_index(entries.len() - 1)
     }
 }
 

@@ -10,7 +10,7 @@
 //! | a consumer skips a message, also the first one when it reads from the beginning | `poll-skip` | [`consumers`] |
 //! | transactions read each other's messages in a cycle | `G1c` | [`cycles`] |
 //! | an acknowledged message between two that were polled is never polled | `lost-write` | [`losses`] |
-//! | an acknowledged message is still missing after a final read from the beginning | `unseen` | [`losses`] |
+//! | an acknowledged or polled message is missing from a final read from the beginning | `unseen` | [`losses`] |
 //!
 //! A log may deliver messages late. Without a final read, the newest unpolled messages are
 //! therefore counted but not reported as lost.
@@ -20,10 +20,11 @@ mod cycles;
 mod losses;
 mod messages;
 mod operations;
+mod parser;
 
 use self::messages::LogMessageIndex;
 use self::operations::ParsedLog;
-pub(crate) use self::operations::is_log_transaction;
+pub(crate) use self::parser::is_log_transaction;
 use super::object::ObjectHistory;
 use super::violation::OperationFormatter;
 use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
@@ -36,7 +37,7 @@ pub(crate) const SEEK_TO_BEGINNING: &str = "seektobeginning";
 pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"],
     check: |object, _| check_log(object),
-    is_observation: operations::has_polled_message,
+    is_observation: parser::has_polled_message,
     valid_message: "delivered each polled message once, in offset order",
     vacuous_message: "no message was polled",
     count_duplicates: None,

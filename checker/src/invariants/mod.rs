@@ -17,6 +17,7 @@
 //! | `ledger` | more was withdrawn from an account than was deposited (`ledger`) |
 //! | `upsert` | a read returns two records where only one was to be created (`upsert`) |
 //! | `log` | a message was duplicated, reordered, seen at another offset, lost, or read before its commit (`log`) |
+//! | `regular`, `durable`, `read-your-writes`, `monotonic-reads` | a register returned a value that is too old (`weak_register`) |
 //! | `bank`, `overdraft-bank` | the total changed, or a balance is missing or negative (`bank`) |
 //!
 //! These are the guarantees that Jepsen's own workloads check. They are weaker than
@@ -45,6 +46,7 @@ mod tolerant_set;
 mod unique_ids;
 mod upsert;
 mod violation;
+mod weak_register;
 
 pub(crate) use self::bank::transfer_accounts;
 pub(crate) use self::counter_results::{find_counter_violation, results_look_unrelated_to_counter};
@@ -54,6 +56,8 @@ use self::object::{ObjectHistory, TimedOperation};
 pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
 pub(crate) use self::semaphore::max_permits_held;
 pub(crate) use self::violation::{InvariantViolation, WitnessOperation};
+#[doc(hidden)]
+pub use self::weak_register::unsettled_keys;
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::model::ModelChoice;
@@ -117,6 +121,7 @@ impl InvariantRule {
             ModelChoice::SetFull => Some(&tolerant_set::FULL),
             ModelChoice::Ledger => Some(&ledger::RULE),
             ModelChoice::Upsert => Some(&upsert::RULE),
+            ModelChoice::WeakRegister(_) => Some(&weak_register::RULE),
             ModelChoice::Register
             | ModelChoice::CasRegister
             | ModelChoice::Kv
@@ -130,10 +135,15 @@ impl InvariantRule {
 
     /// Returns whether any of these operations could have violated the invariant. If none could,
     /// the check is vacuous.
-    pub(crate) fn is_tested_by(&self, history: &History, operation_indices: &[u32]) -> bool {
-        ObjectHistory { history, indices: operation_indices }
-            .non_failed_ops()
-            .any(|op| (self.is_observation)(&op))
+    pub(crate) fn is_tested_by(
+        &self,
+        history: &History,
+        indices: &[u32],
+        model: ModelChoice,
+    ) -> bool {
+        let object = ObjectHistory { history, indices };
+        object.non_failed_ops().any(|op| (self.is_observation)(&op))
+            && model.register_guarantees().is_none_or(|it| weak_register::is_tested(&object, it))
     }
 
     /// Counts the elements that were dequeued more often than they were enqueued. The model allows

@@ -25,7 +25,7 @@ pub(crate) struct ObjectHistory<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct TimedOperation<'a> {
     history: &'a History,
-    operation: &'a Operation,
+    pub(super) operation: &'a Operation,
     pub(super) index: usize,
     /// The operation's function, such as `enqueue`.
     pub(super) f: &'a str,
@@ -55,18 +55,7 @@ impl<'a> ObjectHistory<'a> {
 
     fn timed_ops(&self) -> impl Iterator<Item = TimedOperation<'a>> {
         let history = self.history;
-        self.indices.iter().map(move |&index| {
-            let operation = &history.operations[index as usize];
-            let (start_ns, end_ns) = interval(history, operation);
-            TimedOperation {
-                history,
-                operation,
-                index: index as usize,
-                f: history.function(operation),
-                start_ns,
-                end_ns,
-            }
-        })
+        self.indices.iter().map(move |&index| TimedOperation::new(history, index as usize))
     }
 
     /// Returns the successful reads that must show the final state: the last read, and any marked
@@ -86,25 +75,44 @@ impl<'a> ObjectHistory<'a> {
     /// Returns whether operation `index` precedes the final reads of a run that Squall did not
     /// finish. It does not show the object's final state, even if it is the last one.
     pub(super) fn precedes_unfinished_final_reads(&self, index: usize) -> bool {
-        let (mut has_phases, mut final_reads_ns) = (false, u64::MAX);
-        let marks = self.history.marks.iter();
-        for mark in marks.filter(|mark| mark.event.f == "phase" || mark.event.f == "end") {
-            match mark.finding() {
-                Some(HarnessObservation::End { reason: EndReason::Complete, .. }) => return false,
-                Some(HarnessObservation::Phase { name }) => {
-                    has_phases = true;
-                    if name == "final" {
-                        final_reads_ns = mark.event.time;
-                    }
-                }
-                _ => {}
+        self.run_extent().is_some_and(|run| {
+            !run.is_complete && self.history.operations[index].invoked_ns < run.final_reads_ns
+        })
+    }
+
+    /// Returns how far the run got, if the history records its phases.
+    pub(super) fn run_extent(&self) -> Option<RunExtent> {
+        let mut is_complete = false;
+        let mut marks = self.history.marks.iter().rev().filter(|mark| mark.is_phase_or_end());
+        marks.find_map(|mark| match mark.finding()? {
+            HarnessObservation::End { reason, .. } => {
+                is_complete = reason == EndReason::Complete;
+                None
             }
-        }
-        has_phases && self.history.operations[index].invoked_ns < final_reads_ns
+            HarnessObservation::Phase { name } => {
+                let final_reads_ns = if name == "final" { mark.event.time } else { u64::MAX };
+                Some(RunExtent { final_reads_ns, is_complete })
+            }
+            _ => None,
+        })
     }
 }
 
+/// How far a run of Squall got.
+#[derive(Clone, Copy)]
+pub(super) struct RunExtent {
+    /// When the final reads began; `u64::MAX` if they never did.
+    pub(super) final_reads_ns: u64,
+    pub(super) is_complete: bool,
+}
+
 impl<'a> TimedOperation<'a> {
+    pub(super) fn new(history: &'a History, index: usize) -> TimedOperation<'a> {
+        let operation = &history.operations[index];
+        let ((start_ns, end_ns), f) = (interval(history, operation), history.function(operation));
+        TimedOperation { history, operation, index, f, start_ns, end_ns }
+    }
+
     pub(super) fn is_ok(&self) -> bool {
         self.operation.outcome == Outcome::Ok
     }

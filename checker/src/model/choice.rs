@@ -4,10 +4,11 @@ use std::num::NonZeroU8;
 
 use super::semaphores::{self, semaphore_aliases};
 use super::{
-    CasRegisterModel, CounterModel, KvModel, Model, MutexModel, QueueModel, RegisterModel, SetModel,
+    CasRegisterModel, CounterModel, KvModel, Model, MutexModel, QueueModel, RegisterGuarantees,
+    RegisterModel, SetModel,
 };
 use crate::history::History;
-use crate::history::mark::MODEL;
+use crate::history::mark::{MODEL, PROMISES};
 use crate::history::operation::OpFunction;
 
 /// One of the built-in models that a history can be checked against.
@@ -73,10 +74,13 @@ pub enum ModelChoice {
     Ledger,
     /// A table in which upserts of the same record must not create duplicates.
     Upsert,
+    /// A register with guarantees that are weaker than linearizability.
+    WeakRegister(RegisterGuarantees),
 }
 
 impl ModelChoice {
-    /// Every built-in model. The semaphore is listed once, as `Semaphore(None)`.
+    /// Every built-in model except the weak registers. The semaphore is listed once, as
+    /// `Semaphore(None)`.
     pub const ALL: [ModelChoice; 27] = [
         ModelChoice::Register,
         ModelChoice::CasRegister,
@@ -137,6 +141,7 @@ impl ModelChoice {
             ModelChoice::SetFull => "set-full",
             ModelChoice::Ledger => "ledger",
             ModelChoice::Upsert => "upsert",
+            ModelChoice::WeakRegister(guarantees) => guarantees.name(),
         }
     }
 
@@ -169,7 +174,9 @@ impl ModelChoice {
     /// Returns the noun that messages use for one object, such as `register` or `lock`.
     pub fn object_noun(self) -> &'static str {
         match self {
-            ModelChoice::Register | ModelChoice::CasRegister => "register",
+            ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::WeakRegister(_) => {
+                "register"
+            }
             ModelChoice::Kv | ModelChoice::LongFork => "store",
             ModelChoice::Counter | ModelChoice::PlainCounter | ModelChoice::TolerantCounter => {
                 "counter"
@@ -199,7 +206,7 @@ impl ModelChoice {
     pub fn describe_operations(self) -> &'static str {
         match self {
             ModelChoice::Register => "read, write",
-            ModelChoice::CasRegister => "read, write, cas",
+            ModelChoice::CasRegister | ModelChoice::WeakRegister(_) => "read, write, cas",
             ModelChoice::Kv => "read, write, cas, txn of reads and writes",
             ModelChoice::Counter => "add, inc, dec, read",
             ModelChoice::Set => "add, remove, contains, read",
@@ -254,9 +261,16 @@ impl ModelChoice {
             |choice: &ModelChoice| choice.name() == name || choice.aliases().contains(&name);
         semaphores::parse_semaphore_name(name)
             .or_else(|| ModelChoice::ALL.into_iter().find(is_named))
+            .or_else(|| RegisterGuarantees::from_name(name).map(ModelChoice::WeakRegister))
     }
 
-    /// Returns whether the model treats each key as an independent register.
+    /// Returns the guarantees of a register that need not be linearizable.
+    pub fn register_guarantees(self) -> Option<RegisterGuarantees> {
+        let ModelChoice::WeakRegister(guarantees) = self else { return None };
+        Some(guarantees)
+    }
+
+    /// Returns whether the model treats each key as an independent, linearizable register.
     pub fn is_register(self) -> bool {
         matches!(self, ModelChoice::Register | ModelChoice::CasRegister)
     }
@@ -264,8 +278,9 @@ impl ModelChoice {
     /// Returns the model that the history's header declares, directly or through its workload name.
     pub fn from_header(history: &History) -> Option<ModelChoice> {
         let header = history.header.as_ref()?;
-        let model_field = header.extra.get(MODEL).and_then(serde_json::Value::as_str);
-        let named = ModelChoice::from_name(model_field.unwrap_or(&header.workload))?;
+        let field = |name: &str| header.extra.get(name).and_then(serde_json::Value::as_str);
+        let promised = field(PROMISES).filter(|it| RegisterGuarantees::from_name(it).is_some());
+        let named = ModelChoice::from_name(promised.or(field(MODEL)).unwrap_or(&header.workload))?;
         // Squall's register workload may also use compare-and-set.
         let has_cas = || history.operations.iter().any(|operation| operation.f == OpFunction::Cas);
         Some(match named {

@@ -24,6 +24,7 @@ mod mutex;
 mod object_store;
 mod queue;
 mod register;
+mod register_guarantees;
 mod returning_counter;
 mod semaphores;
 mod set;
@@ -42,6 +43,7 @@ pub use self::mutex::{MutexModel, MutexOp};
 pub(crate) use self::object_store::ObjectStoreModel;
 pub use self::queue::{QueueModel, QueueOp};
 pub use self::register::{CasRegisterModel, RegisterModel, RegisterOp};
+pub use self::register_guarantees::RegisterGuarantees;
 pub(crate) use self::returning_counter::{
     AdditionResultClassifier, FetchAddCounterModel, result_differs_from_argument,
 };

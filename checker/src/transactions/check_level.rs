@@ -76,11 +76,13 @@ fn check_ignoring_retries(
     };
     let layout = DependencyGraphBuilder::new(facts, level);
     let graph = layout.build_graph(&inferred);
-    let Some(order) = graph.topological_order() else {
-        return LevelResult::Violated(ViolationCause::Cycle);
-    };
-    if level.isolation < Isolation::Prefix || !layout.has_unknown_version_order() {
-        return LevelResult::Holds(order);
+    let needs_search = level.isolation >= Isolation::Prefix && layout.has_unknown_version_order();
+    // With real-time order only one search follows, and it sorts the graph itself.
+    let is_sorted_later = needs_search && level.order == OrderConstraint::RealTime;
+    match (!is_sorted_later).then(|| graph.topological_order()) {
+        Some(None) => return LevelResult::Violated(ViolationCause::Cycle),
+        Some(Some(order)) if !needs_search => return LevelResult::Holds(order),
+        _ => {}
     }
     if facts.is_check_cancelled() {
         return LevelResult::Unknown;
@@ -97,6 +99,9 @@ fn check_ignoring_retries(
         OrderSearchResult::Order(order) => LevelResult::Holds(order),
         OrderSearchResult::Impossible(transactions) => {
             LevelResult::Violated(ViolationCause::NoOrder(transactions))
+        }
+        OrderSearchResult::Unknown if is_sorted_later && graph.topological_order().is_none() => {
+            LevelResult::Violated(ViolationCause::Cycle)
         }
         OrderSearchResult::Unknown => LevelResult::Unknown,
     }

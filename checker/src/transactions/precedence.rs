@@ -42,7 +42,11 @@ pub(super) fn assign_sessions(
 /// The latest transactions of a session, which are the candidates to directly precede its next one.
 /// Usually there is one, but a client may run several transactions concurrently.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SessionFrontier(Vec<u32>);
+pub(super) struct SessionFrontier {
+    latest: Vec<u32>,
+    /// When the first transaction of the session returned. Nothing precedes an earlier invocation.
+    first_return_ns: Option<u64>,
+}
 
 impl SessionFrontier {
     /// Returns the direct session predecessors of `txn`. Calls must come in invocation order.
@@ -58,15 +62,21 @@ impl SessionFrontier {
             let is_touching = one.returned_ns == other.invoked_ns && one.lines[1] <= other.lines[0];
             first < second && (one.returned_ns < other.invoked_ns || is_touching)
         };
-        let newest = self.0.iter().rev().copied().find(|&other| precedes(other, txn));
+        let invoked_ns = history.transactions[txn as usize].invoked_ns;
+        let has_earlier = self.first_return_ns.is_some_and(|it| it <= invoked_ns);
+        let earlier = if has_earlier { &self.latest[..] } else { &[] };
+        let newest = earlier.iter().rev().copied().find(|&other| precedes(other, txn));
         if let Some(newest) = newest {
-            self.0.retain(|&other| !precedes(other, newest));
+            self.latest.retain(|&other| !precedes(other, newest));
         }
-        self.0.iter().copied().filter(move |&other| precedes(other, txn))
+        let candidates = if newest.is_some() { &self.latest[..] } else { &[] };
+        candidates.iter().copied().filter(move |&other| precedes(other, txn))
     }
 
-    pub(super) fn add_transaction(&mut self, txn: u32) {
-        self.0.push(txn);
+    pub(super) fn add_transaction(&mut self, history: &TxnHistory, txn: u32) {
+        let returned_ns = history.transactions[txn as usize].returned_ns;
+        self.first_return_ns = Some(self.first_return_ns.unwrap_or(u64::MAX).min(returned_ns));
+        self.latest.push(txn);
     }
 }
 
@@ -134,7 +144,7 @@ impl TxnPrecedence {
             let mut before = recent.predecessors(history, txn);
             self.session_predecessor[txn as usize] = before.next().unwrap_or(NONE);
             self.extra_session_edges.extend(before.map(|other| (other, txn)));
-            recent.add_transaction(txn);
+            recent.add_transaction(history, txn);
         }
     }
 

@@ -246,7 +246,7 @@ impl<'r> ProofReplay<'r> {
                     "is placed before an earlier transaction of the same client",
                 ));
             }
-            recent.add_transaction(txn);
+            recent.add_transaction(self.history, txn);
         }
         if self.level.order == OrderConstraint::Session {
             return Ok(());

@@ -35,8 +35,8 @@ pub(super) enum OrderSearchResult {
     Unknown,
 }
 
-/// Searches for version orders whose edges add no cycle to `graph`, which must be acyclic. A step
-/// of `budget` is one edge visit.
+/// Searches for version orders whose edges add no cycle to `graph`, and gives up if that has one. A
+/// step of `budget` is one edge visit.
 pub(super) fn search_version_orders(
     layout: &DependencyGraphBuilder<'_, '_>,
     graph: &DependencyGraph,

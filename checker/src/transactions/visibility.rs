@@ -167,7 +167,7 @@ impl VisibilityResult {
             }
             for version in facts.versions_of(reader) {
                 let key = facts.versions[version as usize].key;
-                newest.entry((session, key)).or_default().add_transaction(reader);
+                newest.entry((session, key)).or_default().add_transaction(facts.history, reader);
             }
         }
     }

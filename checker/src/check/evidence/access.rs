@@ -66,6 +66,7 @@ impl ObjectKind {
             | ModelChoice::TolerantSet
             | ModelChoice::SetFull
             | ModelChoice::LongFork
+            | ModelChoice::WeakRegister(_)
             | ModelChoice::Upsert => ObjectKind::Keys,
             ModelChoice::Bank | ModelChoice::OverdraftBank => ObjectKind::Accounts,
             ModelChoice::Queue

@@ -74,7 +74,9 @@ fn the_option_is_filled_in_for_names_of_any_language() {
     let option = suggested_fields(&check_and_describe(&table(1), "").unwrap_err());
     assert!(option.contains("begin=von,end=bis") && option.contains("argument=neu"), "{option}");
     assert_eq!(verdict_with_fields(&table(1), &option), Valid);
-    assert_eq!(verdict_with_fields(&table(2), &option), Invalid);
+    // The remaining field could be the key, and 2 the initial value of another register.
+    assert_eq!(verdict_with_fields(&table(2), &option), Unknown);
+    assert_eq!(verdict_with_fields(&table(2), &format!("{option},process=wer")), Invalid);
 }
 
 #[test]
@@ -124,8 +126,11 @@ fn an_unknown_field_may_mark_an_operation_as_failed() {
         [r#","code":0"#, r#","code":14"#, r#","code":0"#],
         [r#","outcome":"yes""#, r#","outcome":"no""#, r#","outcome":"yes""#],
     ] {
-        let option = suggested_fields(&check_and_describe(&rows(codes, 1), "").unwrap_err());
-        assert_eq!(verdict_with_fields(&rows(codes, 1), &option), Valid, "{option}");
+        let (text, refusal) =
+            (rows(codes, 1), check_and_describe(&rows(codes, 1), "").unwrap_err());
+        let options = refusal.split("type ").skip(1).map(suggested_fields);
+        let verdicts: Vec<Verdict> = options.map(|it| verdict_with_fields(&text, &it)).collect();
+        assert_eq!(verdicts, [Invalid, Valid, Valid, Valid, Valid], "success is first: {refusal}");
     }
 }
 

@@ -489,8 +489,8 @@ fn a_field_of_an_unknown_name_may_be_the_key() {
     // The first case is invalid in both interpretations; in the second, the field is constant.
     assert_eq!(sold("milk", 9).verdict, Invalid);
     assert_eq!(sold("tea", 3).verdict, Invalid);
-    // A read that observes a write with another `sku` shows that the field is not a key.
-    assert_eq!(sold("milk", 4).verdict, Valid);
+    // One read of another `sku`'s value may be the store's mistake.
+    assert_eq!(sold("milk", 4).verdict, Unknown);
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod merge;
 mod mixed;
 mod raft;
 mod reading;
+mod renamed_fields;
 mod results;
 mod roles;
 mod rules;

@@ -50,6 +50,12 @@ fn single_violation(lines: &[&str]) -> String {
 }
 
 #[test]
+fn a_feed_delivers_only_the_keys_of_its_subscription() {
+    let found = single_violation(&[r#""f":"watch","key":"b""#, OPENED, "#1"]);
+    assert!(found.contains("`a` = 1, whose key is outside its subscription"), "{found}");
+}
+
+#[test]
 fn revisions_never_decrease() {
     let found = single_violation(&[OPEN, OPENED, "#1@2", "#3@4", "#2@3", "#4@5"]);
     assert!(found.contains("`a` = 2 at revision 3 arrived after revision 4"), "{found}");

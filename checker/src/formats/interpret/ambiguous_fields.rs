@@ -1,7 +1,6 @@
 //! Interprets a file once for each resolution of the ambiguities that [normalisation](normalize)
 //! reports.
 
-use super::possible_key::interpret_with_and_without_key_field;
 use super::{
     HistoryInterpretations, InterpretContext, enumerate_interpretations, leak_option_string,
     normalize,
@@ -45,12 +44,7 @@ fn interpret_ambiguous_fields(
     n_resolved_fields: usize,
 ) -> Result<InterpretationsWithNotes, HistoryReadError> {
     let backup = normalize::needs_normalization(&raw, &context.options.fields).then(|| raw.clone());
-    let result = match &context.ambiguities.possible_key {
-        Some(field) => {
-            interpret_with_and_without_key_field(raw, field, context, include_alternatives)
-        }
-        None => enumerate_interpretations(raw, context, include_alternatives),
-    };
+    let result = enumerate_interpretations(raw, context, include_alternatives);
     let (Some(items), Some(raw)) = (context.ambiguous_field.take(), backup) else { return result };
     if n_resolved_fields == AMBIGUITIES_MAX {
         let message = format!(

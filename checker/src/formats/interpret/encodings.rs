@@ -118,7 +118,7 @@ fn for_each_value(
 }
 
 /// Returns whether an interned value may contain a quoted number or boolean, which is rare.
-fn may_have_quoted_scalar(entry: &InternedValue) -> bool {
+fn may_have_quoted_scalar(entry: InternedValue<'_>) -> bool {
     let InternedValue::Text(text) = entry else { return false };
     let bytes = text.as_bytes();
     let starts_scalar = |quote: usize| match bytes[quote + 1..] {
@@ -126,7 +126,10 @@ fn may_have_quoted_scalar(entry: &InternedValue) -> bool {
         [b't' | b'f', ref rest @ ..] => rest.starts_with(b"rue") || rest.starts_with(b"alse"),
         _ => false,
     };
-    memchr::memchr_iter(b'"', bytes).any(starts_scalar)
+    let is_name = |quote: usize| {
+        json_string_len(&bytes[quote..]).is_some_and(|it| bytes.get(quote + it) == Some(&b':'))
+    };
+    memchr::memchr_iter(b'"', bytes).any(|quote| starts_scalar(quote) && !is_name(quote))
 }
 
 /// Describes the first read that returned a value in a different encoding than was written, such as
@@ -135,7 +138,7 @@ fn may_have_quoted_scalar(entry: &InternedValue) -> bool {
 /// Also returns `None` if some quoted number was read back unchanged. That shows that the store
 /// preserves types.
 fn find_encoding_mismatch(history: &History) -> Option<String> {
-    if !history.values.entries().iter().any(may_have_quoted_scalar) {
+    if !history.values.entries().any(may_have_quoted_scalar) {
         return None;
     }
     let mut written: FxHashSet<String> = FxHashSet::default();
@@ -213,7 +216,7 @@ pub(crate) fn describe_encoding_mismatch(written: &str, line: u64, item: &str) -
     }
 }
 
-/// Calls `visit` with the JSON text of each scalar within `text`.
+/// Calls `visit` with the JSON text of each scalar within `text`, except field names.
 fn for_each_scalar(text: &str, visit: &mut dyn FnMut(&str)) {
     let mut rest = text;
     while let Some(start) = rest.find(|c: char| !"[]{},: ".contains(c)) {
@@ -223,8 +226,10 @@ fn for_each_scalar(text: &str, visit: &mut dyn FnMut(&str)) {
         } else {
             item.find(|c: char| "[]{},: ".contains(c)).unwrap_or(item.len())
         };
-        visit(&item[..end]);
         rest = &item[end..];
+        if !rest.starts_with(':') {
+            visit(&item[..end]);
+        }
     }
 }
 
@@ -250,14 +255,14 @@ fn floats_to_integers(text: &str) -> String {
 }
 
 /// Converts floats such as `12.0` to integers. Does nothing if the history has both forms of some
-/// number, because they may then be distinct values.
+/// number, because they may then be distinct values. SQL statements have only integers.
 pub(super) fn normalize_whole_floats(history: &mut History) {
-    let is_float = |entry: &InternedValue| {
+    let is_float = |entry: InternedValue<'_>| {
         matches!(
             entry, InternedValue::Text(text) if text.contains(FLOAT_PREFIX)
         )
     };
-    if !history.values.entries().iter().any(is_float) {
+    if !history.values.entries().any(is_float) {
         return;
     }
     let (mut integers, mut floats) = (FxHashSet::default(), FxHashSet::default());
@@ -271,7 +276,7 @@ pub(super) fn normalize_whole_floats(history: &mut History) {
         }
     }
     floats.remove(&None);
-    if floats.is_disjoint(&integers) {
+    if floats.is_disjoint(&integers) || history.has_sql_transactions() {
         *history = map_values(history, floats_to_integers);
     }
 }

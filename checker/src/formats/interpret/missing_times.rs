@@ -31,7 +31,8 @@ pub(in crate::formats) fn add_sequential_interpretations(
     ambiguities: &ImportAmbiguities,
 ) {
     let option = |role: &str| {
-        let name = ambiguities.time_field.as_ref()?;
+        let roles = ["time", "end", "begin"].into_iter();
+        let name = roles.flat_map(|role| ambiguities.fields_with_role(role)).next()?;
         Some(leak_option_string(fields.to_fields_option([format!("{role}={name}")])))
     };
     let is_timed = set.main.history.moments != TimeMapping::Counted;
@@ -49,7 +50,7 @@ pub(in crate::formats) fn add_sequential_interpretations(
         let (loose, sequential) = flags.unwrap_or((ANY_ORDER, LINE_ORDER));
         add_sequential_client_copies(
             set,
-            fields.has_completion_time_field(),
+            fields.has_completion_time_field() || ambiguities.has_sequential_clients,
             [loose, sequential],
             infer_invocation_times,
         );

@@ -7,14 +7,12 @@
 
 mod ambiguous_fields;
 mod encodings;
-mod failures;
 mod feed_values;
 mod initial;
 mod keys;
 mod layers;
 mod missing_times;
 mod order;
-mod possible_key;
 mod ranking;
 mod results;
 mod stored_records;
@@ -27,14 +25,12 @@ use std::cell::RefCell;
 pub(super) use self::ambiguous_fields::interpret_history;
 pub use self::encodings::ValueEquality;
 pub(crate) use self::encodings::describe_encoding_mismatch;
-pub(crate) use self::failures::PossibleErrorField;
 pub use self::initial::{
     NullReadSemantics, format_init_option as initial_flag, with_initial_count, with_initial_value,
 };
 use self::keys::KeyTupleLikelihood;
 pub(super) use self::missing_times::add_sequential_interpretations;
 pub use self::order::EventOrder;
-pub(super) use self::possible_key::SuspectedKeyField;
 use self::ranking::ExactAndLooseHistories;
 pub(super) use self::results::is_acknowledgement;
 #[doc(hidden)]
@@ -43,9 +39,10 @@ pub(crate) use self::results::{SetElementOrigin, infer_element_origin};
 pub(crate) use self::unwritten::has_multi_key_operations;
 #[doc(hidden)]
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
+use super::ledger::InputLedger;
 use super::normalize::{self, AlternativeFieldMappings, NormalizeOptions};
 use super::text::ImportAmbiguities;
-use super::{FieldMapping, HistoryFormat, IndependentKeyMode, ReadOptions, format_name_list};
+use super::{FieldMapping, HistoryFormat, IndependentKeyMode, ReadOptions};
 use crate::history::History;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::line::UNNAMED;
@@ -75,37 +72,16 @@ pub struct HistoryInterpretations {
     pub nulls: NullReadSemantics,
     /// The user's `--fields` mapping.
     pub(crate) fields: FieldMapping,
-    /// Unrecognised fields that may mark operations as failed.
-    pub(crate) possible_failures: Vec<PossibleErrorField>,
-    /// Whether the file lacks invocation or completion times, and so has no real-time order.
-    pub(crate) lacks_real_time: bool,
     /// Whether the user passed `--values` or `--init`.
     pub(crate) has_value_options: bool,
-    /// Names of the operation fields that Squall does not recognise.
-    pub(crate) ignored_fields: Vec<String>,
-    /// The functions that the user chose to ignore, each with its number of operations.
-    pub(crate) dropped_functions: Vec<(String, usize)>,
+    /// What the file contains beyond these histories.
+    pub(crate) ledger: InputLedger,
 }
 
 impl HistoryInterpretations {
     /// Returns the unrecognised operation fields, on which no verdict depends.
     pub fn ignored_fields(&self) -> &[String] {
-        &self.ignored_fields
-    }
-
-    /// Returns notes that tell the user which fields and functions of the file were ignored.
-    pub(crate) fn omission_notes(&self) -> Vec<String> {
-        let fields = (!self.ignored_fields.is_empty()).then(|| {
-            format!("unrecognized fields were ignored: {}", format_name_list(&self.ignored_fields))
-        });
-        let functions = self.dropped_functions.iter().map(|(name, count)| {
-            let operations = if *count == 1 { "operation was" } else { "operations were" };
-            format!(
-                "{count} {} {operations} skipped, as specified by `--fields`",
-                format_name_list(&[name])
-            )
-        });
-        fields.into_iter().chain(functions).collect()
+        &self.ledger.ignored_fields
     }
 }
 
@@ -148,24 +124,24 @@ fn enumerate_interpretations(
         initial_is_known,
         nulls: initial::null_read_semantics(context.format),
         fields: context.options.fields.clone(),
-        possible_failures: Vec::new(),
-        lacks_real_time: false,
         has_value_options: context.options.values.is_some() || context.options.initial.is_some(),
-        ignored_fields: Vec::new(),
-        dropped_functions: Vec::new(),
+        ledger: InputLedger::default(),
     };
     let alone = |history| with_main(Interpretation { history, flags: Vec::new() });
     let has_options = context.options.independent != IndependentKeyMode::Auto
         || context.options.initial.is_some()
         || context.order.is_some();
-    if raw.is_recorded_by_squall() && !has_options {
+    let is_final = raw.is_recorded_by_squall() && !has_options;
+    if !is_final || raw.has_sql_transactions() {
+        encodings::normalize_whole_floats(&mut raw);
+    }
+    if is_final {
         require_function_names(&raw)?;
         return Ok((alone(raw), Vec::new()));
     }
     if !context.options.fields.keeps_operations_verbatim() {
         normalize::functions::rename_get_put_to_read_write(&mut raw);
     }
-    encodings::normalize_whole_floats(&mut raw);
     let mut notes = Vec::new();
     let tuples = match context.options.independent {
         IndependentKeyMode::Yes => vec![true],
@@ -310,7 +286,7 @@ fn interpret_with_assumptions(
 }
 
 /// Leaks an option string to make it `'static`. A file needs only a few short ones.
-fn leak_option_string(option: String) -> &'static str {
+pub(super) fn leak_option_string(option: String) -> &'static str {
     Box::leak(option.into_boxed_str())
 }
 
@@ -342,7 +318,17 @@ fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadErr
     for index in 0..history.operations.len() {
         let mut operation = history.operations[index];
         match operation.f {
-            OpFunction::Read => operation.argument = ValueId::NULL,
+            OpFunction::Read => {
+                let request = std::mem::replace(&mut operation.argument, ValueId::NULL);
+                if !request.is_inline()
+                    && operation.observed().is_some_and(|result| result != request)
+                    && history.value(request).starts_with('{')
+                    && history.value(request).contains(":null")
+                {
+                    let line = operation.invoke_line();
+                    history.annotations_mut().first_partial_read.get_or_insert(line);
+                }
+            }
             OpFunction::Cas if history.values.pair(operation.argument).is_none() => {
                 let message = "the value of a `cas` must be a pair, `[expected new]`";
                 return Err(error_at_line(

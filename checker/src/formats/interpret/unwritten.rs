@@ -26,13 +26,22 @@ pub struct UnwrittenValue {
 }
 
 impl UnwrittenValue {
-    /// Returns whether a read returned null before this value was read. If so, the store probably
-    /// did not hold the value from the start.
-    pub(crate) fn was_null_read_earlier(&self, history: &History) -> bool {
-        history.operations.iter().any(|operation| {
-            (operation.f, operation.outcome) == (OpFunction::Read, Outcome::Ok)
-                && operation.observed() == Some(ValueId::NULL)
-                && operation.returned_ns < self.returned_ns
+    /// Returns whether the store could have held this value from the start. It could not if, before
+    /// any read of the value began, its key was written or a read returned null.
+    pub(crate) fn could_be_initial(&self, history: &History) -> bool {
+        let is_own = |it: &Operation| history.key(it).unwrap_or_default() == self.key;
+        let completed = || history.operations.iter().filter(|it| it.outcome == Outcome::Ok);
+        let reads = completed().filter(|it| is_own(it) && it.returned_ns == self.returned_ns);
+        let invoked_ns = reads.map(|read| read.invoked_ns).min().unwrap_or_default();
+        !completed().any(|operation| match operation.f {
+            OpFunction::Read => {
+                operation.observed() == Some(ValueId::NULL)
+                    && operation.returned_ns < self.returned_ns
+            }
+            OpFunction::Write | OpFunction::Cas => {
+                is_own(operation) && operation.returned_ns < invoked_ns
+            }
+            OpFunction::Other(_) => false,
         })
     }
 

@@ -206,7 +206,7 @@ pub(super) fn equals_or_wraps(value: &str, result: &str) -> bool {
 
 /// Returns whether any value could be a wrapper. A history of plain numbers has none.
 fn may_have_wrappers(history: &History) -> bool {
-    let may_wrap = |entry: &InternedValue| match entry {
+    let may_wrap = |entry: InternedValue<'_>| match entry {
         InternedValue::Text(text) => text.starts_with(['{', '[', '"']),
         InternedValue::Pair(..) => true,
     };
@@ -216,7 +216,7 @@ fn may_have_wrappers(history: &History) -> bool {
         let seen = operation.observed().filter(|_| operation.f != OpFunction::Cas);
         seen.is_some_and(ValueId::is_small_pair)
     };
-    history.values.entries().iter().any(may_wrap) || history.operations.iter().any(is_pair)
+    history.values.entries().any(may_wrap) || history.operations.iter().any(is_pair)
 }
 
 /// Removes the wrapper that a client put around its values, turning `{"value":7}` into 7, for

@@ -60,10 +60,7 @@ pub(in crate::formats) fn ignored_fields(history: &History, mapping: &FieldMappi
     let names = table
         .first_value_per_field()
         .filter(|(name, json)| !is_used(name) && !is_stored_twice(name, json));
-    names
-        .filter(|_| !mapping.keeps_operations_verbatim())
-        .map(|(name, _)| name.to_owned())
-        .collect()
+    names.map(|(name, _)| name.to_owned()).collect()
 }
 
 /// Checks that every name given in `--fields` occurs in the file. A name may also occur in
@@ -121,12 +118,19 @@ fn first_strict_mode_error(
     let ignoring = |names: &[&str]| {
         mapping.to_fields_option(names.iter().map(|name| format!("ignore={name}")))
     };
-    let fields: Vec<&str> = interpretations.ignored_fields.iter().map(String::as_str).collect();
+    let fields: Vec<&str> = interpretations.ignored_fields().iter().map(String::as_str).collect();
     if !fields.is_empty() {
         let (names, option) = (format_name_list(&fields), ignoring(&fields));
+        let ledger = &interpretations.ledger;
+        let mut candidates = ledger.candidates.iter();
+        let role = candidates.find(|it| ledger.read_with(mapping.with_items(&it.items)).is_some());
+        let role = role.map_or_else(String::new, |it| {
+            let option = mapping.to_fields_option(it.items.clone());
+            format!("; for {} as {}, type `{option}`", format_name_list(&it.fields), it.role)
+        });
         return Some(format!(
-            "Squall does not recognize {names}; if such fields cannot affect the verdict, type \
-             `{option}`"
+            "Squall does not recognize {names}{role}; if such fields cannot affect the verdict, \
+             type `{option}`"
         ));
     }
     let is_sql = |name: &str| name == SQL_FUNCTION && history.has_sql_transactions();
@@ -159,7 +163,10 @@ fn first_strict_mode_error(
     }
     let stray = history.marks.iter().find(|mark| mark.is_other_tools_operation());
     let cut = history.cut_line.map(|cut| format!("line {} is truncated", cut.line));
-    let skipped = ambiguities.skipped_line.or(stray.map(|NonClientEvent { line, .. }| *line));
+    let skipped = ambiguities
+        .skipped_lines
+        .map(|(first, _)| first)
+        .or(stray.map(|NonClientEvent { line, .. }| *line));
     let skipped = skipped.map(|line| format!("line {line} is not part of any operation"));
     let doubt = history.doubts.first().map(|doubt| doubt.reason.clone());
     // Sets and counters both have `add`.

@@ -62,6 +62,20 @@ impl RawTimestamp {
         }
     }
 
+    /// Subtracts a duration, in the units of [`RawTimestamp::add_duration`].
+    pub(super) fn subtract_duration(
+        self,
+        duration: RawTimestamp,
+        unit_ns: Option<i128>,
+    ) -> Option<RawTimestamp> {
+        use RawTimestamp::{Date, Number};
+        match (self, self.add_duration(duration, unit_ns)?) {
+            (Number(end), Number(later)) => Some(Number((end - (later - end)).max(0))),
+            (Date(end), Date(later)) => Some(Date(end - (later - end))),
+            _ => None,
+        }
+    }
+
     /// Adds a duration. `unit_ns` is the unit of plain numbers, if known. Returns `None` on
     /// overflow or if the two have no common unit.
     pub(super) fn add_duration(

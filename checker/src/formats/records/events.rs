@@ -1,10 +1,7 @@
 //! Converts records to events. An event is an invocation, a completion, or a whole operation on one
 //! line.
 
-use rustc_hash::FxHashSet;
-
 use super::clock::{RawTimestamp, suffix_unit_ns};
-use super::failure_hints::FailureHint;
 use super::feed::{RawFeedRecord, is_change_feed_record};
 use super::functions::FunctionMap;
 use super::layout::FieldLayout;
@@ -14,7 +11,6 @@ use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
 use super::source::error_at_line;
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
-use crate::formats::interpret::PossibleErrorField;
 use crate::formats::normalize::is_batch_read;
 use crate::formats::text::ReadDiagnostics;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
@@ -57,9 +53,6 @@ pub(super) struct EventCollector<'a> {
     pub(super) mapping: &'a FieldMapping,
     diagnostics: &'a ReadDiagnostics,
     functions: FunctionMap,
-    /// Whether each line holds both the invocation and the completion of an operation, rather than
-    /// only one of them.
-    pub(super) is_one_line_per_operation: bool,
     /// Whether a missing result means that the read returned null, as an empty cell does in a
     /// table.
     empty_is_null: bool,
@@ -71,10 +64,8 @@ pub(super) struct EventCollector<'a> {
     /// Multipliers that bring all time fields to the same unit, such as 1,000 for a field in
     /// milliseconds when another is in microseconds.
     time_unit_factors: Vec<(FieldRole, i128)>,
-    skipped: Option<(u64, u64)>,
-    failure_hints: Vec<FailureHint>,
-    /// For each field that may report failures, the lines on which its value suggests a failure.
-    pub(super) possible_failures: Vec<PossibleErrorField>,
+    /// The first line that is not an operation, and the number of such lines.
+    pub(super) skipped: Option<(u64, u64)>,
     /// Number of the current line.
     line: u64,
 }
@@ -86,13 +77,7 @@ impl<'a> EventCollector<'a> {
         mapping: &'a FieldMapping,
         diagnostics: &'a ReadDiagnostics,
         empty_is_null: bool,
-        failure_hints: Vec<FailureHint>,
     ) -> EventCollector<'a> {
-        let possible_failures = failure_hints.iter().map(|hint| PossibleErrorField {
-            failure_option: mapping.to_fields_option([hint.to_field_mapping_option()]),
-            ignore_option: mapping.to_fields_option([format!("ignore={}", hint.name)]),
-            lines: FxHashSet::default(),
-        });
         let factor = |role: FieldRole| {
             let factor = layout.time_scale_factor(layout.field_name_for(role));
             (factor > 1).then_some((role, factor))
@@ -100,7 +85,6 @@ impl<'a> EventCollector<'a> {
         let times = [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration];
         EventCollector {
             time_unit_factors: times.into_iter().filter_map(factor).collect(),
-            is_one_line_per_operation: !layout.has_role(FieldRole::Type),
             layout,
             mapping,
             diagnostics,
@@ -112,8 +96,6 @@ impl<'a> EventCollector<'a> {
             names: NameTable::default(),
             values: ValueTable::default(),
             skipped: None,
-            possible_failures: possible_failures.collect(),
-            failure_hints,
             line: 0,
         }
     }
@@ -139,7 +121,7 @@ impl<'a> EventCollector<'a> {
         let f = text(FieldRole::F).map(unquote);
         // A table row without a function is a title or a totals row.
         let is_other = self.empty_is_null
-            && self.is_one_line_per_operation
+            && self.layout.is_one_line_per_operation
             && self.layout.has_role(FieldRole::F);
         if f.is_none() && (is_other || (process.is_none() && text(FieldRole::Id).is_none())) {
             let count = self.skipped.map_or(0, |(_, count)| count);
@@ -160,24 +142,7 @@ impl<'a> EventCollector<'a> {
             self.classify_phase(record)?
         };
         let phase = self.infer_outcome_from_response(record, f.as_deref(), phase).unwrap_or(phase);
-        let (time, end) = if self.is_one_line_per_operation {
-            (self.parse_time(record, FieldRole::Begin)?, self.completion_time(record)?)
-        } else {
-            let role = if self.layout.has_role(FieldRole::Time) {
-                FieldRole::Time
-            } else {
-                FieldRole::End
-            };
-            let own = self.parse_time(record, role)?;
-            (if own.is_none() { self.parse_time(record, FieldRole::Begin)? } else { own }, None)
-        };
-        if phase == EventPhase::Returned {
-            for (hint, about) in self.failure_hints.iter().zip(&mut self.possible_failures) {
-                if hint.indicates_failure(record) {
-                    about.lines.insert(line);
-                }
-            }
-        }
+        let (time, end) = self.event_times(record, phase, is_mark)?;
         let (argument, result) = self.intern_argument_and_result(record, f.as_deref(), phase)?;
         if !is_mark {
             self.save_unmapped_fields(record, f.as_deref());
@@ -206,6 +171,44 @@ impl<'a> EventCollector<'a> {
         };
         self.events.push(step);
         Ok(())
+    }
+
+    /// Returns the time of an event, or the invocation and completion times of a whole operation.
+    fn event_times(
+        &self,
+        record: &RawRecord,
+        phase: EventPhase,
+        is_mark: bool,
+    ) -> Result<(Option<RawTimestamp>, Option<RawTimestamp>), HistoryReadError> {
+        use FieldRole::{Begin, End, Time};
+        if self.layout.is_one_line_per_operation && !is_mark {
+            if phase == EventPhase::Invoked {
+                let message =
+                    "this line is an invocation, but the first lines have only completions";
+                return Err(error_at_line(self.line, ReadErrorKind::Operation(message.into())));
+            }
+            return Ok((self.invocation_time(record)?, self.completion_time(record)?));
+        }
+        let (own, other) = if phase == EventPhase::Invoked { (Begin, End) } else { (End, Begin) };
+        let roles =
+            if self.mapping.has_role(own) { [own, Time, other] } else { [Time, own, other] };
+        let mut times = roles.into_iter().filter_map(|it| self.parse_time(record, it).transpose());
+        Ok((times.next().transpose()?, None))
+    }
+
+    /// Returns the invocation time of a whole operation.
+    fn invocation_time(
+        &self,
+        record: &RawRecord,
+    ) -> Result<Option<RawTimestamp>, HistoryReadError> {
+        if self.layout.has_role(FieldRole::Begin) || !self.layout.has_role(FieldRole::Duration) {
+            return self.parse_time(record, FieldRole::Begin);
+        }
+        let end =
+            self.parse_time(record, FieldRole::End)?.or(self.parse_time(record, FieldRole::Time)?);
+        let span = self.parse_time(record, FieldRole::Duration)?;
+        let unit_ns = suffix_unit_ns(self.layout.finest_time_field());
+        Ok(end.zip(span).and_then(|(end, span)| end.subtract_duration(span, unit_ns)))
     }
 
     /// Saves the record's fields that a [`RecordEvent`] cannot represent, such as unrecognised
@@ -276,20 +279,6 @@ impl<'a> EventCollector<'a> {
         word(FieldRole::Type).filter(is_info).is_none().then_some(EventPhase::Completed(kind))
     }
 
-    /// Adds a note about lines that were skipped because they are not operations.
-    pub(super) fn report_skipped_lines(&mut self) {
-        let Some((first, count)) = self.skipped else { return };
-        self.diagnostics.update_ambiguities(|ambiguities| ambiguities.skipped_line = Some(first));
-        self.diagnostics.add_note(match count {
-            1 => format!("line {first} is not an operation and was ignored"),
-            _ => {
-                format!(
-                    "{count} lines are not operations and were ignored; the first is line {first}"
-                )
-            }
-        });
-    }
-
     fn canonical_function_name(
         &mut self,
         name: String,
@@ -330,25 +319,26 @@ impl<'a> EventCollector<'a> {
                 ));
             }
             mapped.or_else(|| EventPhase::from_synonym(&word)).map(Some).ok_or_else(|| {
-                let what = format!(
-                    "{} is {}, which could mean either an invocation or a completion",
-                    quote_name(self.layout.field_name_for(role)),
-                    quote_name(&word)
-                );
-                let answer = |event_type: &str, purpose: &str| {
-                    (purpose.to_owned(), vec![format!("{event_type}={word}")])
-                };
-                let answers = vec![
-                    answer("invoke", "an invocation"),
-                    answer("ok", "a successful completion"),
-                    answer("info", "an unknown outcome"),
-                ];
-                FieldMappingAmbiguity { problem: what, answers }
-                    .into_error(Some(self.line), self.mapping)
+                let field = self.layout.field_name_for(role);
+                let words = std::slice::from_ref(&word);
+                let mut question =
+                    FieldMappingAmbiguity::for_statuses(field, words, &[], self.mapping);
+                if role == FieldRole::Type {
+                    question
+                        .answers
+                        .insert(0, ("an invocation".into(), vec![format!("invoke={word}")]));
+                    let ignored =
+                        ("a field that should be ignored".into(), vec![format!("ignore={field}")]);
+                    question.answers.extend(self.layout.has_constant_type.then_some(ignored));
+                }
+                question.into_error(Some(self.line), self.mapping)
             })
         };
         let phase = phase_from(FieldRole::Type)?;
-        if matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
+        // Where every line has the type `ok`, the other fields tell which operations failed.
+        let is_label =
+            self.layout.has_constant_type && phase == Some(EventPhase::Completed(EventType::Ok));
+        if !is_label && matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
             return Ok(phase.unwrap_or(EventPhase::Invoked));
         }
         let error = || {
@@ -443,15 +433,16 @@ impl<'a> EventCollector<'a> {
         let pair = pair.filter(|_| f == Some("cas")).map(|(old, new)| format!("[{old},{new}]"));
         let returns_value = f.is_some_and(|f| RESULT_FUNCTIONS.contains(&f) || is_batch_read(f));
         let is_txn = f == Some("txn") || f.is_none();
+        // A completion without a result field holds its result in its value.
+        let is_whole = self.layout.is_one_line_per_operation
+            && (!self.layout.has_role(FieldRole::Type) || self.layout.has_role(FieldRole::Result));
         let (invoked, returned) = match phase {
             EventPhase::Invoked => (pair.as_deref().or(argument).or(value), None),
             // A write's result field is not the written value; `false` there means that it was
             // refused.
-            _ if f == Some("write") => {
-                (argument.or(value), if self.is_one_line_per_operation { result } else { value })
-            }
+            _ if f == Some("write") => (argument.or(value), if is_whole { result } else { value }),
             _ if pair.is_some() => (pair.as_deref(), result),
-            _ if self.is_one_line_per_operation && !returns_value => (argument.or(value), result),
+            _ if is_whole && !returns_value => (argument.or(value), result),
             _ if is_txn => (argument.or(value), result.or(value)),
             _ if returns_value && result.is_none() => (argument, value),
             _ => (argument.or(value), result.or(value)),
@@ -466,8 +457,15 @@ impl<'a> EventCollector<'a> {
         };
         // A user-supplied model finds the values among the extra fields, so none is required here.
         let is_verbatim = self.mapping.keeps_operations_verbatim();
+        // The user's result field may be left out when it is empty, as with Go's `omitempty`.
+        let is_omitted = || {
+            let is_found = |(name, value): &(String, String)| {
+                value == "true" && FieldMeaning::from_field(name) == Some(FieldMeaning::Found)
+            };
+            self.mapping.has_role(FieldRole::Result) && !record.fields.iter().any(is_found)
+        };
         let returned = returned.or_else(|| {
-            let needs_none = is_verbatim || self.empty_is_null || is_absent();
+            let needs_none = is_verbatim || self.empty_is_null || is_absent() || is_omitted();
             (returns_value && phase != EventPhase::Invoked && needs_none).then_some("null")
         });
         let invoked = invoked.or(is_verbatim.then_some("null"));

@@ -45,7 +45,6 @@ pub(super) fn build_history(
     lines: u64,
     diagnostics: &ReadDiagnostics,
 ) -> Result<History, HistoryReadError> {
-    collector.report_skipped_lines();
     clear_placeholder_end_times(&mut collector.events);
     let is_timed = collector.events.iter().any(|step| step.time.is_some() || step.end.is_some());
     if !is_timed && collector.events.iter().all(|step| step.index.is_some()) {
@@ -53,10 +52,14 @@ pub(super) fn build_history(
     }
     let times = event_times_ns(&collector, layout, is_timed, diagnostics)?;
     let mut marks = Vec::new();
-    let joined = if collector.is_one_line_per_operation {
-        (0..collector.events.len())
-            .map(|index| EventPair { begin: Some(index), end: Some(index) })
-            .collect()
+    let joined = if layout.is_one_line_per_operation {
+        let (messages, operations): (Vec<usize>, Vec<usize>) = (0..collector.events.len())
+            .partition(|&index| is_message(&collector, &collector.events[index]));
+        for index in messages {
+            let time_ns = times[index][usize::from(times[index][1] != u64::MAX)];
+            marks.push(to_non_client_event(&collector, &collector.events[index], time_ns));
+        }
+        operations.into_iter().map(|it| EventPair { begin: Some(it), end: Some(it) }).collect()
     } else {
         let by_lines = pair_events(&collector, 0..collector.events.len(), &times, &mut marks);
         match by_lines {
@@ -76,10 +79,8 @@ pub(super) fn build_history(
         diagnostics.record_missing_timestamps();
     }
     let lacks_ends = layout.lacks_completion_times();
-    let time_roles = [FieldRole::Time, FieldRole::End, FieldRole::Begin];
     diagnostics.update_ambiguities(|ambiguities| {
-        let role = time_roles.into_iter().find(|role| layout.has_role(*role));
-        ambiguities.time_field = role.map(|role| layout.field_name_for(role).to_owned());
+        ambiguities.skipped_lines = collector.skipped;
         ambiguities.lacks_invocations = !has_begins;
         ambiguities.lacks_completions = lacks_ends;
     });
@@ -133,7 +134,7 @@ fn clear_placeholder_end_times(events: &mut [RecordEvent]) {
 /// Returns whether the event at `index` says when its operation was invoked. This is false only in
 /// a file with one line per operation, for a line without a start time.
 fn records_invocation_time(collector: &EventCollector<'_>, index: usize) -> bool {
-    !collector.is_one_line_per_operation || collector.events[index].time.is_some()
+    !collector.layout.is_one_line_per_operation || collector.events[index].time.is_some()
 }
 
 /// Returns the `[start, end]` of each event in nanoseconds. The times of the file's change feed
@@ -195,7 +196,7 @@ fn event_times_ns(
         let (begin, end) = (ns(time).ok_or_else(too_large)?, ns(end).ok_or_else(too_large)?);
         // A line without a time keeps its position in the file.
         let begin_ns =
-            begin.unwrap_or(if collector.is_one_line_per_operation { 0 } else { latest_ns });
+            begin.unwrap_or(if collector.layout.is_one_line_per_operation { 0 } else { latest_ns });
         latest_ns = latest_ns.max(begin_ns);
         Ok([begin_ns, end.unwrap_or(begin_ns)])
     });
@@ -225,17 +226,15 @@ fn pair_events(
         .collect();
     for index in indices {
         let step = &collector.events[index];
-        let is_actor = collector
-            .names
-            .get(step.process as usize)
-            .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name));
         let who = if step.id == NO_NAME {
             (step.process, fallback_pairing_key(step))
         } else {
             (NO_NAME, step.id)
         };
         match (step.phase, pending.remove(&who)) {
-            _ if is_actor => marks.push(to_non_client_event(collector, step, times[index][0])),
+            _ if is_actor(collector, step) => {
+                marks.push(to_non_client_event(collector, step, times[index][0]))
+            }
             (EventPhase::Invoked, None) => {
                 pending.insert(who, operations.len());
                 operations.push(EventPair { begin: Some(index), end: None });
@@ -245,15 +244,18 @@ fn pair_events(
                 return Err(overlapping_invocation_error(collector, step, line));
             }
             (_, Some(begun)) => operations[begun].end = Some(index),
-            (EventPhase::Returned | EventPhase::Completed(EventType::Ok), None)
-                if !invokers.contains(&step.process) =>
+            (EventPhase::Completed(EventType::Info), None)
+                if invokers.contains(&step.process) || is_message(collector, step) =>
+            {
+                marks.push(to_non_client_event(collector, step, times[index][0]))
+            }
+            // Without its invocation, a completion would lose its own invocation time.
+            (_, None)
+                if !invokers.contains(&step.process)
+                    && !collector.layout.has_role(FieldRole::Begin) =>
             {
                 operations.push(EventPair { begin: None, end: Some(index) });
             }
-            (EventPhase::Completed(EventType::Info), None) => {
-                marks.push(to_non_client_event(collector, step, times[index][0]))
-            }
-            (_, None) if !invokers.contains(&step.process) => {}
             (_, None) => {
                 let who =
                     collector.names.get(step.process as usize).map_or_else(String::new, quote_name);
@@ -265,6 +267,21 @@ fn pair_events(
         }
     }
     Ok(operations)
+}
+
+fn is_actor(collector: &EventCollector<'_>, event: &RecordEvent) -> bool {
+    let name = collector.names.get(event.process as usize);
+    name.is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name))
+}
+
+/// Returns whether a line without an invocation is no operation: it is the nemesis's, or it has the
+/// type `info` and a function that no model knows.
+fn is_message(collector: &EventCollector<'_>, event: &RecordEvent) -> bool {
+    is_actor(collector, event)
+        || collector.layout.has_role(FieldRole::Type)
+            && event.phase == EventPhase::Completed(EventType::Info)
+            && !collector.mapping.keeps_operations_verbatim()
+            && collector.names.get(event.f as usize).is_some_and(|f| !super::is_known_function(f))
 }
 
 /// Returns the ID of the event's function if the event has no process, and `NONE` otherwise.
@@ -368,13 +385,7 @@ impl<'a> ProcessAllocator<'a> {
             Some(name) => name.parse::<u64>().ok().filter(|number| *number < 1 << 32),
             None => Some(0),
         };
-        let is_actor = |step: &&RecordEvent| {
-            collector
-                .names
-                .get(step.process as usize)
-                .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name))
-        };
-        let steps = collector.events.iter().filter(|step| !is_actor(step));
+        let steps = collector.events.iter().filter(|step| !is_actor(collector, step));
         let highest = steps.map(number).try_fold(0, |highest, number| Some(highest.max(number?)));
         ProcessAllocator {
             names: &collector.names,

@@ -28,6 +28,10 @@ pub(super) struct FieldLayout {
     /// write conditional. Normalisation interprets them after the file is read (see
     /// [`vocabulary`](crate::history::vocabulary)).
     modifier_fields: Vec<String>,
+    /// Whether each line holds a whole operation, because no line is an invocation.
+    pub(super) is_one_line_per_operation: bool,
+    /// Whether every line has the same event type, which then says nothing about its outcome.
+    pub(super) has_constant_type: bool,
 }
 
 /// Field names of Squall's native one-operation-per-line format.
@@ -42,12 +46,7 @@ impl FieldLayout {
         sample: &[RawRecord],
         mapping: &FieldMapping,
     ) -> Result<FieldLayout, FieldMappingAmbiguity> {
-        let mut names: Vec<&str> = Vec::new();
-        for (name, _) in sample.iter().flat_map(|record| &record.fields) {
-            if !names.contains(&name.as_str()) {
-                names.push(name);
-            }
-        }
+        let names = field_names(sample);
         // An ignored name may be a function, and an expected value may first appear after the
         // sample.
         let is_missing = |(role, name): &&(FieldRole, String)| {
@@ -63,17 +62,31 @@ impl FieldLayout {
             );
             return Err(FieldMappingAmbiguity { problem: what, answers: Vec::new() });
         }
+        let mut layout = FieldLayout::from_names(sample, mapping);
+        layout.resolve_duplicate_roles(sample, mapping)?;
+        let types = field_values(layout.field_name_for(FieldRole::Type), sample);
+        let phase = |word: &String| mapping.event_phase_of(word).or(EventPhase::from_synonym(word));
+        layout.is_one_line_per_operation =
+            !types.iter().any(|it| phase(it) == Some(EventPhase::Invoked));
+        layout.has_constant_type = types.iter().all(|word| *word == types[0]);
+        layout.drop_unusable_id_field(sample, mapping);
+        layout.drop_unused_time_fields(mapping);
+        layout.require_essential_roles(sample, mapping)?;
+        layout.detect_duration_field(mapping)?;
+        Ok(layout)
+    }
+
+    /// Gives each field the role that `mapping` or its own name and values imply.
+    pub(super) fn from_names(sample: &[RawRecord], mapping: &FieldMapping) -> FieldLayout {
         // A `txn` field that holds a list is not a transaction ID, and may be the value.
         let is_term = |name: &str| {
             let mut values = sample.iter().filter_map(|record| record.get(name));
             FieldMeaning::from_field(name).is_some() && !values.any(|value| value.starts_with('['))
         };
         let mut layout = FieldLayout::default();
-        for name in names {
-            let role = mapping.role(name).or_else(|| {
-                infer_role(name, sample, mapping)
-                    .filter(|role| mapping.fields.iter().all(|(mapping, _)| mapping != role))
-            });
+        for name in field_names(sample) {
+            let inferred = || infer_role(name, sample, mapping).filter(|it| !mapping.has_role(*it));
+            let role = mapping.role(name).or_else(inferred);
             match role {
                 None if mapping.meaning_of(name).is_some() || is_term(name) => {
                     layout.modifier_fields.push(name.to_owned());
@@ -82,11 +95,42 @@ impl FieldLayout {
                 Some(role) => layout.fields.push((role, name.to_owned())),
             }
         }
-        layout.resolve_duplicate_roles(sample, mapping)?;
-        layout.drop_unusable_id_field(sample);
-        layout.require_essential_roles(sample, mapping)?;
-        layout.detect_duration_field(mapping)?;
-        Ok(layout)
+        layout
+    }
+
+    /// Returns the ignored fields that `mapping` does not mention.
+    pub(super) fn unmapped_fields(&self, mapping: &FieldMapping) -> Vec<String> {
+        self.ignored.iter().filter(|name| mapping.role(name).is_none()).cloned().collect()
+    }
+
+    /// Returns the fields that have a role, each after the role's name in `--fields`.
+    pub(super) fn roles_by_option_name(&self) -> Vec<(&'static str, String)> {
+        self.fields.iter().map(|(role, name)| (role.option_name(), name.clone())).collect()
+    }
+
+    /// Makes the fields with `role` ignored ones.
+    fn ignore_role(&mut self, role: FieldRole) {
+        self.ignored.extend(self.fields.extract_if(.., |it| it.0 == role).map(|(_, name)| name));
+    }
+
+    /// Ignores a time field that another one makes redundant, so that it is listed. The field that
+    /// the user named wins.
+    fn drop_unused_time_fields(&mut self, mapping: &FieldMapping) {
+        use FieldRole::{Begin, Duration, End, Time};
+        let rivals: &[(FieldRole, FieldRole)] = match self.is_one_line_per_operation {
+            true if self.has_role(Begin) => &[(End, Time), (End, Duration), (Time, Duration)],
+            true => &[(End, Time)],
+            false if mapping.has_role(Begin) != mapping.has_role(End) => &[],
+            false => &[(Time, Begin), (Time, End)],
+        };
+        for &(first, second) in rivals {
+            match (mapping.has_role(first), mapping.has_role(second)) {
+                _ if !(self.has_role(first) && self.has_role(second)) => {}
+                (false, true) => self.ignore_role(first),
+                (_, false) => self.ignore_role(second),
+                (true, true) => {}
+            }
+        }
     }
 
     /// Assigns roles to fields that first appear after the sample, such as the first `error`.
@@ -108,10 +152,8 @@ impl FieldLayout {
                     .or(EventPhase::from_synonym(&unquote(value)))
                     .is_some()
             };
-            let is_claimed =
-                |role: FieldRole| mapping.fields.iter().any(|(mapping, _)| *mapping == role);
             let by_name = FieldRole::from_field_name(name).filter(|role| match role {
-                _ if is_claimed(*role) => false,
+                _ if mapping.has_role(*role) => false,
                 FieldRole::Outcome => is_outcome(),
                 FieldRole::Error | FieldRole::Value | FieldRole::Argument | FieldRole::Result => {
                     true
@@ -164,12 +206,6 @@ impl FieldLayout {
         }
     }
 
-    /// Treats an unrecognised field as the key, or as part of a composite key.
-    pub(super) fn add_key_field(&mut self, name: &str) {
-        self.ignored.retain(|ignored| ignored != name);
-        self.fields.push((FieldRole::Key, name.to_owned()));
-    }
-
     /// Returns whether any field has this role.
     pub(super) fn has_role(&self, role: FieldRole) -> bool {
         self.fields.iter().any(|(field_role, _)| *field_role == role)
@@ -190,8 +226,9 @@ impl FieldLayout {
 
     /// Returns whether each line is an operation with an invocation time but no completion time.
     pub(super) fn lacks_completion_times(&self) -> bool {
-        self.has_role(FieldRole::Begin)
-            && ![FieldRole::End, FieldRole::Time, FieldRole::Duration, FieldRole::Type]
+        self.is_one_line_per_operation
+            && self.has_role(FieldRole::Begin)
+            && ![FieldRole::End, FieldRole::Time, FieldRole::Duration]
                 .into_iter()
                 .any(|role| self.has_role(role))
     }
@@ -266,7 +303,14 @@ impl FieldLayout {
         let is_native = |name: &str, role: FieldRole| {
             name == role.option_name() || NATIVE_NAMES.contains(&name)
         };
-        self.fields.light_sort_by_key(|(role, name)| !is_native(name, *role));
+        // A constant such as `"type":"ok"` cannot tell invocations from completions.
+        let is_constant_type = |name: &str, role: FieldRole| {
+            role == FieldRole::Type
+                && field_values(name, sample).windows(2).all(|it| it[0] == it[1])
+        };
+        self.fields.light_sort_by_key(|(role, name)| {
+            (is_constant_type(name, *role), !is_native(name, *role))
+        });
         let mut settled: Vec<(FieldRole, String)> = Vec::new();
         for (role, name) in std::mem::take(&mut self.fields) {
             let pairs = |first: &str| -> Vec<(String, String)> {
@@ -290,6 +334,7 @@ impl FieldLayout {
             if pairs.is_empty() || is_part {
                 settled.push((role, name));
             } else if !is_left_to_custom_model(role, mapping)
+                && (!is_constant_type(&name, role) || is_constant_type(&first, role))
                 && candidate_fields_conflict(role, &pairs, is_native(&first, role))
             {
                 let item = |name: &str| format!("{}={name}", role.option_name());
@@ -319,19 +364,18 @@ impl FieldLayout {
     }
 
     /// Ignores the ID field if it cannot be used to pair invocations with completions. That is the
-    /// case if every ID in the sample is unique, or if one occurs more than twice.
-    fn drop_unusable_id_field(&mut self, sample: &[RawRecord]) {
-        let Some((_, name)) = self.fields.iter().find(|(role, _)| *role == FieldRole::Id).cloned()
-        else {
-            return;
-        };
+    /// case if every ID in the sample is unique, or if one occurs more than twice. A field that
+    /// the user named is kept.
+    fn drop_unusable_id_field(&mut self, sample: &[RawRecord], mapping: &FieldMapping) {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for value in sample.iter().filter_map(|record| record.get(&name)) {
+        for value in sample.iter().filter_map(|it| it.get(self.field_name_for(FieldRole::Id))) {
             *counts.entry(value).or_default() += 1;
         }
-        if counts.values().any(|count| *count > 2) || counts.values().all(|count| *count == 1) {
-            self.fields.retain(|(role, _)| *role != FieldRole::Id);
-            self.ignored.push(name);
+        let is_unusable = self.is_one_line_per_operation
+            || counts.values().any(|count| *count > 2)
+            || counts.values().all(|count| *count == 1);
+        if is_unusable && !mapping.has_role(FieldRole::Id) {
+            self.ignore_role(FieldRole::Id);
         }
     }
 
@@ -346,8 +390,7 @@ impl FieldLayout {
         let is_txn = |record: &RawRecord| {
             self.get(record, FieldRole::Value).is_some_and(|value| value.starts_with("[["))
         };
-        let unrecognized = self.ignored.iter().filter(|name| mapping.role(name).is_none());
-        let unrecognized: Vec<String> = unrecognized.cloned().collect();
+        let unrecognized = self.unmapped_fields(mapping);
         let lacks_function = !self.has_role(FieldRole::F) && !sample.iter().any(is_txn);
         let outcomes = field_values(self.field_name_for(FieldRole::Outcome), sample);
         let outcomes_are_known = outcomes.iter().all(|word| {
@@ -384,6 +427,7 @@ impl FieldLayout {
         if !lacks_function
             && !lacks_value
             && proposal.event_types.is_empty()
+            && proposal.unknown_statuses.is_empty()
             && !proposal.fields.iter().any(matters)
         {
             return Ok(());
@@ -396,7 +440,6 @@ impl FieldLayout {
         let begins = proposal.event_types.iter().map(|(ours, word)| {
             let what = match *ours {
                 "invoke" => "an invocation",
-                "info" => "an unknown outcome",
                 _ => "a successful completion",
             };
             format!("{} looks like {what}", quote_name(word))
@@ -418,6 +461,20 @@ impl FieldLayout {
                 "{also}none of the fields {} gives the written value",
                 format_field_names(sample)
             );
+        }
+        if !proposal.unknown_statuses.is_empty() {
+            let field = self.field_name_for(FieldRole::Outcome);
+            let question = FieldMappingAmbiguity::for_statuses(
+                field,
+                &proposal.unknown_statuses,
+                &items,
+                mapping,
+            );
+            let also = if what.is_empty() { "" } else { "; " };
+            return Err(FieldMappingAmbiguity {
+                problem: format!("{what}{also}{}", question.problem),
+                ..question
+            });
         }
         let mut answers = vec![(String::new(), items)];
         // Only times and processes are optional; a file cannot be read without types or values.
@@ -449,6 +506,17 @@ fn is_left_to_custom_model(role: FieldRole, mapping: &FieldMapping) -> bool {
                 | FieldRole::Expected
                 | FieldRole::New
         )
+}
+
+/// Returns the names of the fields in `sample`, in the order of their first appearance.
+fn field_names(sample: &[RawRecord]) -> Vec<&str> {
+    let mut names: Vec<&str> = Vec::new();
+    for (name, _) in sample.iter().flat_map(|record| &record.fields) {
+        if !names.contains(&name.as_str()) {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// Formats up to 12 field names of the sample for a message.

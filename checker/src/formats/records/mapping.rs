@@ -227,9 +227,37 @@ impl FieldMapping {
 
     /// Formats a shell-quoted `--fields` option with this mapping plus more `OURS=THEIRS` items.
     pub(crate) fn to_fields_option(&self, extra_items: impl IntoIterator<Item = String>) -> String {
-        let mut all = self.to_option_items();
-        all.extend(extra_items);
-        format_fields_option(&all)
+        let extra_items: Vec<String> = extra_items.into_iter().collect();
+        let extra = FieldMapping::parse(extra_items.iter().map(String::as_str)).unwrap_or_default();
+        let mut kept = self.clone();
+        kept.fields.retain(|(_, name)| extra.role(name).is_none());
+        format_fields_option(&[kept.to_option_items(), extra_items].concat())
+    }
+
+    /// Returns this mapping plus more `OURS=THEIRS` items, which Squall generated.
+    pub(crate) fn with_items(&self, items: &[String]) -> FieldMapping {
+        let items = FieldMapping::parse(items.iter().map(String::as_str));
+        self.clone().merge(items.unwrap_or_default())
+    }
+
+    /// Returns the roles of the fields that this mapping renamed for a reader of fixed names, and
+    /// the key field if `has_keys`.
+    pub(in crate::formats) fn roles_of_fixed_format(
+        &self,
+        has_keys: bool,
+    ) -> Vec<(&'static str, String)> {
+        let is_key_named = self.has_role(FieldRole::Key);
+        let key = (has_keys && !is_key_named).then(|| ("key", "key".to_owned()));
+        self.fields
+            .iter()
+            .map(|(role, name)| (role.option_name(), name.clone()))
+            .chain(key)
+            .collect()
+    }
+
+    /// Returns whether the mapping names a field for `role`.
+    pub(super) fn has_role(&self, role: FieldRole) -> bool {
+        self.fields.iter().any(|(mapped, _)| *mapped == role)
     }
 
     /// Parses a single item that Squall generated. An invalid item gives an empty mapping.
@@ -239,17 +267,17 @@ impl FieldMapping {
 
     /// Returns whether the mapping has a `time=` item.
     pub(in crate::formats) fn has_time_field(&self) -> bool {
-        self.fields.iter().any(|(role, _)| *role == FieldRole::Time)
+        self.has_role(FieldRole::Time)
     }
 
     /// Returns whether the mapping names the field of the invocation time.
     pub(in crate::formats) fn has_invocation_time_field(&self) -> bool {
-        self.fields.iter().any(|(role, _)| *role == FieldRole::Begin)
+        self.has_role(FieldRole::Begin)
     }
 
     /// Returns whether the mapping names the field of the completion time.
     pub(in crate::formats) fn has_completion_time_field(&self) -> bool {
-        self.fields.iter().any(|(role, _)| *role == FieldRole::End)
+        self.has_role(FieldRole::End)
     }
 
     /// Returns the role that the user assigned to a field.

@@ -6,7 +6,7 @@
 //! mapping          the user's names for the rest, `--fields time=t_ns,write=set`
 //! source           JSON lines, EDN maps, tables and calls as name-value records
 //! layout           the role of each field
-//! failure_hints    unknown fields that may report a failure
+//! candidates       roles that the ignored fields could have
 //! clock            timestamps from numbers, strings and dates
 //! lines            parallel parsing of JSON lines
 //! proposal         guesses for unknown names, suggested in error messages
@@ -18,10 +18,10 @@
 //! file decides which reader is used.
 
 mod calls;
+mod candidates;
 mod clock;
 mod content;
 mod events;
-mod failure_hints;
 mod feed;
 mod functions;
 mod join;
@@ -29,7 +29,6 @@ mod layout;
 mod lines;
 mod logfmt;
 mod mapping;
-mod possible_key;
 mod proposal;
 mod question;
 mod record;
@@ -43,16 +42,17 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io::Cursor;
 
+pub(crate) use self::candidates::{CandidateEffect, RoleCandidate};
+pub(super) use self::candidates::{count_reads_of_written_values, find_role_candidates};
 use self::clock::RawTimestamp;
 use self::events::EventCollector;
 use self::functions::FunctionMap;
 use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
-use self::possible_key::find_possible_key;
 use self::record::{RawRecord, unquote};
 use self::roles::FieldRole;
 pub(super) use self::source::RecordSyntax;
-use super::interpret::SuspectedKeyField;
+use self::synonyms::EventPhase;
 use super::normalize::is_batch_read;
 use super::rename::FieldRenames;
 use super::text::{ByteSource, ReadDiagnostics};
@@ -107,7 +107,11 @@ impl RecordSample {
             Ok(())
         };
         // Errors are ignored here; they are reported when the whole file is read.
-        let source = Box::new(Cursor::new(prefix.to_vec()));
+        let whole_lines = match syntax {
+            RecordSyntax::Calls { .. } => memchr::memrchr(b'\n', prefix).unwrap_or(prefix.len()),
+            _ => prefix.len(),
+        };
+        let source = Box::new(Cursor::new(prefix[..whole_lines].to_vec()));
         drop(syntax.for_each_record(source, &ReadDiagnostics::default(), &mut collect));
         records.retain(|record| {
             !is_non_client_record(record) && !feed::is_change_feed_record(record, mapping)
@@ -128,12 +132,7 @@ impl RecordSample {
             return false;
         }
         match self.syntax {
-            RecordSyntax::Table(_) | RecordSyntax::Logfmt | RecordSyntax::Calls => false,
-            RecordSyntax::Json | RecordSyntax::Edn
-                if self.has_unrecognized_key_like_field(mapping) =>
-            {
-                false
-            }
+            RecordSyntax::Table(_) | RecordSyntax::Logfmt | RecordSyntax::Calls { .. } => false,
             RecordSyntax::Json if has("inv") => {
                 self.records.iter().all(is_standard_operation_line)
                     && self.has_squall_function_names(mapping)
@@ -165,20 +164,16 @@ impl RecordSample {
         })
     }
 
-    fn has_unrecognized_key_like_field(&self, mapping: &FieldMapping) -> bool {
-        !self.may_have_key_value_tuples()
-            && FieldLayout::infer(&self.records, mapping)
-                .is_ok_and(|layout| find_possible_key(&layout, mapping, &self.records).is_some())
+    /// Returns the names of the fields to which neither their name nor `mapping` gives a role.
+    pub(super) fn unrecognized_names(&self, mapping: &FieldMapping) -> Vec<String> {
+        FieldLayout::from_names(&self.records, mapping).unmapped_fields(mapping)
     }
 
-    /// Returns whether the `value` fields may hold `[key value]` pairs, as written by
-    /// `jepsen.independent`.
-    fn may_have_key_value_tuples(&self) -> bool {
-        let is_pair = |record: &RawRecord| {
-            record.get("f").map(unquote).is_some_and(|f| f != "cas")
-                && record.get("value").is_some_and(|value| value.starts_with('['))
-        };
-        self.syntax == RecordSyntax::Edn && self.records.iter().any(is_pair)
+    /// Makes a 0 in transactions as text an ordinary value, instead of the initial one.
+    pub(super) fn keep_zeros(&mut self) {
+        if let RecordSyntax::Calls { keeps_zeros } = &mut self.syntax {
+            *keeps_zeros = true;
+        }
     }
 
     fn has_squall_event_format(&self, mapping: &FieldMapping) -> bool {
@@ -191,10 +186,11 @@ impl RecordSample {
             return true;
         }
         let begins = |record: &RawRecord| {
-            record.get("type").map(unquote).is_some_and(|kind| kind == "invoke" || kind == "info")
+            record.get("type").map(unquote).is_some_and(|kind| kind == "invoke")
         };
         // In EDN without processes, completions are matched to invocations by function.
-        let may_be_nameless = self.syntax == RecordSyntax::Edn;
+        let may_be_nameless =
+            self.syntax == RecordSyntax::Edn && self.unrecognized_names(mapping).is_empty();
         let is_native = |record: &RawRecord| {
             has_squall_time_and_type(record) && (may_be_nameless || record.get("process").is_some())
         };
@@ -314,27 +310,17 @@ pub(super) fn read(
     diagnostics: &ReadDiagnostics,
     chunking: ChunkOptions,
 ) -> Result<History, HistoryReadError> {
-    let mut layout = FieldLayout::infer(&sample.records, mapping)
+    let layout = FieldLayout::infer(&sample.records, mapping)
         .map_err(|question| question.into_error(None, mapping))?;
-    if !sample.may_have_key_value_tuples()
-        && !mapping.keeps_operations_verbatim()
-        && let Some(name) = find_possible_key(&layout, mapping, &sample.records)
-    {
-        let others = layout.names(FieldRole::Key).map(str::to_owned).collect();
-        layout.add_key_field(&name);
-        diagnostics.update_ambiguities(|ambiguities| {
-            ambiguities.possible_key = Some(SuspectedKeyField { name, key_fields: others })
-        });
-    }
     let functions = resolve_functions(&sample.records, &layout, mapping)
         .map_err(|question| question.into_error(None, mapping))?;
-    if sample.syntax == RecordSyntax::Calls {
+    if matches!(sample.syntax, RecordSyntax::Calls { .. }) {
         diagnostics.add_note("read as transactions in the form `r(key,value,session,transaction)`");
+        diagnostics.update_ambiguities(|it| it.has_sequential_clients = true);
     }
     let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt);
-    let doubts = failure_hints::find_failure_hints(&layout, mapping, &sample.records);
     let mut collector =
-        EventCollector::new(layout.clone(), functions, mapping, diagnostics, is_table, doubts);
+        EventCollector::new(layout.clone(), functions, mapping, diagnostics, is_table);
     let lines = match &sample.syntax {
         RecordSyntax::Json => lines::read(source, &mut collector, diagnostics, chunking)?,
         RecordSyntax::Edn => {
@@ -351,9 +337,10 @@ pub(super) fn read(
     };
     collector.extra_fields.status_names =
         collector.layout.names(FieldRole::Outcome).map(str::to_owned).collect();
-    let doubted = std::mem::take(&mut collector.possible_failures);
     diagnostics.update_ambiguities(|ambiguities| {
-        ambiguities.suspected_failure_fields = doubted;
+        ambiguities.roles = collector.layout.roles_by_option_name();
+        ambiguities.has_implicit_outcomes = !layout.has_role(FieldRole::Outcome)
+            && collector.events.iter().any(|event| event.phase == EventPhase::Returned);
         ambiguities.has_translated_functions = true;
         ambiguities.lacks_processes = !layout.has_role(FieldRole::Process);
     });

@@ -25,6 +25,8 @@ pub(super) struct MappingProposal {
     pub(super) fields: Vec<(FieldRole, String)>,
     /// Pairs of a Squall event type and the file's name for it.
     pub(super) event_types: Vec<(&'static str, String)>,
+    /// The values of the outcome field whose meaning only the user knows.
+    pub(super) unknown_statuses: Vec<String>,
 }
 
 impl MappingProposal {
@@ -234,16 +236,13 @@ impl RoleGuesser<'_> {
         self.mapping.event_phase_of(event_type).or_else(|| EventPhase::from_synonym(event_type))
     }
 
-    /// Guesses what the unrecognised values of the outcome field mean. If no value is known to mean
-    /// success, the most frequent one is mapped to `ok`. The others are mapped to `info` (unknown
-    /// outcome), which cannot cause a false positive.
+    /// Collects the unrecognised values of the outcome field. If there are several and no value is
+    /// known to mean success, the most frequent one is proposed as `ok`.
     fn guess_outcomes(&mut self) {
         let has_outcome = |record: &RawRecord| {
             let kind = self.layout.get(record, FieldRole::Type).map(unquote);
-            matches!(
-                kind.and_then(|kind| self.parse_event_phase(&kind)),
-                Some(EventPhase::Completed(_))
-            )
+            let phase = kind.and_then(|kind| self.parse_event_phase(&kind));
+            !self.layout.has_constant_type && matches!(phase, Some(EventPhase::Completed(_)))
         };
         if !self.layout.has_role(FieldRole::Outcome) || self.sample.iter().any(has_outcome) {
             return;
@@ -257,10 +256,11 @@ impl RoleGuesser<'_> {
         let mut unknown: Vec<(&String, usize)> =
             counts.into_iter().filter(|(word, _)| self.parse_event_phase(word).is_none()).collect();
         unknown.light_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-        for (rank, (word, _)) in unknown.into_iter().enumerate() {
-            let canonical = if rank == 0 && !is_known { "ok" } else { "info" };
-            self.proposal.event_types.push((canonical, word.clone()));
+        let mut words: Vec<String> = unknown.into_iter().map(|(word, _)| word.clone()).collect();
+        if !is_known && words.len() > 1 {
+            self.proposal.event_types.push(("ok", words.remove(0)));
         }
+        self.proposal.unknown_statuses = words;
     }
 
     /// Returns whether a record is an invocation. Without a type field, every record is one.

@@ -3,6 +3,7 @@
 use super::mapping::FieldMapping;
 use super::source::error_at_line;
 use crate::escape::printable;
+use crate::formats::format_name_list;
 use crate::history::error::{HistoryReadError, ReadErrorKind};
 
 /// Maximum length of a name from the file when it is quoted in a message.
@@ -17,20 +18,51 @@ pub(super) struct FieldMappingAmbiguity {
     pub(super) answers: Vec<(String, Vec<String>)>,
 }
 
+/// The meanings of a status, each after its name in `--fields`.
+const STATUS_MEANINGS: [(&str, &str); 5] = [
+    ("ok", "success"),
+    ("fail", "a definite failure, which weakens the check if the operation took effect"),
+    ("info", "an unknown outcome, which weakens the check because the operation may be skipped"),
+    ("absent", "a key that was not found"),
+    ("mismatch", "a condition that did not hold"),
+];
+
 impl FieldMappingAmbiguity {
+    /// Asks what the values `words` of a status field mean. Each answer also has `other_items`.
+    pub(super) fn for_statuses(
+        field: &str,
+        words: &[String],
+        other_items: &[String],
+        mapping: &FieldMapping,
+    ) -> FieldMappingAmbiguity {
+        // A model of the user's own interprets missing keys and conditions itself.
+        let n_meanings =
+            if mapping.keeps_operations_verbatim() { 3 } else { STATUS_MEANINGS.len() };
+        let answers = STATUS_MEANINGS[..n_meanings].iter().map(|(meaning, purpose)| {
+            let items = words.iter().map(|word| format!("{meaning}={word}"));
+            ((*purpose).to_owned(), other_items.iter().cloned().chain(items).collect())
+        });
+        let each = if words.len() > 1 { " (each can have its own)" } else { "" };
+        let (words, field) = (format_name_list(words), quote_name(field));
+        let problem = format!("the meaning of {words} in {field} is unknown{each}");
+        FieldMappingAmbiguity { problem, answers: answers.collect() }
+    }
+
     /// Converts the question to an error that suggests a `--fields` option for each answer. Each
     /// suggestion includes the user's current `mapping`.
     pub(super) fn into_error(self, line: Option<u64>, mapping: &FieldMapping) -> HistoryReadError {
         let answers = self.answers.into_iter().map(|(purpose, items)| {
-            let mut all = mapping.to_option_items();
-            all.extend(items);
             let purpose = if purpose.is_empty() { purpose } else { format!("for {purpose}, ") };
-            format!("{purpose}type `{}`", format_fields_option(&all))
+            format!("{purpose}type `{}`", mapping.to_fields_option(items))
         });
         let answers: Vec<String> = answers.collect();
         let message = match answers.is_empty() {
             true => self.problem,
-            false => format!("{}; {}", self.problem, answers.join(", or ")),
+            false => format!(
+                "{}; {}",
+                self.problem,
+                answers.join(if answers.len() > 2 { "; " } else { ", or " })
+            ),
         };
         match line {
             Some(line) => error_at_line(line, ReadErrorKind::Operation(message)),

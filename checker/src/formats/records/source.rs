@@ -25,8 +25,11 @@ pub(in crate::formats) enum RecordSyntax {
     Table(TableFormat),
     /// Lines such as `time=1 op=write value=5`.
     Logfmt,
-    /// The text format of PolySI and Plume, with lines such as `w(1,10,0,1)`.
-    Calls,
+    /// The text format of PolySI and Plume, with lines such as `w(1,10,0,1)`. Unless
+    /// `keeps_zeros`, a 0 that nobody wrote is the initial value.
+    Calls {
+        keeps_zeros: bool,
+    },
 }
 
 impl RecordSyntax {
@@ -35,7 +38,7 @@ impl RecordSyntax {
     pub(in crate::formats) fn detect(head: &[u8], has_fields_option: bool) -> Option<RecordSyntax> {
         let text = String::from_utf8_lossy(head);
         if calls::is_polysi_format(&text) {
-            return Some(RecordSyntax::Calls);
+            return Some(RecordSyntax::Calls { keeps_zeros: false });
         }
         if logfmt::is_logfmt(&text) {
             return Some(RecordSyntax::Logfmt);
@@ -52,12 +55,12 @@ impl RecordSyntax {
     ) -> Result<u64, HistoryReadError> {
         match self {
             RecordSyntax::Edn => for_each_edn_map(source, visit),
-            RecordSyntax::Calls => {
+            RecordSyntax::Calls { keeps_zeros } => {
                 let mut text = String::new();
                 BufReader::new(source)
                     .read_to_string(&mut text)
                     .map_err(|error| error_at_line(1, error.into()))?;
-                let records = calls::parse_transactions(&text)
+                let records = calls::parse_transactions(&text, *keeps_zeros)
                     .map_err(|(line, message)| error_at_line(line, ReadErrorKind::Row(message)))?;
                 records.into_iter().try_for_each(visit)?;
                 Ok(text.lines().count() as u64)
@@ -93,20 +96,45 @@ impl RecordSyntax {
                     }
                 })
             }
-            RecordSyntax::Table(table) => {
-                for_each_line(source, &mut |text, line, is_unterminated| match table
-                    .parse_row(&String::from_utf8_lossy(text), line)
-                {
-                    Ok(record) => record.map_or(Ok(()), &mut *visit),
-                    Err(_) if is_unterminated => {
-                        diagnostics.set_truncated_line(TruncatedLine { line, bytes: text.len() });
-                        Ok(())
-                    }
-                    Err(message) => Err(error_at_line(line, ReadErrorKind::Row(message))),
-                })
-            }
+            RecordSyntax::Table(table) => for_each_row(table, source, diagnostics, visit),
         }
     }
+}
+
+/// Calls `visit` with each row of a table, and returns the number of lines.
+fn for_each_row(
+    table: &TableFormat,
+    source: ByteSource<'_>,
+    diagnostics: &ReadDiagnostics,
+    visit: &mut dyn FnMut(RawRecord) -> Result<(), HistoryReadError>,
+) -> Result<u64, HistoryReadError> {
+    let mut rows = table.row_joiner();
+    let mut is_cut = false;
+    let n_lines = for_each_line(source, &mut |text, line, is_unterminated| {
+        is_cut = is_unterminated;
+        let Some((line, row)) = rows.push(line, &String::from_utf8_lossy(text)) else {
+            return Ok(());
+        };
+        match table.parse_row(&row, line) {
+            Ok(record) => record.map_or(Ok(()), &mut *visit),
+            Err(_) if is_unterminated => {
+                diagnostics.set_truncated_line(TruncatedLine { line, bytes: row.len() });
+                Ok(())
+            }
+            Err(message) => Err(error_at_line(line, ReadErrorKind::Row(message))),
+        }
+    })?;
+    match rows.unfinished() {
+        Some((line, bytes)) if is_cut && line == n_lines => {
+            diagnostics.set_truncated_line(TruncatedLine { line, bytes });
+        }
+        Some((line, _)) => {
+            let message = "a quoted cell starts here and is never closed";
+            return Err(error_at_line(line, ReadErrorKind::Row(message.into())));
+        }
+        None => {}
+    }
+    Ok(n_lines)
 }
 
 /// A callback that receives a line, its number, and whether it lacks a final newline.

@@ -30,10 +30,12 @@ impl TableFormat {
     /// further evidence is needed: the user passed `--fields`, or some column holds function names.
     pub(super) fn detect(head: &str, has_fields_option: bool) -> Option<TableFormat> {
         ['\t', ',', ';', '|', ' '].into_iter().find_map(|separator| {
-            let rows = (1_u64..).zip(head.lines()).filter(|(_, line)| !is_decoration(line));
+            let mut joiner = RowJoiner { separator, open: None };
+            let rows = (1_u64..).zip(head.lines()).filter_map(|(line, it)| joiner.push(line, it));
+            let rows = rows.filter(|(_, row)| !is_decoration(row));
             let rows: Vec<(u64, Vec<String>)> = rows
                 .take(HEADER_SEARCH_LINES)
-                .map(|(line, text)| (line, split_cells(text, separator)))
+                .map(|(line, text)| (line, split_cells(&text, separator).0))
                 .collect();
             let known = |names: &[String]| {
                 names.iter().filter(|name| FieldRole::from_field_name(name).is_some()).count()
@@ -68,7 +70,7 @@ impl TableFormat {
         if line <= self.header || is_decoration(text) {
             return Ok(None);
         }
-        let cells = split_cells(text, self.separator);
+        let (cells, _) = split_cells(text, self.separator);
         if cells.iter().all(String::is_empty) || cells == self.names {
             return Ok(None);
         }
@@ -79,10 +81,49 @@ impl TableFormat {
                 self.names.len()
             ));
         }
-        // Skip empty cells and unnamed columns.
-        let fields = self.names.iter().zip(&cells).filter(|(name, _)| !name.is_empty());
-        let fields = fields.filter_map(|(name, cell)| Some((name.clone(), cell_to_json(cell)?)));
+        // Empty cells are skipped, and an unnamed column is known by its number.
+        let fields = (1..).zip(&self.names).zip(&cells).filter_map(|((number, name), cell)| {
+            let name = if name.is_empty() { format!("{number}") } else { name.clone() };
+            Some((name, cell_to_json(cell)?))
+        });
         Ok(Some(RawRecord { line, fields: fields.collect() }))
+    }
+
+    pub(super) fn row_joiner(&self) -> RowJoiner {
+        RowJoiner { separator: self.separator, open: None }
+    }
+}
+
+/// Joins the lines of a row whose quoted cell contains line breaks.
+pub(super) struct RowJoiner {
+    separator: char,
+    /// The first line and the text of the row that is still in a quoted cell.
+    open: Option<(u64, String)>,
+}
+
+impl RowJoiner {
+    /// Adds a line. If it ends a row, returns that row's first line and its text.
+    pub(super) fn push(&mut self, line: u64, text: &str) -> Option<(u64, String)> {
+        let (is_open, row) = match self.open.take() {
+            Some((first, row)) => {
+                let is_open = split_cells(&format!("\"{text}"), self.separator).1;
+                (is_open, (first, row + "\n" + text))
+            }
+            None => {
+                let has_quotes = text.contains('"') && !is_decoration(text);
+                (has_quotes && split_cells(text, self.separator).1, (line, text.to_owned()))
+            }
+        };
+        if is_open {
+            self.open = Some(row);
+            return None;
+        }
+        Some(row)
+    }
+
+    /// Returns the first line and the length of a row whose quoted cell was never closed.
+    pub(super) fn unfinished(self) -> Option<(u64, usize)> {
+        self.open.map(|(line, row)| (line, row.len()))
     }
 }
 
@@ -111,10 +152,11 @@ fn is_decoration(line: &str) -> bool {
         || line.chars().all(|c| "-+|=: ".contains(c))
 }
 
-/// Splits a row into cells. A quoted cell may contain the separator, and `""` for a quote.
-fn split_cells(row: &str, separator: char) -> Vec<String> {
+/// Splits a row into cells. A quoted cell may contain the separator, and `""` for a quote. Also
+/// returns whether the row ends inside quotes.
+fn split_cells(row: &str, separator: char) -> (Vec<String>, bool) {
     if separator == ' ' {
-        return row.split_whitespace().map(str::to_owned).collect();
+        return (row.split_whitespace().map(str::to_owned).collect(), false);
     }
     let row = match separator {
         '|' => row.trim().trim_start_matches('|').trim_end_matches('|'),
@@ -138,7 +180,7 @@ fn split_cells(row: &str, separator: char) -> Vec<String> {
             other => cell.push(other),
         }
     }
-    cells.into_iter().map(|cell| cell.trim().to_owned()).collect()
+    (cells.into_iter().map(|cell| cell.trim().to_owned()).collect(), in_quotes)
 }
 
 /// Converts a cell to JSON text, keeping numbers, arrays and objects and quoting anything else.

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::formats::interpret::{PossibleErrorField, SuspectedKeyField};
 use crate::history::error::HistoryReadError;
 use crate::history::time_mapping::TimeMapping;
 use crate::history::{History, TruncatedLine};
@@ -23,23 +22,39 @@ pub(in crate::formats) struct ImportAmbiguities {
     pub(in crate::formats) lacks_completions: bool,
     /// The time that was added to those of the file, to make room for the missing invocations.
     pub(in crate::formats) time_offset_ns: u64,
-    /// Name of the field that holds the timestamps.
-    pub(in crate::formats) time_field: Option<String>,
-    /// A field with an unknown name, such as `sku`, that may be all or part of the operations' key.
-    pub(in crate::formats) possible_key: Option<SuspectedKeyField>,
+    /// The fields that the reader used, each after the name of its role in `--fields`.
+    pub(in crate::formats) roles: Vec<(&'static str, String)>,
+    /// Whether operations count as successful because no field says otherwise.
+    pub(in crate::formats) has_implicit_outcomes: bool,
     /// Whether the timestamps are plain numbers of unknown unit.
     pub(in crate::formats) lacks_unit: bool,
     /// Whether the file has no process field.
     pub(in crate::formats) lacks_processes: bool,
+    /// Whether the format defines that each client runs its operations in line order.
+    pub(in crate::formats) has_sequential_clients: bool,
     /// A status that could mean either a definite failure or an unknown outcome.
     pub(in crate::formats) ambiguous_status: Option<String>,
-    /// The first line that was skipped because it is not an operation.
-    pub(in crate::formats) skipped_line: Option<u64>,
+    /// The first line that was skipped because it is not an operation, and the number of such lines.
+    pub(in crate::formats) skipped_lines: Option<(u64, u64)>,
     /// Whether the reader has already mapped the file's operation names to Squall's, so that this
     /// is not done twice.
     pub(in crate::formats) has_translated_functions: bool,
-    /// Fields with unknown names that may mean that some `ok` operations actually failed.
-    pub(in crate::formats) suspected_failure_fields: Vec<PossibleErrorField>,
+}
+
+impl ImportAmbiguities {
+    pub(in crate::formats) fn lacks_real_time(&self) -> bool {
+        self.lacks_invocations || self.lacks_completions
+    }
+
+    /// Returns whether the only times are those of the invocations or those of the completions.
+    pub(in crate::formats) fn has_one_end(&self) -> bool {
+        let has = |role| self.fields_with_role(role).next().is_some();
+        !has("time") && has("begin") != has("end")
+    }
+
+    pub(in crate::formats) fn fields_with_role(&self, role: &str) -> impl Iterator<Item = &str> {
+        self.roles.iter().filter(move |it| it.0 == role).map(|(_, name)| name.as_str())
+    }
 }
 
 #[derive(Debug, Default)]

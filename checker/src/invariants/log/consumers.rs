@@ -8,10 +8,12 @@
 //! repeat its messages or continue after them. If its result was not recorded, it may have consumed
 //! any message whose send had been invoked.
 
+use std::cmp::Reverse;
+
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::messages::{LogMessageIndex, MessageAtOffset};
-use super::operations::{LogMessage, LogMicroOp, LogOperation, ParsedLog, PartitionId};
+use super::operations::{LogOperation, LogRecord, LogStep, ParsedLog, PartitionId, PolledRecords};
 use super::{LogCheckResult, SEEK_TO_BEGINNING, build_violation};
 use crate::invariants::object::TimedOperation;
 
@@ -22,18 +24,19 @@ pub(super) struct PollCoverage<'a> {
     /// The (invocation, completion) times of the polls whose result is unknown, grouped by the key
     /// that they may have read. Polls that may have read any key are under `None`.
     pub(super) unknown_polls: FxHashMap<Option<PartitionId>, Vec<(i64, i64)>>,
-    /// For each key, the most recent attempt by a consumer to read the log from its beginning.
-    pub(super) latest_scans: FxHashMap<PartitionId, ScanFromLogStart<'a>>,
-    /// For each key, the latest consumer scan that started at the beginning of the log and reached
-    /// its end, as shown by an empty poll.
-    pub(super) latest_complete_scans: FxHashMap<PartitionId, ScanFromLogStart<'a>>,
+    /// For each key, the attempts of consumers to read it from the beginning.
+    scans: FxHashMap<PartitionId, Vec<ScanFromLogStart<'a>>>,
 }
 
-/// One consumer's pass over the log from its beginning: an `assign` and the polls after it.
+/// One consumer's pass over a key from its beginning: an `assign` and the polls after it.
 #[derive(Clone, Copy)]
 pub(super) struct ScanFromLogStart<'a> {
     pub(super) assign: TimedOperation<'a>,
     pub(super) last_poll: TimedOperation<'a>,
+    /// Whether the scan reached the end of the log, as shown by an empty poll.
+    pub(super) is_complete: bool,
+    /// The first offset after all that the scan returned, even in aborted polls.
+    pub(super) next_offset: u64,
 }
 
 /// The state of a consumer since its last `assign`.
@@ -62,32 +65,31 @@ struct ConsumerPosition {
 /// # Errors
 /// Returns a violation if a consumer moves backwards or skips a message.
 pub(super) fn check_consumers<'a>(
-    log: &ParsedLog<'a>,
+    log: &'a ParsedLog<'a>,
     messages: &LogMessageIndex<'_>,
 ) -> LogCheckResult<PollCoverage<'a>> {
     // If clients use transactions, a standalone poll may be a transaction too.
-    let has_transactions = log.operations.iter().any(|parsed| parsed.op.f == "txn");
+    let has_transactions = log.operations().any(|parsed| parsed.op.f == "txn");
     let mut consumers: FxHashMap<u64, ConsumerState<'a>> = FxHashMap::default();
     let mut coverage = PollCoverage::default();
-    for parsed in &log.operations {
+    for parsed in log.operations() {
         let op = parsed.op;
         if matches!(op.f, "assign" | "subscribe" | "crash") && !op.is_failed() {
             if let Some(consumer) = consumers.remove(&op.process()) {
                 coverage.record_scan_from_log_start(&consumer);
             }
             if op.f == "assign" && op.is_ok() {
-                consumers.insert(op.process(), ConsumerState::from_assign_operation(parsed));
+                consumers.insert(op.process(), ConsumerState::from_assign_operation(&parsed));
             }
         }
-        for micro_op in &parsed.micro_ops {
-            let LogMicroOp::Poll(records) = micro_op else { continue };
-            let consumer = consumers.get_mut(&op.process());
-            match (records, consumer) {
+        let is_poll = |step: &&LogStep| matches!(step, LogStep::Poll(..) | LogStep::UnrecordedPoll);
+        for &poll in parsed.steps.iter().filter(is_poll) {
+            match (log.tables.poll_result(poll), consumers.get_mut(&op.process())) {
                 (None, _) if op.is_failed() && !has_transactions => {}
                 (None, consumer) if !op.is_ok() => coverage.record_indeterminate_poll(op, consumer),
                 (None, _) => {}
                 (Some(records), Some(consumer)) if !op.is_ok() => {
-                    consumer.record_aborted_poll(records)
+                    consumer.record_aborted_poll(log, records)
                 }
                 (Some(_), None) if !op.is_ok() => {}
                 (Some(records), Some(consumer)) => {
@@ -101,10 +103,18 @@ pub(super) fn check_consumers<'a>(
         }
     }
     consumers.values().for_each(|consumer| coverage.record_scan_from_log_start(consumer));
+    for scans in coverage.scans.values_mut() {
+        scans.sort_by_key(|scan| Reverse((scan.assign.start_ns, scan.assign.index)));
+    }
     Ok(coverage)
 }
 
 impl<'a> PollCoverage<'a> {
+    /// Returns the scans of `key`, the latest first.
+    pub(super) fn scans(&self, key: PartitionId) -> &[ScanFromLogStart<'a>] {
+        self.scans.get(&key).map_or(&[], Vec::as_slice)
+    }
+
     fn record_indeterminate_poll(
         &mut self,
         poll: TimedOperation<'a>,
@@ -124,27 +134,29 @@ impl<'a> PollCoverage<'a> {
 
     fn record_scan_from_log_start(&mut self, consumer: &ConsumerState<'a>) {
         let last = consumer.last_poll.or(consumer.unknown_poll.map(|poll| (poll, false)));
-        let Some((last_poll, is_finished)) = last.filter(|_| consumer.is_from_beginning) else {
+        let Some((last_poll, is_complete)) = last.filter(|_| consumer.is_from_beginning) else {
             return;
         };
-        let read = ScanFromLogStart { assign: consumer.assign, last_poll };
-        let order = |read: &ScanFromLogStart<'_>| (read.assign.start_ns, read.assign.index);
-        let finished = is_finished.then_some(&mut self.latest_complete_scans);
-        for reads in [&mut self.latest_scans].into_iter().chain(finished) {
-            for &key in &consumer.keys {
-                let latest = reads.entry(key).or_insert(read);
-                if order(latest) < order(&read) {
-                    *latest = read;
-                }
-            }
+        for &key in &consumer.keys {
+            let offsets = consumer.positions.get(&key).into_iter().flat_map(|position| {
+                position.last.map(|(offset, _)| offset).into_iter().chain(position.aborted.clone())
+            });
+            let next_offset = offsets.max().map_or(0, |offset| offset.saturating_add(1));
+            let scan =
+                ScanFromLogStart { assign: consumer.assign, last_poll, is_complete, next_offset };
+            self.scans.entry(key).or_default().push(scan);
         }
     }
 }
 
 impl<'a> ConsumerState<'a> {
     fn from_assign_operation(assign: &LogOperation<'a>) -> ConsumerState<'a> {
+        let keys = assign.steps.iter().filter_map(|step| match step {
+            LogStep::Assign(key) => Some(*key),
+            _ => None,
+        });
         ConsumerState {
-            keys: assign.keys.iter().copied().collect(),
+            keys: keys.collect(),
             is_from_beginning: assign.op.has_flag(SEEK_TO_BEGINNING),
             ..ConsumerState::with_unknown_position(assign.op)
         }
@@ -163,9 +175,9 @@ impl<'a> ConsumerState<'a> {
         }
     }
 
-    fn record_aborted_poll(&mut self, records: &[(LogMessage, u64)]) {
-        for (message, offset) in records {
-            self.positions.entry(message.key).or_default().aborted.insert(*offset);
+    fn record_aborted_poll(&mut self, log: &ParsedLog<'_>, records: PolledRecords<'_>) {
+        for LogRecord { message, offset } in records.iter().map(|id| log.record(id)) {
+            self.positions.entry(message.key).or_default().aborted.insert(offset);
         }
         if let Some((_, is_finished)) = &mut self.last_poll {
             *is_finished &= records.is_empty();
@@ -177,9 +189,10 @@ impl<'a> ConsumerState<'a> {
         log: &ParsedLog<'_>,
         messages: &LogMessageIndex<'_>,
         poll: TimedOperation<'a>,
-        records: &[(LogMessage, u64)],
+        records: PolledRecords<'_>,
     ) -> LogCheckResult<()> {
-        for &(LogMessage { key, .. }, offset) in records {
+        for LogRecord { message, offset } in records.iter().map(|id| log.record(id)) {
+            let key = message.key;
             let next = ConsumerPosition {
                 last: Some((offset, poll.index)),
                 ..ConsumerPosition::default()
@@ -226,15 +239,15 @@ impl<'a> ConsumerState<'a> {
             return Ok(());
         }
         let unknown_poll = self.unknown_poll.filter(|unknown| unknown.index > previous_poll);
-        let is_skipped = |(offset, slot): &(u64, &MessageAtOffset)| {
-            !position.aborted.contains(offset)
+        let is_skipped = |slot: &MessageAtOffset| {
+            !position.aborted.contains(&slot.offset)
                 && unknown_poll
-                    .is_none_or(|unknown| unknown.end_ns < messages.earliest_send_ns(slot))
+                    .is_none_or(|unknown| unknown.end_ns < messages.earliest_send_ns(slot.message))
         };
-        let Some((skipped, slot)) = messages.in_range(key, expected..offset).find(is_skipped)
-        else {
+        let Some(slot) = messages.in_range(key, expected..offset).find(is_skipped) else {
             return Ok(());
         };
+        let skipped = slot.offset;
         let (summary, from) = match position.last {
             Some((last, _)) => ("skipped a message", format!("directly after offset {last}")),
             None => {

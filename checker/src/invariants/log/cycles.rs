@@ -24,21 +24,20 @@ pub(super) fn check_wr_cycles(
     messages: &LogMessageIndex<'_>,
 ) -> LogCheckResult<()> {
     // Only an operation that both sends and polls can be on a cycle.
-    let transactions: Vec<_> = (log.operations.iter())
+    let transactions: Vec<_> = (log.operations())
         .filter(|parsed| {
-            parsed.acknowledged_sends().next().is_some()
-                && parsed.polled_messages().next().is_some()
+            parsed.acknowledged_sends().next().is_some() && parsed.polled_records().next().is_some()
         })
         .collect();
     let nodes: FxHashMap<usize, usize> =
         transactions.iter().enumerate().map(|(node, parsed)| (parsed.op.index, node)).collect();
     let writer = |message: LogMessage| {
-        let info = messages.by_message.get(&message).filter(|info| info.n_sends == 1)?;
-        Some((*nodes.get(&info.sender.index)?, message))
+        let info = Some(messages.message(message)).filter(|info| info.n_sends == 1)?;
+        Some((*nodes.get(&info.sender()?)?, message))
     };
     let graph: ReadsFromGraph = (transactions.iter().enumerate())
         .map(|(node, parsed)| {
-            let edges = parsed.polled_messages().filter_map(|(message, _)| writer(message));
+            let edges = parsed.polled_records().filter_map(|id| writer(log.record(id).message));
             edges.filter(|(writer, _)| *writer != node).collect()
         })
         .collect();

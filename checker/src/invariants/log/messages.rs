@@ -1,47 +1,63 @@
 //! Maps offsets to messages, using all acknowledged sends and successful polls, and checks that
 //! they agree.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 
-use super::operations::{LogMessage, LogMicroOp, ParsedLog, PartitionId};
+use super::operations::{LogMessage, LogRecord, LogStep, ParsedLog, PartitionId, RecordId};
 use super::{LogCheckResult, build_violation};
 use crate::invariants::object::TimedOperation;
 
 /// The sends, offsets and polls recorded for one message.
-pub(super) struct LogMessageInfo<'a> {
+#[derive(Clone, Copy, Default)]
+pub(super) struct LogMessageInfo {
     /// The operation that sent the message. If there are several, this is the earliest one that did
     /// not fail, or the first one if all failed.
-    pub(super) sender: TimedOperation<'a>,
+    sender: Option<u32>,
     /// Number of sends of the message that did not fail.
-    pub(super) n_sends: usize,
+    pub(super) n_sends: u32,
     /// Number of offsets at which the message appears.
-    n_copies: usize,
-    /// The first offset at which the message was seen.
-    first_offset: u64,
+    n_copies: u32,
     /// Whether any poll returned the message, even an aborted one.
     pub(super) is_polled: bool,
 }
 
-/// The message at one offset of a key.
+impl LogMessageInfo {
+    pub(super) fn sender(self) -> Option<usize> {
+        self.sender.map(|index| index as usize)
+    }
+}
+
+/// The operations that saw a record. Times are those of completions.
+#[derive(Clone, Copy)]
+struct RecordSightings {
+    source: Option<u32>,
+    first_polled_ns: i64,
+    last_polled_ns: i64,
+}
+
+/// A record that a successful operation saw.
+#[derive(Clone, Copy)]
 pub(super) struct MessageAtOffset {
+    pub(super) id: RecordId,
     pub(super) message: LogMessage,
-    /// Index of the first operation that saw the message at this offset.
+    pub(super) offset: u64,
+    /// Index of the first successful operation that saw the message at this offset.
     pub(super) source: usize,
     /// Completion time of the earliest successful poll of this offset.
     pub(super) polled_ns: Option<i64>,
-    /// Whether any poll returned the message at this offset, even an aborted one.
-    pub(super) is_polled: bool,
+    /// Completion time of the latest poll of the message at this offset, even an aborted one.
+    pub(super) last_polled_ns: Option<i64>,
 }
 
 /// All messages of a log, indexed by message and by offset.
 pub(super) struct LogMessageIndex<'a> {
-    /// The sends and polls of each message. Every message in `by_offset` has an entry.
-    pub(super) by_message: FxHashMap<LogMessage, LogMessageInfo<'a>>,
-    pub(super) by_offset: BTreeMap<(PartitionId, u64), MessageAtOffset>,
+    log: &'a ParsedLog<'a>,
+    by_message: Vec<LogMessageInfo>,
+    by_record: Vec<RecordSightings>,
+    /// All records, sorted by key and offset.
+    by_offset: Vec<RecordId>,
 }
 
 impl<'a> LogMessageIndex<'a> {
@@ -50,41 +66,67 @@ impl<'a> LogMessageIndex<'a> {
     /// # Errors
     /// Returns a violation if a polled message was never sent, or operations disagree about an
     /// offset.
-    pub(super) fn build(log: &ParsedLog<'a>) -> LogCheckResult<LogMessageIndex<'a>> {
-        let mut messages =
-            LogMessageIndex { by_message: FxHashMap::default(), by_offset: BTreeMap::new() };
-        for parsed in &log.operations {
+    pub(super) fn build(log: &'a ParsedLog<'a>) -> LogCheckResult<LogMessageIndex<'a>> {
+        let n_records = log.tables.records.len();
+        let unseen =
+            RecordSightings { source: None, first_polled_ns: i64::MAX, last_polled_ns: i64::MIN };
+        let mut index = LogMessageIndex {
+            log,
+            by_message: vec![LogMessageInfo::default(); log.tables.values.len()],
+            by_record: vec![unseen; n_records],
+            by_offset: (0..n_records as RecordId).collect(),
+        };
+        index.by_offset.sort_by_key(|id| position(log.record(*id)));
+        for parsed in log.operations() {
+            let requests = parsed.steps.iter().filter_map(|step| match step {
+                LogStep::Request(message) => Some(*message),
+                _ => None,
+            });
             let acknowledged = parsed.acknowledged_sends().map(|(message, _)| message);
             // Some files record the value only in the completion.
-            let only_acknowledged = acknowledged.filter(|message| !parsed.sends.contains(message));
-            for message in parsed.sends.iter().copied().chain(only_acknowledged) {
-                messages.record_send(parsed.op, message);
+            let only_acknowledged = acknowledged.filter(|it| requests.clone().all(|m| m != *it));
+            for message in requests.clone().chain(only_acknowledged) {
+                index.record_send(&parsed.op, message);
             }
         }
-        for parsed in log.operations.iter().filter(|parsed| parsed.op.is_ok()) {
-            for micro_op in &parsed.micro_ops {
-                match micro_op {
-                    LogMicroOp::Send(message, Some(offset)) => {
-                        messages.record_offset(log, &parsed.op, *message, *offset)?;
-                    }
-                    LogMicroOp::Poll(Some(records)) => {
-                        for &(message, offset) in records {
-                            messages.record_poll(log, &parsed.op, message, offset)?;
-                        }
-                    }
-                    LogMicroOp::Send(_, None) | LogMicroOp::Poll(None) => {}
+        for parsed in log.operations() {
+            for &step in parsed.steps {
+                if let (LogStep::SendAt(id), true) = (step, parsed.op.is_ok()) {
+                    index.record_offset(&parsed.op, id)?;
+                }
+                for id in log.tables.poll_result(step).unwrap_or_default().iter() {
+                    index.record_poll(&parsed.op, id)?;
                 }
             }
         }
-        for (message, offset) in log.operations.iter().flat_map(|parsed| parsed.polled_messages()) {
-            if let Some(info) = messages.by_message.get_mut(&message) {
-                info.is_polled = true;
-            }
-            if let Some(slot) = messages.by_offset.get_mut(&(message.key, offset)) {
-                slot.is_polled |= slot.message == message;
-            }
-        }
-        Ok(messages)
+        Ok(index)
+    }
+
+    pub(super) fn message(&self, message: LogMessage) -> LogMessageInfo {
+        self.by_message[message.number as usize]
+    }
+
+    /// Returns whether any poll returned the record, even an aborted one.
+    pub(super) fn is_polled(&self, id: RecordId) -> bool {
+        self.by_record[id as usize].last_polled_ns != i64::MIN
+    }
+
+    fn seen_record(&self, id: RecordId) -> Option<MessageAtOffset> {
+        let (LogRecord { message, offset }, seen) =
+            (self.log.record(id), self.by_record[id as usize]);
+        Some(MessageAtOffset {
+            id,
+            message,
+            offset,
+            source: seen.source? as usize,
+            polled_ns: Some(seen.first_polled_ns).filter(|it| *it != i64::MAX),
+            last_polled_ns: Some(seen.last_polled_ns).filter(|it| *it != i64::MIN),
+        })
+    }
+
+    /// Returns all messages in the order of their keys and offsets.
+    pub(super) fn in_order(&self) -> impl Iterator<Item = MessageAtOffset> {
+        self.by_offset.iter().filter_map(|id| self.seen_record(*id))
     }
 
     /// Returns the messages of `key` within a range of offsets.
@@ -92,118 +134,92 @@ impl<'a> LogMessageIndex<'a> {
         &self,
         key: PartitionId,
         offsets: Range<u64>,
-    ) -> impl Iterator<Item = (u64, &MessageAtOffset)> {
-        let slots = self.by_offset.range((key, offsets.start)..(key, offsets.end));
-        slots.map(|((_, offset), slot)| (*offset, slot))
+    ) -> impl Iterator<Item = MessageAtOffset> {
+        let at = |id: &RecordId| position(self.log.record(*id));
+        let first = self.by_offset.partition_point(|id| at(id) < (key, offsets.start));
+        let ids = self.by_offset[first..].iter().take_while(move |id| at(id) < (key, offsets.end));
+        ids.filter_map(|id| self.seen_record(*id))
     }
 
     /// Returns the earliest time at which this message can have entered the log.
-    pub(super) fn earliest_send_ns(&self, entry: &MessageAtOffset) -> i64 {
-        self.by_message[&entry.message].sender.start_ns
+    pub(super) fn earliest_send_ns(&self, message: LogMessage) -> i64 {
+        let start_ns = |index| TimedOperation::new(self.log.history, index).start_ns;
+        self.message(message).sender().map_or(i64::MIN, start_ns)
     }
 
-    fn record_send(&mut self, sender: TimedOperation<'a>, message: LogMessage) {
-        let new =
-            LogMessageInfo { sender, n_sends: 0, n_copies: 0, first_offset: 0, is_polled: false };
-        let info = self.by_message.entry(message).or_insert(new);
-        if !sender.is_failed() {
-            if info.n_sends == 0 || sender.start_ns < info.sender.start_ns {
-                info.sender = sender;
-            }
-            info.n_sends += 1;
+    fn record_send(&mut self, sender: &TimedOperation<'_>, message: LogMessage) {
+        let is_first = self.message(message).n_sends == 0;
+        let is_earliest = is_first || sender.start_ns < self.earliest_send_ns(message);
+        let info = &mut self.by_message[message.number as usize];
+        if info.sender.is_none() || is_earliest && !sender.is_failed() {
+            info.sender = Some(sender.index as u32);
         }
+        info.n_sends += u32::from(!sender.is_failed());
     }
 
-    fn record_poll(
-        &mut self,
-        log: &ParsedLog<'_>,
-        poll: &TimedOperation<'_>,
-        message: LogMessage,
-        offset: u64,
-    ) -> LogCheckResult<()> {
-        let info = self.by_message.get(&message);
-        if info.is_none_or(|info| info.n_sends == 0) {
-            let why = if info.is_some() {
-                "although the send of that message had failed (G1a)"
-            } else {
-                "but no producer sent that message"
-            };
-            let sender = info.map(|info| info.sender.index);
-            let operations: Vec<usize> = sender.into_iter().chain([poll.index]).collect();
-            let summary = "delivered a message that was never sent successfully";
-            return Err(build_violation(
-                log.history,
-                summary,
-                &operations,
-                "never sent".into(),
-                |phrases| {
-                    let (value, key) = (log.display_message(message), log.display_key(message.key));
-                    format!(
-                        "{} polled message {value} from {key}, {why}",
-                        phrases.format_process(poll.index)
-                    )
-                },
-            ));
+    fn record_poll(&mut self, poll: &TimedOperation<'_>, id: RecordId) -> LogCheckResult<()> {
+        let seen = &mut self.by_record[id as usize];
+        let is_new = seen.first_polled_ns == i64::MAX;
+        seen.last_polled_ns = seen.last_polled_ns.max(poll.end_ns).max(i64::MIN + 1);
+        if poll.is_ok() {
+            seen.first_polled_ns = seen.first_polled_ns.min(poll.end_ns.min(i64::MAX - 1));
         }
-        self.record_offset(log, poll, message, offset)?;
-        if let Some(slot) = self.by_offset.get_mut(&(message.key, offset)) {
-            slot.polled_ns = Some(slot.polled_ns.unwrap_or(i64::MAX).min(poll.end_ns));
-        }
-        Ok(())
-    }
-
-    fn record_offset(
-        &mut self,
-        log: &ParsedLog<'_>,
-        op: &TimedOperation<'_>,
-        message: LogMessage,
-        offset: u64,
-    ) -> LogCheckResult<()> {
-        let (key, value) = (|| log.display_key(message.key), || log.display_message(message));
-        match self.by_offset.entry((message.key, offset)) {
-            Entry::Occupied(slot) if slot.get().message == message => return Ok(()),
-            Entry::Occupied(slot) => {
-                let (other, source) = (log.display_message(slot.get().message), slot.get().source);
-                let (summary, label) = (
-                    "has two different messages at the same offset",
-                    format!("offset holds {other}"),
-                );
-                return Err(build_violation(
-                    log.history,
-                    summary,
-                    &[source, op.index],
-                    label,
-                    |phrases| {
-                        format!(
-                            "{} and {} saw different messages at offset {offset} of {}: {other} and {}",
-                            phrases.format_process(source),
-                            phrases.format_process(op.index),
-                            key(),
-                            value()
-                        )
-                    },
-                ));
-            }
-            Entry::Vacant(slot) => {
-                slot.insert(MessageAtOffset {
-                    message,
-                    source: op.index,
-                    polled_ns: None,
-                    is_polled: false,
-                });
-            }
-        }
-        let Some(info) = self.by_message.get_mut(&message) else { return Ok(()) };
-        info.n_copies += 1;
-        if info.n_copies == 1 {
-            info.first_offset = offset;
-        }
-        if info.n_copies <= info.n_sends {
+        if !is_new {
             return Ok(());
         }
-        let other = info.first_offset;
-        let copies = self.by_offset.values().filter(|slot| slot.message == message);
-        let operations: Vec<usize> = copies.map(|slot| slot.source).chain([op.index]).collect();
+        let (log, message) = (self.log, self.log.record(id).message);
+        let info = &mut self.by_message[message.number as usize];
+        info.is_polled = true;
+        if !poll.is_ok() {
+            return Ok(());
+        }
+        if info.n_sends > 0 {
+            return self.record_offset(poll, id);
+        }
+        let why = match info.sender {
+            Some(_) => "although the send of that message had failed (G1a)",
+            None => "but no producer sent that message",
+        };
+        let operations: Vec<usize> = info.sender().into_iter().chain([poll.index]).collect();
+        let summary = "delivered a message that was never sent successfully";
+        Err(build_violation(log.history, summary, &operations, "never sent".into(), |phrases| {
+            let (value, key) = (log.display_message(message), log.display_key(message.key));
+            format!(
+                "{} polled message {value} from {key}, {why}",
+                phrases.format_process(poll.index)
+            )
+        }))
+    }
+
+    fn record_offset(&mut self, op: &TimedOperation<'_>, id: RecordId) -> LogCheckResult<()> {
+        if self.by_record[id as usize].source.is_some() {
+            return Ok(());
+        }
+        let (log, LogRecord { message, offset }) = (self.log, self.log.record(id));
+        let (key, value) = (|| log.display_key(message.key), || log.display_message(message));
+        if let Some(slot) = self.in_range(message.key, offset..offset.saturating_add(1)).next() {
+            let other = log.display_message(slot.message);
+            let summary = "has two different messages at the same offset";
+            let (operations, label) = ([slot.source, op.index], format!("offset holds {other}"));
+            return Err(build_violation(log.history, summary, &operations, label, |phrases| {
+                format!(
+                    "{} and {} saw different messages at offset {offset} of {}: {other} and {}",
+                    phrases.format_process(slot.source),
+                    phrases.format_process(op.index),
+                    key(),
+                    value()
+                )
+            }));
+        }
+        let info = &mut self.by_message[message.number as usize];
+        info.n_copies += 1;
+        if info.n_copies <= info.n_sends {
+            self.by_record[id as usize].source = Some(op.index as u32);
+            return Ok(());
+        }
+        let copies: Vec<_> = self.in_order().filter(|slot| slot.message == message).collect();
+        let other = copies.iter().min_by_key(|slot| slot.source).map_or(0, |slot| slot.offset);
+        let operations: Vec<usize> = copies.iter().map(|it| it.source).chain([op.index]).collect();
         let label = format!("{} also at offset {other}", value());
         Err(build_violation(
             log.history,
@@ -223,15 +239,19 @@ impl<'a> LogMessageIndex<'a> {
     }
 }
 
+fn position(record: LogRecord) -> (PartitionId, u64) {
+    (record.message.key, record.offset)
+}
+
 /// Checks that each producer's offsets increase per key.
 ///
 /// # Errors
 /// Returns a violation if an acknowledged send has a lower offset than the producer's previous one.
 pub(super) fn check_producers(log: &ParsedLog<'_>) -> LogCheckResult<()> {
     let mut latest: FxHashMap<(u64, PartitionId), (u64, LogMessage, usize)> = FxHashMap::default();
-    for parsed in &log.operations {
-        for (message, offset) in parsed.acknowledged_sends() {
-            let Some(offset) = offset else { continue };
+    for parsed in log.operations() {
+        for (message, record) in parsed.acknowledged_sends() {
+            let Some(offset) = record.map(|id| log.record(id).offset) else { continue };
             let (producer, send) = ((parsed.op.process(), message.key), parsed.op.index);
             let previous = latest.insert(producer, (offset, message, send));
             if let Some((higher, earlier, first)) = previous.filter(|it| it.0 > offset) {

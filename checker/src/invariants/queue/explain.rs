@@ -130,6 +130,56 @@ pub(super) fn fifo_violation(
     }
 }
 
+/// Builds the violation for elements that never left the queue, each with a later element that did.
+/// Indeterminate dequeues can explain all but one of them.
+pub(super) fn skipped_element_violation(
+    object: &ObjectHistory<'_>,
+    queue: &QueueOperations,
+    skipped: &[(EnqueueOrDequeue, EnqueueDequeuePair)],
+) -> InvariantViolation {
+    let (enqueue, overtaker) = skipped[skipped.len() - 1];
+    let listed = &skipped[skipped.len().saturating_sub(LISTED_MAX)..];
+    let is_listed = |step: &&EnqueueOrDequeue| {
+        listed.iter().any(|(left, by)| [left.element, by.enqueue.element].contains(&step.element))
+    };
+    let steps: Vec<_> = queue.enqueues.iter().chain(&queue.dequeues).filter(is_listed).collect();
+    let unknown = queue.unknown_dequeues.iter().take(listed.len() - 1).map(|(_, index)| *index);
+    let mut indices: Vec<usize> = steps.iter().map(|step| step.index).chain(unknown).collect();
+    indices.sort_unstable();
+    indices.dedup();
+    let phrases = OperationFormatter::new(object.history, &indices);
+    let element = |step: &EnqueueOrDequeue| &queue.elements[step.element as usize];
+    let [old, new] = [enqueue, overtaker.enqueue].map(|step| display_value(element(&step)));
+    let witness = |index: &usize| {
+        let own = steps.iter().filter(|step| step.index == *index);
+        to_witness_operation(
+            object,
+            *index,
+            &own.map(|it| element(it).to_string()).collect::<Vec<_>>(),
+        )
+    };
+    let excused = (skipped.len() > 1).then(|| {
+        format!(
+            "{} were skipped by then, and dequeues with an unknown outcome can account for only {}",
+            pluralise(skipped.len(), "element"),
+            skipped.len() - 1
+        )
+    });
+    InvariantViolation {
+        summary: "skipped an element",
+        explanation: format!(
+            "the enqueue of {old} finished at {}, before the enqueue of {new} began at {}, but \
+             {new} was dequeued at {}, and no dequeue accounts for that {old}",
+            phrases.completed_at(enqueue.index),
+            phrases.format_invocation_time(overtaker.enqueue.index),
+            phrases.completed_at(overtaker.dequeue.index)
+        ),
+        notes: excused.into_iter().collect(),
+        witnesses: indices.iter().map(witness).collect(),
+        failing_operation: (overtaker.dequeue.index, format!("{old} was enqueued first")),
+    }
+}
+
 /// Builds the violation for lost elements. `missing` holds the enqueues that were never dequeued.
 /// They must outnumber the indeterminate dequeues, each of which could explain one of them.
 pub(super) fn lost_element_violation(
@@ -139,7 +189,8 @@ pub(super) fn lost_element_violation(
 ) -> InvariantViolation {
     // An indeterminate dequeue may have removed any of the missing elements, so proving a loss
     // takes one more element than there are such dequeues.
-    let listed = &missing[..missing.len().min(queue_ops.n_unknown_dequeues + 1).min(LISTED_MAX)];
+    let listed =
+        &missing[..missing.len().min(queue_ops.unknown_dequeues.len() + 1).min(LISTED_MAX)];
     let drain = queue_ops.last_drain.as_ref().map(|drain| drain.index);
     let indices: Vec<usize> = listed.iter().map(|enqueue| enqueue.index).chain(drain).collect();
     let last_dequeue =
@@ -157,10 +208,10 @@ pub(super) fn lost_element_violation(
     let name = display_value(&queue_ops.elements[first.element as usize]);
     let others = missing.len() - 1;
     let mut notes = Vec::new();
-    let explanation = if queue_ops.n_unknown_dequeues > 0 {
+    let explanation = if queue_ops.unknown_dequeues.len() > 0 {
         notes.push(format!(
             "dequeues with an unknown outcome can account for at most {} of the missing elements",
-            queue_ops.n_unknown_dequeues
+            queue_ops.unknown_dequeues.len()
         ));
         format!(
             "{} had been enqueued{before}, but never left the queue",

@@ -34,8 +34,11 @@ pub(super) struct QueueOperations {
     pub(super) enqueues: Vec<EnqueueOrDequeue>,
     /// All dequeues, sorted by element and then by completion time.
     pub(super) dequeues: Vec<EnqueueOrDequeue>,
-    /// Number of indeterminate dequeues, each of which may have removed one element.
-    pub(super) n_unknown_dequeues: usize,
+    /// The invocation time and index of each indeterminate dequeue, which may have removed one
+    /// element.
+    pub(super) unknown_dequeues: Vec<(i64, usize)>,
+    /// When the first drain was invoked whose elements are not recorded.
+    pub(super) first_unlisted_drain_ns: Option<i64>,
     /// Whether an indeterminate drain may have removed any number of elements.
     pub(super) has_unknown_drain: bool,
     /// The successful drain that was invoked last.
@@ -95,12 +98,16 @@ impl QueueOperations {
                     }
                     flow.dequeues.extend(taken);
                 }
-                ("dequeue", false) => flow.n_unknown_dequeues += 1,
+                ("dequeue", false) => flow.unknown_dequeues.push((op.start_ns, op.index)),
                 (_, true) => {
                     let drained = flow.record_drain(&op)?;
                     flow.dequeues.extend(drained.into_iter().map(to_move));
                 }
                 (_, false) => flow.has_unknown_drain = true,
+            }
+            if op.f == "drain" && op.result() == ModelValue::Null {
+                let first_ns = flow.first_unlisted_drain_ns.get_or_insert(op.start_ns);
+                *first_ns = op.start_ns.min(*first_ns);
             }
         }
         // Some clients report an empty queue as a failure.
@@ -114,6 +121,7 @@ impl QueueOperations {
         }
         flow.enqueues
             .sort_unstable_by_key(|enqueue| (enqueue.element, enqueue.start_ns, enqueue.index));
+        flow.unknown_dequeues.sort_unstable();
         flow.dequeues.sort_unstable_by_key(|out| (out.element, out.end_ns, out.index));
         let mut elements: Vec<(u32, ModelValue)> =
             ids.into_iter().map(|(element, id)| (id, element)).collect();

@@ -79,6 +79,21 @@ fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> Invaria
     {
         return Ok(Some(explain::fifo_violation(object, &queue, element, overtaker)));
     }
+    let lost = find_lost_element(object, &queue, guarantee);
+    if guarantee == QueueGuarantee::Ordered
+        && !matches!(lost, Ok(Some(_)))
+        && let Some(skipped) = order::find_skipped_elements(&queue)
+    {
+        return Ok(Some(explain::skipped_element_violation(object, &queue, &skipped)));
+    }
+    lost
+}
+
+fn find_lost_element(
+    object: &ObjectHistory<'_>,
+    queue: &QueueOperations,
+    guarantee: QueueGuarantee,
+) -> InvariantResult {
     let due_until_ns = match (&queue.last_drain, guarantee, queue.last_dequeue) {
         (Some(drain), ..) => drain.start_ns,
         (None, QueueGuarantee::Total, Some(dequeue)) if queue.dequeues.is_empty() => {
@@ -90,7 +105,7 @@ fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> Invaria
     let missing = |(enqueues, dequeues)| enqueues_without_dequeue(enqueues, dequeues, due_until_ns);
     let mut missing: Vec<EnqueueOrDequeue> =
         queue.enqueues_and_dequeues_by_element().flat_map(missing).collect();
-    if queue.has_unknown_drain || missing.len() <= queue.n_unknown_dequeues {
+    if queue.has_unknown_drain || missing.len() <= queue.unknown_dequeues.len() {
         return Ok(None);
     }
     if queue.last_drain.is_none()
@@ -106,7 +121,7 @@ fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> Invaria
         ));
     }
     missing.light_sort_by_key(|enqueue| (enqueue.end_ns, enqueue.index));
-    Ok(Some(explain::lost_element_violation(object, &queue, &missing)))
+    Ok(Some(explain::lost_element_violation(object, queue, &missing)))
 }
 
 /// Finds the earliest dequeue that returned an element more often than it had been enqueued.

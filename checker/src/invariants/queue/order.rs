@@ -3,7 +3,8 @@
 //!
 //! For a queue that is never found empty, this is exactly what FIFO order forbids (Henzinger,
 //! Sezgin and Vafeiadis, "Aspect-oriented linearizability proofs", 2013). Elements removed by the
-//! same drain are not compared.
+//! same drain are not compared. An element that is never dequeued is overtaken in the same way,
+//! unless an indeterminate dequeue can have removed it in time.
 
 use super::flow::{EnqueueOrDequeue, QueueOperations};
 use crate::sorting::LightSort as _;
@@ -49,4 +50,44 @@ pub(super) fn find_fifo_violation(
         }
     }
     None
+}
+
+/// Finds elements that were never dequeued although a later one was, and that outnumber the
+/// indeterminate dequeues invoked by then. Returns each one's enqueue with the element that
+/// overtook it, in the order in which they were overtaken.
+pub(super) fn find_skipped_elements(
+    queue: &QueueOperations,
+) -> Option<Vec<(EnqueueOrDequeue, EnqueueDequeuePair)>> {
+    let (mut left, mut transits) = (Vec::new(), Vec::new());
+    for (enqueues, dequeues) in queue.enqueues_and_dequeues_by_element() {
+        // By the n-th dequeue of an element, its n-th enqueue or a later one has passed.
+        let pairs = enqueues.iter().zip(dequeues);
+        transits.extend(pairs.map(|(&enqueue, &dequeue)| EnqueueDequeuePair { enqueue, dequeue }));
+        if enqueues.len() > dequeues.len() {
+            let mut by_end = enqueues.to_vec();
+            by_end.light_sort_by_key(|enqueue| enqueue.end_ns);
+            left.extend(by_end.drain(dequeues.len()..));
+        }
+    }
+    transits.light_sort_by_key(|transit| transit.enqueue.start_ns);
+    // For each position, the first element to be dequeued among those enqueued from there on.
+    let mut first = transits.clone();
+    for index in (1..first.len()).rev() {
+        if first[index].dequeue.end_ns < first[index - 1].dequeue.end_ns {
+            first[index - 1] = first[index];
+        }
+    }
+    let overtaker = |enqueue: EnqueueOrDequeue| {
+        let later = transits.partition_point(|it| it.enqueue.start_ns <= enqueue.end_ns);
+        Some((enqueue, *first.get(later)?))
+    };
+    let mut skipped: Vec<_> = left.into_iter().filter_map(overtaker).collect();
+    skipped.light_sort_by_key(|(enqueue, overtaker)| (overtaker.dequeue.end_ns, enqueue.end_ns));
+    let unexplained = skipped.iter().enumerate().position(|(rank, (_, overtaker))| {
+        let unknown_ns = queue.unknown_dequeues.get(rank).map(|(start_ns, _)| *start_ns);
+        let mut starts = unknown_ns.into_iter().chain(queue.first_unlisted_drain_ns);
+        starts.all(|start_ns| start_ns > overtaker.dequeue.end_ns)
+    })?;
+    skipped.truncate(unexplained + 1);
+    Some(skipped)
 }

@@ -87,8 +87,9 @@ fn corrupt_one_op(ops: &mut [(usize, OracleLogOp)], rng: &mut ChaCha8Rng) {
         }
         OracleLogOp::Send { outcome, .. } => *outcome = "fail",
         OracleLogOp::Assign { from_beginning } => *from_beginning = true,
-        OracleLogOp::Poll(records) if !records.is_empty() => match rng.random_range(0..3) {
+        OracleLogOp::Poll(records) if !records.is_empty() => match rng.random_range(0..4) {
             0 => records.push(records[0]),
+            1 => records.clear(),
             _ => drop(records.remove(rng.random_range(0..records.len()))),
         },
         OracleLogOp::Poll(_) => {}
@@ -187,29 +188,58 @@ fn unpolled_verdict(ops: &[(usize, OracleLogOp)], (offset, sent): OracleRecord) 
     }
     let last_send =
         ops.iter().rposition(|op| matches!(op.1, OracleLogOp::Send { outcome: "ok", .. }));
-    let verdict_after_seek = |assign: usize| {
-        let own = ops[assign + 1..].iter().filter(|op| op.0 == ops[assign].0).map(|op| &op.1);
-        let (mut has_polled, mut is_complete, mut is_finished) = (false, true, false);
-        for op in own.take_while(|op| !matches!(op, OracleLogOp::Assign { .. })) {
-            match op {
-                OracleLogOp::Poll(records) => {
-                    (has_polled, is_finished) = (true, is_complete && records.is_empty())
-                }
-                OracleLogOp::AbortedPoll(None) => (has_polled, is_complete) = (true, false),
-                OracleLogOp::AbortedPoll(Some(records)) => is_finished &= records.is_empty(),
-                _ => {}
-            }
-        }
-        match (Some(assign) > last_send, is_finished) {
-            (true, true) => Verdict::Invalid,
-            (true, false) if has_polled => Verdict::Unknown,
-            (false, true) => Verdict::Unknown,
+    Verdict::merge((sent..ops.len()).map(|assign| {
+        match (Some(assign) > last_send, is_scan_complete(ops, assign)) {
+            (true, Some(true)) => Verdict::Invalid,
+            (true, Some(false)) | (false, Some(true)) => Verdict::Unknown,
             _ => Verdict::Valid,
         }
-    };
-    let is_seek =
-        |index: &usize| matches!(ops[*index].1, OracleLogOp::Assign { from_beginning: true });
-    Verdict::merge((sent..ops.len()).filter(is_seek).map(verdict_after_seek))
+    }))
+}
+
+/// Returns the verdict that follows from a polled record, given the final reads that lack it.
+fn polled_verdict(ops: &[(usize, OracleLogOp)], record: OracleRecord) -> Verdict {
+    let returns = |op: &OracleLogOp, test: &dyn Fn(&OracleRecord) -> bool| matches!(op, OracleLogOp::Poll(it) | OracleLogOp::AbortedPoll(Some(it)) if it.iter().any(test));
+    let last_send =
+        ops.iter().rposition(|op| matches!(op.1, OracleLogOp::Send { outcome: "ok", .. }));
+    let finals = (0..ops.len()).filter(|it| Some(*it) > last_send);
+    let finals: Vec<_> = finals.filter_map(|it| Some((it, is_scan_complete(ops, it)?))).collect();
+    let has_complete = finals.iter().any(|it| it.1);
+    Verdict::merge(finals.into_iter().map(|(assign, is_complete)| {
+        let is_reached = scan(ops, assign).any(|op| returns(op, &|it| it.0 >= record.0));
+        let is_polled_later = ops[assign..].iter().any(|op| returns(&op.1, &|it| *it == record));
+        let was_polled = (ops[..assign].iter())
+            .any(|op| matches!(&op.1, OracleLogOp::Poll(it) if it.contains(&record)));
+        match (is_reached, is_complete, is_polled_later) {
+            (false, true, false) => Verdict::Invalid,
+            (false, true, true) if was_polled => Verdict::Unknown,
+            (false, false, false) if !has_complete => Verdict::Unknown,
+            _ => Verdict::Valid,
+        }
+    }))
+}
+
+/// Returns what a client did between its `assign` and its next one.
+fn scan(ops: &[(usize, OracleLogOp)], assign: usize) -> impl Iterator<Item = &OracleLogOp> {
+    let own = ops[assign + 1..].iter().filter(move |op| op.0 == ops[assign].0).map(|op| &op.1);
+    own.take_while(|op| !matches!(op, OracleLogOp::Assign { .. }))
+}
+
+/// Returns whether a read from the beginning reached the end, or `None` if none starts there.
+fn is_scan_complete(ops: &[(usize, OracleLogOp)], assign: usize) -> Option<bool> {
+    matches!(ops[assign].1, OracleLogOp::Assign { from_beginning: true }).then_some(())?;
+    let (mut has_polled, mut is_recorded, mut is_finished) = (false, true, false);
+    for op in scan(ops, assign) {
+        match op {
+            OracleLogOp::Poll(records) => {
+                (has_polled, is_finished) = (true, is_recorded && records.is_empty())
+            }
+            OracleLogOp::AbortedPoll(None) => (has_polled, is_recorded) = (true, false),
+            OracleLogOp::AbortedPoll(Some(records)) => is_finished &= records.is_empty(),
+            _ => {}
+        }
+    }
+    has_polled.then_some(is_finished)
 }
 
 fn oracle_verdict(ops: &[(usize, OracleLogOp)]) -> Verdict {
@@ -221,7 +251,9 @@ fn oracle_verdict(ops: &[(usize, OracleLogOp)]) -> Verdict {
             matches!(op, OracleLogOp::Poll(records) | OracleLogOp::AbortedPoll(Some(records)) if records.contains(record))
         })
     };
-    Verdict::merge(log.into_iter().filter(|it| !is_polled(it)).map(|it| unpolled_verdict(ops, it)))
+    let verdict =
+        |it| if is_polled(&it) { polled_verdict(ops, it) } else { unpolled_verdict(ops, it) };
+    Verdict::merge(log.into_iter().map(verdict))
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod queues;
 mod records;
 mod sets;
 mod unfinished_runs;
+mod weak_registers;
 
 use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, check_history_with};
 use crate::formats::{ReadOptions, read};

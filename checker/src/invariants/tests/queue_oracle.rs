@@ -236,3 +236,28 @@ fn a_queue_keeps_its_order_exactly_if_it_is_linearizable() {
     }
     assert!(count.iter().all(|&count| count > rounds(500)), "{count:?}");
 }
+
+/// The same holds if elements stay in the queue, and indeterminate dequeues may have taken them.
+#[test]
+fn an_ordered_queue_skips_an_element_exactly_if_it_is_not_linearizable() {
+    let mut rng = ChaCha8Rng::seed_from_u64(8);
+    let mut count = [0; 2];
+    for _ in 0..rounds(10_000) {
+        let mut rows = String::new();
+        for element in 1..=rng.random_range(2..6) {
+            let entry = 3 * element + rng.random_range(0..4);
+            let (inside, exit) = (entry + rng.random_range(1..4), entry + rng.random_range(4..8));
+            rows += &format!("enqueue {element} {entry} {inside} {element}\n");
+            rows += &match rng.random_range(0..5) {
+                0 => String::new(),
+                1 => format!("dequeue null {} - null\n", rng.random_range(0..30)),
+                _ => format!("dequeue null {exit} {} {element}\n", exit + rng.random_range(1..6)),
+            };
+        }
+        let history = history_from_rows(&rows);
+        let expected = object_verdict(&history, Queue);
+        assert_eq!(object_verdict(&history, OrderedQueue), expected, "{rows}");
+        count[usize::from(expected == Verdict::Valid)] += 1;
+    }
+    assert!(count.iter().all(|&count| count > rounds(1_000)), "{count:?}");
+}

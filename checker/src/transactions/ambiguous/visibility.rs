@@ -509,7 +509,10 @@ fn preceding_session_writers(
         if facts.history.transactions[transaction as usize].outcome == Outcome::Ok {
             for version in facts.versions_of(transaction) {
                 let key = facts.versions[version as usize].key;
-                newest.entry((session, key)).or_default().add_transaction(transaction);
+                newest
+                    .entry((session, key))
+                    .or_default()
+                    .add_transaction(facts.history, transaction);
             }
         }
     }

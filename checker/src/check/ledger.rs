@@ -1,0 +1,99 @@
+//! Qualifies a verdict with the [ledger](crate::formats::ledger) of its file: a verdict that
+//! depends on ignoring a field is unknown.
+
+use super::CheckResult;
+use super::interpretations::conflicting_verdicts_result;
+use crate::finding::RuleFinding;
+use crate::formats::format_name_list;
+use crate::formats::interpret::HistoryInterpretations;
+use crate::formats::ledger::{CandidateEffect, RoleCandidate};
+use crate::history::History;
+use crate::history::operation::NEVER_NS;
+use crate::verdict::Verdict;
+
+/// The note on a history that lacks invocation or completion times.
+pub const NO_REAL_TIME_NOTE: &str =
+    "real-time order was not checked, because the history lacks invocation or completion times";
+
+/// Checks a file with `check`, and again with each role that an ignored field could have.
+pub(super) fn check_accounting_for_input(
+    file: &HistoryInterpretations,
+    mut check: impl FnMut(&HistoryInterpretations) -> CheckResult,
+) -> CheckResult {
+    let mut result = check(file);
+    if let Some(unknown) = find_doubt(file, &result, &mut check) {
+        result = unknown;
+    }
+    result.notes.extend((!file.main.history.has_real_time()).then(|| NO_REAL_TIME_NOTE.to_owned()));
+    result.notes.extend(file.ledger.notes());
+    result
+}
+
+/// Returns an unknown result if a role for an ignored field could overturn `result`.
+fn find_doubt(
+    file: &HistoryInterpretations,
+    result: &CheckResult,
+    check: &mut impl FnMut(&HistoryInterpretations) -> CheckResult,
+) -> Option<CheckResult> {
+    let is_valid = result.verdict == Verdict::Valid;
+    let could_overturn = |candidate: &&RoleCandidate| match candidate.effect {
+        CandidateEffect::Reveals | CandidateEffect::Orders => is_valid,
+        CandidateEffect::Excuses => result.verdict == Verdict::Invalid,
+        CandidateEffect::Either | CandidateEffect::LikelyKey => {
+            is_valid || result.verdict == Verdict::Invalid
+        }
+    };
+    let option = |items: Vec<String>| format!("`{}`", file.fields.to_fields_option(items));
+    let mut doubts: Vec<(&RoleCandidate, CheckResult)> = Vec::new();
+    for candidate in file.ledger.candidates.iter().filter(could_overturn) {
+        // The options in one message must exclude each other.
+        if doubts.first().is_some_and(|(first, _)| first.fields != candidate.fields) {
+            continue;
+        }
+        if !file.ledger.has_source() {
+            let message = format!(
+                "{}; to say whether it is, type {} or {}",
+                describe_doubt(&[candidate]),
+                option(candidate.items.clone()),
+                option(candidate.ignoring_items())
+            );
+            let findings = vec![RuleFinding::new("interpretation", Verdict::Unknown, message)];
+            let verdict = Verdict::Unknown;
+            return Some(CheckResult { verdict, findings, witness: None, ..result.clone() });
+        }
+        let Some(other) = file.ledger.read_with(file.fields.with_items(&candidate.items)) else {
+            continue;
+        };
+        let gives_times = candidate.effect == CandidateEffect::Orders;
+        let checked = check(&other);
+        let differs = match checked.verdict {
+            Verdict::Vacuous => !is_valid,
+            verdict => verdict != result.verdict,
+        };
+        if differs || gives_times && orders_many_operations(&other.main.history) {
+            doubts.push((candidate, checked));
+        }
+    }
+    let (first, _) = doubts.first()?;
+    let roles = doubts.iter().map(|(candidate, other)| (option(candidate.items.clone()), other));
+    let alternatives: Vec<_> = roles.chain([(option(first.ignoring_items()), result)]).collect();
+    let reason = describe_doubt(&doubts.iter().map(|(it, _)| *it).collect::<Vec<_>>());
+    Some(conflicting_verdicts_result(&reason, &alternatives, result.clone()))
+}
+
+fn describe_doubt(candidates: &[&RoleCandidate]) -> String {
+    let fields = &candidates[0].fields;
+    let mut roles: Vec<&str> = candidates.iter().map(|candidate| candidate.role).collect();
+    roles.dedup();
+    let noun = if fields.len() == 1 { "field" } else { "fields" };
+    format!("the ignored {noun} {} could be {}", format_name_list(fields), roles.join(" or "))
+}
+
+/// Returns whether a quarter of the completed operations precede another operation. Real times do
+/// that, whereas a small number such as a size, taken as the invocation time, does not.
+fn orders_many_operations(history: &History) -> bool {
+    let last_ns = history.operations.iter().map(|it| it.invoked_ns).max().unwrap_or_default();
+    let ends = history.operations.iter().map(|it| it.returned_ns).filter(|ns| *ns != NEVER_NS);
+    let n_preceding = ends.clone().filter(|end_ns| *end_ns < last_ns).count();
+    history.has_real_time() && n_preceding > 0 && 4 * n_preceding >= ends.count()
+}

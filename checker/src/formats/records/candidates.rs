@@ -1,0 +1,357 @@
+//! Finds the ignored fields that could have a role that the file lacks, such as the key.
+//!
+//! Fields are judged by their values. A candidate never decides a verdict: the
+//! [ledger](crate::formats::ledger) reads the file again with it, and the two verdicts must agree.
+
+use std::collections::BTreeSet;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::clock::RawTimestamp;
+use super::content::DURATION_NAMES;
+use super::record::unquote;
+use super::roles::{FieldRole, normalize_name};
+use super::synonyms::{EventPhase, RESULT_FUNCTIONS};
+use crate::formats::text::ImportAmbiguities;
+use crate::history::History;
+use crate::history::event::EventType;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, UNSPECIFIED_ERROR};
+use crate::history::time_mapping::TimeMapping;
+use crate::history::values::ValueId;
+use crate::history::vocabulary::FieldMeaning;
+
+/// Parts of names that describe the request, the client or the log line. Such a field is a
+/// candidate only on strong evidence from its values.
+const METADATA_NAMES: [&str; 20] = [
+    "latency", "duration", "elapsed", "attempt", "retry", "retries", "version", "revision", "seq",
+    "offset", "level", "logger", "message", "comment", "trace", "span", "region", "zone",
+    "address", "port",
+];
+
+/// In a history of at most this many operations, no key need occur twice.
+const FEW_OPERATIONS: usize = 8;
+
+/// Which verdicts a candidate can overturn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CandidateEffect {
+    /// It may reveal a violation.
+    Reveals,
+    /// It may explain a violation away.
+    Excuses,
+    /// It may do either.
+    Either,
+    /// It may give the real-time order that the history lacks.
+    Orders,
+    /// It is more likely to be the key than not.
+    LikelyKey,
+}
+
+/// A role that ignored fields could have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RoleCandidate {
+    pub(crate) fields: Vec<String>,
+    /// The role, such as "the invocation time".
+    pub(crate) role: &'static str,
+    /// The `--fields` items that assign the role.
+    pub(crate) items: Vec<String>,
+    pub(crate) effect: CandidateEffect,
+}
+
+/// The values of one ignored field, by operation. Null counts as absent.
+struct FieldValues<'h> {
+    name: &'h str,
+    history: &'h History,
+    /// The first and the last value of each operation.
+    values: Vec<Option<[&'h str; 2]>>,
+}
+
+/// Returns the roles that `fields` could have. If `is_for_custom_model`, the model interprets
+/// keys, values and responses itself.
+pub(in crate::formats) fn find_role_candidates(
+    history: &History,
+    fields: &[String],
+    file: &ImportAmbiguities,
+    is_for_custom_model: bool,
+) -> Vec<RoleCandidate> {
+    let fields = fields.iter().map(|name| FieldValues::from_history(history, name));
+    let (mut candidates, mut timestamps) = (Vec::new(), Vec::new());
+    for field in fields {
+        candidates.extend(field.as_process(file));
+        if !is_for_custom_model {
+            candidates.extend(field.as_key(file));
+            candidates.extend(field.as_outcome(file));
+            candidates.extend(field.as_result().or_else(|| field.as_expected_value()));
+        }
+        if file.lacks_real_time() || history.moments == TimeMapping::Counted || file.has_one_end() {
+            timestamps.extend(field.timestamps().map(|times| (field, times)));
+        }
+    }
+    candidates.splice(..0, time_candidates(&timestamps, file));
+    candidates
+}
+
+fn candidate(roles: &[(FieldRole, &str)], effect: CandidateEffect) -> RoleCandidate {
+    RoleCandidate {
+        fields: vec![roles[0].1.to_owned()],
+        role: roles[0].0.description(),
+        items: roles.iter().map(|(role, name)| format!("{}={name}", role.option_name())).collect(),
+        effect,
+    }
+}
+
+/// The first and the last timestamp of each operation in one field.
+type OperationTimestamps = Vec<Option<[i128; 2]>>;
+
+fn time_candidates(
+    fields: &[(FieldValues<'_>, OperationTimestamps)],
+    file: &ImportAmbiguities,
+) -> Vec<RoleCandidate> {
+    use CandidateEffect::{Either, Orders, Reveals};
+    use FieldRole::{Begin, Duration, End, Time};
+    let known = |role: FieldRole| file.fields_with_role(role.option_name()).next();
+    let mut found = Vec::new();
+    for (field, times) in fields {
+        let name = field.name;
+        let mut add = |roles: &[(FieldRole, &str)], effect| found.push(candidate(roles, effect));
+        let is_duration = DURATION_NAMES.iter().any(|it| normalize_name(name).contains(it));
+        match (known(Time), known(Begin), known(End)) {
+            (_, Some(_), None) if !file.lacks_real_time() => add(&[(End, name)], Either),
+            (_, None, Some(_)) if !file.lacks_real_time() => add(&[(Begin, name)], Either),
+            _ if !file.lacks_real_time() => {
+                let mut operations = times.iter().flatten();
+                if operations.clone().all(|[begin, end]| begin <= end)
+                    && operations.any(|[begin, end]| begin < end)
+                {
+                    add(&[(Time, name)], Either);
+                }
+            }
+            (_, Some(_), _) if file.lacks_completions => {
+                add(&[(End, name)], Orders);
+                add(&[(Duration, name)], Reveals);
+            }
+            (_, None, Some(_)) if is_duration => add(&[(Duration, name)], Reveals),
+            (_, _, Some(_)) => add(&[(Begin, name)], Orders),
+            (Some(time), _, None) if is_duration => {
+                add(&[(Duration, name), (Begin, time)], Reveals);
+            }
+            (Some(time), _, None) => {
+                add(&[(Begin, name)], Orders);
+                add(&[(End, name), (Begin, time)], Orders);
+            }
+            (None, _, None) => {
+                for (other, ends) in fields.iter().filter(|(other, _)| other.name != name) {
+                    let mut pairs = times.iter().zip(ends).filter_map(|(a, b)| a.zip(*b));
+                    let pair = if DURATION_NAMES.iter().any(|it| other.plain_name().contains(it)) {
+                        candidate(&[(Begin, name), (Duration, other.name)], Reveals)
+                    } else if pairs.all(|(begin, end)| begin <= end || end[0] < 0) {
+                        candidate(&[(Begin, name), (End, other.name)], Orders)
+                    } else {
+                        continue;
+                    };
+                    let fields = vec![name.to_owned(), other.name.to_owned()];
+                    found.push(RoleCandidate { fields, role: "the operations' times", ..pair });
+                }
+            }
+        }
+    }
+    found
+}
+
+impl<'h> FieldValues<'h> {
+    fn from_history(history: &'h History, name: &'h str) -> FieldValues<'h> {
+        let values = history.operations.iter().map(|operation| {
+            let fields = history.extra_fields(operation);
+            let mut values = fields.filter(|it| it.0 == name && it.1 != "null").map(|it| it.1);
+            let first = values.next()?;
+            Some([first, values.last().unwrap_or(first)])
+        });
+        FieldValues { name, history, values: values.collect() }
+    }
+
+    fn plain_name(&self) -> String {
+        normalize_name(self.name.rsplit('.').next().unwrap_or(self.name))
+    }
+
+    fn is_metadata(&self) -> bool {
+        let name = self.plain_name();
+        METADATA_NAMES.iter().any(|other| name.contains(other))
+    }
+
+    /// Returns the operations that have the field, each with its last value.
+    fn present(&self) -> impl Iterator<Item = (&'h Operation, &'h str)> + Clone + '_ {
+        let operations = self.history.operations.iter().zip(&self.values);
+        operations.filter_map(|(operation, values)| Some((operation, (*values)?[1])))
+    }
+
+    /// Returns the number of distinct values, if the field could name something: every operation
+    /// has one value, which is no fraction or boolean.
+    fn count_names(&self) -> Option<usize> {
+        let name = |values: &Option<[&'h str; 2]>| {
+            let [first, last] = (*values)?;
+            let is_name = first.starts_with(['"', '{', '[']) || first.parse::<i64>().is_ok();
+            (first == last && is_name).then_some(first)
+        };
+        Some(self.values.iter().map(name).collect::<Option<FxHashSet<&str>>>()?.len())
+    }
+
+    /// Parses the values as timestamps. Returns `None` if one is not, or if they are all equal.
+    fn timestamps(&self) -> Option<OperationTimestamps> {
+        let time = |json: &str| {
+            RawTimestamp::parse(json).map(|stamp| match stamp {
+                RawTimestamp::Number(time) | RawTimestamp::Date(time) => Some(time),
+                RawTimestamp::Never => None,
+            })
+        };
+        let both = |values: &Option<[&str; 2]>| match values {
+            Some([first, last]) => Some(time(first)?.zip(time(last)?).map(<[i128; 2]>::from)),
+            None => Some(None),
+        };
+        let times: OperationTimestamps = self.values.iter().map(both).collect::<Option<_>>()?;
+        let mut all = times.iter().flatten().flatten();
+        let first = all.next()?;
+        all.any(|time| time != first).then_some(times)
+    }
+
+    fn as_process(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
+        (file.lacks_processes && self.count_names()? < self.values.len())
+            .then(|| candidate(&[(FieldRole::Process, self.name)], CandidateEffect::Either))
+    }
+
+    /// Considers the field as the key, or as one more part of it.
+    fn as_key(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
+        let history = self.history;
+        let known: Vec<&str> = file.fields_with_role("key").collect();
+        let has_key = !history.keys.is_empty();
+        let is_txn = |operation: &Operation| history.function(operation) == "txn";
+        // Transactions and `[key value]` tuples hold their keys in their values.
+        if has_key && known.is_empty()
+            || history.has_sql_transactions()
+            || history.operations.iter().any(is_txn)
+        {
+            return None;
+        }
+        let repeats = self.count_names()? < self.values.len();
+        let mut by_key: FxHashMap<Option<KeyId>, &str> = FxHashMap::default();
+        self.present().find(|(it, value)| *by_key.entry(it.key).or_insert(value) != *value)?;
+        let (own, others) = self.count_reads_by_key_of_write();
+        let is_few = self.values.len() <= FEW_OPERATIONS && history.functions.is_empty();
+        // A store that mixes up its keys causes only a few reads of another key's value.
+        let effect = match (repeats, self.is_metadata(), 10 * others > own) {
+            (true, false, false) => CandidateEffect::LikelyKey,
+            _ if has_key => return None,
+            (true, true, false) if own > 0 => CandidateEffect::Either,
+            (true, true, false) => CandidateEffect::Excuses,
+            (true, false, true) if others == 1 => CandidateEffect::Reveals,
+            (false, false, false) if is_few && FieldRole::from_field_name(self.name).is_none() => {
+                CandidateEffect::Excuses
+            }
+            _ => return None,
+        };
+        let items = known.iter().chain([&self.name]).map(|name| format!("key={name}")).collect();
+        Some(RoleCandidate { items, ..candidate(&[(FieldRole::Key, self.name)], effect) })
+    }
+
+    /// With this field in the key, counts the reads of a value that was written only to the same
+    /// key, and those of a value that was written only to another key.
+    fn count_reads_by_key_of_write(&self) -> (usize, usize) {
+        let history = self.history;
+        let mut written: FxHashMap<ValueId, Option<(Option<KeyId>, &str)>> = FxHashMap::default();
+        for (operation, part) in self.present() {
+            let key = (operation.key, part);
+            if let Some(value) = written_value(history, operation) {
+                let only = written.entry(value).or_insert(Some(key));
+                *only = only.filter(|only| *only == key);
+            }
+        }
+        let (mut own, mut others) = (0, 0);
+        for (operation, part) in self.present().filter(|(it, _)| is_completed_read(history, it)) {
+            match operation.observed().and_then(|seen| written.get(&seen)) {
+                Some(Some(key)) if *key == (operation.key, part) => own += 1,
+                Some(Some(_)) => others += 1,
+                _ => {}
+            }
+        }
+        (own, others)
+    }
+
+    /// Considers the field as a report of success or failure.
+    fn as_outcome(&self, file: &ImportAmbiguities) -> Vec<RoleCandidate> {
+        use CandidateEffect::{Either, Excuses};
+        let values: BTreeSet<&str> = self.present().map(|(_, value)| value).collect();
+        let phase = |value: &&str| EventPhase::from_synonym(&unquote(value));
+        let has = |kind| values.iter().any(|it| phase(it) == Some(EventPhase::Completed(kind)));
+        let is_response = |value: &&str| {
+            let kind = serde_json::from_str::<serde_json::Value>(value).unwrap_or_default();
+            let text = kind["kind"].as_str().map_or_else(|| unquote(value), str::to_owned);
+            FieldMeaning::from_response_text(&text).is_some()
+        };
+        let is_definite = has(EventType::Fail) || values.iter().any(is_response);
+        let effect = if is_definite { Either } else { Excuses };
+        let is_text = values.iter().all(|value| value.starts_with('"'));
+        let is_boolean = values.iter().all(|value| matches!(*value, "true" | "false"));
+        let n_truthy = self.present().filter(|it| !matches!(it.1, "false" | "\"\"")).count();
+        let is_sometimes_set = (1..self.values.len()).contains(&n_truthy);
+        let is_hint = file.has_implicit_outcomes && is_sometimes_set && !self.is_metadata();
+        let lacks_errors = self.history.error_kinds.iter().all(|kind| kind == UNSPECIFIED_ERROR);
+        let is_error = is_hint && (is_text || is_boolean)
+            || lacks_errors && is_sometimes_set && values.iter().any(is_response);
+        let is_status = file.has_implicit_outcomes
+            && values.iter().all(|value| phase(value).is_some())
+            && has(EventType::Ok)
+            && values.len() > 1
+            && (is_hint || !is_boolean);
+        let roles = [(FieldRole::Error, is_error), (FieldRole::Outcome, is_status)].into_iter();
+        roles.filter(|it| it.1).map(|(role, _)| candidate(&[(role, self.name)], effect)).collect()
+    }
+
+    /// Considers the field as the result of reads, if they all returned null.
+    fn as_result(&self) -> Option<RoleCandidate> {
+        let history = self.history;
+        let is_read = |operation: &Operation| is_completed_read(history, operation);
+        let is_null = |it: &Operation| it.observed().is_none_or(|seen| seen == ValueId::NULL);
+        history.operations.iter().filter(|it| is_read(it)).all(is_null).then_some(())?;
+        let (read, other): (Vec<_>, Vec<_>) = self.present().partition(|(it, _)| is_read(it));
+        let written = history.operations.iter().filter_map(|it| written_value(history, it));
+        let written: FxHashSet<_> = written.map(|value| history.value(value)).collect();
+        let is_result = |(_, value): &(&Operation, &str)| {
+            other.is_empty() || written.contains(*value) && other.iter().all(|it| it.1 != *value)
+        };
+        let is_text = |it: &(&Operation, &str)| !matches!(it.1, "true" | "false");
+        (!self.is_metadata() && read.iter().all(is_text) && read.iter().any(is_result))
+            .then(|| candidate(&[(FieldRole::Result, self.name)], CandidateEffect::Either))
+    }
+
+    /// Considers the field as the condition of writes, if it holds only other writes' values.
+    fn as_expected_value(&self) -> Option<RoleCandidate> {
+        let history = self.history;
+        self.present().next()?;
+        self.present().all(|(it, _)| it.f == OpFunction::Write).then_some(())?;
+        let written = |it: &Operation| Some((it.key, history.value(written_value(history, it)?)));
+        let written: FxHashSet<_> = history.operations.iter().filter_map(written).collect();
+        let is_other_value = |(write, value): (&Operation, &str)| {
+            history.value(write.argument) != value && written.contains(&(write.key, value.into()))
+        };
+        (!self.is_metadata() && self.present().all(is_other_value))
+            .then(|| candidate(&[(FieldRole::Expected, self.name)], CandidateEffect::Reveals))
+    }
+}
+
+fn written_value(history: &History, operation: &Operation) -> Option<ValueId> {
+    match history.function(operation) {
+        "write" | "put" | "add" | "enqueue" => Some(operation.argument),
+        "cas" => history.values.pair(operation.argument).map(|(_, new)| new),
+        _ => None,
+    }
+}
+
+fn is_completed_read(history: &History, operation: &Operation) -> bool {
+    operation.outcome == Outcome::Ok && RESULT_FUNCTIONS.contains(&history.function(operation))
+}
+
+/// Counts the reads that returned a value that some operation wrote.
+pub(in crate::formats) fn count_reads_of_written_values(history: &History) -> usize {
+    let written = history.operations.iter().filter_map(|it| written_value(history, it));
+    let written: FxHashSet<ValueId> = written.filter(|value| *value != ValueId::NULL).collect();
+    let reads = history.operations.iter().filter(|it| is_completed_read(history, it));
+    reads.filter(|read| read.observed().is_some_and(|seen| written.contains(&seen))).count()
+}
