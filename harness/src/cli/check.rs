@@ -48,9 +48,9 @@ pub(super) struct CheckArgs {
     #[command(flatten)]
     wishes: CheckOutputArgs,
 
-    /// Verify a proof written by `--proof` instead of running the checker. The exit code is 0 if
+    /// Verify a proof written by `--proof` with code of its own. The exit code is 0 if
     /// the proof shows that every key is valid, 1 if it shows that a key is invalid, and 2 if it
-    /// leaves keys undecided
+    /// leaves keys undecided or the history has another verdict for other reasons
     #[
         arg(
             long, value_name = "PROOF",
@@ -124,7 +124,7 @@ pub(super) fn run_check(args: &CheckArgs) -> Result<u8> {
             proof,
             &input.history_path(),
             &args.history,
-            args.judging.level,
+            args.judging.level(),
         );
     }
     let outputs = [&args.wishes.picture, &args.wishes.report, &args.wishes.proof];
@@ -168,7 +168,7 @@ pub(super) fn check_and_print_verdict(
         is_over_budget: &|| deadline.has_passed(),
     };
     let mut program = command.map(|command| ModelProgram::start(command, limits)).transpose()?;
-    let level = check_args.level;
+    let level = check_args.level();
     let check_args = check_args.to_check_options(&stop);
     let is_stored = input.run_dir().is_some();
     let extent = ReportSections {
@@ -250,7 +250,7 @@ fn read_input(
         &HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
     let contents =
         history_file::read_history_or_transactions(&input.history_path(), history_args, |file| {
-            is_outlined && uses_isolation_checker(file, check_args.model)
+            is_outlined && uses_isolation_checker(file, check_args.checked_model())
         })?;
     if let (HistoryFileContents::History(read), Some(_)) = (&contents, &outputs.proof) {
         history_file::ensure_history_is_exportable(&read.main.history, "a proof")?;

@@ -112,9 +112,10 @@ pub(super) struct CompareArgs {
     ]
     concurrency: Vec<u32>,
 
-    /// Guarantee that a configuration must provide to be recommended: `linearizable`, or
-    /// `fresh-reads` (no read misses an acknowledged write). For `[settings]`, also any value of
-    /// `promises`, such as `durable` or `si` [default: `linearizable`; for `[settings]`, the
+    /// Guarantee that a configuration must provide to be recommended: `linearizable`,
+    /// `fresh-reads` (no read misses an acknowledged write), or any of `regular`, `durable`,
+    /// `read-your-writes` and `monotonic-reads`, separated by commas. For `[settings]`, also any
+    /// other value of `promises`, such as `si` [default: `linearizable`; for `[settings]`, the
     /// strongest guarantee that a combination declares]
     #[arg(long, value_name = "GUARANTEE")]
     guarantee: Option<String>,
@@ -325,15 +326,18 @@ fn choose_goal(
     guarantee: Option<&str>,
 ) -> Result<ComparisonGoal> {
     if options.compares_settings {
-        // No weaker value of `promises` rules out stale reads.
+        // Registers have a word for it, but for sets no weaker guarantee rules out stale reads.
         let word = guarantee.map(|word| if word == "fresh-reads" { "linearizable" } else { word });
         let wanted = WantedGuarantees::new(&empty.cells, word).map_err(|why| usage(why, ""))?;
         return Ok(ComparisonGoal::Declared(wanted));
     }
     let parse = |word| {
-        RequiredGuarantee::from_str(word, false).map_err(|_| {
+        RequiredGuarantee::from_name(word).ok_or_else(|| {
             usage(
-                format!("--guarantee {word}: choose `linearizable` or `fresh-reads`"),
+                format!(
+                    "--guarantee {word}: choose `linearizable` or `fresh-reads`, or any of \
+                     `regular`, `durable`, `read-your-writes` and `monotonic-reads`"
+                ),
                 "other guarantees need a cluster file with `[settings]`",
             )
         })

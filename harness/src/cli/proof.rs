@@ -24,7 +24,7 @@ use squall_checker::transactions::{IsolationLevel, IsolationReport, extract_tran
 use squall_checker::verdict::Verdict;
 
 use self::levels::{verify_isolation_proofs, verify_sql_proofs};
-use super::proof_gaps::{coverage_gaps, describe_cas_not_covered};
+use super::proof_gaps::{coverage_gaps, describe_cas_not_covered, describe_other_verdict};
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
@@ -280,12 +280,14 @@ pub(super) fn verify_proof(
         let model_names = (header.model.as_str(), header.named.as_deref());
         verify_workload_proofs(path, (history, begins_empty), model_names, level, &lines)?
     };
-    if verdict != Verdict::Invalid {
+    let mut gaps = if verdict == Verdict::Invalid { Vec::new() } else { coverage_gaps(history) };
+    if gaps.is_empty() && verdict != Verdict::Unknown {
         let model = ModelChoice::from_name(header.named.as_ref().unwrap_or(&header.model));
-        for gap in coverage_gaps(&interpretations, model, level) {
-            verdict = Verdict::Unknown;
-            what.push_str(&format!("\n  not covered by the proof: {gap}"));
-        }
+        gaps.extend(describe_other_verdict(&interpretations, model, level, verdict));
+    }
+    for gap in gaps {
+        verdict = Verdict::Unknown;
+        what.push_str(&format!("\n  not covered by the proof: {gap}"));
     }
     let (label, code) = match verdict {
         Verdict::Valid => ("PROVED VALID", exit::VALID),

@@ -1,6 +1,10 @@
 //! Finds the parts of a history that no proof covers, for which `--verify` must report `unknown`.
 
-use squall_checker::check::{CheckOptions, NodeTraceAvailability, check_interpretations_at_level};
+use std::time::{Duration, Instant};
+
+use squall_checker::check::{
+    CheckOptions, NodeTraceAvailability, RuleFinding, check_interpretations_at_level,
+};
 use squall_checker::formats::HistoryInterpretations;
 use squall_checker::history::History;
 use squall_checker::history::operation::OpFunction;
@@ -9,23 +13,18 @@ use squall_checker::model::ModelChoice;
 use squall_checker::transactions::{IsolationLevel, convert_operations};
 use squall_checker::verdict::Verdict;
 
+use crate::options::checking::CheckerArgs;
 use crate::report::formatting::{escape_text, plural};
+
+/// How long the checker may search while it looks for what a proof does not cover.
+const SEARCH_TIME: Duration = Duration::from_secs(10);
 
 /// Returns a description of each part of the history that the proof does not cover, such as change
 /// feeds. These parts stay unverified even if the proof is valid.
-pub(super) fn coverage_gaps(
-    interpretations: &HistoryInterpretations,
-    model: Option<ModelChoice>,
-    level: Option<IsolationLevel>,
-) -> Vec<String> {
-    let history = &interpretations.main.history;
+pub(super) fn coverage_gaps(history: &History) -> Vec<String> {
     let doubt = history.doubts.first().map(|doubt| escape_text(&doubt.reason).to_string());
-    let gaps = [
-        describe_change_feeds_not_covered(history),
-        describe_unmatched_completion(history),
-        doubt,
-        describe_verdict_ambiguity(interpretations, model, level),
-    ];
+    let gaps =
+        [describe_change_feeds_not_covered(history), describe_unmatched_completion(history), doubt];
     gaps.into_iter().flatten().chain(describe_workloads_not_covered(history)).collect()
 }
 
@@ -68,21 +67,30 @@ fn describe_workloads_not_covered(history: &History) -> impl Iterator<Item = Str
     })
 }
 
-/// Returns a message if the history file can be read in several ways and that makes the verdict
-/// unknown. A proof covers only the most likely reading, so this function checks the others.
-fn describe_verdict_ambiguity(
+/// Returns why `squall check` does not give the verdict `proved`, if it does not. A proof covers
+/// only the order of the operations, and only in the most likely reading of the file.
+pub(super) fn describe_other_verdict(
     interpretations: &HistoryInterpretations,
     model: Option<ModelChoice>,
     level: Option<IsolationLevel>,
+    proved: Verdict,
 ) -> Option<String> {
-    interpretations.others.first()?;
-    let check_options = CheckOptions { model, ..CheckOptions::default() };
-    let result = check_interpretations_at_level(
-        interpretations,
-        NodeTraceAvailability::Missing,
-        &check_options,
-        level,
-    );
-    let finding = result.most_severe_finding().filter(|it| it.verdict == Verdict::Unknown)?;
-    Some(escape_text(&finding.message).to_string())
+    let deadline = Instant::now() + SEARCH_TIME;
+    let stop = || Instant::now() >= deadline;
+    let options = CheckOptions { model, ..CheckerArgs::default().to_check_options(&stop) };
+    let traces = NodeTraceAvailability::Missing;
+    let result = check_interpretations_at_level(interpretations, traces, &options, level);
+    // The proof replaces a search that gave up.
+    let gave_up = |finding: &&RuleFinding| {
+        finding.verdict == Verdict::Unknown
+            && (finding.rule == "linearizability" || finding.rule == "isolation" && stop())
+    };
+    let finding = result.findings.iter().find(|it| !gave_up(it))?;
+    let is_open = result.verdict == Verdict::Unknown
+        && result.findings.first().is_some_and(|it| gave_up(&it));
+    let agrees = finding.verdict == proved
+        || is_open && (finding.verdict == Verdict::Valid || proved == Verdict::Invalid);
+    (!agrees).then(|| {
+        format!("`squall check` says {}: {}", finding.verdict, escape_text(&finding.message))
+    })
 }

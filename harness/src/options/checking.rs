@@ -14,7 +14,7 @@ use clap::builder::{
 };
 use squall_checker::check::CheckOptions;
 use squall_checker::linearizability::{Budget, Options};
-use squall_checker::model::ModelChoice;
+use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_checker::transactions::IsolationLevel;
 
 use crate::exit::usage;
@@ -47,9 +47,11 @@ pub(crate) struct CheckerArgs {
     /// (read-atomic), rc (monotonic-read-committed), pl-2 (read-committed), pl-1
     /// (read-uncommitted) or, for SQL histories, statement (statement-level snapshots).
     /// Prefix a level with `session-` to also require each client's order, or
-    /// with `strong-` to require real-time order [default: the level in the history's header]
-    #[arg(long, visible_alias = "promises", value_name = "LEVEL")]
-    pub(crate) level: Option<IsolationLevel>,
+    /// with `strong-` to require real-time order. Registers may instead have one or more of
+    /// regular, durable, read-your-writes and monotonic-reads, separated by commas [default: the
+    /// guarantee in the history's header]
+    #[arg(long, visible_alias = "promises", value_name = "LEVEL", value_parser = parse_guarantee)]
+    level: Option<CheckedGuarantee>,
 
     /// Time limit, memory limit, or both, for the checker. Keys that are undecided when a limit is
     /// reached get the verdict unknown
@@ -60,6 +62,24 @@ pub(crate) struct CheckerArgs {
         )
     ]
     budget: BudgetArg,
+}
+
+/// The value of `--level`.
+#[derive(Debug, Clone, Copy)]
+enum CheckedGuarantee {
+    Isolation(IsolationLevel),
+    Register(RegisterGuarantees),
+}
+
+fn parse_guarantee(text: &str) -> Result<CheckedGuarantee, String> {
+    if let Some(guarantees) = RegisterGuarantees::from_name(text) {
+        return Ok(CheckedGuarantee::Register(guarantees));
+    }
+    text.parse().map(CheckedGuarantee::Isolation).map_err(|why| {
+        let words: Vec<&str> =
+            RegisterGuarantees::singles().map(RegisterGuarantees::name).collect();
+        format!("{why}; registers may also have {}", words.join(", "))
+    })
 }
 
 /// Parses the model name given to `--model`, and lists the names in the help. The 300 aliases are
@@ -93,6 +113,22 @@ impl TypedValueParser for ModelNameParser {
 }
 
 impl CheckerArgs {
+    /// Returns the isolation level that `--level` names.
+    pub(crate) fn level(&self) -> Option<IsolationLevel> {
+        match self.level? {
+            CheckedGuarantee::Isolation(level) => Some(level),
+            CheckedGuarantee::Register(_) => None,
+        }
+    }
+
+    /// Returns the model that `--model` or `--level` selects.
+    pub(crate) fn checked_model(&self) -> Option<ModelChoice> {
+        match self.level {
+            Some(CheckedGuarantee::Register(it)) => Some(ModelChoice::WeakRegister(it)),
+            _ => self.model,
+        }
+    }
+
     /// Starts the time budget of a check and returns its deadline.
     pub(crate) fn start_timer(&self) -> CheckDeadline {
         CheckDeadline {
@@ -115,7 +151,10 @@ impl CheckerArgs {
     /// guarantee.
     pub(crate) fn reject_conflicting_level(&self) -> Result<()> {
         match self.model {
-            Some(ModelChoice::Counter | ModelChoice::PlainCounter) | None => Ok(()),
+            None => Ok(()),
+            Some(ModelChoice::Counter | ModelChoice::PlainCounter) if self.level().is_some() => {
+                Ok(())
+            }
             Some(model)
                 if self.level.is_none() || model.is_register() || model == ModelChoice::Kv =>
             {
@@ -134,7 +173,7 @@ impl CheckerArgs {
         should_stop: &'a (dyn Fn() -> bool + Sync),
     ) -> CheckOptions<'a> {
         CheckOptions {
-            model: self.model,
+            model: self.checked_model(),
             options: Options {
                 budget: Budget { bytes: self.budget.bytes, ..Budget::default() },
                 threads: thread_count(),

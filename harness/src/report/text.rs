@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use anstyle::{AnsiColor, Style};
-use squall_checker::check::{RuleFinding, ViolationClass};
+use squall_checker::check::{NO_REAL_TIME_NOTE, RuleFinding, ViolationClass};
 use squall_checker::escape::printable;
 use squall_checker::history::mark::HistoryHeader;
 use squall_checker::linearizability::LinearizabilityWitness;
@@ -289,6 +289,7 @@ fn linearizability_explanation(report: &Report) -> Option<&'static str> {
     let result = &report.judgement;
     let is_linearizable = result.verdict == Verdict::Valid
         && !result.interrupted
+        && !result.notes.iter().any(|note| note == NO_REAL_TIME_NOTE)
         && result.most_severe_finding().is_some_and(|finding| finding.rule == "linearizability");
     (is_linearizable && result.examination.model.is_register())
         .then_some("  every operation appears to take effect atomically, in real-time order")

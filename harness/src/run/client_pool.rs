@@ -9,6 +9,7 @@ use anyhow::Context;
 use squall_checker::history::mark::HarnessObservation;
 use squall_checker::history::parts::{LEFT_OUT_WORKLOAD, SkippedWorkload};
 use squall_nemeses::Capability;
+use squall_workloads::StoreRequest;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -26,11 +27,10 @@ use super::min_evidence::wait_for_warm_up;
 use super::serving::ServiceWatch;
 use super::stall::StallMeter;
 use crate::client::NodeSelector;
+use crate::client::final_reads::NodeFinalReads;
 use crate::codec;
 use crate::plan::listings::ListingGenerator;
-use crate::plan::{
-    FINAL_PHASE, FinalReadGenerator, QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance,
-};
+use crate::plan::{FINAL_PHASE, QuietPeriodWriteFilter, RunPlan, RunWorkload, WorkloadInstance};
 use crate::report::progress::{ProgressTick, RunProgress};
 use crate::report::stdout;
 use crate::results::RunDirectory;
@@ -309,36 +309,35 @@ impl ClientPool {
             // The workloads share the timeout, so that an unresponsive cluster is not waited for
             // repeatedly.
             let remaining = timeout.saturating_sub(began.elapsed()).max(timeout / 10);
-            self.run_final_reads_of_workload(&part, (system, live_nodes.clone()), remaining)
-                .await?;
+            // A drain needs more time: it dequeues everything, and cutting it short would hide lost
+            // elements.
+            let limit = if part.drains_queues() { remaining / 2 } else { self.operation_timeout() };
+            let reads = (|live: &[String]| part.final_reads(live), part.probe_requests());
+            let nodes = (system, live_nodes.clone());
+            self.send_final_reads(part.index, nodes, reads, (limit, remaining)).await?;
         }
         Ok(())
     }
 
-    /// Performs the final reads of one workload.
-    async fn run_final_reads_of_workload(
+    /// Performs final reads for the workload with this index. `probes` find the nodes that refuse
+    /// reads, if the store allows that.
+    pub(super) async fn send_final_reads(
         &self,
-        workload_reads: &FinalReadGenerator<'_>,
+        workload_index: u32,
         system_and_nodes: (&Arc<dyn System>, Vec<Member>),
-        timeout: Duration,
+        (assign_reads, probes): (impl FnOnce(&[String]) -> Vec<NodeFinalReads>, Vec<StoreRequest>),
+        (operation_timeout, timeout): (Duration, Duration),
     ) -> Result<(), RunStopReason> {
         let readers = final_readers_per_node(&self.plan);
-        let before = workload_reads.index * readers * self.plan.system.nodes();
+        let before = workload_index * readers * self.plan.system.nodes();
         let settings = final_reads::FinalReadSettings {
             first_client: self.index_among_all_clients(self.plan.workload.clients() + before),
             max_readers_per_node: readers,
-            // A drain needs more time: it dequeues everything, and cutting it short would hide lost
-            // elements.
-            operation_timeout: if workload_reads.drains_queues() {
-                timeout / 2
-            } else {
-                self.operation_timeout()
-            },
+            operation_timeout,
             timeout,
         };
         let may_refuse = self.plan.system.settings().followers_may_refuse_requests();
-        let probes = if may_refuse { workload_reads.probe_requests() } else { Vec::new() };
-        let reads = (|live: &[String]| workload_reads.final_reads(live), probes);
+        let reads = (assign_reads, if may_refuse { probes } else { Vec::new() });
         let (history, count) = (&self.history, &self.final_read_progress);
         let reads = final_reads::run_final_reads(system_and_nodes, history, reads, settings, count);
         self.await_unless_run_stops(reads).await
@@ -377,7 +376,7 @@ impl ClientPool {
         ClientIndex { number: client_number, of: total_client_count(&self.plan) }
     }
 
-    fn operation_timeout(&self) -> Duration {
+    pub(super) fn operation_timeout(&self) -> Duration {
         Duration::from_millis(self.plan.timing.operation_timeout_ms)
     }
 }

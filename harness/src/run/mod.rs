@@ -29,6 +29,7 @@ mod online;
 mod phases;
 pub mod record;
 mod serving;
+mod settling;
 pub mod stall;
 mod stray_writes;
 mod trace_watch;

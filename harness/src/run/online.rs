@@ -46,6 +46,7 @@ impl CheckedWorkloads {
     ///
     /// In a mix, workloads that the online checker does not support are left to the check after the
     /// run. A plan's only workload is selected even if it is unsupported, so that the user is told.
+    /// Registers are selected only if they must be linearizable.
     pub(super) fn from_plan(plan: &RunPlan, n_clients: u32) -> CheckedWorkloads {
         let settings = plan.system.settings();
         let all = plan.client_ranges_by_workload(n_clients);
@@ -69,8 +70,12 @@ impl CheckedWorkloads {
                 settings.isolation_level_for(workload.name()).and_then(|it| it.parse().ok());
             let transactions =
                 OnlineTxnChecker::new(level.unwrap_or(IsolationLevel::READ_COMMITTED));
-            ((is_supported || is_alone) && settings.claims_guarantee_for_workload(workload.name()))
-                .then_some(CheckedWorkload { client_ranges, transactions })
+            let is_weak = matches!(workload, RunWorkload::Register(_))
+                && settings.register_guarantees().is_some();
+            ((is_supported || is_alone)
+                && !is_weak
+                && settings.claims_guarantee_for_workload(workload.name()))
+            .then_some(CheckedWorkload { client_ranges, transactions })
         });
         CheckedWorkloads { n_clients: n_clients.into(), workloads: workloads.collect() }
     }

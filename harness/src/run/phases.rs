@@ -436,6 +436,8 @@ impl SandboxedRun {
             self.pool.history.record_info(WITHOUT_CLIENTS.into(), without_clients.into());
         }
         live.retain(|member| self.cluster.is_running(&member.id));
-        self.pool.run_final_reads((self.cluster.system(), live), keys, timeout).await
+        let system = self.cluster.system();
+        self.pool.run_final_reads((system, live.clone()), keys, timeout).await?;
+        self.pool.settle_registers((system, live), &self.dir.history(), timeout).await
     }
 }

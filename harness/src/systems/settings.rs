@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use squall_checker::history::mark::REPLICAS_REFUSE;
+use squall_checker::model::RegisterGuarantees;
 use squall_checker::siblings::{READS, READS_ARE_SETS, WRITES_REPLACE};
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo, FaultMechanism};
@@ -100,6 +101,11 @@ pub(crate) trait SystemSettings {
     /// Returns whether a compare-and-set can expect that the key has no value.
     fn supports_cas_on_absent_keys(&self) -> bool {
         true
+    }
+
+    /// Returns the guarantees of registers, if the system does not claim that they are linearizable.
+    fn register_guarantees(&self) -> Option<RegisterGuarantees> {
+        None
     }
 
     /// Returns extra history header fields for the workload, such as its model or lock lease.

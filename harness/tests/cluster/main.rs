@@ -58,5 +58,6 @@ mod transactions;
 mod triggers;
 mod tutorial;
 mod upgrades;
+mod weak_registers;
 mod whole_syncs;
 mod your_database;

@@ -318,3 +318,17 @@ fn a_run_is_checked_and_keeps_its_stored_verdict() {
     assert_output(&output, 1, &["the history is not linearizable"]);
     assert!(stored(&squall.latest()) == before);
 }
+
+#[test]
+fn partitions_are_compared_by_value() {
+    let squall = with_history(CREATED_TWICE);
+    // The model accepts two operations only if they are in one partition.
+    let model = r#"key=1; while read -r line; do case $line in
+*'"init"'*) echo '{"state":0}';;
+*'"partition"'*) echo "{\"partition\":$key}"; key=1.0;;
+*'"state":0'*'"value":"b"'*|*'"value":"b"'*'"state":0'*) echo '{"states":[]}';;
+*) echo '{"states":[1]}';;
+esac; done"#;
+    assert_output(&check(&squall, model, &[]), 0, &["VALID"]);
+    assert_output(&check(&squall, &model.replace("1.0", "2"), &[]), 1, &["INVALID"]);
+}

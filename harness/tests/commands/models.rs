@@ -292,7 +292,7 @@ fn a_budget_ends_in_unknown_that_names_key_window_and_what_is_proved() {
         "UNKNOWN  group of keys `x, y` could not be checked",
         "reached its memory limit of 1048576 bytes between",
         "26 operations were concurrent and 0 had an unknown outcome",
-        "are linearizable",
+        "have a valid order",
     ];
     let once = checker.assert_exit(&dir, &["--budget", "1MiB,10m"], 2, &expected);
     let again = checker.assert_exit(&dir, &["--budget", "10m,1MiB"], 2, &expected);
@@ -340,6 +340,16 @@ fn a_proof_verifies_when_the_check_inferred_another_initial_value() {
     let bad = checker.write_file("bad.jsonl", &text.collect::<String>());
     checker.assert_exit(&bad, &["--proof", &proof], 1, &["checked with `--init 7`"]);
     checker.assert_exit(&bad, &["--verify", &proof], 1, &["PROVED INVALID"]);
+}
+
+#[test]
+fn a_proof_proves_no_more_than_the_check_says() {
+    let checker = ModelFixture::new();
+    let write = r#"{"start":1,"end":2,"process":0,"f":"write","value":1}"#;
+    let history = checker.write_file("one.jsonl", write);
+    let proof = checker.squall.dir().join("proof.jsonl").display().to_string();
+    checker.assert_exit(&history, &["--proof", &proof], 3, &["VACUOUS"]);
+    checker.assert_exit(&history, &["--verify", &proof], 2, &["NOT PROVED", "vacuous"]);
 }
 
 #[test]

@@ -44,6 +44,10 @@ fn strengthen_guarantee(workload: &str, fields: &mut Map<String, Value>) {
             fields.insert(MODEL.into(), strong.name().into());
         }
     }
+    let model = fields.get(MODEL).and_then(Value::as_str).and_then(ModelChoice::from_name);
+    if model.is_some_and(|model| model.register_guarantees().is_some()) {
+        fields.insert(MODEL.into(), ModelChoice::Register.name().into());
+    }
     let level = fields.get(GUARANTEED_LEVEL_FIELD).and_then(Value::as_str);
     if TransactionWorkloadKind::from_name(workload).is_some_and(|kind| !kind.is_single_op())
         && !level.is_some_and(|level| guarantee_implies(level, SERIALIZABLE))

@@ -1,21 +1,20 @@
 //! Recommends a setting that meets the guarantee in theory and had no violation. The fastest wins;
 //! if speeds do not differ significantly, the one that tolerates the most failures.
 
+use squall_checker::model::RegisterGuarantees;
 use squall_checker::sorting::LightSort as _;
 
 use super::cell::{ComparisonCell, MetricRange};
 use crate::report::formatting::plural;
 
 /// The guarantee that the store must provide.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum RequiredGuarantee {
-    /// Every operation appears to take effect at one instant between its invocation and its
-    /// response
     #[default]
     Linearizable,
-    /// No read misses an acknowledged write, but reads need not be monotonic while a write is in
-    /// progress
+    /// `regular`, and no write that a read has missed stays unseen.
     FreshReads,
+    Register(RegisterGuarantees),
 }
 
 /// The recommended setting and the reason for it.
@@ -33,10 +32,19 @@ pub(crate) struct Recommendation {
 }
 
 impl RequiredGuarantee {
-    fn label(self) -> &'static str {
+    pub(crate) fn from_name(word: &str) -> Option<RequiredGuarantee> {
+        match word {
+            "linearizable" => Some(RequiredGuarantee::Linearizable),
+            "fresh-reads" => Some(RequiredGuarantee::FreshReads),
+            _ => RegisterGuarantees::from_name(word).map(RequiredGuarantee::Register),
+        }
+    }
+
+    fn label(self) -> String {
         match self {
-            RequiredGuarantee::Linearizable => "linearizable",
-            RequiredGuarantee::FreshReads => "free of stale reads",
+            RequiredGuarantee::Linearizable => "linearizable".to_owned(),
+            RequiredGuarantee::FreshReads => "free of stale reads".to_owned(),
+            RequiredGuarantee::Register(it) => format!("compliant with `{}`", it.name()),
         }
     }
 
@@ -46,6 +54,7 @@ impl RequiredGuarantee {
         match self {
             RequiredGuarantee::Linearizable => cell.theory.linearizable,
             RequiredGuarantee::FreshReads => cell.theory.fresh,
+            RequiredGuarantee::Register(wanted) => cell.theory.gives(wanted),
         }
     }
 
@@ -56,6 +65,16 @@ impl RequiredGuarantee {
         match self {
             RequiredGuarantee::Linearizable => cell.count_violating_and_conclusive_runs().0 > 0,
             RequiredGuarantee::FreshReads => cell.sum_over_runs(missed) > 0,
+            RequiredGuarantee::Register(wanted) => cell.runs.iter().any(|run| {
+                let counts = [
+                    (RegisterGuarantees::REGULAR, run.staleness.stale_reads),
+                    (RegisterGuarantees::DURABLE, run.staleness.lost_writes),
+                    (RegisterGuarantees::READ_YOUR_WRITES, run.staleness.read_your_writes),
+                    (RegisterGuarantees::MONOTONIC_READS, run.staleness.monotonic_reads),
+                    (wanted, run.staleness.impossible_reads),
+                ];
+                counts.into_iter().any(|(it, count)| wanted.implies(it) && count > 0)
+            }),
         }
     }
 }

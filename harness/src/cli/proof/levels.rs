@@ -42,7 +42,7 @@ pub(super) fn verify_sql_proofs(
     for ((number, _), proof) in lines.iter().zip(parse_proofs::<SqlLevelProof>(path, lines)?) {
         match proof.verify(history) {
             Ok(Some(result)) => proved.push(result),
-            Ok(None) => note = "\n  not verified: a counterexample has too many orders to try",
+            Ok(None) => note = "\n  not verified: the proof leaves the order of a group open",
             Err(error) => return Err(invalid_proof_error(path, *number, &error.to_string())),
         }
     }

@@ -63,6 +63,7 @@ pub(super) fn accesses_of_witness<'a>(
     }
     let is_plain = |operation: &Operation| !matches!(operation.f, OpFunction::Other(_));
     let is_register = witness.heart.is_none()
+        || examination.model.register_guarantees().is_some()
         || examination.model == ModelChoice::Kv && history.operations.iter().all(is_plain);
     is_register.then(|| RegisterAccesses::from_register(history, on_key())).into_iter().collect()
 }

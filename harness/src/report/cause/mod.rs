@@ -25,6 +25,7 @@ use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::parts::PARTS;
 use squall_checker::linearizability::{LinearizabilityWitness, ObjectResult};
+use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_checker::verdict::Verdict;
 
 pub(super) use self::damage::HistoryDamage;
@@ -178,10 +179,13 @@ impl ViolationDiagnosis {
     }
 }
 
-/// Returns false for the models under which only the final reads must have every write.
+/// Returns false for the models that allow stale reads.
 fn promises_fresh_reads(result: &CheckResult) -> bool {
-    use squall_checker::model::ModelChoice::{SetFull, TolerantSet};
-    !matches!(result.examination.model, SetFull | TolerantSet)
+    match result.examination.model {
+        ModelChoice::SetFull | ModelChoice::TolerantSet => false,
+        ModelChoice::WeakRegister(it) => it.implies(RegisterGuarantees::REGULAR),
+        _ => true,
+    }
 }
 
 /// Finds the missed writes, unless the history may not show every change of its objects.

@@ -1,6 +1,7 @@
 //! Writes a report's opening sentence in plain language, for database operators who do not know the
 //! names of the rules.
 
+use squall_checker::check::NO_REAL_TIME_NOTE;
 use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
@@ -110,9 +111,10 @@ pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
         0 => "no faults".to_owned(),
         count => plural(count, "fault"),
     };
-    let limit = result.notes.iter().find(|note| *note == CONCURRENCY_ALONE);
+    let is_limit = |note: &&String| *note == CONCURRENCY_ALONE || *note == NO_REAL_TIME_NOTE;
+    let limit = result.notes.iter().find(is_limit);
     let limit = limit.map(|note| format!(" {}", to_sentence(note))).unwrap_or_default();
-    if result.examination.model.is_register() {
+    if result.examination.model.is_register() && message.contains("linearizable") {
         format!(
             "The history is linearizable: every operation appears to take effect at one instant \
              between its invocation and its response. The run had {operations} and \

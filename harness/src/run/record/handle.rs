@@ -12,7 +12,7 @@ use serde_json::Value;
 use squall_checker::history::logged::MatchedLogLine;
 use squall_checker::history::mark::{FaultStageEvent, HarnessObservation};
 use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::RunClock;
 use super::line::split_name_and_value;
@@ -65,6 +65,8 @@ pub(super) enum RecorderEntry {
         process: String,
         body: serde_json::Map<String, serde_json::Value>,
     },
+    /// Asks the writer to confirm that all earlier entries are in the file.
+    Flush(oneshot::Sender<()>),
     /// Tells the writer to stop.
     Close,
 }
@@ -116,6 +118,13 @@ impl RecorderHandle {
         }
         self.capacity.acquire_many(LINES_PER_OPERATION).await.map_err(|_| RecorderGone)?.forget();
         Ok(OperationSlot(QueueReservation { handle: self, lines: LINES_PER_OPERATION }))
+    }
+
+    /// Waits until everything that was recorded is in the file, or the recorder has stopped.
+    pub(crate) async fn flush(&self) {
+        let (confirm, confirmed) = oneshot::channel();
+        self.push(RecorderEntry::Flush(confirm));
+        let _ = confirmed.await;
     }
 
     /// Records a finding and returns its timestamp. Never blocks: findings are rare and do not

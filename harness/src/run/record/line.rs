@@ -14,7 +14,7 @@ use super::handle::RecorderEntry;
 use super::transaction;
 use crate::codec;
 
-/// Appends the history line of `entry` to `out`. Writes nothing for [`RecorderEntry::Close`].
+/// Appends the history line of `entry` to `out`. Writes nothing for a request to the writer.
 pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry) {
     match entry {
         RecorderEntry::Invoke { time_ns, process, request, node } => match request {
@@ -70,7 +70,7 @@ pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry)
         RecorderEntry::Feed { time_ns, process, body } => {
             write_feed(out, (index, *time_ns), process, body);
         }
-        RecorderEntry::Close => {}
+        RecorderEntry::Flush(_) | RecorderEntry::Close => {}
     }
 }
 

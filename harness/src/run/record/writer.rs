@@ -113,6 +113,10 @@ impl RecorderThread {
                     break DrainResult::Closed;
                 }
                 Err(TryRecvError::Empty) => break DrainResult::Empty,
+                Ok(RecorderEntry::Flush(confirm)) => {
+                    self.flush_buffer()?;
+                    let _ = confirm.send(());
+                }
                 Ok(entry) => {
                     let begin = self.buffer.len();
                     line::append_entry(&mut self.buffer, self.stats.events, &entry);

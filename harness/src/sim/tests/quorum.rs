@@ -1,5 +1,7 @@
 //! Simulated runs of the quorum store with sound and unsound settings.
 
+use squall_checker::invariants;
+use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_checker::trace::NodeTraces;
 use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
 use squall_nemeses::fault::process::{KillFault, PauseFault};
@@ -401,4 +403,49 @@ fn in_memory_and_serialised_traces_give_the_same_checker_state() {
         assert!(by_lines.matches("Put {").count() > 1_000, "seed {seed}: hardly anything was told");
         assert!(by_values == by_lines, "seed {seed}: the states differ");
     }
+}
+
+/// Every guarantee that the theory predicts holds, and every other is violated in some run.
+#[test]
+#[ignore = "simulates several hundred runs"]
+fn each_setting_gives_exactly_the_predicted_register_guarantees() {
+    let sizes = [1, 2, 3].into_iter().flat_map(|r| [1, 2, 3].map(|w| (r, w)));
+    let quorums = sizes.flat_map(|(r, w)| {
+        [true, false].map(|write_back| QuorumSettings { r, w, write_back, ..SOUND })
+    });
+    let local = QuorumSettings { versions: VersionSchemeOption::CoordinatorLocal, ..SOUND };
+    let mut mismatches = Vec::new();
+    for settings in quorums.chain([local]) {
+        let theory = crate::campaign::compare::predict(&SystemPlan::Quorum(settings.clone()));
+        // This violation needs two whole writes while one message of a read is on its way.
+        let is_too_rare = |it: RegisterGuarantees| {
+            (settings.r, settings.w, settings.write_back, it.name())
+                == (3, 1, false, "monotonic-reads")
+        };
+        let all: Vec<_> = RegisterGuarantees::singles().filter(|it| !is_too_rare(*it)).collect();
+        let expected: Vec<_> = all.iter().filter(|it| theory.gives(**it) == Some(true)).collect();
+        let mut unrefuted: Vec<&RegisterGuarantees> = all.iter().collect();
+        for seed in 0..100 {
+            if seed >= 10 && unrefuted.len() <= expected.len() {
+                break;
+            }
+            // With five nodes, a coordinator often has no replica of its own to answer first.
+            let nodes = [3, 5][seed as usize % 2];
+            let plan =
+                quorum_plan(&QuorumSettings { nodes, ..settings.clone() }, &FAULT_KINDS, seed);
+            let options = Options { world: slow_network(), judging: SimCheckMode::Nothing };
+            let history = simulate_plan(&plan, &options).unwrap().history;
+            unrefuted.retain(|it| {
+                let model = ModelChoice::WeakRegister(**it);
+                let results = invariants::check(&history, model, &Default::default());
+                results.iter().all(|result| result.answer.verdict() != Verdict::Invalid)
+            });
+        }
+        if unrefuted != expected {
+            let QuorumSettings { r, w, write_back, versions, .. } = settings;
+            let names: Vec<&str> = unrefuted.iter().map(|it| it.name()).collect();
+            mismatches.push(format!("R={r} W={w} {write_back} {versions:?} gave {names:?}"));
+        }
+    }
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use squall_checker::model::ModelChoice;
+use squall_checker::model::{ModelChoice, RegisterGuarantees};
 use squall_workloads::{TRANSACTION_WORKLOADS, TransactionWorkloadKind, WORKLOADS};
 
 use crate::parse::duration::parse_time_ms;
@@ -17,6 +17,9 @@ use crate::spelling::{did_you_mean, near_miss, suggest_or_list};
 /// Isolation levels, under the names that the transaction checker uses.
 const ISOLATION_LEVELS: [&str; 10] =
     ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", "ra", "pl-1", "statement"];
+
+/// The workload that can have [`RegisterGuarantees`].
+pub(crate) const REGISTER: &str = "register";
 
 /// The workload with predicates.
 pub(super) const SQL: &str = "sql";
@@ -55,8 +58,8 @@ pub enum StoreGuarantee {
     /// The isolation level that the store claims for transactions. Operations on single objects are
     /// claimed to be linearizable.
     Isolated(String),
-    /// The name of a guarantee for queues, change feeds or sets, such as `at-least-once`. For
-    /// queues and feeds it concerns delivery, and for sets durability.
+    /// The name of a guarantee for queues, change feeds, sets or registers, such as
+    /// `at-least-once` or `regular`.
     Objects(String),
     /// A separate guarantee for each workload, keyed by workload name.
     Each(BTreeMap<String, String>),
@@ -142,7 +145,12 @@ fn valid_guarantees(workload: &str) -> Option<Vec<&'static str>> {
     let default = if has_levels { &ISOLATION_LEVELS[..] } else { &[LINEARIZABLE][..] };
     // Queues accept only their own delivery guarantees.
     let default = default.iter().copied().filter(|_| workload != "queue");
-    Some(default.chain(of_objects).chain([NO_GUARANTEE]).collect())
+    let of_registers = register_guarantee_names().filter(|_| workload == REGISTER);
+    Some(default.chain(of_objects).chain(of_registers).chain([NO_GUARANTEE]).collect())
+}
+
+fn register_guarantee_names() -> impl Iterator<Item = &'static str> {
+    RegisterGuarantees::singles().map(RegisterGuarantees::name)
 }
 
 /// Returns whether `word` is a guarantee that a store can give for `workload`.
@@ -153,6 +161,7 @@ pub(crate) fn is_valid_guarantee(workload: &str, word: &str) -> bool {
     let words = valid_guarantees(workload).unwrap_or_default();
     let is_level = matches!(word.to_owned().try_into(), Ok(StoreGuarantee::Isolated(_)));
     words.contains(if is_level { &ISOLATION_LEVELS[0] } else { &word })
+        || workload == REGISTER && RegisterGuarantees::from_name(word).is_some()
 }
 
 impl StoreGuarantee {
@@ -197,7 +206,7 @@ impl StoreGuarantee {
         }
     }
 
-    /// Returns the model that the claimed guarantee selects for a queue or set workload, or `None`
+    /// Returns the model that the claimed guarantee selects for a workload, or `None`
     /// if the workload's default model applies. Queues default to exactly-once delivery in any
     /// order.
     pub(super) fn model_of(&self, workload: &str) -> Option<ModelChoice> {
@@ -206,7 +215,8 @@ impl StoreGuarantee {
             .iter()
             .find(|(word, of, _)| Some(*word) == claimed && *of == workload);
         let default = (workload == "queue").then_some(ModelChoice::UnorderedQueue);
-        named.map(|(.., model)| *model).or(default)
+        let weak = claimed.filter(|_| workload == REGISTER).and_then(RegisterGuarantees::from_name);
+        named.map(|(.., model)| *model).or(weak.map(ModelChoice::WeakRegister)).or(default)
     }
 
     /// Returns the ways in which feeds may deviate from exactly-once delivery, if any.
@@ -257,6 +267,7 @@ impl TryFrom<String> for StoreGuarantee {
         }
         if OBJECT_GUARANTEES.iter().any(|(name, ..)| *name == word)
             || FEED_RELAXATIONS.contains(&word.as_str())
+            || RegisterGuarantees::from_name(&word).is_some()
         {
             return Ok(StoreGuarantee::Objects(word));
         }
@@ -266,7 +277,9 @@ impl TryFrom<String> for StoreGuarantee {
             return Ok(StoreGuarantee::Isolated(word));
         }
         let names = OBJECT_GUARANTEES.iter().map(|(name, ..)| *name).chain([LINEARIZABLE]);
-        if let Some(meant) = near_miss(&word, names.chain(ISOLATION_LEVELS)) {
+        if let Some(meant) =
+            near_miss(&word, names.chain(ISOLATION_LEVELS).chain(register_guarantee_names()))
+        {
             return Err(format!(
                 "`promises` has the invalid value `{word}`{}",
                 did_you_mean(meant)
@@ -275,8 +288,10 @@ impl TryFrom<String> for StoreGuarantee {
         Err(format!(
             "`promises` is `{word}`, which is not a known consistency model; choose one of \
              {LINEARIZABLE}, {}; an isolation level may have the prefix `session-` or `strong-`; \
-             for queues and sets, choose one of {}; for feeds, use {}",
+             for registers, choose any of {}; for queues and sets, choose one of {}; for feeds, \
+             use {}",
             ISOLATION_LEVELS.join(", "),
+            Vec::from_iter(register_guarantee_names()).join(", "),
             OBJECT_GUARANTEES.map(|(word, ..)| word).join(", "),
             FEED_RELAXATIONS.join(", ")
         ))
@@ -304,8 +319,10 @@ impl JsonSchema for StoreGuarantee {
             .chain([FEED])
             .map(|name| (name.to_owned(), serde_json::json!({ "type": "string" })))
             .collect();
+        let of_registers = Vec::from_iter(register_guarantee_names()).join("|");
         json_schema!({ "anyOf": [
             { "type": "string", "enum": names },
+            { "type": "string", "pattern": format!("^(({of_registers})[ ,]*)+$") },
             {
                 "type": "object", "properties": each, "additionalProperties": false,
                 "minProperties": 1
@@ -371,7 +388,8 @@ mod tests {
         assert_eq!(model("in-order", "queue"), Some(ModelChoice::OrderedQueue));
         assert_eq!(model("linearizable", "queue"), Some(ModelChoice::UnorderedQueue));
         assert_eq!(model("durable", "set"), Some(ModelChoice::TolerantSet));
-        assert_eq!((model("durable", "register"), model("si", "set")), (None, None));
+        assert_eq!(model("regular", "register"), ModelChoice::from_name("regular"));
+        assert_eq!((model("regular", "set"), model("si", "set")), (None, None));
         for word in ["magic", "strong-transitive", "strong-strong-ser", "", "strong-"] {
             let refused =
                 StoreGuarantee::try_from(word.to_owned()).expect_err("nobody knows this level");

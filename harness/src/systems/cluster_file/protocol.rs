@@ -144,7 +144,10 @@ impl ClusterFile {
             StoreGuarantee::Isolated(level) => {
                 level.starts_with("strong-") || is_transactional(workload)
             }
-            StoreGuarantee::Objects(word) => is_valid_guarantee(workload, word),
+            StoreGuarantee::Objects(word) => {
+                is_valid_guarantee(workload, word)
+                    && !self.is_meant_for_sets(&self.promises, workload)
+            }
         };
         let supported = workload_names().filter(|name| self.check_protocol_has(name).is_ok());
         supported.filter(is_covered).collect()

@@ -2,18 +2,18 @@
 //! weakest of them, separately for each workload.
 
 use serde_json::Value;
+use squall_checker::model::RegisterGuarantees;
 use squall_checker::transactions::{Isolation, IsolationLevel};
 
 use super::ClusterFile;
 use super::guarantee::{
-    EXACTLY_ONCE, FEED, FEED_RELAXATIONS, LINEARIZABLE, NO_GUARANTEE, SQL, StoreGuarantee,
-    is_valid_guarantee, workload_names,
+    EXACTLY_ONCE, FEED, FEED_RELAXATIONS, LINEARIZABLE, NO_GUARANTEE, REGISTER, SQL,
+    StoreGuarantee, is_valid_guarantee, workload_names,
 };
 use crate::codec;
 
-/// The guarantees for queues and for other single objects, each from weakest to strongest.
-const STRENGTH_ORDERS: [&[&str]; 2] =
-    [&["at-least-once", EXACTLY_ONCE, "in-order"], &["durable", LINEARIZABLE]];
+/// The guarantees for queues, from weakest to strongest.
+const QUEUE_GUARANTEES: [&str; 3] = ["at-least-once", EXACTLY_ONCE, "in-order"];
 
 pub(super) const STRICT_SERIALIZABLE: &str = "strong-ser";
 
@@ -64,13 +64,19 @@ pub(crate) fn guarantee_implies(given: &str, wanted: &str) -> bool {
     if let (Ok(given), Ok(wanted)) = (given.parse::<IsolationLevel>(), wanted.parse()) {
         return given.implies(wanted);
     }
-    let is_in_order =
-        |order: &&[&str]| order.iter().skip_while(|it| **it != wanted).any(|it| *it == given);
-    wanted == NO_GUARANTEE || STRENGTH_ORDERS.iter().any(is_in_order)
+    if let Some(wanted) = RegisterGuarantees::from_name(wanted) {
+        return given == LINEARIZABLE
+            || RegisterGuarantees::from_name(given).is_some_and(|given| given.implies(wanted));
+    }
+    wanted == NO_GUARANTEE
+        || QUEUE_GUARANTEES.iter().skip_while(|it| **it != wanted).any(|it| *it == given)
 }
 
 /// Returns the strongest guarantee for `workload` that both `one` and `other` imply.
 fn weakest(workload: &str, one: String, other: String) -> String {
+    if let [Some(one), Some(other)] = [&one, &other].map(|it| RegisterGuarantees::from_name(it)) {
+        return one.common(other).map_or(NO_GUARANTEE, RegisterGuarantees::name).to_owned();
+    }
     let (Ok(first), Ok(second)) = (one.parse::<IsolationLevel>(), other.parse::<IsolationLevel>())
     else {
         return if guarantee_implies(&other, &one) { one } else { other };
@@ -95,9 +101,23 @@ fn level_without_predicates(guarantee: &StoreGuarantee, workload: &str) -> Optio
 }
 
 impl ClusterFile {
+    /// Returns whether `guarantee` is the single word `durable`, and therefore about sets instead
+    /// of `workload`. Only `[http]`, which has no sets, applies that word to registers.
+    pub(super) fn is_meant_for_sets(&self, guarantee: &StoreGuarantee, workload: &str) -> bool {
+        let is_durable = matches!(guarantee, StoreGuarantee::Objects(word)
+            if word == RegisterGuarantees::DURABLE.name());
+        is_durable && workload == REGISTER && self.http.is_none()
+    }
+
     /// Returns the weakest guarantee that the current values declare for `workload`, if any does.
     fn weakest_value_guarantee(&self, workload: &str) -> Option<String> {
-        let words = self.value_guarantees().filter_map(|it| it.for_workload(workload));
+        let applies = |value: &ValueGuarantee| {
+            !value.0.as_ref().is_some_and(|it| self.is_meant_for_sets(it, workload))
+        };
+        let words = self
+            .value_guarantees()
+            .filter(|it| applies(it))
+            .filter_map(|it| it.for_workload(workload));
         if workload != FEED {
             return words.reduce(|one, other| weakest(workload, one, other));
         }
@@ -115,6 +135,9 @@ impl ClusterFile {
         let only = |word: String| StoreGuarantee::Each([(workload.to_owned(), word)].into());
         let guarantee = match self.weakest_value_guarantee(workload) {
             Some(word) => only(word),
+            None if self.is_meant_for_sets(&self.promises, workload) => {
+                StoreGuarantee::Linearizable
+            }
             None => self.inferred_guarantee().unwrap_or_else(|| self.promises.clone()),
         };
         let guarantee = match (level_without_predicates(&guarantee, workload), guarantee) {
@@ -170,7 +193,8 @@ impl ClusterFile {
     pub(super) fn current_guarantee_name(&self) -> String {
         let declared = self.promises.name();
         let of_values = || {
-            let first = workload_names().find(|it| is_valid_guarantee(it, declared));
+            let mut named = workload_names().filter(|it| is_valid_guarantee(it, declared));
+            let first = named.find(|it| !self.is_meant_for_sets(&self.promises, it));
             self.weakest_value_guarantee(self.usual.workload.as_deref().or(first)?)
         };
         self.current_isolation_level().or_else(of_values).unwrap_or_else(|| declared.to_owned())

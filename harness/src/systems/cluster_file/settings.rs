@@ -9,12 +9,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use squall_checker::history::mark::{LEASE_MS, MODEL};
+use squall_checker::model::RegisterGuarantees;
 use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
 use super::claims::OptionalOperation;
 use super::format::{ClusterFile, referenced_files};
+use super::guarantee::REGISTER;
 use super::http_client::HttpProtocol;
 use super::server_setup::NAME_THE_GUARANTEE;
 use super::setting_guarantee::STRICT_SERIALIZABLE;
@@ -209,6 +211,10 @@ impl SystemSettings for ClusterFileSettings {
                 .into()),
             None => self.cluster.check_protocol_has("queue"),
         }
+    }
+
+    fn register_guarantees(&self) -> Option<RegisterGuarantees> {
+        self.cluster.current_guarantee(REGISTER).model_of(REGISTER)?.register_guarantees()
     }
 
     fn workload_header_fields(&self, workload: &str) -> Map<String, Value> {

@@ -10,6 +10,7 @@ mod staleness;
 mod uptime;
 
 use serde::Serialize;
+use squall_checker::model::RegisterGuarantees;
 
 pub(crate) use self::latency::predict_median_latency_ms;
 pub(crate) use self::ring::{KeyMovement, measure_key_movement};
@@ -25,6 +26,10 @@ pub(crate) struct PredictedGuarantees {
     pub(crate) linearizable: Option<bool>,
     /// Whether every read sees the last acknowledged write or a newer one.
     pub(crate) fresh: Option<bool>,
+    /// Whether the replicas converge on a value that is not superseded.
+    pub(crate) durable: Option<bool>,
+    /// Whether no client reads an older value after a newer one.
+    pub(crate) monotonic_reads: Option<bool>,
     /// Number of node failures that reads can tolerate.
     pub(crate) reads_survive: u32,
     /// Number of node failures that writes can tolerate.
@@ -73,6 +78,8 @@ pub(crate) fn predict(system: &SystemPlan) -> PredictedGuarantees {
         SystemPlan::ClusterFile(settings) => PredictedGuarantees {
             linearizable: None,
             fresh: None,
+            durable: None,
+            monotonic_reads: None,
             ..predict_consensus_guarantees(settings.nodes, true)
         },
     }
@@ -86,6 +93,8 @@ fn predict_consensus_guarantees(nodes: u32, reads_use_quorum: bool) -> Predicted
     PredictedGuarantees {
         linearizable: Some(reads_use_quorum),
         fresh: Some(reads_use_quorum),
+        durable: Some(true),
+        monotonic_reads: Some(reads_use_quorum),
         reads_survive: nodes - read,
         writes_survive: minority,
         disks_survive: minority,
@@ -97,22 +106,24 @@ fn predict_consensus_guarantees(nodes: u32, reads_use_quorum: bool) -> Predicted
 
 /// Predicts the guarantees of the quorum store.
 ///
-/// Reads see every acknowledged write if R + W > N. A write first asks a majority V of the replicas
-/// for the newest version, so it supersedes every acknowledged write if V + W > N. Linearizability
-/// also needs monotonic reads. For that, a read must write its value back or wait for all replicas.
+/// A write first asks a majority V of the replicas for the newest version, so it gets a higher
+/// version than every acknowledged write if V + W > N. Every guarantee needs that. Reads see every
+/// acknowledged write if also R + W > N. A value that was read stays visible if the read wrote it
+/// back or asked all replicas; only in the first case do later writes see it too.
 fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> PredictedGuarantees {
     let quorum::QuorumSettings { n, r, w, write_back, versions, .. } = *settings;
     let majority = n / 2 + 1;
-    let intersects = r + w > n && majority + w > n;
-    let is_monotonic = write_back || r.min(majority) == n;
-    let (fresh, linearizable) = match versions {
-        quorum::VersionSchemeOption::Quorum => (Some(intersects), Some(intersects && is_monotonic)),
-        quorum::VersionSchemeOption::CoordinatorLocal => (Some(false), Some(false)),
+    let durable = match versions {
+        quorum::VersionSchemeOption::Quorum => Some(majority + w > n),
+        quorum::VersionSchemeOption::CoordinatorLocal => Some(false),
         // These modes depend on clock skew or are checked against another consistency model.
         quorum::VersionSchemeOption::WallClock
         | quorum::VersionSchemeOption::Hlc
-        | quorum::VersionSchemeOption::Vector => (None, None),
+        | quorum::VersionSchemeOption::Vector => None,
     };
+    let fresh = durable.map(|durable| durable && r + w > n);
+    let monotonic_reads = fresh.map(|fresh| fresh && (write_back || r == n));
+    let linearizable = fresh.map(|fresh| fresh && (write_back || r.min(majority) == n));
     let reads_versions = match versions {
         quorum::VersionSchemeOption::Quorum | quorum::VersionSchemeOption::Vector => true,
         quorum::VersionSchemeOption::Hlc => settings.extras.version_read,
@@ -124,6 +135,8 @@ fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> Predict
     PredictedGuarantees {
         linearizable,
         fresh,
+        durable,
+        monotonic_reads,
         reads_survive: n - r,
         writes_survive: n - w.max(version_quorum),
         disks_survive: w - 1,
@@ -140,6 +153,19 @@ fn predict_quorum_store_guarantees(settings: &quorum::QuorumSettings) -> Predict
 }
 
 impl PredictedGuarantees {
+    /// Returns whether registers have all of `wanted`; `None` if there is no prediction.
+    pub(crate) fn gives(&self, wanted: RegisterGuarantees) -> Option<bool> {
+        // A client may read from other replicas than it wrote to, like any other client.
+        let predictions = [
+            (RegisterGuarantees::REGULAR, self.fresh),
+            (RegisterGuarantees::READ_YOUR_WRITES, self.fresh),
+            (RegisterGuarantees::DURABLE, self.durable),
+            (RegisterGuarantees::MONOTONIC_READS, self.monotonic_reads),
+        ];
+        let mut needed = predictions.into_iter().filter(|(it, _)| wanted.implies(*it));
+        needed.try_fold(true, |all, (_, holds)| Some(all & holds?))
+    }
+
     /// Returns whether Squall knows the store's protocol. For a cluster file it does not, and the
     /// quorum sizes are only those of a typical store.
     pub(crate) fn has_model(&self) -> bool {

@@ -1,0 +1,86 @@
+//! Tests runs of a store whose registers are not linearizable.
+
+use std::fs;
+
+use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
+
+/// Shows each write only after `$delay` seconds, as a search index does. `$keeps` is the number of
+/// writes that it shows at all.
+const DELAYED_STORE: &str = r#"
+import os, time
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+writes = []
+
+class Handler(BaseHTTPRequestHandler):
+    def answer(self, status, body=b""):
+        self.send_response(status)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_GET(self):
+        kept = writes[: int(os.environ["keeps"])]
+        shown = [value for path, due, value in kept if path == self.path and due <= time.time()]
+        self.answer(200, shown[-1]) if shown else self.answer(404)
+
+    def do_PUT(self):
+        value = self.rfile.read(int(self.headers["Content-Length"]))
+        writes.append((self.path, time.time() + float(os.environ["delay"]), value))
+        self.answer(200)
+
+    def log_message(self, *_):
+        pass
+
+HTTPServer(("", 8080), Handler).serve_forever()
+"#;
+
+const CLUSTER_FILE: &str = r#"
+port = 8080
+run = "exec python3 $FILES/store.py"
+promises = "durable"
+usual = { nodes = 1, clients = 3, rate = 100, time = "3s", faults = "none" }
+
+[settings]
+delay = [2, { value = 0, promises = "linearizable" }]
+keeps = [100000, 20]
+
+[http]
+read = "GET /$KEY"
+write = "PUT /$KEY\n\n$VALUE"
+"#;
+
+fn with_delayed_store() -> Option<Squall> {
+    require_python();
+    let squall = sandbox_or_skip()?;
+    fs::write(squall.dir().join("store.py"), DELAYED_STORE).expect("a store");
+    fs::write(squall.dir().join("db.toml"), CLUSTER_FILE).expect("a cluster file");
+    Some(squall)
+}
+
+#[track_caller]
+fn assert_output(output: &CapturedOutput, code: i32, expected: &str) {
+    assert!(exit_code(output) == code && output.text().contains(expected), "{}", output.text());
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn final_reads_wait_for_a_durable_store_and_the_history_keeps_its_guarantee() {
+    let Some(squall) = with_delayed_store() else { return };
+    assert_output(&squall.run(&["run", "db.toml"]), 0, "`durable`");
+    let history = squall.latest().join("history.jsonl").display().to_string();
+    assert_output(&squall.run(&["check", &history]), 0, "`durable`");
+    assert_output(&squall.run(&["check", &history, "--promises", "regular"]), 1, "stale read");
+    assert_output(&squall.run(&["check", &history, "--promises", "linearizable"]), 1, "INVALID");
+    let sessions = "monotonic-reads read-your-writes";
+    assert_output(&squall.run(&["run", "db.toml", "--promises", sessions]), 1, "own write");
+    let monotonic = squall.run(&["run", "db.toml", "--promises", "monotonic-reads"]);
+    assert_output(&monotonic, 0, "`monotonic-reads`");
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_write_that_never_appears_is_lost() {
+    let Some(squall) = with_delayed_store() else { return };
+    assert_output(&squall.run(&["run", "db.toml", "--set", "keeps=20"]), 1, "lost a write");
+}
