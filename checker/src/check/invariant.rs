@@ -7,7 +7,7 @@ use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
 use crate::invariants::{InvariantRule, count_unpolled_messages};
 use crate::linearizability::{LinearizabilityWitness, ObjectResult, first_object_violation};
-use crate::model::ModelChoice;
+use crate::model::{ModelChoice, RegisterGuarantees};
 use crate::verdict::Verdict;
 
 /// Summarises the invariant checks of all objects as findings, at most one for each kind of
@@ -58,7 +58,13 @@ fn vacuous_history_finding(
     let (before, after) = if suffix.starts_with(';') { ("", &*suffix) } else { (&*suffix, "") };
     let message =
         format!("{}{}, so there was nothing to check{}", rule.vacuous_message, before, after);
-    vacuous_finding(report.model.name(), &message, RECORD_READS_REMEDY)
+    let remedy = match report.model.register_guarantees() {
+        Some(it) if !it.implies(RegisterGuarantees::DURABLE) => {
+            "one process must read a key after it has written or read that key"
+        }
+        _ => RECORD_READS_REMEDY,
+    };
+    vacuous_finding(report.model.name(), &message, remedy)
 }
 
 /// Returns the finding for a history in which every object is valid, and otherwise `None`.

@@ -23,10 +23,29 @@ pub(super) fn check_accounting_for_input(
     let mut result = check(file);
     if let Some(unknown) = find_doubt(file, &result, &mut check) {
         result = unknown;
+    } else if matches!(result.verdict, Verdict::Unknown | Verdict::Vacuous) {
+        result.notes.extend(find_deciding_role(file, &mut check));
     }
     result.notes.extend((!file.main.history.has_real_time()).then(|| NO_REAL_TIME_NOTE.to_owned()));
     result.notes.extend(file.ledger.notes());
     result
+}
+
+/// Names a role for an ignored field with which an undecided file gets a verdict.
+fn find_deciding_role(
+    file: &HistoryInterpretations,
+    check: &mut impl FnMut(&HistoryInterpretations) -> CheckResult,
+) -> Option<String> {
+    file.ledger.candidates.iter().find_map(|candidate| {
+        let other = file.ledger.read_with(file.fields.with_items(&candidate.items))?;
+        let gives_times = candidate.effect == CandidateEffect::Orders;
+        (!gives_times || orders_many_operations(&other.main.history)).then_some(())?;
+        let verdict = check(&other).verdict;
+        matches!(verdict, Verdict::Valid | Verdict::Invalid).then(|| {
+            let option = file.fields.to_fields_option(candidate.items.clone());
+            format!("{}; with `{option}`, the verdict is {verdict}", describe_doubt(&[candidate]))
+        })
+    })
 }
 
 /// Returns an unknown result if a role for an ignored field could overturn `result`.

@@ -28,7 +28,8 @@ const SMALL_FILE_BYTES: usize = 2 << 20;
 const TRIAL_BYTES: usize = 64 << 10;
 
 /// The roles that are tried for each field of a refused file.
-const REPAIR_ROLES: [&str; 7] = ["result", "value", "argument", "f", "process", "id", "key"];
+const REPAIR_ROLES: [&str; 9] =
+    ["result", "value", "argument", "f", "process", "id", "key", "begin", "end"];
 
 /// Maximum number of fields that are tried in those roles, and of the options that are proposed.
 const REPAIR_FIELDS_MAX: usize = 12;
@@ -83,7 +84,7 @@ impl InputLedger {
         unused.retain(|name| !is_verbatim || file.roles.iter().all(|(_, field)| field != name));
         let mut ledger = InputLedger { dropped_functions, ..InputLedger::default() };
         if !history.is_recorded_by_squall() {
-            ledger.candidates = find_role_candidates(history, &unused, file, is_verbatim);
+            ledger.candidates = find_role_candidates(history, &unused, file, mapping);
             ledger.skipped_lines = file.skipped_lines;
             let mut unpaired = history.marks.iter().filter(|mark| {
                 let is_actor = matches!(&mark.event.process, EventProcess::Named(name)
@@ -213,18 +214,22 @@ fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
         return error;
     }
     let names = route::unrecognized_names(&saved.bytes, mapping);
-    let items = names.iter().take(REPAIR_FIELDS_MAX).filter_map(|name| {
+    // As the named result, the value may be left out when it is empty.
+    let value = ("value", &REPAIR_ROLES[..1]);
+    let fields = names.iter().take(REPAIR_FIELDS_MAX).map(|name| (&**name, &REPAIR_ROLES[..]));
+    let items = fields.chain([value]).filter_map(|(name, roles)| {
         let read_as = |role: &&str| {
             let item = format!("{role}={name}");
             let file = saved.read_with(mapping.with_items(std::slice::from_ref(&item))).ok()?;
-            Some((count_reads_of_written_values(&file.interpretations.main.history), item))
+            let history = &file.interpretations.main.history;
+            Some(((count_reads_of_written_values(history), history.has_real_time()), item))
         };
         // Of equally good roles, the first one wins.
-        REPAIR_ROLES.iter().rev().filter_map(read_as).max_by_key(|(n_reads, _)| *n_reads)
+        roles.iter().rev().filter_map(read_as).max_by_key(|(fit, _)| *fit)
     });
-    let items: Vec<(usize, String)> = items.collect();
-    let most = items.iter().map(|(n_reads, _)| *n_reads).max();
-    let best = items.into_iter().filter(|(n_reads, _)| Some(*n_reads) == most).take(REPAIRS_MAX);
+    let items: Vec<((usize, bool), String)> = items.collect();
+    let most = items.iter().map(|(fit, _)| *fit).max();
+    let best = items.into_iter().filter(|(fit, _)| Some(*fit) == most).take(REPAIRS_MAX);
     let options: Vec<String> =
         best.map(|(_, item)| format!("`{}`", mapping.to_fields_option([item]))).collect();
     let mut repairs = Vec::new();

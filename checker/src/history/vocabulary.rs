@@ -60,11 +60,13 @@ pub(crate) enum FieldMeaning {
     NoCondition,
     /// Setting: the time unit of timestamp fields whose names have no unit suffix such as `_ms`.
     Unit,
+    /// Setting: the time unit of the duration field.
+    DurationUnit,
 }
 
 /// The recognised names. Each row has a meaning, its keyword in the `--fields` option, and the
 /// names in a history that have this meaning by default.
-pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 24] = [
+pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 25] = [
     (
         FieldMeaning::Expected,
         "expected",
@@ -157,6 +159,7 @@ pub(crate) const VOCABULARY: [(FieldMeaning, &str, &[&str]); 24] = [
     ),
     (FieldMeaning::NoCondition, "no_condition", &[]),
     (FieldMeaning::Unit, "unit", &[]),
+    (FieldMeaning::DurationUnit, "duration_unit", &[]),
 ];
 
 impl FieldMeaning {
@@ -179,6 +182,7 @@ impl FieldMeaning {
                 | FieldMeaning::Mismatch
                 | FieldMeaning::NoCondition
                 | FieldMeaning::Unit
+                | FieldMeaning::DurationUnit
         )
     }
 

@@ -4,7 +4,7 @@
 //! acknowledged too. Any acknowledged write supersedes the initial value. A write of unknown outcome
 //! is never superseded, and supersedes nothing. A delete is a write of null, and a successful
 //! compare-and-set is a read and a write. A read may have seen any write of its value that began
-//! before the read ended.
+//! before the read ended, except its own.
 //!
 //! | guarantee | violated if | module |
 //! |---|---|---|
@@ -167,7 +167,10 @@ impl<'a> WeakRegisterHistory<'a> {
     /// Returns the source of `read` that is superseded last, or `None` if nobody wrote its value.
     fn newest_source(&self, read: &ValueAccess<'_>) -> Option<ReadSource<'_, 'a>> {
         let writes = self.possible_writes(read);
+        let is_other = |write: &&ValueAccess<'a>| write.op.index != read.op.index;
+        let others = || writes.iter().map(|(write, _)| write).filter(is_other);
         let newest = writes.last().map(|(_, best)| &writes[*best].0);
+        let newest = newest.filter(is_other).or_else(|| others().max_by_key(|it| it.op.end_ns));
         (newest.is_some() || read.value == ValueId::NULL).then_some(newest)
     }
 
@@ -191,6 +194,7 @@ impl<'a> WeakRegisterHistory<'a> {
 
     fn unwritten_value_violation(&self, read: &ValueAccess<'_>) -> InvariantViolation {
         let later = self.by_value.get(&read.value).map(|writes| writes.0[0].0.op.index);
+        let later = later.filter(|index| *index != read.op.index);
         let failed = || self.object.find_failed_op("write", &read.op.result()).map(|op| op.index);
         let (other, why) = match (later, failed()) {
             (Some(later), _) => (Some(later), "before any write of that value began"),

@@ -33,7 +33,7 @@ pub(super) struct DependencyGraphBuilder<'f, 'a> {
     /// rw edge to every writer.
     first_aux_vertices: Vec<u32>,
     first_barrier: u32,
-    n_vertices: u32,
+    pub(super) n_vertices: u32,
     /// For each transaction, whether to omit its real-time edges. Empty if none are omitted.
     ignores_real_time: Vec<bool>,
 }

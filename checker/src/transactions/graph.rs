@@ -72,10 +72,16 @@ impl DependencyGraph {
     }
 
     /// Returns the target and kind of each edge that leaves `vertex`.
+    #[inline]
     pub(super) fn successors(&self, vertex: u32) -> impl Iterator<Item = (u32, DependencyKind)> {
         let range =
             self.offsets[vertex as usize] as usize..self.offsets[vertex as usize + 1] as usize;
         self.targets[range.clone()].iter().copied().zip(self.kinds[range].iter().copied())
+    }
+
+    fn targets_of(&self, vertex: u32) -> &[u32] {
+        let vertex = vertex as usize;
+        &self.targets[self.offsets[vertex] as usize..self.offsets[vertex + 1] as usize]
     }
 
     fn in_degrees(&self) -> Vec<u32> {
@@ -92,7 +98,7 @@ impl DependencyGraph {
         let mut next = 0;
         while let Some(&vertex) = order.get(next) {
             next += 1;
-            for (to, _) in self.successors(vertex) {
+            for &to in self.targets_of(vertex) {
                 in_degrees[to as usize] -= 1;
                 if in_degrees[to as usize] == 0 {
                     order.push(to);
@@ -113,7 +119,7 @@ impl DependencyGraph {
         let mut order = Vec::with_capacity(self.len());
         while let Some(Reverse((_, vertex))) = ready.pop() {
             order.push(vertex);
-            for (to, _) in self.successors(vertex) {
+            for &to in self.targets_of(vertex) {
                 in_degrees[to as usize] -= 1;
                 if in_degrees[to as usize] == 0 {
                     ready.push(Reverse((priority(to), to)));

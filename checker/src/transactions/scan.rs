@@ -88,9 +88,14 @@ enum ScannedProcessState {
     Retired,
 }
 
+/// More numeric keys than this would not stay in the CPU cache.
+const CACHED_KEYS_MAX: usize = 1 << 13;
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TxnScanner {
     builder: TxnHistoryBuilder,
+    /// The first keys that are numbers, which are faster to look up than their text.
+    numeric_keys: FxHashMap<u64, TxnKey>,
     invocations: FxHashMap<u64, TxnInvocation>,
     lines: u32,
     clock: ScanClock,
@@ -407,8 +412,15 @@ impl TxnScanner {
     }
 
     fn intern_key(&mut self, token: ScalarToken<'_>) -> Option<TxnKey> {
-        if let ScalarToken::Number(_, digits) = token {
-            return Some(self.builder.key(std::str::from_utf8(digits).ok()?));
+        if let ScalarToken::Number(number, digits) = token {
+            if let Some(&key) = self.numeric_keys.get(&number) {
+                return Some(key);
+            }
+            let key = self.builder.key(std::str::from_utf8(digits).ok()?);
+            if self.numeric_keys.len() < CACHED_KEYS_MAX {
+                self.numeric_keys.insert(number, key);
+            }
+            return Some(key);
         }
         self.set_name_from_token(token)?;
         Some(self.builder.key(&self.name))

@@ -92,16 +92,16 @@ pub(super) fn initial_priorities<'a>(
     }
     // A fan-out vertex gets the time of the writer that it leads to. With priority 0, its whole
     // chain would lie between any two early vertices.
-    let rows: FxHashMap<u32, u64> = layout
-        .auxiliary_vertices_with_writers()
-        .map(|(vertex, writer)| (vertex, ends[writer as usize]))
-        .collect();
+    let mut writers = vec![NONE; layout.n_vertices as usize];
+    for (vertex, writer) in layout.auxiliary_vertices_with_writers() {
+        writers[vertex as usize] = writer;
+    }
     move |vertex| match layout.transaction_of(vertex) {
         Some(transaction) if layout.is_split && vertex == layout.snapshot_vertex(transaction) => {
             transactions[transaction as usize].invoked_ns
         }
         Some(transaction) => ends[transaction as usize],
-        None => rows.get(&vertex).copied().unwrap_or(0),
+        None => ends.get(writers[vertex as usize] as usize).copied().unwrap_or(0),
     }
 }
 

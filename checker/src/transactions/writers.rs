@@ -1,5 +1,7 @@
 //! An index from each key and value to the transactions that wrote it.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use rustc_hash::FxHashMap;
 
 use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
@@ -40,6 +42,8 @@ pub(super) struct WriterIndex {
     /// The offset of each key's first write in `writes`.
     offsets: Vec<u32>,
     writes: Vec<(TxnValue, WriteRef)>,
+    /// For each key, the position among its writes at which the last lookup ended.
+    hints: Vec<AtomicUsize>,
 }
 
 impl WriterIndex {
@@ -84,7 +88,8 @@ impl WriterIndex {
             let writes = &mut writes[offsets[key] as usize..offsets[key + 1] as usize];
             writes.sort_by_key(|(value, _)| *value);
         }
-        WriterIndex { offsets, writes }
+        let hints = (0..history.n_keys()).map(|_| AtomicUsize::new(0)).collect();
+        WriterIndex { offsets, writes, hints }
     }
 
     /// Returns the total number of writes.
@@ -135,12 +140,13 @@ impl WriterIndex {
         let key = key.0 as usize;
         let first = self.offsets[key] as usize;
         let writes = &self.writes[first..self.offsets[key + 1] as usize];
-        // Values are usually consecutive integers, so try direct indexing before a binary search.
+        // Values are usually consecutive integers, or grow with time like the lookups.
         let guess = writes.first().and_then(|first| value.0.checked_sub(first.0.0));
-        let guessed = guess
-            .map(|index| index as usize)
-            .filter(|index| writes.get(*index).is_some_and(|write| write.0 == value));
+        let hint = self.hints[key].load(Ordering::Relaxed);
+        let mut guesses = (hint..hint + 4).chain(guess.map(|index| index as usize));
+        let guessed = guesses.find(|index| writes.get(*index).is_some_and(|it| it.0 == value));
         let mut begin = guessed.unwrap_or_else(|| writes.partition_point(|write| write.0 < value));
+        self.hints[key].store(begin, Ordering::Relaxed);
         while begin > 0 && writes[begin - 1].0 == value {
             begin -= 1;
         }

@@ -141,6 +141,8 @@ impl<'a> ModelProgram<'a> {
 
 impl ExternalModel for ModelProgram<'_> {
     fn initial_state(&mut self) -> Option<String> {
+        // Another reading of the file begins, which may have keys although the last had none.
+        self.is_partitioned = None;
         let parse = |name: &str, value: &RawValue| match name {
             "state" => canonical_json(value),
             _ => Err(r#"the response to `init` must be {"state": STATE}"#.to_owned()),

@@ -33,17 +33,19 @@ fn run_store(rng: &mut ChaCha8Rng, is_broken: bool) -> Vec<Call> {
         let (key, now) = (rng.random_range(0..n_keys), epoch + 100 * number);
         let (store, misbehaves) = (&mut stores[key], is_broken && rng.random_ratio(1, 5));
         let is_write = rng.random_ratio(1, 2);
-        let outcome = if is_write && rng.random_ratio(1, 8) { "fail" } else { "ok" };
+        let outcome =
+            ["fail", "info", "ok"][if is_write { rng.random_range(0..8).min(2) } else { 2 }];
         let seen = match (is_write, is_queue) {
             (true, _) => {
-                store.extend((outcome == "ok" && !misbehaves).then_some(number));
+                store.extend((outcome != "fail" && !misbehaves).then_some(number));
                 Some(number)
             }
             (false, true) => store.remove(usize::from(misbehaves)),
             (false, false) => store.iter().rev().nth(usize::from(misbehaves)).copied(),
         };
         calls.push(Call {
-            client: number as usize % 3,
+            client: number as usize % 3
+                + 3 * calls.iter().filter(|it: &&Call| it.outcome == "info").count(),
             f: [["read", "write"], ["dequeue", "enqueue"]][usize::from(is_queue)]
                 [usize::from(is_write)],
             key: ["x", "y", "z"][key],
@@ -56,7 +58,7 @@ fn run_store(rng: &mut ChaCha8Rng, is_broken: bool) -> Vec<Call> {
     calls
 }
 
-/// Writes `calls` in one of four layouts, with field names that Squall knows.
+/// Writes `calls` in one of five layouts, with field names that Squall knows.
 fn to_lines(calls: &[Call], layout: usize) -> Vec<Line> {
     let mut lines = Vec::new();
     for Call { client, f, key, argument, result, outcome, span: [start, end] } in calls {
@@ -72,6 +74,9 @@ fn to_lines(calls: &[Call], layout: usize) -> Vec<Line> {
             0 => lines.extend([event(start, "invoke", argument), event(end, outcome, result)]),
             1 => (whole["end"], whole["value"]) = (json!(end), result.clone()),
             2 => (whole["duration"], whole["value"]) = (json!(end - start), result.clone()),
+            3 => {
+                whole = json!({"end_ms": end, "duration_us": 1_000 * (end - start), "client": client, "op": f, "key": key, "value": result, "status": outcome});
+            }
             _ => {
                 (whole["end"], whole["input"], whole["output"]) =
                     (json!(end), argument.clone(), result.clone())
@@ -97,7 +102,7 @@ fn renaming_a_field_or_adding_a_constant_type_never_reverses_the_verdict() {
     let mut rng = ChaCha8Rng::seed_from_u64(72);
     let mut counts: BTreeMap<Verdict, usize> = BTreeMap::new();
     for round in 0..rounds(1_200) {
-        let lines = to_lines(&run_store(&mut rng, round % 2 == 0), rng.random_range(0..4));
+        let lines = to_lines(&run_store(&mut rng, round % 2 == 0), rng.random_range(0..5));
         let opposite = match verdict(&lines) {
             Some(Verdict::Valid) => Verdict::Invalid,
             Some(Verdict::Invalid) => Verdict::Valid,
@@ -184,4 +189,24 @@ fn transactions_as_text_may_be_of_any_size() {
     assert_eq!(verdict("w(1,1,0,1)\nw(1,2,0,2)\nr(1,1,0,3)\n"), Verdict::Invalid);
     assert_eq!(verdict("w(1,1,0,1)\nw(1,2,0,-1)\nr(1,1,0,3)\n"), Verdict::Valid);
     assert_eq!(verdict("r(1,2,1,3)\nw(1,1,0,1)\nw(1,2,0,2)\nr(1,1,2,4)\n"), Verdict::Valid);
+}
+
+#[test]
+fn a_duration_keeps_the_unit_in_its_name() {
+    let rows = |times: [&str; 2]| {
+        format!(
+            "start,duration_ms,client,op,value\n{},12,0,write,1\n{},2,1,read,\n",
+            times[0], times[1]
+        )
+    };
+    for (times, unit, expected) in [
+        (["1700000001.0", "1700000001.005"], "", Verdict::Valid),
+        (["1700000001.0", "1700000001.5"], "", Verdict::Invalid),
+        (["1700000001000000000", "1700000001005000000"], "", Verdict::Valid),
+        (["1000", "6000"], ",unit=us", Verdict::Valid),
+        (["1000", "6000"], ",unit=ms", Verdict::Invalid),
+    ] {
+        let result = check_file(rows(times).as_bytes(), &format!("duration=duration_ms{unit}"));
+        assert_eq!(result.unwrap().verdict, expected, "{times:?}{unit}");
+    }
 }

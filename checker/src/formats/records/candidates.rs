@@ -3,12 +3,13 @@
 //! Fields are judged by their values. A candidate never decides a verdict: the
 //! [ledger](crate::formats::ledger) reads the file again with it, and the two verdicts must agree.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use serde_json::value::RawValue;
 
-use super::clock::RawTimestamp;
-use super::content::DURATION_NAMES;
+use super::clock::{RawTimestamp, suffix_unit_ns};
+use super::mapping::FieldMapping;
 use super::record::unquote;
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, RESULT_FUNCTIONS};
@@ -59,31 +60,43 @@ pub(crate) struct RoleCandidate {
 
 /// The values of one ignored field, by operation. Null counts as absent.
 struct FieldValues<'h> {
-    name: &'h str,
+    name: String,
     history: &'h History,
     /// The first and the last value of each operation.
     values: Vec<Option<[&'h str; 2]>>,
 }
 
-/// Returns the roles that `fields` could have. If `is_for_custom_model`, the model interprets
-/// keys, values and responses itself.
+/// Returns the roles that `fields` could have.
 pub(in crate::formats) fn find_role_candidates(
     history: &History,
     fields: &[String],
     file: &ImportAmbiguities,
-    is_for_custom_model: bool,
+    mapping: &FieldMapping,
 ) -> Vec<RoleCandidate> {
     let fields = fields.iter().map(|name| FieldValues::from_history(history, name));
     let (mut candidates, mut timestamps) = (Vec::new(), Vec::new());
     for field in fields {
+        let outcomes = field.as_outcome(file);
+        let is_status = outcomes.iter().any(|it| it.role == FieldRole::Outcome.description());
+        let key = (!is_status && !mapping.has_role(FieldRole::Key)).then(|| field.as_key(file));
+        // A user's model may take the key from the field itself, so the file is not read anew.
+        let for_model = |key: RoleCandidate| match mapping.keeps_operations_verbatim() {
+            true => Some(RoleCandidate { effect: CandidateEffect::Excuses, ..key })
+                .filter(|_| history.keys.is_empty()),
+            false => Some(key),
+        };
         candidates.extend(field.as_process(file));
-        if !is_for_custom_model {
-            candidates.extend(field.as_key(file));
-            candidates.extend(field.as_outcome(file));
-            candidates.extend(field.as_result().or_else(|| field.as_expected_value()));
-        }
+        candidates.extend(key.flatten().and_then(for_model));
+        candidates.extend(outcomes);
+        candidates.extend(
+            field
+                .as_written_value()
+                .or_else(|| field.as_result())
+                .or_else(|| field.as_expected_value()),
+        );
         if file.lacks_real_time() || history.moments == TimeMapping::Counted || file.has_one_end() {
-            timestamps.extend(field.timestamps().map(|times| (field, times)));
+            let parts = field.inner_fields().into_iter().chain([field]);
+            timestamps.extend(parts.filter_map(|field| field.timestamps().map(|it| (field, it))));
         }
     }
     candidates.splice(..0, time_candidates(&timestamps, file));
@@ -111,9 +124,9 @@ fn time_candidates(
     let known = |role: FieldRole| file.fields_with_role(role.option_name()).next();
     let mut found = Vec::new();
     for (field, times) in fields {
-        let name = field.name;
+        let name = field.name.as_str();
         let mut add = |roles: &[(FieldRole, &str)], effect| found.push(candidate(roles, effect));
-        let is_duration = DURATION_NAMES.iter().any(|it| normalize_name(name).contains(it));
+        let is_duration = could_be_durations(times);
         match (known(Time), known(Begin), known(End)) {
             (_, Some(_), None) if !file.lacks_real_time() => add(&[(End, name)], Either),
             (_, None, Some(_)) if !file.lacks_real_time() => add(&[(Begin, name)], Either),
@@ -129,47 +142,88 @@ fn time_candidates(
                 add(&[(End, name)], Orders);
                 add(&[(Duration, name)], Reveals);
             }
-            (_, None, Some(_)) if is_duration => add(&[(Duration, name)], Reveals),
-            (_, _, Some(_)) => add(&[(Begin, name)], Orders),
-            (Some(time), _, None) if is_duration => {
-                add(&[(Duration, name), (Begin, time)], Reveals);
+            (_, _, Some(_)) => {
+                add(&[(Begin, name)], Orders);
+                is_duration.then(|| add(&[(Duration, name)], Reveals));
             }
             (Some(time), _, None) => {
                 add(&[(Begin, name)], Orders);
                 add(&[(End, name), (Begin, time)], Orders);
+                for known in [Begin, End].into_iter().filter(|_| is_duration) {
+                    add(&[(Duration, name), (known, time)], Reveals);
+                }
             }
             (None, _, None) => {
                 for (other, ends) in fields.iter().filter(|(other, _)| other.name != name) {
                     let mut pairs = times.iter().zip(ends).filter_map(|(a, b)| a.zip(*b));
-                    let pair = if DURATION_NAMES.iter().any(|it| other.plain_name().contains(it)) {
-                        candidate(&[(Begin, name), (Duration, other.name)], Reveals)
-                    } else if pairs.all(|(begin, end)| begin <= end || end[0] < 0) {
-                        candidate(&[(Begin, name), (End, other.name)], Orders)
+                    let second = other.name.as_str();
+                    let both = if pairs.all(|(begin, end)| begin <= end || end[0] < 0) {
+                        vec![candidate(&[(Begin, name), (End, second)], Orders)]
+                    } else if could_be_durations(ends) {
+                        [Begin, End]
+                            .map(|it| candidate(&[(it, name), (Duration, second)], Reveals))
+                            .into()
                     } else {
                         continue;
                     };
-                    let fields = vec![name.to_owned(), other.name.to_owned()];
-                    found.push(RoleCandidate { fields, role: "the operations' times", ..pair });
+                    found.extend(both.into_iter().map(|pair| {
+                        let fields = vec![name.to_owned(), second.to_owned()];
+                        RoleCandidate { fields, role: "the operations' times", ..pair }
+                    }));
                 }
             }
         }
+        let is_own_duration = |it: &&RoleCandidate| it.items[0] == format!("duration={name}");
+        let unit =
+            field.coarsest_duration_unit(times, file).map(|it| format!("duration_unit={it}"));
+        let with_unit = found.iter().filter(is_own_duration).filter_map(|plain| {
+            let items = plain.items.iter().cloned().chain([unit.clone()?]).collect();
+            Some(RoleCandidate { items, ..plain.clone() })
+        });
+        found.extend(with_unit.collect::<Vec<_>>());
     }
     found
 }
 
+/// Returns whether the values neither grow from line to line, as times and sequence numbers do, nor
+/// differ only in their last digits.
+fn could_be_durations(values: &OperationTimestamps) -> bool {
+    let values: Vec<i128> = values.iter().flatten().map(|[_, last]| *last).collect();
+    let (least, most) = (values.iter().min().copied(), values.iter().max().copied());
+    let is_growing = values.len() > FEW_OPERATIONS && values.is_sorted_by(|one, next| one < next);
+    !is_growing && least.zip(most).is_some_and(|(least, most)| least / 1_000 <= most - least)
+}
+
 impl<'h> FieldValues<'h> {
-    fn from_history(history: &'h History, name: &'h str) -> FieldValues<'h> {
+    fn from_history(history: &'h History, name: &str) -> FieldValues<'h> {
         let values = history.operations.iter().map(|operation| {
             let fields = history.extra_fields(operation);
             let mut values = fields.filter(|it| it.0 == name && it.1 != "null").map(|it| it.1);
             let first = values.next()?;
             Some([first, values.last().unwrap_or(first)])
         });
-        FieldValues { name, history, values: values.collect() }
+        FieldValues { name: name.to_owned(), history, values: values.collect() }
+    }
+
+    /// If the values are objects, returns their fields, with dotted names.
+    fn inner_fields(&self) -> Vec<FieldValues<'h>> {
+        let parse = |json: &'h str| {
+            let fields = json.starts_with('{').then(|| serde_json::from_str(json).ok());
+            fields.flatten().unwrap_or_default()
+        };
+        let first: BTreeMap<&str, &RawValue> =
+            self.present().next().map_or_else(BTreeMap::new, |it| parse(it.1));
+        let inner = |name: &str| {
+            let get = |json| parse(json).get(name).map(|value| value.get());
+            let both = |[first, last]: [&'h str; 2]| Some([get(first)?, get(last)?]);
+            let values = self.values.iter().map(|values| values.and_then(both)).collect();
+            FieldValues { name: format!("{}.{name}", self.name), history: self.history, values }
+        };
+        first.into_keys().map(inner).collect()
     }
 
     fn plain_name(&self) -> String {
-        normalize_name(self.name.rsplit('.').next().unwrap_or(self.name))
+        normalize_name(self.name.rsplit('.').next().unwrap_or(&self.name))
     }
 
     fn is_metadata(&self) -> bool {
@@ -212,9 +266,29 @@ impl<'h> FieldValues<'h> {
         all.any(|time| time != first).then_some(times)
     }
 
+    /// Returns the coarsest unit in which most `durations` fit between two operations of a process.
+    fn coarsest_duration_unit(
+        &self,
+        durations: &OperationTimestamps,
+        file: &ImportAmbiguities,
+    ) -> Option<&'static str> {
+        (!file.lacks_unit && suffix_unit_ns(&self.name).is_none()).then_some(())?;
+        let mut previous_ns: FxHashMap<u64, u64> = FxHashMap::default();
+        let ratios = self.history.operations.iter().zip(durations).filter_map(|(it, duration)| {
+            let time_ns = if file.lacks_completions { it.invoked_ns } else { it.returned_ns()? };
+            let gap_ns = time_ns.abs_diff(previous_ns.insert(it.process, time_ns)?);
+            (i128::from(gap_ns) * 1_000_000_000).checked_div((*duration)?[1])
+        });
+        let mut ratios: Vec<i128> = ratios.collect();
+        ratios.sort_unstable();
+        let longest_ns = *ratios.get(ratios.len() / 2)?;
+        let fits = |unit: &&str| suffix_unit_ns(&format!("_{unit}")) <= Some(2 * longest_ns);
+        ["s", "ms", "us", "ns"].into_iter().find(fits)
+    }
+
     fn as_process(&self, file: &ImportAmbiguities) -> Option<RoleCandidate> {
         (file.lacks_processes && self.count_names()? < self.values.len())
-            .then(|| candidate(&[(FieldRole::Process, self.name)], CandidateEffect::Either))
+            .then(|| candidate(&[(FieldRole::Process, &self.name)], CandidateEffect::Either))
     }
 
     /// Considers the field as the key, or as one more part of it.
@@ -242,13 +316,14 @@ impl<'h> FieldValues<'h> {
             (true, true, false) if own > 0 => CandidateEffect::Either,
             (true, true, false) => CandidateEffect::Excuses,
             (true, false, true) if others == 1 => CandidateEffect::Reveals,
-            (false, false, false) if is_few && FieldRole::from_field_name(self.name).is_none() => {
+            (false, false, false) if is_few && FieldRole::from_field_name(&self.name).is_none() => {
                 CandidateEffect::Excuses
             }
             _ => return None,
         };
-        let items = known.iter().chain([&self.name]).map(|name| format!("key={name}")).collect();
-        Some(RoleCandidate { items, ..candidate(&[(FieldRole::Key, self.name)], effect) })
+        let items =
+            known.into_iter().chain([&*self.name]).map(|name| format!("key={name}")).collect();
+        Some(RoleCandidate { items, ..candidate(&[(FieldRole::Key, &self.name)], effect) })
     }
 
     /// With this field in the key, counts the reads of a value that was written only to the same
@@ -300,8 +375,20 @@ impl<'h> FieldValues<'h> {
             && has(EventType::Ok)
             && values.len() > 1
             && (is_hint || !is_boolean);
-        let roles = [(FieldRole::Error, is_error), (FieldRole::Outcome, is_status)].into_iter();
-        roles.filter(|it| it.1).map(|(role, _)| candidate(&[(role, self.name)], effect)).collect()
+        let roles = [(FieldRole::Outcome, is_status), (FieldRole::Error, is_error)].into_iter();
+        roles.filter(|it| it.1).map(|(role, _)| candidate(&[(role, &self.name)], effect)).collect()
+    }
+
+    /// Considers the field as the value of writes, if they all have none.
+    fn as_written_value(&self) -> Option<RoleCandidate> {
+        let history = self.history;
+        let written = history.operations.iter().map(|it| written_value(history, it));
+        let writes: Vec<_> = written.zip(&self.values).filter(|it| it.0.is_some()).collect();
+        writes.first()?;
+        writes.iter().all(|it| it.0 == Some(ValueId::NULL) && it.1.is_some()).then_some(())?;
+        let is_on_reads = self.present().any(|(it, _)| is_completed_read(history, it));
+        let role = if is_on_reads { FieldRole::Value } else { FieldRole::Argument };
+        (!self.is_metadata()).then(|| candidate(&[(role, &self.name)], CandidateEffect::Either))
     }
 
     /// Considers the field as the result of reads, if they all returned null.
@@ -318,7 +405,7 @@ impl<'h> FieldValues<'h> {
         };
         let is_text = |it: &(&Operation, &str)| !matches!(it.1, "true" | "false");
         (!self.is_metadata() && read.iter().all(is_text) && read.iter().any(is_result))
-            .then(|| candidate(&[(FieldRole::Result, self.name)], CandidateEffect::Either))
+            .then(|| candidate(&[(FieldRole::Result, &self.name)], CandidateEffect::Either))
     }
 
     /// Considers the field as the condition of writes, if it holds only other writes' values.
@@ -332,7 +419,7 @@ impl<'h> FieldValues<'h> {
             history.value(write.argument) != value && written.contains(&(write.key, value.into()))
         };
         (!self.is_metadata() && self.present().all(is_other_value))
-            .then(|| candidate(&[(FieldRole::Expected, self.name)], CandidateEffect::Reveals))
+            .then(|| candidate(&[(FieldRole::Expected, &self.name)], CandidateEffect::Reveals))
     }
 }
 

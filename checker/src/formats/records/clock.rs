@@ -239,6 +239,16 @@ pub(super) fn suffix_unit_ns(name: &str) -> Option<i128> {
     })
 }
 
+/// Returns the nanoseconds per unit in which a numeric timestamp, given in billionths, is a date
+/// between 2014 and 2039.
+pub(super) fn epoch_unit_ns(billionths: i128) -> Option<i128> {
+    let is_date = |unit_ns: &i128| {
+        let seconds = (billionths / BILLION).saturating_mul(*unit_ns) / BILLION;
+        (1_400_000_000..2_200_000_000).contains(&seconds)
+    };
+    [1, 1_000, 1_000_000, BILLION].into_iter().find(is_date)
+}
+
 /// The conversion from a file's numeric timestamps to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TimestampScale {
@@ -250,8 +260,11 @@ pub(super) struct TimestampScale {
 }
 
 impl TimestampScale {
-    /// Infers the scale from a field's name and its values, given in billionths of the unit.
-    pub(super) fn infer(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> TimestampScale {
+    /// Infers the scale from the values, given in billionths of the unit, unless that is known.
+    pub(super) fn infer(
+        unit_ns: Option<i128>,
+        numbers: impl Iterator<Item = i128> + Clone,
+    ) -> TimestampScale {
         let largest = numbers.clone().max().unwrap_or_default() / BILLION;
         let has_fractions = numbers.clone().any(|number| number % BILLION != 0);
         // Seconds since 1970 have ten digits, milliseconds thirteen.
@@ -262,7 +275,7 @@ impl TimestampScale {
             _ if has_fractions => BILLION,
             _ => 1,
         };
-        let mut unit_ns = suffix_unit_ns(name).unwrap_or_else(by_size);
+        let mut unit_ns = unit_ns.unwrap_or_else(by_size);
         // Choose a coarser unit if fractions of a nanosecond, and so the order of events, would be
         // lost.
         while unit_ns < BILLION
@@ -334,7 +347,10 @@ mod tests {
     #[test]
     fn a_negative_time_that_overflows_is_out_of_range() {
         let time = -(10_i128.pow(22)) * BILLION;
-        assert_eq!(TimestampScale::infer("time_s", [time, 0].into_iter()).to_ns(time), None);
+        assert_eq!(
+            TimestampScale::infer(suffix_unit_ns("time_s"), [time, 0].into_iter()).to_ns(time),
+            None
+        );
     }
 
     #[test]
@@ -354,12 +370,12 @@ mod tests {
         }
         assert_ne!(RawTimestamp::parse("9223372036854775806"), Some(RawTimestamp::Never));
         let close = [number("1767225600.000001"), number("1767225600.000002")];
-        let scale = TimestampScale::infer("time", close.into_iter());
+        let scale = TimestampScale::infer(None, close.into_iter());
         assert_eq!(scale.to_ns(close[1]).unwrap() - scale.to_ns(close[0]).unwrap(), 1_000);
-        let scale = TimestampScale::infer("t_ms", [number("7")].into_iter());
+        let scale = TimestampScale::infer(suffix_unit_ns("t_ms"), [number("7")].into_iter());
         assert_eq!(scale.to_ns(number("7")), Some(7_000_000));
         let below = [number("-5"), number("3")];
-        let scale = TimestampScale::infer("time", below.into_iter());
+        let scale = TimestampScale::infer(None, below.into_iter());
         assert_eq!(below.map(|time| scale.to_ns(time)), [Some(0), Some(8)]);
     }
 }

@@ -1,7 +1,7 @@
 //! Converts records to events. An event is an invocation, a completion, or a whole operation on one
 //! line.
 
-use super::clock::{RawTimestamp, suffix_unit_ns};
+use super::clock::RawTimestamp;
 use super::feed::{RawFeedRecord, is_change_feed_record};
 use super::functions::FunctionMap;
 use super::layout::FieldLayout;
@@ -207,7 +207,7 @@ impl<'a> EventCollector<'a> {
         let end =
             self.parse_time(record, FieldRole::End)?.or(self.parse_time(record, FieldRole::Time)?);
         let span = self.parse_time(record, FieldRole::Duration)?;
-        let unit_ns = suffix_unit_ns(self.layout.finest_time_field());
+        let unit_ns = self.layout.finest_unit_ns();
         Ok(end.zip(span).and_then(|(end, span)| end.subtract_duration(span, unit_ns)))
     }
 
@@ -408,9 +408,9 @@ impl<'a> EventCollector<'a> {
     fn end_from_duration(&self, record: &RawRecord) -> Result<RawTimestamp, HistoryReadError> {
         let begin = self.parse_time(record, FieldRole::Begin)?.unwrap_or(RawTimestamp::Never);
         let span = self.parse_time(record, FieldRole::Duration)?.unwrap_or(RawTimestamp::Never);
-        begin.add_duration(span, suffix_unit_ns(self.layout.finest_time_field())).ok_or_else(|| {
+        begin.add_duration(span, self.layout.finest_unit_ns()).ok_or_else(|| {
             let what = "the unit of the start time or of the duration is unknown; add the unit to the \
-                 field name, as in `took_ms`";
+                 field name, as in `took_ms`, or type `--fields duration_unit=ms`";
             error_at_line(self.line, ReadErrorKind::Row(what.into()))
         })
     }
@@ -437,7 +437,13 @@ impl<'a> EventCollector<'a> {
         let is_whole = self.layout.is_one_line_per_operation
             && (!self.layout.has_role(FieldRole::Type) || self.layout.has_role(FieldRole::Result));
         let (invoked, returned) = match phase {
-            EventPhase::Invoked => (pair.as_deref().or(argument).or(value), None),
+            EventPhase::Invoked => {
+                // The field that the user named as the result may also hold the argument.
+                let shared = result.filter(|_| self.mapping.has_role(FieldRole::Result));
+                let is_alone = !self.layout.has_role(FieldRole::Argument)
+                    && !self.layout.has_role(FieldRole::Value);
+                (pair.as_deref().or(argument).or(value).or(shared.filter(|_| is_alone)), None)
+            }
             // A write's result field is not the written value; `false` there means that it was
             // refused.
             _ if f == Some("write") => (argument.or(value), if is_whole { result } else { value }),
@@ -466,7 +472,8 @@ impl<'a> EventCollector<'a> {
         };
         let returned = returned.or_else(|| {
             let needs_none = is_verbatim || self.empty_is_null || is_absent() || is_omitted();
-            (returns_value && phase != EventPhase::Invoked && needs_none).then_some("null")
+            let may_return = returns_value || f.is_none() && (is_verbatim || is_omitted());
+            (may_return && phase != EventPhase::Invoked && needs_none).then_some("null")
         });
         let invoked = invoked.or(is_verbatim.then_some("null"));
         let mut intern = |json: Option<&str>| match json {

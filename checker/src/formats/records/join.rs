@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::clock::{RawTimestamp, TimestampScale, suffix_unit_ns};
+use super::clock::{RawTimestamp, TimestampScale};
 use super::events::{EventCollector, NO_NAME, RecordEvent};
 use super::layout::FieldLayout;
 use super::question::{FieldMappingAmbiguity, quote_name};
@@ -171,9 +171,8 @@ fn event_times_ns(
             "some timestamps are numbers and others are dates; use one format for all of them";
         return Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
     }
-    let scale = TimestampScale::infer(layout.finest_time_field(), numbers());
-    let is_plain =
-        numbers().next().is_some() && suffix_unit_ns(layout.finest_time_field()).is_none();
+    let scale = TimestampScale::infer(layout.finest_unit_ns(), numbers());
+    let is_plain = numbers().next().is_some() && layout.finest_unit_ns().is_none();
     diagnostics.update_ambiguities(|ambiguities| {
         ambiguities.lacks_unit = is_plain && scale.is_nanoseconds()
     });

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock::suffix_unit_ns;
+use super::clock::{RawTimestamp, epoch_unit_ns, suffix_unit_ns};
 use super::content::{
     DURATION_NAMES, candidate_fields_conflict, could_field_have_role, infer_role,
 };
@@ -32,6 +32,13 @@ pub(super) struct FieldLayout {
     pub(super) is_one_line_per_operation: bool,
     /// Whether every line has the same event type, which then says nothing about its outcome.
     pub(super) has_constant_type: bool,
+    /// The unit of the time fields whose names state none, if the duration has a unit.
+    plain_unit_ns: Option<i128>,
+    duration_unit_ns: Option<i128>,
+}
+
+fn named_unit_ns(mapping: &FieldMapping, setting: FieldMeaning) -> Option<i128> {
+    suffix_unit_ns(&format!("_{}", mapping.name_with_meaning(setting)?))
 }
 
 /// Field names of Squall's native one-operation-per-line format.
@@ -72,7 +79,11 @@ impl FieldLayout {
         layout.drop_unusable_id_field(sample, mapping);
         layout.drop_unused_time_fields(mapping);
         layout.require_essential_roles(sample, mapping)?;
-        layout.detect_duration_field(mapping)?;
+        let plain_unit_ns = layout.infer_plain_unit_ns(sample, mapping);
+        layout.detect_duration_field(mapping, plain_unit_ns.is_some())?;
+        layout.duration_unit_ns = named_unit_ns(mapping, FieldMeaning::DurationUnit)
+            .or(suffix_unit_ns(layout.field_name_for(FieldRole::Duration)));
+        layout.plain_unit_ns = layout.duration_unit_ns.and(plain_unit_ns);
         Ok(layout)
     }
 
@@ -175,8 +186,8 @@ impl FieldLayout {
     /// Returns the factor that converts a time field's values to the finest unit in the file. For
     /// example, it is 1000 for `start_ms` if the file also has `duration_us`.
     pub(super) fn time_scale_factor(&self, field_name: &str) -> i128 {
-        suffix_unit_ns(field_name)
-            .zip(suffix_unit_ns(self.finest_time_field()))
+        self.unit_ns(field_name)
+            .zip(self.finest_unit_ns())
             .map_or(1, |(own, finest)| (own / finest).max(1))
     }
 
@@ -233,13 +244,34 @@ impl FieldLayout {
                 .any(|role| self.has_role(role))
     }
 
-    /// Returns the name of the time field with the finest unit, such as `end_us` rather than
-    /// `start_ms`. All times are converted to that unit.
-    pub(super) fn finest_time_field(&self) -> &str {
+    fn unit_ns(&self, field_name: &str) -> Option<i128> {
+        match self.role_of(field_name) {
+            Some(FieldRole::Duration) => self.duration_unit_ns,
+            _ => suffix_unit_ns(field_name).or(self.plain_unit_ns),
+        }
+    }
+
+    /// Returns the finest unit of the time fields, such as that of `end_us` rather than `start_ms`.
+    /// All times are converted to that unit.
+    pub(super) fn finest_unit_ns(&self) -> Option<i128> {
         let roles =
             [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration].into_iter();
         let names = roles.filter(|role| self.has_role(*role)).map(|role| self.field_name_for(role));
-        names.min_by_key(|name| suffix_unit_ns(name).unwrap_or(i128::MAX)).unwrap_or_default()
+        names.filter_map(|name| self.unit_ns(name)).min()
+    }
+
+    /// Returns the unit that the user named, or else the one in which all times are dates.
+    fn infer_plain_unit_ns(&self, sample: &[RawRecord], mapping: &FieldMapping) -> Option<i128> {
+        if let Some(unit_ns) = named_unit_ns(mapping, FieldMeaning::Unit) {
+            return Some(unit_ns);
+        }
+        let roles = [FieldRole::Begin, FieldRole::End, FieldRole::Time];
+        let times = sample.iter().flat_map(|record| roles.map(|role| self.get(record, role)));
+        let mut units = times.filter_map(|time| match RawTimestamp::parse(time?)? {
+            RawTimestamp::Number(number) => Some(epoch_unit_ns(number)),
+            _ => None,
+        });
+        units.next()?.filter(|first| units.all(|unit_ns| unit_ns == Some(*first)))
     }
 
     /// Looks for a duration field from which to compute completion times, if the file has none.
@@ -250,6 +282,7 @@ impl FieldLayout {
     fn detect_duration_field(
         &mut self,
         mapping: &FieldMapping,
+        is_time_unit_known: bool,
     ) -> Result<(), FieldMappingAmbiguity> {
         let is_duration = |name: &String| {
             mapping.role(name).is_none()
@@ -265,17 +298,26 @@ impl FieldLayout {
             self.fields.push((FieldRole::Duration, name));
             return Ok(());
         }
-        let unit = format!("a duration in the same unit as {}", quote_name(begin));
+        let (begin, item) = (quote_name(begin), format!("duration={name}"));
+        let in_unit = |unit: &str| {
+            (
+                format!("a duration, with {begin} in {unit}"),
+                vec![item.clone(), format!("unit={unit}")],
+            )
+        };
+        let mut answers = match suffix_unit_ns(&name).map(|_| is_time_unit_known) {
+            None => vec![(format!("a duration in the same unit as {begin}"), vec![item])],
+            Some(true) => vec![("a duration".to_owned(), vec![item])],
+            Some(false) => ["ns", "us", "ms", "s"].map(in_unit).into(),
+        };
+        answers.push(("a field that should be ignored".to_owned(), vec![format!("ignore={name}")]));
         Err(FieldMappingAmbiguity {
             problem: format!(
                 "{} looks like {}",
                 quote_name(&name),
                 FieldRole::Duration.description()
             ),
-            answers: vec![
-                (unit, vec![format!("duration={name}")]),
-                ("a field that should be ignored".to_owned(), vec![format!("ignore={name}")]),
-            ],
+            answers,
         })
     }
 

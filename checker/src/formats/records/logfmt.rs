@@ -7,7 +7,8 @@ use super::table::cell_to_json;
 /// Minimum number of fields in an operation line.
 const FIELDS_MIN: usize = 3;
 
-/// Returns whether a file starts with logfmt lines, at least one of which has a function field.
+/// Returns whether a file starts with logfmt lines, at least one of which has a function field or
+/// several other fields of an operation.
 pub(super) fn is_logfmt(head: &str) -> bool {
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
     // The last line may be truncated.
@@ -17,7 +18,8 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     let records: Option<Vec<RawRecord>> =
         lines.into_iter().map(|line| parse_line(line, 0)).collect();
     let has_function = |record: &RawRecord| {
-        record.fields.iter().any(|(name, _)| FieldRole::from_field_name(name) == Some(FieldRole::F))
+        let roles = record.fields.iter().filter_map(|(name, _)| FieldRole::from_field_name(name));
+        roles.clone().any(|role| role == FieldRole::F) || roles.count() > FIELDS_MIN
     };
     records.is_some_and(|records| records.iter().any(has_function))
 }

@@ -352,7 +352,9 @@ impl FieldMapping {
             {
                 names.functions.push((known, external.to_owned()));
             } else if let Some(term) = FieldMeaning::from_option_name(canonical) {
-                if term == FieldMeaning::Unit && !["ns", "us", "ms", "s"].contains(&external) {
+                if matches!(term, FieldMeaning::Unit | FieldMeaning::DurationUnit)
+                    && !["ns", "us", "ms", "s"].contains(&external)
+                {
                     return Err(format!("`{shown}` has an unknown time unit: use ns, us, ms or s"));
                 }
                 names.terms.push((term, external.to_owned()));

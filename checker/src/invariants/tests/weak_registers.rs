@@ -120,10 +120,15 @@ fn oracle_verdict(all: &[Access], guarantee: &str) -> Verdict {
     if guarantee != "durable" || acknowledged.peek().is_none() {
         return Valid;
     }
-    match reads.iter().max_by_key(|read| read.end) {
-        Some(last) if acknowledged.all(|write| precedes(write, last)) => {
-            if is_fresh(all, last, |_| true) { Valid } else { Invalid }
-        }
+    let is_final = |read: &&Access| {
+        acknowledged.clone().all(|write| precedes(write, read))
+            && reads.iter().all(|other| !precedes(read, other))
+    };
+    let finals = reads.iter().filter(is_final).map(|it| (it.value, is_fresh(all, it, |_| true)));
+    match &finals.collect::<Vec<_>>()[..] {
+        [] => Unknown,
+        finals if finals.iter().all(|(_, is_fresh)| !is_fresh) => Invalid,
+        finals if finals.iter().all(|it| *it == finals[0]) => Valid,
         _ => Unknown,
     }
 }
@@ -213,5 +218,15 @@ fn a_session_guarantee_needs_a_session_that_could_violate_it() {
     for guarantee in ["read-your-writes", "monotonic-reads"] {
         assert_eq!(verdict(guarantee, "0 write 1, 1 read 1, 2 read null"), Vacuous);
         assert_eq!(verdict(guarantee, "0 write 1, 0 read 1, 0 read 1, 2 read null"), Valid);
+    }
+}
+
+#[test]
+fn a_compare_and_set_cannot_read_its_own_write() {
+    let verdict = |guarantee, rows| check_with_model(&sequential(rows), model(guarantee)).verdict;
+    for guarantee in ["regular", "read-your-writes", "monotonic-reads"] {
+        assert_eq!(verdict(guarantee, "0 cas [5,5], 0 read 5"), Invalid);
+        assert_eq!(verdict(guarantee, "0 write 5, 0 write 6, 0 read 6, 0 cas [5,5]"), Invalid);
+        assert_eq!(verdict(guarantee, "0 write 5, 0 cas [5,5], 0 read 5"), Valid);
     }
 }

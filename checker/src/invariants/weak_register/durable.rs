@@ -1,8 +1,8 @@
 //! Checks that the final reads of a register return a value that is not superseded.
 //!
 //! A replica may need time to catch up, so only its last final read counts. A read is final if it
-//! is in a run's final phase, or is marked `final`. In a history with neither, the last read is
-//! final if it began after every acknowledgement.
+//! is in a run's final phase, or is marked `final`. In a history with neither, a read is final
+//! if it began after every acknowledgement, and no read began after it had ended.
 
 use std::collections::BTreeMap;
 
@@ -40,23 +40,23 @@ fn last_final_reads<'r, 'a>(register: &'r WeakRegisterHistory<'a>) -> Vec<&'r Va
         return finals.into_values().collect();
     }
     let last_write = register.acknowledged.0.last().map(|(write, _)| write);
-    Vec::from_iter(reads.last().filter(|read| super::precedes(last_write, read)))
+    let last_start_ns = reads.clone().map(|read| read.op.start_ns).max();
+    let last = reads.filter(|read| Some(read.op.end_ns) >= last_start_ns);
+    last.filter(|read| super::precedes(last_write, read)).collect()
 }
 
 pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> InvariantResult {
+    let Some((last_write, _)) = register.acknowledged.0.last() else { return Ok(None) };
     let finals = last_final_reads(register);
     let superseded = |read: &ValueAccess<'_>| {
         let source = register.newest_source(read)?;
         Some((source, register.superseding_write(source, read)?))
     };
     let Some(&last) = finals.iter().max_by_key(|read| read.op.end_ns) else {
-        return match register.acknowledged.0.last() {
-            None => Ok(None),
-            Some((write, _)) => Err(format!(
-                "no final read follows the write on line {}, so it may be lost",
-                write.op.invoke_line_number()
-            )),
-        };
+        return Err(format!(
+            "no final read follows the write on line {}, so it may be lost",
+            last_write.op.invoke_line_number()
+        ));
     };
     let describe = |read: &ValueAccess<'_>| {
         format!("{} on line {}", register.display(read), read.op.result_line_number())
@@ -75,7 +75,7 @@ pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> Invariant
             let mut lost = register.superseded_value_violation("lost a write", source, newer, last);
             lost.notes.push(match finals.len() {
                 1 => "that is the last final read".to_owned(),
-                n => format!("the last final reads of all {n} replicas returned superseded values"),
+                n => format!("all {n} of the last final reads returned superseded values"),
             });
             Ok(Some(lost))
         }

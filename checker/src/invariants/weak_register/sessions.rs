@@ -62,6 +62,7 @@ fn find_missed_own_write(register: &WeakRegisterHistory<'_>) -> Option<Invariant
         // The order of a process holds even if its timestamps are equal.
         let is_older = |write: &ValueAccess<'_>| {
             precedes(Some(write), own)
+                || write.op.index == read.op.index
                 || write.op.process() == own.op.process()
                     && session_order(write) < session_order(own)
         };
@@ -106,7 +107,9 @@ impl<'r, 'a> ReadSession<'r, 'a> {
             return None;
         };
         let n_older = writes.partition_point(|(_, best)| precedes(Some(&writes[*best].0), newest));
-        if let Some((write, _)) = writes.get(n_older) {
+        let fits =
+            |it: &&ValueAccess<'_>| it.op.index != read.op.index && !precedes(Some(it), newest);
+        if let Some(write) = writes[n_older..].iter().map(|(write, _)| write).find(fits) {
             self.advances.extend((write.op.start_ns > newest.op.start_ns).then_some((read, write)));
             return None;
         }

@@ -74,7 +74,7 @@ impl<'b> LineCursor<'b> {
 
     /// Runs `read` on a byte cursor at the current position, and advances past the token if it
     /// succeeds.
-    #[inline]
+    #[inline(always)]
     fn read_token_with<T>(
         &mut self,
         read: impl FnOnce(&mut scanner::ByteCursor<'b>) -> Option<T>,
@@ -102,11 +102,11 @@ impl<'b> LineCursor<'b> {
     #[inline]
     fn expect_token_end(&self) -> Option<()> {
         let next = self.bytes.get(self.at);
-        next.is_none_or(|byte| b" ,\t\n\r]}".contains(byte)).then_some(())
+        matches!(next, None | Some(b' ' | b',' | b'\t' | b'\n' | b'\r' | b']' | b'}')).then_some(())
     }
 
     /// Parses a field or function name: a string in JSON, a keyword in EDN.
-    #[inline]
+    #[inline(always)]
     pub(super) fn parse_name(&mut self) -> Option<&'b [u8]> {
         self.at += 1;
         match (self.bytes[self.at - 1], self.is_edn) {

@@ -101,7 +101,8 @@ impl ViolationDiagnosis {
         let is_lost_write = missed.as_ref().is_some_and(|missed| missed.fate.is_lost());
         // Weaker guarantees allow stale reads.
         if missed.is_none() && transactions.is_some_and(|it| it.anomaly != "stale read")
-            || is_lost_write && !promises_fresh_reads(result)
+            || !promises_fresh_reads(result)
+                && (is_lost_write || result.examination.model.register_guarantees().is_some())
         {
             damage.stale_reads = None;
         }

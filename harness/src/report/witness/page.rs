@@ -57,7 +57,7 @@ fn diagram_legend(content: &DiagramContent<'_>) -> Markup {
     let has_gap = content.conflict.as_ref().is_some_and(|conflict| conflict.gap_ns.is_some());
     render_legend(&[
         (!content.order.is_empty(), "● linearization point"),
-        (has(OperationRole::Impossible), "red ✕ this operation cannot be linearized"),
+        (has(OperationRole::Impossible), "red ✕ this operation shows the violation"),
         (
             has_gap,
             "shaded: the gap between one operation's response and another's invocation, which \

@@ -407,7 +407,7 @@ fn in_memory_and_serialised_traces_give_the_same_checker_state() {
 
 /// Every guarantee that the theory predicts holds, and every other is violated in some run.
 #[test]
-#[ignore = "simulates several hundred runs"]
+#[ignore = "nightly: simulates several hundred runs"]
 fn each_setting_gives_exactly_the_predicted_register_guarantees() {
     let sizes = [1, 2, 3].into_iter().flat_map(|r| [1, 2, 3].map(|w| (r, w)));
     let quorums = sizes.flat_map(|(r, w)| {
