@@ -74,7 +74,7 @@ fn check_ignoring_retries(
     } else {
         Vec::new()
     };
-    let layout = DependencyGraphBuilder::new(facts, level);
+    let layout = DependencyGraphBuilder::without_implied_edges(facts, level);
     let graph = layout.build_graph(&inferred);
     let needs_search = level.isolation >= Isolation::Prefix && layout.has_unknown_version_order();
     // With real-time order only one search follows, and it sorts the graph itself.

@@ -32,6 +32,8 @@ pub(super) struct DependencyGraphBuilder<'f, 'a> {
     /// of its writes are in an unknown order; its readers then share them instead of each having an
     /// rw edge to every writer.
     first_aux_vertices: Vec<u32>,
+    /// For each key, how many of its versions of unknown order get rw edges.
+    n_rw_targets: Vec<usize>,
     first_barrier: u32,
     pub(super) n_vertices: u32,
     /// For each transaction, whether to omit its real-time edges. Empty if none are omitted.
@@ -43,13 +45,57 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
         facts: &'f TxnFacts<'a>,
         level: IsolationLevel,
     ) -> DependencyGraphBuilder<'f, 'a> {
+        let keys = (0..facts.keys.len() as u32).map(TxnKey);
+        let n_rw_targets = keys.map(|key| facts.unordered_versions(key).len()).collect();
+        DependencyGraphBuilder::with_rw_targets(facts, level, n_rw_targets)
+    }
+
+    /// Like [`new`](DependencyGraphBuilder::new), but omits the rw edges to writers of unknown order
+    /// that real time already implies. With blind writes, they are most of the graph.
+    pub(super) fn without_implied_edges(
+        facts: &'f TxnFacts<'a>,
+        level: IsolationLevel,
+    ) -> DependencyGraphBuilder<'f, 'a> {
+        if level.order != OrderConstraint::RealTime || level.isolation < Isolation::Prefix {
+            return DependencyGraphBuilder::new(facts, level);
+        }
+        // For each key, the last reader to complete among those that precede such writers.
+        let mut last_readers: Vec<Option<u32>> = vec![None; facts.keys.len()];
+        let barrier = |reader: &u32| facts.times.completion_barrier[*reader as usize];
+        for reader in 0..facts.len() as u32 {
+            for read in facts.reads_of(reader) {
+                let ordered = facts.versions_with_known_order(read.key);
+                if facts.writer_of(read.version).map(|_| &read.version) == ordered.last() {
+                    let last = &mut last_readers[read.key.0 as usize];
+                    *last = last.iter().copied().chain([reader]).max_by_key(barrier);
+                }
+            }
+        }
+        let n_rw_targets = (0..).zip(last_readers).map(|(key, reader)| {
+            let needs_edge = |version: &u32| {
+                let writer = facts.versions[*version as usize].transaction;
+                reader.is_some_and(|reader| !facts.times.precedes_in_real_time(reader, writer))
+            };
+            facts
+                .unordered_versions(TxnKey(key))
+                .iter()
+                .rposition(needs_edge)
+                .map_or(0, |it| it + 1)
+        });
+        DependencyGraphBuilder::with_rw_targets(facts, level, n_rw_targets.collect())
+    }
+
+    fn with_rw_targets(
+        facts: &'f TxnFacts<'a>,
+        level: IsolationLevel,
+        n_rw_targets: Vec<usize>,
+    ) -> DependencyGraphBuilder<'f, 'a> {
         let isolation = level.isolation;
         let is_split = matches!(isolation, Isolation::Prefix | Isolation::SnapshotIsolation);
         let mut n_vertices = facts.len() as u32 * if is_split { 2 } else { 1 };
         let mut fan_starts = Vec::new();
         if isolation >= Isolation::Prefix {
-            for key in 0..facts.keys.len() as u32 {
-                let n_unordered = facts.unordered_versions(TxnKey(key)).len();
+            for &n_unordered in &n_rw_targets {
                 fan_starts.push(n_vertices);
                 if n_unordered > DIRECT_EDGES_MAX {
                     n_vertices += 2 * n_unordered as u32;
@@ -65,6 +111,7 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
             level,
             is_split,
             first_aux_vertices: fan_starts,
+            n_rw_targets,
             first_barrier,
             n_vertices,
             ignores_real_time: Vec::new(),
@@ -263,8 +310,8 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
             unordered.iter().for_each(|&version| overwrite(last, version));
         }
         if let Some(fan) = self.first_auxiliary_vertex(key) {
-            let n = unordered.len() as u32;
-            for (index, &version) in (0_u32..).zip(unordered) {
+            let n = self.rw_targets(key).len() as u32;
+            for (index, &version) in (0_u32..).zip(self.rw_targets(key)) {
                 add_edge(
                     fan + index,
                     self.commit_vertex(writer(version)),
@@ -283,6 +330,11 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
         }
     }
 
+    /// Returns the versions of unknown order that follow a read of the last ordered one by an edge.
+    fn rw_targets(&self, key: TxnKey) -> &'f [u32] {
+        &self.facts.unordered_versions(key)[..self.n_rw_targets[key.0 as usize]]
+    }
+
     /// Returns the first auxiliary vertex of `key`, if it has any. These vertices let a reader
     /// reach many writers of unknown order with at most two rw edges.
     ///
@@ -290,7 +342,7 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
     /// and vertex `i` of the backward chain to those from `i` downwards.
     fn first_auxiliary_vertex(&self, key: TxnKey) -> Option<u32> {
         let fan = self.first_aux_vertices.get(key.0 as usize)?;
-        (self.facts.unordered_versions(key).len() > DIRECT_EDGES_MAX).then_some(*fan)
+        (self.rw_targets(key).len() > DIRECT_EDGES_MAX).then_some(*fan)
     }
 
     /// Returns each vertex of the forward chains (see `first_auxiliary_vertex`), paired with the
@@ -298,9 +350,9 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
     pub(super) fn auxiliary_vertices_with_writers(&self) -> impl Iterator<Item = (u32, u32)> {
         (0..self.first_aux_vertices.len() as u32).map(TxnKey).flat_map(move |key| {
             let fan = self.first_auxiliary_vertex(key).into_iter();
-            fan.flat_map(move |fan| (fan..).zip(self.facts.unordered_versions(key))).map(
-                |(vertex, &version)| (vertex, self.facts.versions[version as usize].transaction),
-            )
+            fan.flat_map(move |fan| (fan..).zip(self.rw_targets(key))).map(|(vertex, &version)| {
+                (vertex, self.facts.versions[version as usize].transaction)
+            })
         })
     }
 
@@ -339,7 +391,7 @@ impl<'f, 'a> DependencyGraphBuilder<'f, 'a> {
             add_edge_to(writer(next));
             return;
         }
-        let unordered = facts.unordered_versions(key);
+        let unordered = self.rw_targets(key);
         let Some(fan) = self.first_auxiliary_vertex(key) else {
             unordered.iter().for_each(|&version_read| add_edge_to(writer(version_read)));
             return;

@@ -208,7 +208,7 @@ pub(super) fn lost_element_violation(
     let name = display_value(&queue_ops.elements[first.element as usize]);
     let others = missing.len() - 1;
     let mut notes = Vec::new();
-    let explanation = if queue_ops.unknown_dequeues.len() > 0 {
+    let explanation = if !queue_ops.unknown_dequeues.is_empty() {
         notes.push(format!(
             "dequeues with an unknown outcome can account for at most {} of the missing elements",
             queue_ops.unknown_dequeues.len()
