@@ -76,13 +76,16 @@ pub(in crate::formats) fn find_role_candidates(
     let fields = fields.iter().map(|name| FieldValues::from_history(history, name));
     let (mut candidates, mut timestamps) = (Vec::new(), Vec::new());
     for field in fields {
-        let outcomes = field.as_outcome(file);
-        let is_status = outcomes.iter().any(|it| it.role == FieldRole::Outcome.description());
+        let mut outcomes = field.as_outcome(file);
+        let is_status = |it: &RoleCandidate| it.role == FieldRole::Outcome.description();
+        // A user's model gets all fields, and most texts are its own arguments.
+        outcomes.retain(|it| is_status(it) || !mapping.keeps_operations_verbatim());
+        let is_status = outcomes.iter().any(is_status);
         let key = (!is_status && !mapping.has_role(FieldRole::Key)).then(|| field.as_key(file));
-        // A user's model may take the key from the field itself, so the file is not read anew.
+        // For such a model, only reads of written values show that a field is the key.
         let for_model = |key: RoleCandidate| match mapping.keeps_operations_verbatim() {
             true => Some(RoleCandidate { effect: CandidateEffect::Excuses, ..key })
-                .filter(|_| history.keys.is_empty()),
+                .filter(|_| history.keys.is_empty() && field.count_reads_by_key_of_write().0 > 0),
             false => Some(key),
         };
         candidates.extend(field.as_process(file));
