@@ -46,6 +46,8 @@ use self::revisions::RevisionLog;
 use self::sequence::LastDeliveryTable;
 use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
+use crate::history::feeds::FeedFilter;
+use crate::history::operation::{KeyId, OpFunction, Outcome};
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 
@@ -121,7 +123,8 @@ pub(crate) fn check_feeds(
     let coverage = FeedCoverage::new(&context);
     let (mut violations, logs) = check_cheap_feed_rules(&context, &coverage);
     // Keys that no client used may be the clients' keys under other names.
-    if coverage.all_events_are_on_unused_keys() {
+    let ignores_prefix = client_ignores_prefix(history, &violations);
+    if coverage.all_events_are_on_unused_keys() || ignores_prefix {
         violations.retain(|it| !matches!(it.rule, FeedRule::Unwatched | FeedRule::UnderWatchedKey));
     }
     let mut n_unsearched = 0;
@@ -138,7 +141,33 @@ pub(crate) fn check_feeds(
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
         findings.extend(coverage.inconclusive_finding(&context));
     }
-    FeedCheckResult { findings, notes: coverage.report_notes(&context, n_unsearched) }
+    let mut notes = coverage.report_notes(&context, n_unsearched);
+    notes.extend(ignores_prefix.then(|| {
+        "the client program or the store ignores `prefix`, so filtering by key was not checked"
+            .into()
+    }));
+    FeedCheckResult { findings, notes }
+}
+
+/// Returns whether, in a run of Squall, the feeds that asked for a prefix got the other keys as a
+/// matter of course. A client program need not pass the prefix on to its store.
+fn client_ignores_prefix(history: &History, violations: &[FeedViolation]) -> bool {
+    let n_delivered = violations.iter().filter(|it| it.rule == FeedRule::Unwatched).count();
+    let prefix = history.feeds.openings.iter().find_map(|it| match &it.filter {
+        Some(FeedFilter::Prefix(prefix)) => Some(prefix.as_str()),
+        _ => None,
+    });
+    let Some(prefix) = prefix.filter(|_| n_delivered > 0 && history.is_recorded_by_squall()) else {
+        return false;
+    };
+    let is_outside =
+        |key: KeyId| history.keys.get(key.index()).is_some_and(|it| !it.starts_with(prefix));
+    let writes = history
+        .operations
+        .iter()
+        .filter(|it| it.f != OpFunction::Read && it.outcome == Outcome::Ok);
+    // The feed may have been disconnected for much of the run.
+    4 * n_delivered >= writes.filter(|it| it.key.is_none_or(is_outside)).count()
 }
 
 /// Checks the change feed rules that are cheap, leaving out the search for a valid order of writes.

@@ -146,7 +146,8 @@ impl History {
     }
 
     /// Returns whether the history shows which operations precede others in real time.
-    pub(crate) fn has_real_time(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_real_time(&self) -> bool {
         self.annotations().is_none_or(|annotations| !annotations.lacks_real_time)
     }
 

@@ -421,10 +421,14 @@ fn verify_workload_proofs(
                  all operations"
             ),
         ),
-        Ok(ProofConclusion::Invalid(invalid)) => (
-            Verdict::Invalid,
-            format!("{invalid} of {objects} not linearizable under the model {proof_model}"),
-        ),
+        Ok(ProofConclusion::Invalid(invalid)) => {
+            let what =
+                if history.has_real_time() { "not linearizable" } else { "without a valid order" };
+            (
+                Verdict::Invalid,
+                format!("{invalid} of {objects} {what} under the model {proof_model}"),
+            )
+        }
         Ok(ProofConclusion::Open(what)) => (Verdict::Unknown, what),
         Err(error) => {
             // The header is line 1.

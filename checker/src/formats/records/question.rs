@@ -18,6 +18,9 @@ pub(super) struct FieldMappingAmbiguity {
     pub(super) answers: Vec<(String, Vec<String>)>,
 }
 
+/// A message offers only as many answers as fit into this length.
+const ANSWERS_BYTES_MAX: usize = 3_000;
+
 /// The meanings of a status, each after its name in `--fields`.
 const STATUS_MEANINGS: [(&str, &str); 5] = [
     ("ok", "success"),
@@ -55,7 +58,12 @@ impl FieldMappingAmbiguity {
             let purpose = if purpose.is_empty() { purpose } else { format!("for {purpose}, ") };
             format!("{purpose}type `{}`", mapping.to_fields_option(items))
         });
-        let answers: Vec<String> = answers.collect();
+        let mut length = 0;
+        let fits = |answer: &String| {
+            length += answer.len();
+            length <= ANSWERS_BYTES_MAX
+        };
+        let answers: Vec<String> = answers.take_while(fits).collect();
         let message = match answers.is_empty() {
             true => self.problem,
             false => format!(

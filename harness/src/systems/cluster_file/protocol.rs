@@ -103,7 +103,8 @@ impl ClusterFile {
         if self.promises.workloads_in_table().is_none() && self.protocol_workloads().is_empty() {
             return Err(format!(
                 "`promises` is `{}`, which applies to no workload of the {} client; choose another \
-                 guarantee, such as `linearizable`",
+                 guarantee, such as `linearizable`, or name the workload, as in \
+                 `{{ register = \"durable\" }}`",
                 self.promises.name(),
                 protocol.name()
             ));
