@@ -35,7 +35,7 @@ const REPAIR_ROLES: [&str; 9] =
 const REPAIR_FIELDS_MAX: usize = 12;
 const REPAIRS_MAX: usize = 3;
 
-/// What a file contains beyond its history.
+/// The lines and fields of a file that its history does not use.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct InputLedger {
     /// The fields that Squall does not recognise, except those that the user chose to ignore.

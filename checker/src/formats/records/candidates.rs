@@ -241,7 +241,7 @@ impl<'h> FieldValues<'h> {
     }
 
     /// Returns the number of distinct values, if the field could name something: every operation
-    /// has one value, which is no fraction or boolean.
+    /// has one value, and that is neither a fraction nor a boolean.
     fn count_names(&self) -> Option<usize> {
         let name = |values: &Option<[&'h str; 2]>| {
             let [first, last] = (*values)?;

@@ -68,7 +68,7 @@ impl<'a> PolledRecords<'a> {
     }
 }
 
-/// What the values of a log's operations contain.
+/// The sends, polls and messages of all operations of a log.
 #[derive(Default)]
 pub(super) struct LogTables {
     pub(super) steps: Vec<LogStep>,

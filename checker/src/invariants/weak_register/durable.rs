@@ -81,7 +81,7 @@ pub(super) fn check_final_reads(register: &WeakRegisterHistory<'_>) -> Invariant
         }
         None => finals.into_iter().find(|read| !is_settled(read)).map_or(Ok(None), |other| {
             Err(format!(
-                "the replicas still disagree: their last final reads returned {} and {}",
+                "the last final reads disagree: they returned {} and {}",
                 describe(other),
                 describe(last)
             ))

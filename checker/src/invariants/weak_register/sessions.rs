@@ -74,7 +74,7 @@ fn find_missed_own_write(register: &WeakRegisterHistory<'_>) -> Option<Invariant
     })
 }
 
-/// What one process has read so far.
+/// The reads of one process so far, which later reads must not go back on.
 #[derive(Default)]
 struct ReadSession<'r, 'a> {
     /// The reads that had to be of a later write than all before them, each with that write.
