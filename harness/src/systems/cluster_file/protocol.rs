@@ -256,8 +256,7 @@ impl ClusterFile {
         if self.describes_existing_cluster() && !session.iter().all(|it| changes_only_session(it)) {
             return Err(wrong(
                 SESSION,
-                "only `SET` statements for the session on a running server, without functions, \
-                 backslashes or versioned comments",
+                "only `SET` statements for the session on a running server, without functions",
             ));
         }
         Ok(ClientSettingValues {

@@ -1,56 +1,65 @@
 //! Decides whether a statement in the setting `session` changes only its own session.
 //!
-//! The grammar is a subset of `SET` in PostgreSQL and MySQL. Text that the two would split into
-//! different tokens, or that a server may execute although it looks like a comment, is refused.
+//! The grammar is a subset of `SET` in PostgreSQL and MySQL. Servers disagree about where some quotes
+//! and comments end, so from such a token on, no text may look like more than a session setting.
 
 /// The first words of the forms of `SET` that have no assignment, such as `SET NAMES utf8mb4`.
 const PHRASES: &str = "authorization character characteristics charset constraints names role schema time \
      transaction xml";
 
-/// The operators that are words.
-const OPERATORS: &str = "and binary collate div is like mod not or xor";
+/// The text without which the rest of a statement can reach neither a function nor the server.
+const FAR_REACHING: &str = "( @@ global next password persist role";
 
-fn is_in_word(character: char) -> bool {
-    character.is_ascii_alphanumeric() || "_.@".contains(character)
+fn is_in_word(it: char) -> bool {
+    it.is_alphanumeric() || "_.@$".contains(it) || !(it.is_ascii() || it.is_whitespace())
 }
 
-/// Splits a statement into words, quoted text and operators, and drops plain comments.
+/// Returns the length of the quoted text at the start of `text`. A backslash escapes a quote if
+/// another one follows.
+fn quoted_length(text: &str, quote: char) -> Option<usize> {
+    let unescaped = text[1..].replace(r"\\", "  ").replace(&format!(r"\{quote}"), "  ");
+    Some(unescaped.find(quote).or(text[1..].find(quote))? + 2)
+}
+
+/// Splits a statement into words, quoted text and operators, and drops comments.
 fn tokenize(mut text: &str) -> Option<Vec<&str>> {
     let mut tokens = Vec::new();
     while let Some(first) = text.trim_ascii_start().chars().next() {
         text = text.trim_ascii_start();
+        let is_comment = ["/*", "--", "#"].iter().any(|start| text.starts_with(start));
         let (token, rest) = text.split_at(match first {
-            '/' if text.starts_with("/*") => text[2..].find("*/")? + 4,
-            '-' if text.starts_with("--") => text.find(['\r', '\n']).unwrap_or(text.len()),
-            '#' => text.find(['\r', '\n']).unwrap_or(text.len()),
-            '\'' | '"' | '`' => text[1..].find(first)? + 2,
+            '/' if is_comment => text[2..].find("*/")? + 4,
+            _ if is_comment => text.find(['\r', '\n']).unwrap_or(text.len()),
+            '\'' | '"' | '`' => quoted_length(text, first)?,
             ':' if text.starts_with(":=") => 2,
-            '=' | ',' | '+' | '-' | '*' | '/' | '%' | '|' | '&' | '^' | '~' | '<' | '>' => 1,
-            // PostgreSQL's quotes are a word to MySQL, so they may hold only a word.
             '$' => {
-                text.strip_prefix("$$")?
-                    .split_once("$$")
-                    .filter(|it| it.0.chars().all(is_in_word))?
-                    .0
-                    .len()
-                    + 4
+                let (tag, quoted) = text.split_at(text[1..].find('$')? + 2);
+                quoted.find(tag)? + 2 * tag.len()
             }
+            _ if "=,+-*/%|&^~<>!:".contains(first) => 1,
             _ if is_in_word(first) => text.find(|it| !is_in_word(it)).unwrap_or(text.len()),
             _ => return None,
         });
-        let is_comment = ["/*", "--", "#"].iter().any(|start| token.starts_with(start));
         let is_ambiguous = match first {
             // Versioned comments have a `!`, hints a `+`, and only PostgreSQL nests comments.
-            '/' if is_comment => token[2..].contains(['!', '+']) || token[2..].contains("/*"),
+            '/' if is_comment => {
+                token.chars().take(4).any(|it| "!+".contains(it)) || token[2..].contains("/*")
+            }
             // MySQL needs a space after `--`, and does not end the line at a carriage return.
             '-' | '#' if is_comment => {
                 (first == '-' && !token.starts_with("-- "))
                     || rest.trim_start_matches('\r').starts_with(|it| it != '\n')
             }
+            // PostgreSQL's dollar quotes are part of a word to MySQL.
+            '$' => !token.chars().all(is_in_word),
             // In some character sets, a backtick can be the second byte of a character.
-            _ => token.contains('\\') || (first == '`' && !token.is_ascii()),
+            _ if !token.is_ascii() && (first == '`' || rest.starts_with('`')) => true,
+            _ => token.contains('\\'),
         };
-        if is_ambiguous {
+        // A comment after `SET` could hide the kind of the statement.
+        let may_hide = (is_comment && tokens.len() < 2)
+            || FAR_REACHING.split(' ').any(|it| text.replace("@@session.", "").contains(it));
+        if is_ambiguous && may_hide {
             return None;
         }
         tokens.extend((!is_comment).then_some(token));
@@ -67,14 +76,11 @@ fn is_session_variable(name: &str) -> bool {
     }
 }
 
-/// Returns whether `tokens` are literals and operators. Two words in a row are syntax, as in
-/// MariaDB's `NEXT VALUE FOR`, which changes a sequence just as `.nextval` does.
+/// Returns whether an expression leaves sequences alone. MariaDB needs no function to advance one:
+/// it has `NEXT VALUE FOR` and `.nextval`.
 fn is_plain_value(tokens: &[&str]) -> bool {
-    let is_operand = |token: &&str| {
-        token.starts_with(is_in_word) && !OPERATORS.split(' ').any(|it| it == *token)
-    };
-    !tokens.windows(2).any(|pair| pair.iter().all(is_operand))
-        && !tokens.iter().any(|token| token.ends_with("nextval") || ["=", ":="].contains(token))
+    !tokens.windows(2).any(|pair| pair[0].ends_with("next"))
+        && !tokens.iter().any(|it| *it == "for" || it.trim_matches(['`', '"']).ends_with("nextval"))
 }
 
 pub(super) fn changes_only_session(statement: &str) -> bool {
@@ -119,6 +125,18 @@ mod tests {
             "set session authorization 'app'",
             "set /* why */ work_mem = '8MB' -- global, it's not\r\n",
             "set sort_buffer_size = 1 << 20 # bytes",
+            "set application_name = 'größe 한국어'",
+            "set search_path to größe, 한국어, a$b",
+            "set @größe = 1, @`é` = 2",
+            "set sql_mode = _utf8mb4'ANSI'",
+            "set @a = _utf8mb4 x'41', @b = _binary 0x41, @c = n'é' collate utf8_bin",
+            r"set @a = 'it\'s', @b = 'C:\\', @@session.sql_mode = ''",
+            r"set application_name = e'a\tb'",
+            r"set app.dir = 'C:\'",
+            "set application_name = $x$my app's$x$",
+            "set @a = case when 1 != 2 then 3 else 4 end, @b = current_date + interval 1 day",
+            "set /* a + b! */ work_mem = '8MB' --why",
+            "set names utf8mb4 /*!50503 collate utf8mb4_bin */",
         ] {
             assert!(changes_only_session(statement), "{statement}");
         }
@@ -144,6 +162,15 @@ mod tests {
             "set /* /* */ a = ' */ cluster setting b = 1 --'",
             "set @a = next value for s",
             "set @a = s.nextval",
+            "set @a = s.`nextval`",
+            "set @a = next /*! value for */ s",
+            r"set @a = 'x\', global b = 1 -- '",
+            r"set @a = 'x\' + sleep(9) -- '",
+            "set @`한` = '` = 1, global b = 1 -- '",
+            "set @a = @한`, global b = 1 -- `",
+            "set global\u{a0}a = 1",
+            "set /*T! config tikv */ a = 1",
+            "set @a = 1 /*!, @@instance.b = 2 */",
             "set @a = $$, global b = 1 -- $$",
             "set @a = sleep(9)",
             "set password = 'x'",
