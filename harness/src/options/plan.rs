@@ -5,6 +5,7 @@ mod conflicts;
 mod episodes;
 mod faults;
 mod file;
+mod merge;
 mod nodes;
 mod planner;
 mod recognize;
@@ -207,8 +208,8 @@ pub(crate) struct PlanArgs {
     bind: Option<NodeBinding>,
 
     /// Number of nodes in the cluster, or in roles of a cluster file: `5`, or `master=5,volume=2`
-    /// [default: 5 for quorum; 1 for a cluster file with `protocol` whose nodes never name each
-    /// other; otherwise 3]
+    /// [default: 5 for quorum; 1 for a cluster file with `protocol` that runs a stock server and
+    /// names no other address; otherwise 3]
     #[
         arg(
             long, value_name = "[ROLE=]NUM", value_delimiter = ',', value_parser = parse_node_count,

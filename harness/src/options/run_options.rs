@@ -1,10 +1,9 @@
 //! The one description of a run that `squall run`, `[usual]`, gates and campaigns share.
 //!
 //! An option that is not given is `None`, `false` or empty, even if it has a default. Reading and
-//! writing go through clap's and serde's descriptions of the fields, so a new option needs no change
-//! here. docs/settings.md has the order in which the sources are merged.
+//! writing go through clap's and serde's descriptions of the fields, and `plan/merge.rs` lists them
+//! for merging. docs/settings.md has the order in which the sources are merged.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
@@ -22,7 +21,6 @@ use crate::codec;
 use crate::exit::usage;
 use crate::parse::duration::format_time_ms;
 use crate::spelling::did_you_mean;
-use crate::systems::BUILT_IN_HEADING;
 
 /// The options that describe a run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Args)]
@@ -134,10 +132,10 @@ impl RunOptions {
         }
     }
 
-    /// Returns the arguments of each option that is given, by the option's position in `--help`.
-    fn args_by_option(&self) -> BTreeMap<usize, Vec<String>> {
+    /// Returns the arguments of `squall run` that give these options, beginning with the system.
+    pub(crate) fn to_args(&self) -> Vec<String> {
         let (fields, command) = (codec::to_value(self), definition());
-        let args = command.get_arguments().map(|option| {
+        let args = command.get_arguments().flat_map(|option| {
             let flag = option.get_long().map(|long| format!("--{long}"));
             let prefix = flag.as_ref().map(|flag| format!("{flag}=")).unwrap_or_default();
             match &fields[option.get_id().as_str()] {
@@ -149,56 +147,13 @@ impl RunOptions {
                 value => vec![prefix + &format_value(value)],
             }
         });
-        args.enumerate().filter(|(_, args)| !args.is_empty()).collect()
-    }
-
-    /// Returns the arguments of `squall run` that give these options, beginning with the system.
-    pub(crate) fn to_args(&self) -> Vec<String> {
-        self.args_by_option().into_values().flatten().collect()
-    }
-
-    /// Returns a given flag of a built-in system other than `system`. The help of such a flag begins
-    /// with the systems that it is for.
-    pub(super) fn flag_of_other_system(&self, system: &str) -> Option<String> {
-        let (given, command) = (self.args_by_option(), definition());
-        let options = command.get_arguments().enumerate().filter(|it| given.contains_key(&it.0));
-        let mut built_in = options.filter(|it| it.1.get_help_heading() == Some(BUILT_IN_HEADING));
-        built_in.find_map(|(_, option)| {
-            let is_for_system = option.get_help()?.to_string().split(':').next()?.contains(system);
-            option.get_long().filter(|_| !is_for_system).map(|long| format!("--{long}"))
-        })
+        args.collect()
     }
 
     /// Returns the `--program` among `args`, as a list of at most one argument.
     pub(crate) fn program_in(args: &[String]) -> Vec<String> {
         let program = RunOptions::parse(args).unwrap_or_default().program;
         RunOptions { program, ..RunOptions::default() }.to_args()
-    }
-
-    /// Returns these options without those that `other` gives too.
-    pub(crate) fn without(&self, other: &RunOptions) -> RunOptions {
-        let (mut args, theirs) = (self.args_by_option(), other.args_by_option());
-        args.retain(|option, _| !theirs.contains_key(option));
-        let args: Vec<String> = args.into_values().flatten().collect();
-        RunOptions::parse(&args).unwrap_or_else(|_| self.clone())
-    }
-
-    /// Adds each option of `defaults` that these options neither give nor contradict.
-    pub(crate) fn or(&self, defaults: &RunOptions) -> RunOptions {
-        if *self == RunOptions::default() {
-            return defaults.clone();
-        }
-        let (own, is_own_mistake) = (self.to_args(), self.test.contradiction().is_some());
-        let fits = |more: &Vec<String>| {
-            let both = RunOptions::parse(&[&own[..], more].concat());
-            both.is_ok_and(|it| is_own_mistake || it.test.contradiction().is_none())
-        };
-        let more = defaults.without(self).args_by_option().into_values().filter(fits).flatten();
-        let more: Vec<String> = more.collect();
-        match more.is_empty() {
-            true => self.clone(),
-            false => RunOptions::parse(&[own, more].concat()).unwrap_or_else(|_| self.clone()),
-        }
     }
 
     /// Checks that each of these options has the option that it refines, here or in `merged`.

@@ -24,25 +24,25 @@ pub(in crate::options) struct TopologyArgs {
     /// `2x3x2` is two zones with that layout, and `2x2x3x2` is two regions of two such zones. Also
     /// accepts a .toml or .json file that contains a plan's `[topology]` table
     #[arg(long, value_name = "SHAPE", help_heading = "Topology")]
-    topology: Option<String>,
+    pub(super) topology: Option<String>,
 
     /// IP address range to divide into one subnet per rack [default: 10.77.0.0/16]
     #[arg(long, value_name = "CIDR", help_heading = "Topology")]
-    cidr: Option<Cidr>,
+    pub(super) cidr: Option<Cidr>,
 
     /// Number of spine switches that connect the racks' leaf switches [default: 2]
     #[arg(long, value_name = "NUM", help_heading = "Topology")]
-    spines: Option<u32>,
+    pub(super) spines: Option<u32>,
 
     /// One-way latency between racks in a zone, between zones in a region, and between regions:
     /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network (see `--network`)
     #[arg(long, value_name = "TIMES", value_parser = check_latency, help_heading = "Topology")]
-    latency: Option<String>,
+    pub(super) latency: Option<String>,
 
     /// For the `quorum` store: how to spread the replicas of a key over racks, zones or regions,
     /// where possible [default: ring]
     #[arg(long, value_name = "POLICY", value_enum, help_heading = crate::systems::BUILT_IN_HEADING)]
-    placement: Option<PlacementArg>,
+    pub(super) placement: Option<PlacementArg>,
 
     /// Put a load balancer in front of the nodes: clients connect to one address, and NAT
     /// distributes their connections. Requires the `kernel` network (see `--network`)
@@ -58,7 +58,7 @@ pub(in crate::options) struct TopologyArgs {
 /// How the replicas of a key are placed across failure domains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-enum PlacementArg {
+pub(super) enum PlacementArg {
     /// On consecutive nodes of the hash ring, ignoring the topology
     Ring,
     /// In different racks

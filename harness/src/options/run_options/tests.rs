@@ -6,12 +6,12 @@ fn options(line: &str) -> RunOptions {
     RunOptions::parse(&line.split_whitespace().collect::<Vec<_>>()).unwrap()
 }
 
-#[test]
-fn every_option_is_written_back_as_it_was_read() {
+/// Returns each option, with the options that result from its sample values.
+fn samples() -> Vec<(clap::Arg, Vec<RunOptions>)> {
     let samples =
         "7 1500ms 1s..2s 20..80 a=b=c db=2 n1=-5 si switch 10.1.0.0/16 racks=5us,zones=2ms";
     let all: Vec<clap::Arg> = definition().get_arguments().cloned().collect();
-    for option in &all {
+    let with_samples = |option: clap::Arg| {
         let flag = option.get_long().map_or_else(String::new, |long| format!("--{long}"));
         let words = option.get_possible_values();
         let values = words.iter().map(|word| word.get_name()).chain(samples.split(' '));
@@ -19,11 +19,48 @@ fn every_option_is_written_back_as_it_was_read() {
         let args = values.map(|value| format!("{prefix}{value}")).chain([flag.clone()]);
         let read: Vec<RunOptions> = args.filter_map(|arg| RunOptions::parse(&[arg]).ok()).collect();
         assert!(!read.is_empty(), "no sample fits {flag}");
-        for given in read {
-            assert_ne!(given, RunOptions::default(), "{flag}");
-            assert_eq!(RunOptions::parse(&given.to_args()).unwrap(), given, "{flag}");
+        (option, read)
+    };
+    all.into_iter().map(with_samples).collect()
+}
+
+#[test]
+fn every_option_is_written_back_as_it_was_read_and_is_merged() {
+    let none = RunOptions::default();
+    for given in samples().into_iter().flat_map(|it| it.1) {
+        assert_ne!(given, none);
+        assert_eq!(RunOptions::parse(&given.to_args()).unwrap(), given);
+        assert_eq!(none.or(&given), given, "add the option to plan/merge.rs");
+        assert_eq!(given.without(&given), none);
+    }
+}
+
+#[test]
+fn two_options_are_merged_unless_they_conflict() {
+    let samples = samples();
+    let mut command = definition().clone();
+    command.build();
+    let excludes = |one: &clap::Arg, other| command.get_arg_conflicts_with(one).contains(&other);
+    for (one, own) in &samples {
+        for (other, default) in samples.iter().filter(|it| it.0 != *one) {
+            let (own, default) = (&own[0], &default[0]);
+            let merged = own.or(default);
+            if excludes(one, other) || excludes(other, one) {
+                assert_eq!(merged, *own);
+            } else if merged.without(own) != *default {
+                let both = RunOptions::parse(&[own.to_args(), default.to_args()].concat());
+                assert!(both.unwrap().test.contradiction().is_some(), "{merged:?}");
+            }
         }
     }
+}
+
+#[test]
+fn a_value_that_no_command_line_can_express_costs_no_default() {
+    let mut own = RunOptions::default();
+    own.test.system = Some("-odd.toml".into());
+    let merged = own.or(&options("--clients 3"));
+    assert_eq!((merged.test.system, merged.test.clients), (own.test.system, Some(3)));
 }
 
 #[test]
@@ -71,17 +108,16 @@ fn quotes_group_words_unless_the_line_works_with_them_as_text() {
 }
 
 #[test]
-fn every_option_of_a_built_in_system_names_its_systems() {
-    let command = definition().clone();
-    for option in
-        command.get_arguments().filter(|it| it.get_help_heading() == Some(BUILT_IN_HEADING))
-    {
+fn the_help_of_an_option_names_the_built_in_systems_that_take_it() {
+    for (option, given) in samples() {
+        let is_built_in = option.get_help_heading() == Some(crate::systems::BUILT_IN_HEADING);
         let help = option.get_help().unwrap().to_string();
-        let systems = help.split(':').next().unwrap();
-        assert!(["quorum", "raft", "etcd"].iter().any(|it| systems.contains(it)), "{help}");
+        for system in ["quorum", "raft", "etcd", "a cluster file"] {
+            let is_foreign = is_built_in && !help.split(':').next().unwrap().contains(system);
+            let flag = option.get_long().filter(|_| is_foreign).map(|long| format!("--{long}"));
+            assert_eq!(given[0].flag_of_other_system(system), flag, "{system}");
+        }
     }
-    let flag = |arg, system| RunOptions::parse(&[arg]).unwrap().flag_of_other_system(system);
-    assert_eq!((flag("--bug=x", "raft"), flag("--bug=x", "etcd")), (None, Some("--bug".into())));
 }
 
 #[test]
