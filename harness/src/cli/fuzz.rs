@@ -183,11 +183,9 @@ pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
     if let Some(shard) = shard {
         stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
         let has_no_share = args.runs.is_some_and(|runs| runs <= shard.index.into());
-        let verdict = campaign.result.account.limit_verdict(Verdict::Valid);
-        return Ok(exit::code_for_verdict(
-            if has_no_share { Verdict::Valid } else { verdict },
-            campaign.interrupted,
-        ));
+        let is_done = campaign.result.has_conclusive_run() && !campaign.result.account.interrupted;
+        let verdict = if has_no_share || is_done { Verdict::Valid } else { Verdict::Unknown };
+        return Ok(exit::code_for_verdict(verdict, campaign.interrupted));
     }
     if campaign.interrupted {
         stdout::print_note(&format!("to resume, repeat the command with `--seed {seed}`"));

@@ -42,7 +42,7 @@ fn a_violation_in_a_run_that_the_deadline_cuts_off_is_a_failure() {
 }
 
 #[test]
-#[ignore = "slow: runs a real cluster"]
+#[ignore = "nightly: runs a real cluster"]
 fn a_run_that_the_deadline_cuts_off_without_a_violation_is_not_counted() {
     let Some(squall) = sandbox_or_skip() else { return };
     write_cluster_file(&squall, &format!("{STORE_COMMAND} shards"), "");
@@ -55,4 +55,24 @@ fn a_campaign_does_not_wait_for_a_store_that_never_starts() {
     write_cluster_file(&squall, "exec sleep 3600", "");
     assert_nothing_was_proved(&squall, "1ms");
     assert_nothing_was_proved(&squall, "2s");
+}
+
+#[test]
+#[ignore = "slow: runs two campaigns"]
+fn a_shard_that_only_replays_the_corpus_has_done_its_work() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    // Each node keeps its own data.
+    write_cluster_file(&squall, STORE_COMMAND, "");
+    let shard = |options: &str| {
+        let options =
+            format!("--shard 0/1 --corpus corpus --jobs 2 {options} --faults none --rate 100");
+        expect_exit_code(&run_subcommand(&squall, "fuzz", &options), 0)
+    };
+    shard("--seed 1 --runs 1 -- --nodes 2 --time 1s");
+    // New runs have one node, which is correct, and do not end.
+    let output = shard("--seed 2 --budget 25s -- --nodes 1 --time 1h");
+    assert!(
+        output.contains("0 runs and ") && output.contains("of the corpus, 1 group"),
+        "{output}"
+    );
 }

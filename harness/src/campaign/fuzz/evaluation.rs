@@ -35,6 +35,9 @@ pub(crate) struct CampaignResult {
     pub(crate) squall_fuzz: u32,
     /// The runs with a new plan: those on real processes, or with `--sim` the simulated ones.
     pub(crate) account: JobAccount,
+    /// The number of conclusive replays of the corpus.
+    #[serde(skip)]
+    pub(crate) replays: u64,
     pub(crate) version: String,
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
@@ -115,6 +118,11 @@ impl CampaignResult {
             .with_acceptances(campaign)
     }
 
+    /// Returns whether a shard has anything for the verdict of the merged campaign.
+    pub(crate) fn has_conclusive_run(&self) -> bool {
+        self.account.conclusive + self.replays > 0 || !self.groups.is_empty()
+    }
+
     /// Withholds a valid verdict from a campaign that was interrupted or has tested nothing.
     fn limited_by_account(mut self) -> CampaignResult {
         self.verdict = self.account.limit_verdict(self.verdict);
@@ -165,9 +173,11 @@ impl CampaignResult {
             JobAccount::combine(&tier.map(|it| it.account.clone()).collect::<Vec<_>>());
         account.planned = first.and_then(|manifest| manifest.began.runs);
         account.interrupted = is_interrupted(manifests);
+        let replays = records.iter().filter(|it| it.why == RunPurpose::Corpus);
         CampaignResult {
             squall_fuzz: 1,
             account,
+            replays: replays.filter(|it| !it.is_inconclusive()).count() as u64,
             version,
             seed: first.map_or(0, |manifest| manifest.seed),
             verdict,

@@ -113,13 +113,16 @@ pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> Str
         }
         None => "pass the directories of all finished shards to the `merge` command".to_owned(),
     };
-    let (runs, groups) = (plural(runs, "run"), plural(groups, "group"));
+    let (mut runs, groups) = (plural(runs, "run"), plural(groups, "group"));
+    if campaign.replays > 0 {
+        runs += &format!(" and {} of the corpus", plural(campaign.replays, "conclusive replay"));
+    }
     let faults = wrap_line(&campaign.account.describe_faults());
-    match (campaign.account.interrupted, campaign.account.conclusive) {
+    match (campaign.account.interrupted, campaign.has_conclusive_run()) {
         (true, _) => format!(
             "interrupted after {runs}, with {groups} of similar failures; to resume, repeat the command\n{faults}"
         ),
-        (false, 0) => format!("{runs}, of which none was conclusive; to see why, {next}\n"),
+        (false, false) => format!("{runs}, of which none was conclusive; to see why, {next}\n"),
         _ => format!("{runs}, {groups} of similar failures; to get a verdict, {next}\n{faults}"),
     }
 }
@@ -565,6 +568,7 @@ pub(crate) mod tests {
         let mut account = crate::campaign::JobAccount::default();
         account.add_runs(300, 298, &["kill".into(), "partition".into()]);
         CampaignResult {
+            replays: 0,
             fixed: Vec::new(),
             verdict_without_accepted: None,
             squall_fuzz: 1,
