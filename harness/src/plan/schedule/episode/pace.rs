@@ -26,7 +26,7 @@ impl StorePace {
     pub(crate) fn for_role(plan: &RunPlan, role: &NodeRole) -> StorePace {
         let latency_ms = plan.topology.as_ref().map_or(0, Topology::max_latency_us).div_ceil(1_000);
         let settings = plan.system.settings();
-        match role.times.filter(|it| it.failover_ms > 0).or(settings.recovery_times()) {
+        match role.times.filter(|it| it.failover_ms > 0).or_else(|| settings.recovery_times()) {
             Some(times) if times.failover_ms > 0 => StorePace {
                 failover_ms: times.failover_ms,
                 patience_ms: times.fault_duration_ms().end() + 25 * latency_ms,

@@ -24,13 +24,21 @@ const QUICK_RESTART_MS: RangeInclusive<u64> = 1..=150;
 impl EpisodeWalk<'_> {
     /// Returns the weight that each class has now.
     pub(super) fn class_weights(&self) -> Vec<u32> {
-        STEP_CLASSES.into_iter().map(|class| self.weight_of(class)).collect()
+        let (kinds, state) = (self.drawable_kinds(), self.state() as usize);
+        let weight = |&(action, relation, weights): &StepClass| {
+            let is_open = weights[state] > 0
+                && kinds.iter().any(|kind| self.fits(*kind, action, relation))
+                && self.is_possible(action, relation);
+            if is_open { weights[state] * self.weight_factor(action, relation) } else { 0 }
+        };
+        STEP_CLASSES.iter().map(weight).collect()
     }
 
     /// Starts a step of the class at `index`. Returns `false` if there is no such class.
     pub(super) fn start_step(&mut self, index: usize) -> bool {
         let Some(&(action, relation, _)) = STEP_CLASSES.get(index) else { return false };
-        let kinds = self.kinds_for(action, relation);
+        let kinds = self.drawable_kinds().into_iter().filter(|it| self.fits(*it, action, relation));
+        let kinds: Vec<String> = kinds.map(|it| it.0.to_owned()).collect();
         let Some(kind) = self.mix.draw(&mut self.steps.rng, |it| kinds.iter().any(|k| k == it))
         else {
             return true;
@@ -43,17 +51,14 @@ impl EpisodeWalk<'_> {
         true
     }
 
-    fn weight_of(&self, (action, relation, weights): StepClass) -> u32 {
-        if !self.is_possible(action, relation) || self.kinds_for(action, relation).is_empty() {
-            return 0;
-        }
+    fn weight_factor(&self, action: StepAction, relation: StepRelation) -> u32 {
         let drawn = || self.drawn.iter().rev().copied();
         // What a disk fault destroys shows only when no node has it in memory any more.
         let exposes = drawn().next().is_some_and(|(last, _)| last == DegradeDisk);
         // A class that the run has not had lately is more likely, so that a short run has variety.
         let is_fresh = drawn().take(STEP_CLASSES.len()).all(|class| class != (action, relation));
         // A restart of several nodes takes as long as a failover, and tests none.
-        let factor = match relation {
+        match relation {
             _ if self.unawaited_outage().is_some()
                 && drawn().next() == Some((action, relation)) =>
             {
@@ -62,14 +67,22 @@ impl EpisodeWalk<'_> {
             All if exposes => 50,
             All | Replicas => 1 + 3 * u32::from(is_fresh),
             _ => 2 + u32::from(is_fresh),
-        };
-        weights[self.state() as usize] * factor
+        }
     }
 
-    /// Returns the run's fault kinds that a step of this class can have now.
-    fn kinds_for(&self, action: StepAction, relation: StepRelation) -> Vec<String> {
-        let may_crash = self.last_crash.is_none() || self.follows_last_crash();
-        let fits = |kind: &str| match (action, self.action_of(kind)) {
+    fn drawable_kinds(&self) -> Vec<(&str, StepAction)> {
+        self.mix.drawable_kinds().map(|kind| (kind, self.action_of(kind))).collect()
+    }
+
+    /// Returns whether a step of this class can have a fault kind now.
+    fn fits(
+        &self,
+        (kind, own): (&str, StepAction),
+        action: StepAction,
+        relation: StepRelation,
+    ) -> bool {
+        let may_crash = || self.last_crash.is_none() || self.follows_last_crash();
+        match (action, own) {
             // A store that survives it gets the crash instead.
             (Pause, Pause) if relation == Replicas => !self.recipe.concurrent_kills,
             (Crash, Crash) => {
@@ -77,13 +90,12 @@ impl EpisodeWalk<'_> {
                 if relation == All && kind == "kill" && self.mix.allows("power") {
                     return false;
                 }
-                self.recipe.concurrent_kills || (may_crash && !is_group)
+                self.recipe.concurrent_kills || (may_crash() && !is_group)
             }
-            (StopProgram, _) => kind == "pause" || (kind == "kill" && may_crash),
+            (StopProgram, _) => kind == "pause" || (kind == "kill" && may_crash()),
             (Operate, Operate) => self.background.iter().all(|step| step.kind != kind),
             (_, of_kind) => of_kind == if action == Cut { Isolate } else { action },
-        };
-        self.mix.drawable_kinds().filter(|kind| fits(kind)).map(str::to_owned).collect()
+        }
     }
 
     /// Returns whether the node of the latest crash has just returned to a healthy cluster.

@@ -134,6 +134,9 @@ fn shapes_that_found_bugs_come_out_of_the_walk() {
             pairs.any(|pair| is_shape(pair.map(|it| &faults[it]), pair.map(|it| &*classes[it])))
         };
         let n_runs = PLANS.iter().map(reached).filter(has_shape).count();
-        assert!(n_runs >= 5, "{name}: in {n_runs} of 50 runs");
+        // A campaign of 100 runs must find a bug that needs this shape with 95 % confidence. A
+        // schedule with the shape shows its bug in one of three runs; see docs/detection.md.
+        let miss_rate = 1.0 - n_runs as f64 / PLANS.len() as f64 / 3.0;
+        assert!(miss_rate.powi(100) <= 0.05, "{name}: in {n_runs} of 50 runs");
     }
 }
