@@ -20,13 +20,14 @@
 //! alone from its input file.
 
 pub(crate) mod build;
+pub(crate) mod cache_dir;
 pub(crate) mod campaign;
 mod checking;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod client;
-pub(crate) mod codec;
+mod codec;
 pub(crate) mod command_line;
 mod compat;
 pub(crate) mod deadline;
@@ -35,6 +36,7 @@ pub mod doctor;
 pub(crate) mod download;
 pub(crate) mod exact;
 pub mod exit;
+mod hash;
 pub(crate) mod image;
 #[doc(hidden)]
 pub mod log;

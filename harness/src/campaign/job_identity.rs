@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::hash::{sha256, sha256_hex};
 use crate::options::run_options::RunOptions;
 use crate::pack::{HostMachineInfo, select_files};
-use crate::systems::program::{TestedProgram, sha256, sha256_text};
+use crate::systems::program::TestedProgram;
 use crate::systems::{SystemPlan, find_program};
 
 /// The files that tell machines apart. Copies of one virtual machine differ only in the boot ID.
@@ -28,8 +29,8 @@ impl JobIdentity {
         let squall = sha256(Path::new("/proc/self/exe")).unwrap_or_default();
         let mut identity = JobIdentity::from_inputs(runs, files);
         identity.0.extend([
-            ("the options".to_owned(), sha256_text(options)),
-            ("the machine".to_owned(), sha256_text(&machine)),
+            ("the options".to_owned(), sha256_hex(options)),
+            ("the machine".to_owned(), sha256_hex(&machine)),
             ("Squall".to_owned(), squall),
         ]);
         identity
@@ -55,7 +56,7 @@ impl JobIdentity {
             }
             if let Some(topology) = planner.plan(1).ok().and_then(|plan| plan.topology) {
                 *hashes.entry("the topology".into()).or_default() +=
-                    &sha256_text(&format!("{topology:?}"));
+                    &sha256_hex(&format!("{topology:?}"));
             }
             files.extend(run.plan.clone());
             files

@@ -30,7 +30,9 @@ type Job = (&'static str, fn(&Path) -> Vec<RunPlan>);
 
 const KINDS: [FileKind; 11] = [
     ("equal", "port = 1\nrun = 'sh $FILES/store.sh $PEERS'\nclient = 'cat'", |it| it.nodes >= 3),
-    ("single", "protocol = 'redis'\nport = 1\nrun = 'sh $FILES/store.sh -N'", |it| it.nodes == 1),
+    ("single", "protocol = 'redis'\nport = 1\nrun = 'sh $FILES/store.sh -N; redis-server'", |it| {
+        it.nodes == 1
+    }),
     (
         "roles",
         "client = 'cat'\n[role.a]\ncount = 2\nport = 1\nrun = 'sh $FILES/store.sh'\nclients = true\n\

@@ -11,6 +11,7 @@ use crate::codec;
 use crate::command_line::SquallCommand;
 use crate::exact::{self, VmRecording};
 use crate::exit::{self, UsageError, usage};
+use crate::hash::sha256;
 use crate::image::CachedImage;
 use crate::options::checking::parse_byte_size;
 use crate::options::history_file::{self, HistoryArgs};
@@ -22,7 +23,7 @@ use crate::report::stdout;
 use crate::results::{CheckInput, RunDirectory};
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
-use crate::systems::program::{TestedProgram, sha256};
+use crate::systems::program::TestedProgram;
 
 /// Arguments of `squall pack`.
 #[derive(Debug, clap::Args)]

@@ -9,11 +9,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use clap::Parser;
-use sha2::{Digest, Sha256};
 
 use super::run::{self, RunArgs};
 use crate::codec;
 use crate::exit;
+use crate::hash::sha256_hex;
 use crate::plan::RunPlan;
 use crate::report::formatting::wrap_line;
 use crate::report::rerun::ClusterFileRun;
@@ -165,7 +165,7 @@ fn whole_file_fingerprint(settings: &ClusterFileSettings) -> String {
 }
 
 fn hash(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    sha256_hex(text)
 }
 
 /// Returns `file`, or a usage error if it does not exist.

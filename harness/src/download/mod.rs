@@ -22,13 +22,13 @@ use std::process::Command;
 
 use anyhow::Result;
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 
 use self::spec::{PackageSource, ReleaseSpec};
 pub(crate) use self::subprocess::{exec_with_parent_death_signal, limit_downloads_to};
 use crate::codec;
 use crate::exit::{UsageError, usage};
-use crate::image::cache::{ArtifactCache, CachedImage, to_hex};
+use crate::hash::sha256_hex;
+use crate::image::cache::{ArtifactCache, CachedImage};
 use crate::image::id_map::IdSubstitutes;
 use crate::image::{ImageConfig, ImageInfo};
 
@@ -81,7 +81,7 @@ pub(crate) fn open_release(arg: &str) -> Result<CachedRelease> {
     });
     let opened = cache.get_or_create(&spec.cache_key(), 0, |dir, quota| {
         let bytes = fetch::fetch_release(&spec, dir, quota.bytes)?;
-        let id = to_hex(&Sha256::digest(spec.to_string()));
+        let id = sha256_hex(spec.to_string());
         let (config, id_substitutes) = (ImageConfig::default(), IdSubstitutes::new());
         Ok(ImageInfo { name: spec.to_string(), id, bytes, config, id_substitutes })
     });
@@ -213,7 +213,7 @@ impl CachedRelease {
     }
 }
 
-fn is_executable(path: &Path) -> bool {
+pub(crate) fn is_executable(path: &Path) -> bool {
     path.metadata()
         .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }

@@ -3,10 +3,9 @@
 use std::fmt;
 
 use anyhow::Result;
-use sha2::{Digest, Sha256};
 
 use crate::exit::usage;
-use crate::image::cache::to_hex;
+use crate::hash::sha256_hex;
 
 /// A registry from which releases are downloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +85,7 @@ impl ReleaseSpec {
     pub(super) fn cache_key(&self) -> String {
         let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
         let name: String = self.to_string().chars().map(sanitize).collect();
-        format!("{name}-{}", &to_hex(&Sha256::digest(self.to_string()))[..8])
+        format!("{name}-{}", &sha256_hex(self.to_string())[..8])
     }
 }
 

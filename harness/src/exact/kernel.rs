@@ -9,9 +9,9 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use flate2::read::GzDecoder;
 
+use crate::cache_dir::{cache_root, default_cache_root};
 use crate::command_line::shell_quote_path;
 use crate::exit::usage;
-use crate::image::cache::{cache_root, default_cache_root};
 
 /// Modules for networking, link faults and disk faults. Built-in or missing ones are skipped.
 const GUEST_MODULES: [&str; 24] = [

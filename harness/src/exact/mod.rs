@@ -32,7 +32,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use sha2::{Digest, Sha256};
 
 use self::guest::COLLECT_BRANCH;
 pub(crate) use self::guest::GuestJob;
@@ -359,8 +358,4 @@ pub(crate) fn run_internal_subcommand(role: &str, args: &[OsString]) -> Result<u
         }
         _ => Err(usage(format!("unknown argument `{role}`"), "")),
     }
-}
-
-fn sha256_hex(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use tar::Archive;
 
 use super::guest::{GuestJob, OUTPUT_FILE};
-use super::sha256_hex;
 use super::snapshot::VmSnapshotInfo;
 use crate::exit::usage;
+use crate::hash::sha256_hex;
 use crate::results::{RunDirectory, versioned_json};
 
 /// Name of the format version field in `recording.json`.

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use nix::sys::statvfs::statvfs;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::initramfs::Initramfs;
 use super::kernel::GuestKernel;
@@ -19,6 +18,7 @@ use super::recording::unpack_log;
 use super::{VmRecording, disk, guest, snapshot_archive};
 use crate::codec;
 use crate::exit::usage;
+use crate::hash::sha256_hex;
 use crate::report::stdout;
 use crate::results::{RunDirectory, versioned_json};
 use crate::supervise::SignalReceiver;
@@ -117,8 +117,8 @@ impl VmSnapshot {
     ) -> Result<VmSnapshot> {
         let base = VmSnapshot::find_for_recorded_run(recording, run, out)?;
         recording.check_compatible(&qemu_version()?, &base.info)?;
-        let hash = Sha256::digest(format!("{}\n{:?}\n{at_ms}", base.info.name, recording.files));
-        let name: String = hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let hash = sha256_hex(format!("{}\n{:?}\n{at_ms}", base.info.name, recording.files));
+        let name = hash[..16].to_owned();
         if let Some(snapshot) = VmSnapshot::find(out, &name) {
             return Ok(snapshot);
         }
@@ -154,8 +154,8 @@ impl VmSnapshot {
         initramfs.add_dir("/squall");
         initramfs.add_dir(guest::MODULES_DIR);
         let environment = format!("{qemu}\n{kernel:?}\n{MEMORY_MIB}\n{}\n", crate::build::ID);
-        let hash = Sha256::digest(environment + &initramfs.fingerprint());
-        let name: String = hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let hash = sha256_hex(environment + &initramfs.fingerprint());
+        let name = hash[..16].to_owned();
         if let Some(snapshot) = VmSnapshot::find(out, &name) {
             return Ok(snapshot);
         }

@@ -28,8 +28,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use super::CachedImage;
 pub(crate) use super::layer::ImageTooLarge;
 use super::layer::UnpackQuota;
-pub(crate) use super::manifest::to_hex;
 use super::{ImageInfo, is_root_with_multiple_uids};
+use crate::cache_dir::{DIR_VARIABLE, cache_root, variable};
 use crate::codec;
 use crate::exit::usage;
 
@@ -37,8 +37,6 @@ use crate::exit::usage;
 pub(crate) const ROOTFS_DIR: &str = "root";
 const METADATA_FILE: &str = "image.json";
 
-/// Environment variable that sets the cache's directory.
-const DIR_VARIABLE: &str = "SQUALL_CACHE";
 const SIZE_VARIABLE: &str = "SQUALL_CACHE_GB";
 const DEFAULT_SIZE_GB: u64 = 10;
 const GB: u64 = 1_000_000_000;
@@ -48,22 +46,6 @@ const ENTRY_VERSION: u32 = 2;
 
 /// Locks on the cache entries that this process uses, held until it exits.
 static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());
-
-fn variable(name: &str) -> Option<std::ffi::OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
-}
-
-/// Returns the directory of all of Squall's caches.
-pub(crate) fn cache_root() -> PathBuf {
-    let chosen = variable(DIR_VARIABLE).map(PathBuf::from).or_else(default_cache_root);
-    chosen.unwrap_or_else(|| std::env::temp_dir().join("squall"))
-}
-
-/// Returns the cache directory in the user's home, which is used unless `SQUALL_CACHE` is set.
-pub(crate) fn default_cache_root() -> Option<PathBuf> {
-    let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
-    Some(variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(home)?.join("squall"))
-}
 
 /// The current user's cache of images or releases.
 pub(crate) struct ArtifactCache {

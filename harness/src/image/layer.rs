@@ -14,8 +14,8 @@ use sha2::{Digest, Sha256};
 use tar::{Entry, EntryType};
 
 use super::compression::decompress;
-use super::manifest::to_hex;
 use super::rootfs::{ImageRootfs, LayerFileAttributes, sanitize_layer_path};
+use crate::hash::to_hex;
 
 /// Prefix of a whiteout, which deletes a file of a lower layer.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 
 use super::archive::ImageArchive;
-use super::manifest::{string_array, to_hex};
+use super::manifest::string_array;
+use crate::hash::sha256_hex;
 
 /// Maximum nesting depth of OCI indexes.
 const INDEX_DEPTH_MAX: usize = 8;
@@ -196,7 +196,7 @@ impl ArchiveListing<'_> {
             return Ok(());
         }
         let text = self.archive.read_small_blob(config_blob)?;
-        let id = to_hex(&Sha256::digest(&text));
+        let id = sha256_hex(&text);
         if hash_in_name(config_blob).is_some_and(|hash| hash != id) {
             bail!(
                 "the image is corrupt: the contents of `{config_blob}` do not match the hash in \

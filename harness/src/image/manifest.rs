@@ -78,7 +78,3 @@ pub(super) fn string_array(list: &Value) -> Vec<String> {
     let list = list.as_array().map_or(std::slice::from_ref(list), Vec::as_slice);
     list.iter().filter_map(|text| text.as_str().map(str::to_owned)).collect()
 }
-
-pub(crate) fn to_hex(hash: &[u8]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}

@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, Result, anyhow};
-use sha2::{Digest, Sha256};
 
 use super::archive::ImageArchive;
 use super::cache::ArtifactCache;
 use super::compression::{BlobCompression, decompress};
 use super::layer::{self, UnpackQuota};
-use super::manifest::{ImageManifest, to_hex};
+use super::manifest::ImageManifest;
 use super::rootfs::ImageRootfs;
 use super::{CachedImage, ImageInfo, cache, is_root_with_multiple_uids, report_progress, users};
 use crate::exit::{UsageError, usage};
+use crate::hash::{file_stamp, sha256_hex};
 
 /// Container engines that can export an image, in the order in which they are tried.
 const ENGINES: [&str; 2] = ["docker", "podman"];
@@ -107,15 +107,7 @@ fn load_from_path(cache: &ArtifactCache, name: &str, path: &Path) -> Result<Cach
     }
     // Finding the image ID would require decompressing everything, so key on the file's identity.
     let metadata = path.metadata().context("cannot read the archive's file metadata")?;
-    let stamp = (
-        metadata.dev(),
-        metadata.ino(),
-        metadata.size(),
-        metadata.mtime_nsec(),
-        metadata.ctime(),
-        metadata.ctime_nsec(),
-    );
-    let key = to_hex(&Sha256::digest(format!("{path:?} {stamp:?}")));
+    let key = sha256_hex(format!("{path:?} {}", file_stamp(&metadata)));
     cache.get_or_create(&key, 2 * metadata.size(), |dir, quota| {
         report_progress(&format!("unpacking the image {name}"));
         let temp_archive = dir.join(TEMP_ARCHIVE);
@@ -151,7 +143,7 @@ fn load_from_container_engine(cache: &ArtifactCache, name: &str) -> Result<Cache
         // Key on the image ID, so that the same image from a file shares the entry.
         let id = id.trim().trim_start_matches("sha256:");
         let is_hash = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let key = if is_hash { id.to_owned() } else { to_hex(&Sha256::digest(id)) };
+        let key = if is_hash { id.to_owned() } else { sha256_hex(id) };
         return cache.get_or_create(&key, 0, |dir, quota| {
             report_progress(&format!("exporting the image {name} from {engine}"));
             let temp_archive = dir.join(TEMP_ARCHIVE);

@@ -6,9 +6,9 @@ use std::path::{Component, Path, PathBuf};
 use super::select::{FileSelection, OmittedFile};
 use super::{MANIFEST_FILE, PackManifest, PackedFile};
 use crate::codec;
+use crate::hash::sha256;
 use crate::results::RunDirectory;
 use crate::systems::cluster_file::{ClusterFile, ClusterFileSettings};
-use crate::systems::program::sha256;
 
 /// The cluster file and the files from its directory that go into an archive.
 #[derive(Debug)]

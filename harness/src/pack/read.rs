@@ -13,8 +13,8 @@ use tar::Archive;
 use super::{CLUSTER_FILES_DIR, FORMAT_VERSION, MANIFEST_FILE, PackManifest};
 use crate::codec;
 use crate::exit::usage;
+use crate::hash::sha256;
 use crate::results::RunDirectory;
-use crate::systems::program::sha256;
 
 /// Maximum total size of the unpacked files, as protection against decompression bombs.
 const BYTES_MAX: u64 = 8 << 30;

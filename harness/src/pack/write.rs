@@ -15,10 +15,10 @@ use super::{
     CLUSTER_FILES_DIR, ClusterFilesToPack, FORMAT_VERSION, MANIFEST_FILE, PackManifest, PackedFile,
 };
 use crate::codec;
+use crate::hash::{sha256, sha256_hex};
 use crate::results::RunDirectory;
 use crate::sandbox::container::WRITABLE_LAYER_DIR;
 use crate::sandbox::volumes::VOLUMES_DIR;
-use crate::systems::program::{sha256, sha256_text};
 
 /// The files and directories needed to replay and check a run. They are written first, in this
 /// order, so that a truncated archive is still useful.
@@ -96,7 +96,7 @@ pub(crate) fn pack(
     if let Some((cluster, dir)) = cluster.zip(cluster_dir.as_ref()) {
         let (name, text) = &cluster.cluster_file;
         let name = dir.join(name).to_string_lossy().into_owned();
-        let file = PackedFile { name, bytes: text.len() as u64, sha256: sha256_text(text) };
+        let file = PackedFile { name, bytes: text.len() as u64, sha256: sha256_hex(text) };
         entries.push(PendingEntry { file, mode: DEFAULT_MODE, content: EntryContent::Text(text) });
         for name in cluster.selection.files.keys() {
             entries.push(PendingEntry::from_file(&dir.join(name), cluster.dir.join(name), true)?);

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use squall_checker::history::mark::{HarnessObservation, OUT_OF_REACH, SHARED_OUT_OF_REACH};
 
+use crate::hash::sha256;
 use crate::results::RunDirectory;
 use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 use crate::run::services::RunVolumes;
 use crate::sandbox::container::{WRITABLE_LAYER_DIR, upper_dir};
-use crate::systems::program::sha256;
 use crate::tasks;
 
 /// Prefix of the JVM's performance data files, which a killed JVM leaves in `/tmp`.

@@ -26,7 +26,7 @@ pub(crate) mod wire;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ use tokio::time::Instant;
 
 pub use self::settings::SystemPlan;
 pub(crate) use self::settings::SystemSettings;
+use crate::download::is_executable;
 use crate::sandbox::launch::NodeCommandLine;
 
 /// Default timeout for a node to join, which includes starting, catching up and committing the
@@ -499,12 +500,6 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
         .chain(standard_dirs)
         .map(|dir| dir.join(name))
         .find(|file| is_executable(file))
-}
-
-fn is_executable(file: &Path) -> bool {
-    use std::os::unix::fs::PermissionsExt;
-    std::fs::metadata(file)
-        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 // Names from earlier releases.

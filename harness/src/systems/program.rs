@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use squall_checker::history::mark::HistoryHeader;
 
 use super::{SystemPlan, etcd, is_executable};
 use crate::codec;
 use crate::download::{self, CachedRelease};
 use crate::exit::usage;
+use crate::hash::sha256;
 use crate::image::{self, CachedImage};
 use crate::results::{RunDirectory, versioned_json};
 
@@ -416,37 +416,6 @@ pub(super) fn parse_squall_version(output: &str) -> Result<String> {
 pub(super) fn current_executable() -> Result<(PathBuf, String)> {
     let path = std::env::current_exe().context("cannot locate the running executable")?;
     Ok((path, crate::build::ID.to_owned()))
-}
-
-/// Returns the SHA-256 of `text` in hexadecimal.
-pub(crate) fn sha256_text(text: &str) -> String {
-    to_hex(&Sha256::digest(text))
-}
-
-fn to_hex(hash: &[u8]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Returns the SHA-256 of a file in hexadecimal.
-///
-/// # Errors
-/// If the file cannot be read.
-pub(crate) fn sha256(path: &Path) -> Result<String> {
-    let cannot_read = || format!("cannot read {}", path.display());
-    // The running executable may have been replaced on disk since it started.
-    let is_this = std::env::current_exe().is_ok_and(|this| this == path);
-    let opened = if is_this { File::open("/proc/self/exe") } else { File::open(path) };
-    let mut file = opened.with_context(cannot_read)?;
-    let mut hash = Sha256::new();
-    let mut part = vec![0; 1 << 20];
-    loop {
-        let read = file.read(&mut part).with_context(cannot_read)?;
-        if read == 0 {
-            break;
-        }
-        hash.update(&part[..read]);
-    }
-    Ok(to_hex(&hash.finalize()))
 }
 
 #[cfg(test)]

@@ -127,3 +127,21 @@ fn a_cluster_file_sets_the_default_disk_rules() {
     assert_eq!(plan(&squall, "db.toml")["disk_rules"], "posix-strict");
     assert_eq!(plan(&squall, "db.toml --disk-rules=ext4-ordered")["disk_rules"], "ext4-ordered");
 }
+
+#[test]
+fn a_default_of_one_node_is_announced() {
+    let squall = Squall::new();
+    for (fields, n_nodes, is_announced) in [
+        ("protocol = 'redis'\nrun = 'redis-server'", 1, true),
+        ("protocol = 'redis'\nrun = 'redis-server'\nusual.nodes = 1", 1, false),
+        ("protocol = 'redis'\nrun = 'launcher'", 3, false),
+        ("protocol = 'postgres'\nrun = 'launcher'", 1, true),
+        ("protocol = 'postgres'\nrun = 'launcher'\npromises = 'ser'", 3, false),
+    ] {
+        std::fs::write(squall.dir().join("db.toml"), format!("port = 1\n{fields}")).unwrap();
+        let output = squall.run(&["plan", "db.toml", "--seed=1", "--faults=none"]);
+        let plan: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
+        assert_eq!(plan["system"]["cluster-file"]["nodes"], n_nodes, "{fields}");
+        assert_eq!(output.stderr.contains("one node: "), is_announced, "{}", output.stderr);
+    }
+}

@@ -17,6 +17,8 @@ const LAYERED_CRATES: &[(&str, &[&str])] =
 /// The modules of `harness/src`, lowest layer first. Each may use only those before it.
 const HARNESS_LAYERS: &[&str] = &[
     "build",
+    "cache_dir",
+    "hash",
     "spelling",
     "codec",
     "server_url",

@@ -3,11 +3,11 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use super::{ProbeFailure, ProbeResultExt};
+use crate::download::is_executable;
 
 /// Directories of system tools, which an ordinary user's PATH may omit (as on Debian).
 const SYSTEM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
@@ -52,11 +52,6 @@ pub(super) fn find_executable(name: &str) -> Result<PathBuf, ProbeFailure> {
     dirs.map(|dir| dir.join(name))
         .find(|file| is_executable(file))
         .ok_or_else(|| ProbeFailure::missing_file(name))
-}
-
-fn is_executable(file: &Path) -> bool {
-    file.metadata()
-        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 /// Returns a failed program's stderr, else its stdout, else its exit status, as one printable line.

@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::*;
+use crate::hash::sha256_hex;
 
 /// A saved image in a directory, without layers.
 struct LayoutFixture(tempfile::TempDir);
@@ -22,7 +23,7 @@ impl LayoutFixture {
 
     /// Stores a blob and returns its descriptor.
     fn blob(&self, document: &Value) -> Value {
-        let hash = to_hex(&Sha256::digest(document.to_string()));
+        let hash = sha256_hex(document.to_string());
         self.write(&format!("blobs/sha256/{hash}"), document);
         json!({ "digest": format!("sha256:{hash}") })
     }

@@ -6,6 +6,7 @@ use squall_nemeses::Topology;
 
 use super::{PlanArgs, Planner};
 use crate::exit::usage;
+use crate::report::stdout;
 use crate::systems::SystemPlan;
 use crate::systems::cluster_file::ClusterFileSettings;
 
@@ -64,7 +65,8 @@ pub(super) fn apply_usual_nodes(
 }
 
 impl Planner {
-    /// Returns why the number of nodes is fixed, or `None` if it is only a default.
+    /// Returns why the number of nodes is fixed, or `None` if it is only a default. Tells the
+    /// user once if the default is one node.
     pub(crate) fn fixed_node_count(&self) -> Option<&'static str> {
         let topology = self.layout.as_ref().map(|_| "the size of the topology");
         topology.or(self.source_of(|it| !it.nodes.is_empty())).or_else(|| match &self.store {
@@ -74,9 +76,11 @@ impl Planner {
             SystemPlan::ClusterFile(file) if !file.role_sizes().is_empty() => {
                 Some("the sizes of the roles")
             }
-            SystemPlan::ClusterFile(file) if file.nodes == 1 => Some(
-                "a single server, because no command or script has `$PEERS`, `$N` or a node's name",
-            ),
+            SystemPlan::ClusterFile(file) if file.nodes == 1 => {
+                let why = file.cluster.single_server_reason(&file.files)?;
+                stdout::print_note_once(&format!("one node: {why}; `--nodes` starts more"));
+                Some(why)
+            }
             _ => None,
         })
     }

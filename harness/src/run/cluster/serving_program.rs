@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use super::NodeCluster;
 use super::sockets::listening_sockets;
-use crate::systems::program::{ListeningProcess, sha256};
+use crate::hash::sha256;
+use crate::systems::program::ListeningProcess;
 
 impl NodeCluster {
     /// Returns the program that listens on the node's port, or `None` if it cannot be determined.

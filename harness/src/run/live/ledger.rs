@@ -12,9 +12,9 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting;
 
+use crate::hash::sha256_hex;
 use crate::results::versioned_json;
 use crate::systems::SystemPlan;
-use crate::systems::program::sha256_text;
 
 /// Name of the JSON field that holds the file's format version.
 const FORMAT_FIELD: &str = "squall_open_faults";
@@ -81,7 +81,7 @@ impl NodeLocks {
 
     fn acquire_in(dir: &Path, nodes: &[String], holder: LockHolder) -> Result<NodeLocks> {
         let lock = |node: &String| {
-            let path = dir.join(format!("{}.{holder:?}.lock", &sha256_text(node)[..16]));
+            let path = dir.join(format!("{}.{holder:?}.lock", &sha256_hex(node)[..16]));
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
             let file = file.with_context(|| format!("cannot open {}", path.display()))?;
             flock(&file, FlockOperation::NonBlockingLockExclusive)
@@ -134,7 +134,7 @@ impl FaultLedger {
     fn open_in(dir: &Path, nodes: &[String]) -> Result<FaultLedger> {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
-        let name = &sha256_text(&nodes.join(" "))[..16];
+        let name = &sha256_hex(&nodes.join(" "))[..16];
         let path = dir.join(format!("{name}.json"));
         let unhealed = versioned_json::read(&path, FORMAT_FIELD);
         let unhealed = unhealed.with_context(|| format!("cannot read {}", path.display()))?;

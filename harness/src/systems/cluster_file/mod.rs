@@ -58,6 +58,7 @@ mod session_guard;
 pub(crate) mod setting_guarantee;
 pub(crate) mod setting_table;
 mod settings;
+mod single_server;
 mod smoke_test;
 mod span;
 mod sql_requests;

@@ -22,8 +22,9 @@ use super::server_setup::NAME_THE_GUARANTEE;
 use super::setting_guarantee::STRICT_SERIALIZABLE;
 
 use crate::client::NodeBinding;
+use crate::hash::sha256;
 use crate::image;
-use crate::systems::program::{TestedProgram, sha256};
+use crate::systems::program::TestedProgram;
 use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::{System, SystemSettings, find_program};
 
@@ -78,7 +79,7 @@ impl ClusterFileSettings {
         let find = |word: &str| find_program(word);
         let nodes = if cluster.describes_existing_cluster() {
             u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX)
-        } else if cluster.protocol().is_some() && cluster.has_unrelated_nodes(&files) {
+        } else if cluster.single_server_reason(&files).is_some() {
             1
         } else {
             cluster.n_nodes_in_roles().unwrap_or(nodes)
@@ -292,7 +293,10 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn capabilities(&self) -> Vec<Capability> {
-        let leader = self.roles().iter().any(|role| role.has_leader).then_some(Capability::Leader);
+        let more = self.cluster.extensions();
+        let of_roles = more.role.values().flat_map(|role| [&role.leader, &role.leads]);
+        let mut commands = of_roles.chain([&self.cluster.leader, &more.leads]);
+        let leader = commands.any(Option::is_some).then_some(Capability::Leader);
         if self.cluster.describes_existing_cluster() {
             let own = [
                 ("kill", Capability::Kill),

@@ -66,7 +66,11 @@ fn three_lines_are_one_server_unless_a_command_names_other_nodes() {
     let nodes =
         |run| plan(&format!("protocol = 'redis'\nrun = '{run}'"), "").unwrap().system.nodes();
     assert_eq!(
-        (nodes("serve $IP"), nodes("serve $IP $PEERS"), nodes("serve --join n1")),
+        (
+            nodes("redis-server $IP"),
+            nodes("redis-server $IP $PEERS"),
+            nodes("redis-server --join n1")
+        ),
         (1, 3, 3)
     );
 }

@@ -1,28 +1,15 @@
 //! Signs S3 requests with AWS Signature Version 4.
 
-use std::fmt::Write;
-
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::hmac;
-use sha2::{Digest, Sha256};
+
+use crate::hash::{sha256_hex, to_hex};
 
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Percent-encodes a path segment or a query value in the one way that the signature allows.
 pub(super) fn encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-pub(super) fn sha256_hex(text: &str) -> String {
-    hex(&Sha256::digest(text))
 }
 
 /// The signed parts of a request.
@@ -52,7 +39,7 @@ impl CanonicalRequest<'_> {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
         };
         let key = format!("AWS4{secret_key}").into_bytes();
-        let signature = hex(&scope.split('/').chain([&*text]).fold(key, sign));
+        let signature = to_hex(&scope.split('/').chain([&*text]).fold(key, sign));
         format!(
             "AWS4-HMAC-SHA256 Credential={access_key}/{scope}, SignedHeaders={names}, \
              Signature={signature}"
