@@ -197,13 +197,10 @@ impl<S: Read> ChunkReader<S> {
     /// Reads the next chunk into `buffer`, starting with the previous chunk's partial last line.
     fn read_chunk(&mut self, mut buffer: Vec<u8>, partial_line: &[u8]) -> FileChunk {
         // Start small: most files are small, and even unused memory takes time to zero.
-        buffer.resize(
-            buffer
-                .len()
-                .max(self.chunk_bytes.min(INITIAL_BUFFER_BYTES))
-                .max(partial_line.len() + 1),
-            0,
-        );
+        let needed = self.chunk_bytes.min(INITIAL_BUFFER_BYTES).max(partial_line.len() + 1);
+        if buffer.len() < needed {
+            buffer = vec![0; needed];
+        }
         buffer[..partial_line.len()].copy_from_slice(partial_line);
         let mut filled = partial_line.len();
         // `complete_len` is the offset after the last newline in the first `searched` bytes.

@@ -68,7 +68,7 @@ impl EtcdWatch {
                 object.extend(fields);
             }
             let added = feeds.try_add_line(object.to_string().as_bytes(), line);
-            debug_assert!(matches!(added, Ok(true)), "{added:?}");
+            assert!(!cfg!(test) || matches!(added, Ok(true)), "{added:?}");
         };
         let WatchRequest { key, revision, with_prefix } = &self.request;
         let responses = self.responses.iter().flatten();

@@ -131,5 +131,5 @@ fn write_row(out: &mut Vec<u8>, operation: &Operation) {
     for id in [encode_id(node), encode_id(error_kind)] {
         out.extend(id.to_le_bytes());
     }
-    debug_assert_eq!(out.len() - start, ROW_BYTES);
+    assert_eq!(out.len() - start, ROW_BYTES);
 }

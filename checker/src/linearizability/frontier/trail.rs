@@ -129,8 +129,8 @@ impl RegisterChangeLog {
             is_write
                 .push(matches!(register.effects[item as usize], CompactRegisterEffect::Wrote(_)));
             order.push((number + 1, false, 0, item));
-            debug_assert!(
-                invoked[item as usize] <= event,
+            assert!(
+                !cfg!(test) || invoked[item as usize] <= event,
                 "an operation cannot take effect before it is invoked"
             );
         }
